@@ -7,6 +7,9 @@ import (
 	"io"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/failstop"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -17,17 +20,17 @@ import (
 var errStopped = errors.New("this replica has stopped applying the log")
 
 // errRestoring refuses a snapshot while a backup is being restored through the log: after a crash,
-// the restore is repeated from there.
+// the restore is replayed from there.
 var errRestoring = errors.New("a backup is being restored: take the snapshot after it")
 
 // fsm applies the log to the store. Raft calls it from one goroutine.
 type fsm struct {
 	store    *store.Store
-	failStop *failStop
-	progress *entryProgress // may be nil
-	timer    *applyTimer    // may be nil
-	dir      *dataDir       // the directory for slowEntryFile; may be nil
-	stopped  bool           // true after an entry that couldn't be applied
+	failStop *failstop.Guard
+	progress *proposal.Progress // may be nil
+	timer    *applyTimer        // may be nil
+	dir      *datadir.Dir       // the directory for slowEntryFile; may be nil
+	stopped  bool               // true after an entry that couldn't be applied
 }
 
 // slowEntryFile describes the entry that is being applied, if that takes longer than slowEntry. So
@@ -45,7 +48,7 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	if f.stopped {
 		return errStopped
 	}
-	f.progress.noteCommitted(entry.Index)
+	f.progress.NoteCommitted(entry.Index)
 
 	// A change of the membership has no commands. But a read index may name it, so the store's
 	// applied index has to reach it.
@@ -78,14 +81,14 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 		if id := f.store.LastHistoryRead(); id != nil {
 			text += fmt.Sprintf(", for which it read the history of the pseudonym %s", id)
 		}
-		_ = f.dir.write(slowEntryFile, text)
+		_ = f.dir.Write(slowEntryFile, text)
 	})
 
 	return func() {
 		wasInTime := timer.Stop()
 		if !wasInTime {
 			<-written
-			_ = f.dir.fs.Remove(f.dir.join(slowEntryFile))
+			_ = f.dir.Remove(slowEntryFile)
 		}
 	}
 }
@@ -93,7 +96,7 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 // halt stops applying entries for good. The log isn't truncated any more.
 func (f *fsm) halt(err error) error {
 	f.stopped = true
-	f.failStop.report(err)
+	f.failStop.Report(err)
 	return err
 }
 
@@ -115,7 +118,7 @@ func (f *fsm) Restore(stream io.ReadCloser) error {
 	err := snapshot.Restore(f.store, stream)
 	switch {
 	case errors.Is(err, context.Canceled):
-		// A shutdown is no fault. The next start installs the snapshot.
+		// A shutdown is no failure. The next start installs the snapshot.
 		f.stopped = true
 		return err
 	case err != nil:

@@ -3,18 +3,23 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 
 // Report returns the state of this replica for the health checks of other replicas. A LastContactMs
 // of -1 means that it has never heard from a leader.
 func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
-	if err := cmp.Or(n.failStop.err(), n.checkRunning()); err != nil {
+	if err := cmp.Or(n.failStop.Err(), n.checkRunning()); err != nil {
 		return nil, err
 	}
 	term, err := n.term()
@@ -37,22 +42,22 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		Version:           n.options.Version,
 		Listen:            n.options.Listen,
 		Instance:          n.instance[:],
-		StorageFull:       n.space.full.Load(),
-		Rules:             uint32(n.rules.newest),
+		StorageFull:       n.space.IsFull(),
+		Rules:             uint32(n.options.tuning.rules.Newest),
 		LogSyncUs:         n.logs.SyncTime().Microseconds(),
-		Checksums:         n.states.checksums(),
-		FirstStart:        n.dir.firstStart(),
-		LastBackupS:       unixSeconds(n.lastBackup()),
-		DiskFreeBytes:     max(n.space.free.Load(), 0),
+		Checksums:         checksumsOf(n.store),
+		FirstStart:        n.dir.FirstStart(),
+		LastBackupS:       unixSeconds(n.backedUp.last()),
+		DiskFreeBytes:     max(n.space.Free(), 0),
 		DiskFloorBytes:    max(n.options.MinFreeBytes, 0),
 		Restore:           n.restoreState(),
-		UnhealthySinceS:   *n.promoter.unhealthy.Load(),
+		UnhealthySinceS:   n.promoter.UnhealthySince(),
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
 	}
-	n.notes.fillReport(report, n.servers())
+	n.notes.FillReport(report, n.servers())
 	report.Warnings = n.reportedWarnings()
-	n.addOptionalFigures(report)
+	n.addOptionalStats(report)
 
 	// The clock is read last, so that its time is as recent as possible when the caller gets it.
 	report.ClockUs = n.options.Now().UnixMicro()
@@ -87,10 +92,9 @@ func (n *Node) lastLogPosition() (index, term uint64, err error) {
 // reportedWarnings returns this replica's warnings for the cluster's status, sorted.
 func (n *Node) reportedWarnings() []string {
 	var warnings []string
-	n.warnings.Range(func(_, text any) bool {
-		warnings = append(warnings, fmt.Sprint(text))
-		return true
-	})
+	for _, text := range n.warnings.All() {
+		warnings = append(warnings, text)
+	}
 	if warning := n.agreementWarning(); warning != "" {
 		warnings = append(warnings, warning)
 	}
@@ -99,8 +103,8 @@ func (n *Node) reportedWarnings() []string {
 	return warnings
 }
 
-// addOptionalFigures adds the figures to a report that not every replica has.
-func (n *Node) addOptionalFigures(report *peerv1.ReportResponse) {
+// addOptionalStats adds the statistics to a report that not every replica has.
+func (n *Node) addOptionalStats(report *peerv1.ReportResponse) {
 	if load := n.load.Load(); load != nil {
 		report.Load = (*load)()
 	}
@@ -113,8 +117,8 @@ func (n *Node) addOptionalFigures(report *peerv1.ReportResponse) {
 	if n.options.Memory != nil {
 		report.MemoryBytes, report.MemoryLimitBytes = n.options.Memory()
 	}
-	if lead := n.leader.current.Load().local; lead != nil {
-		report.LeadsSinceS = unixSeconds(lead.since)
+	if lead := n.leader.Current().Local(); lead != nil {
+		report.LeadsSinceS = unixSeconds(lead.Since)
 	}
 }
 
@@ -137,4 +141,83 @@ func (n *Node) lastContactMs() int64 {
 	default:
 		return n.options.Now().Sub(last).Milliseconds()
 	}
+}
+
+// reportedChecksums is the number of checksums in a report: a replica may be behind by as many
+// entries without commands.
+const reportedChecksums = 4
+
+// checksumsOf returns the newest checksums for a report, or none while they can't be compared.
+func checksumsOf(state *store.Store) []*peerv1.StateChecksum {
+	if state.Agreement() != store.Settled {
+		return nil
+	}
+
+	sums := state.Checksums()
+	newest := sums[max(0, len(sums)-reportedChecksums):]
+	var reported []*peerv1.StateChecksum
+	for _, s := range newest {
+		reported = append(reported, &peerv1.StateChecksum{Index: s.Index, Sum: s.Sum})
+	}
+	return reported
+}
+
+// agreementWarning returns the warning of an unsettled replica for the cluster's status, or "".
+func (n *Node) agreementWarning() string {
+	if n.store.Agreement() == store.Settled || len(n.servers()) == 1 {
+		return ""
+	}
+
+	outdated := n.notes.OlderThan(consent.OldestRules, n.servers())
+	switch {
+	case n.store.Agreement() == store.Migrated && len(outdated) > 0:
+		return "upgraded from an older release: no check is answered until the replicas have the " +
+			"same records. Start the others with this version too: " + strings.Join(outdated, "; ")
+	case n.store.Agreement() == store.Migrated:
+		return "upgraded from an older release: no check is answered until all replicas have the " +
+			"same records. If that takes long, start the members that are down with this version"
+	default:
+		return "applied writes of an older release: some records may differ until this replica " +
+			"has sent its own to the others. If that doesn't happen, start or remove the " +
+			"members that are down"
+	}
+}
+
+// clusterHealth collects the health of all members in this replica's configuration.
+func (n *Node) clusterHealth(ctx context.Context) health.Cluster {
+	leader := n.leaderID(n.leader.Current())
+	servers := n.servers()
+
+	// The connections to removed and moved members are closed on this occasion.
+	n.peers.Keep(raftconf.Peers(servers))
+
+	// This is the lowest staleness bound that the election timeout allows. An election fits into
+	// it, so an ordinary change of the leader doesn't make a member unhealthy by its silence.
+	maxSilence := electionsPerBound * n.options.tuning.electionTimeout
+	return health.Collect(ctx, servers, leader, maxSilence, n.memberReport)
+}
+
+// memberReport returns the report of a member, which may be this replica. It records the reports of
+// other members in the notes, and their memory in the gate.
+func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+	if of.ID == n.dir.NodeID() {
+		return n.Report(ctx)
+	}
+
+	report, err := n.peers.Report(ctx, of)
+	if err != nil {
+		return nil, err
+	}
+
+	n.notes.Record(of, report)
+	n.memory.gate.Observe(of.ID, usageOf(report))
+	return report, nil
+}
+
+// leaderID returns the id of an epoch's leader, or an empty string if there is none.
+func (n *Node) leaderID(epoch *election.Epoch) string {
+	if epoch.Local() != nil {
+		return n.dir.NodeID()
+	}
+	return epoch.Remote().ID
 }

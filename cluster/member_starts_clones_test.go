@@ -24,7 +24,7 @@ func (c *testCluster) waitRemembered(id string) {
 	for _, other := range c.running() {
 		testwait.For(c.tb, other+" to remember the start of "+id, func() bool {
 			report, _ := c.node(other).Report(c.tb.Context())
-			return other == id || bytes.Equal(report.GetOthersStarted()[id], c.node(id).dir.start())
+			return other == id || bytes.Equal(report.GetOthersStarted()[id], c.node(id).dir.Start())
 		})
 	}
 }
@@ -45,10 +45,10 @@ func TestCloneWithTheSameAddress(t *testing.T) {
 		}
 		clone := openWithoutWaiting(t, o)
 		time.Sleep(5 * time.Second)
-		if clone.notes.lastReport("n1") == nil {
+		if clone.notes.LastReport("n1") == nil {
 			t.Fatal("the clone hasn't reached n1")
 		}
-		if clone.startProgress.mayVote("n1") {
+		if clone.copies.MayVote("n1") {
 			t.Error("the clone may vote")
 		}
 		closeNode(t, clone)
@@ -82,7 +82,7 @@ func TestWarningOfACopyEnds(t *testing.T) {
 	original.wantReady(original.start())
 	warns := func() bool {
 		return slices.ContainsFunc([]*realReplica{leader, followers[1]}, func(r *realReplica) bool {
-			_, found := r.warnings.Load(copyWarning)
+			found := r.warnings.Text("a copy of a replica") != ""
 			return found
 		})
 	}
@@ -134,27 +134,5 @@ func TestCloneBesideRestartedOriginal(t *testing.T) {
 			Address: "elsewhere", Instance: []byte("clone"), Start: []byte("start"),
 		})
 		wantError(t, err, consent.ErrUnknownMember, "has a copy of its data")
-	})
-}
-
-// TestReplacedVoterReportsNoLoss: a member that has missed the replacement of a voter remembers a
-// higher index of the former data directory.
-func TestReplacedVoterReportsNoLoss(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 0, nil)
-		c.waitRemembered("n3")
-		n := c.node("n3")
-		testwait.For(t, "n3 to be confirmed", n.startProgress.confirmed.Load)
-
-		for start, want := range map[string]bool{"another": false, string(n.dir.start()): true} {
-			lacks := n.lacksMemoryOf(&peerv1.ReportResponse{
-				OthersStarted: map[string][]byte{"n3": []byte(start)},
-				OthersApplied: map[string]uint64{"n3": 1 << 20},
-			})
-			if lacks != want {
-				t.Errorf("with the start %q, the index is taken as missing: %t", start, lacks)
-			}
-		}
 	})
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership/copies"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
@@ -39,7 +41,7 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			for _, id := range []string{"n2", "n3"} {
 				c.stop(id)
 				old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
-				if err := old[id].Remove("data/" + memberNotesFile); err != nil { // as with 0.2
+				if err := old[id].Remove("data/" + datadir.NotesFile); err != nil { // as with 0.2
 					t.Fatal(err)
 				}
 				c.start(id)
@@ -67,8 +69,8 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			}
 			c.heal()
 			kept := c.node("n1")
-			testwait.For(t, "n1 to stop", func() bool { return kept.failStop.err() != nil })
-			if err := kept.failStop.err(); !errors.Is(err, raftfix.ErrCommittedLost) {
+			testwait.For(t, "n1 to stop", func() bool { return kept.failStop.Err() != nil })
+			if err := kept.failStop.Err(); !errors.Is(err, raftfix.ErrCommittedLost) {
 				t.Errorf("n1 stopped because of %v", err)
 			}
 			if _, err := kept.View(t.Context(), consent.Consistency{}); err == nil {
@@ -115,7 +117,7 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 			c.stop(id)
 			old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
 			// A file of d1179e6f has no addresses, and the first release has no file.
-			if err := old[id].Remove("data/" + memberNotesFile); err != nil {
+			if err := old[id].Remove("data/" + datadir.NotesFile); err != nil {
 				t.Fatal(err)
 			}
 			c.start(id)
@@ -139,8 +141,8 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 		c.cut("n3", "n2")
 		c.start("n1")
 		for _, id := range []string{"n2", "n3"} {
-			testwait.For(t, id+" to stop", func() bool { return c.node(id).failStop.err() != nil })
-			if err := c.node(id).failStop.err(); !errors.Is(err, raftfix.ErrCommittedLost) {
+			testwait.For(t, id+" to stop", func() bool { return c.node(id).failStop.Err() != nil })
+			if err := c.node(id).failStop.Err(); !errors.Is(err, raftfix.ErrCommittedLost) {
 				t.Errorf("%s stopped because of %v", id, err)
 			}
 			c.stop(id)
@@ -195,7 +197,7 @@ func (c *testCluster) wantLastCopy(id string, longLogs bool) {
 		}
 		var stop *consentv1.MemberStop
 		testwait.For(c.tb, other+" to know why "+id+" has stopped", func() bool {
-			stop = c.node(other).notes.stopOf(id)
+			stop = c.node(other).notes.StopOf(id)
 			return stop != nil
 		})
 		remove := "consentd cluster remove " + id
@@ -225,7 +227,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 			c.waitReady(id)
 			mustWrite(t, c.node("n1"), withdrawal(t, "anna"))
 			remembered := func() bool {
-				return c.node("n1").notes.lastReport("n3").GetApplied() ==
+				return c.node("n1").notes.LastReport("n3").GetApplied() ==
 					c.node("n1").store.Applied()
 			}
 			testwait.For(t, "n1 to know what n3 has", remembered)
@@ -246,7 +248,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 				!strings.Contains(err.Error(), "'consentd cluster remove n3'") {
 				t.Errorf("a start with an old copy returned %v", err)
 			}
-			stop := c.node("n1").notes.stopOf("n3")
+			stop := c.node("n1").notes.StopOf("n3")
 			if stop.GetHasLastCopy() || !slices.Equal(stop.GetCommands(),
 				[]string{"consentd cluster remove n3"}) {
 				t.Errorf("n1 knows of n3: %v", stop)
@@ -258,8 +260,8 @@ func TestOldCopyIsRefused(t *testing.T) {
 	})
 }
 
-// TestOldCopyIsRefusedAfterRestarts puts an old copy of a disk back that lacks no entry, but a start.
-// The others remember that on disk.
+// TestOldCopyIsRefusedAfterRestarts puts an old copy of a disk back that lacks no entry, but a
+// start. The others remember that on disk.
 func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -281,7 +283,7 @@ func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 		}
 		c.stop("n1")
 		c.stop("n2")
-		if _, err := Open(t.Context(), o); !errors.Is(err, errOldCopy) {
+		if _, err := Open(t.Context(), o); !errors.Is(err, copies.ErrOldCopy) {
 			t.Errorf("its next start, without the others, returned %v", err)
 		}
 		c.start("n2")
@@ -348,7 +350,7 @@ func TestUnconfirmedStartsLockNobodyOut(t *testing.T) {
 			}
 			c.crash("n5", vfs.CrashCloneCfg{})
 			c.start("n5")
-			if c.node("n5").startProgress.confirmed.Load() {
+			if c.node("n5").copies.IsConfirmed() {
 				t.Errorf("a majority remembers the start of n5 while only %v run", c.running())
 			}
 		}
@@ -384,7 +386,7 @@ func TestTermUsedTwice(t *testing.T) {
 			old := map[string]*testcrash.Disk{}
 			for _, id := range []string{"n2", "n3"} {
 				old[id] = c.replicas[id].fs.CrashClone(vfs.CrashCloneCfg{})
-				_ = old[id].Remove("data/" + memberNotesFile) // if it was synced
+				_ = old[id].Remove("data/" + datadir.NotesFile) // if it was synced
 			}
 			for range how.lacked {
 				mustWrite(t, c.node("n2"), withdrawal(t, "carl"))
@@ -418,7 +420,7 @@ func TestTermUsedTwice(t *testing.T) {
 			if _, err := c.node(leader).Write(ctx, withdrawal(t, "anna")); err == nil {
 				t.Errorf("%+v: n1 acknowledged a withdrawal", how)
 			}
-			if err := c.node("n1").failStop.err(); how.trailing != 1 && how.lacked > 0 &&
+			if err := c.node("n1").failStop.Err(); how.trailing != 1 && how.lacked > 0 &&
 				!errors.Is(err, raftfix.ErrCommittedLost) {
 				t.Errorf("%+v: n1 reports %v", how, err)
 			}

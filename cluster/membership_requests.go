@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -13,15 +16,7 @@ import (
 )
 
 // Any replica accepts a request to change the members, and forwards it to the leader. The leader's
-// membership then makes the change.
-
-// changeTimeout is how long a membership change may take if the caller's context has no deadline. A
-// change that removes the leader's own vote also needs an election.
-const changeTimeout = 15 * time.Second
-
-// maxLeaderlessElections is how many election timeouts a membership change waits for a leader.
-// An election takes less time, and the caller should learn of a longer absence.
-const maxLeaderlessElections = 8
+// membership.Changer then makes the change.
 
 // RemoveMember removes a member from the cluster. A leader transfers its leadership first. It
 // returns consent.ErrMembership with the reason if the member can't be removed, for example because
@@ -50,14 +45,14 @@ func (n *Node) remove(
 	}
 
 	// The reports of the other members bring their notes. The leader checks for a last copy too,
-	// but the caller has to be told which writes it gives up, and the leader's reply doesn't say
+	// but the caller has to be told which writes it gives up, and the leader's response doesn't say
 	// that.
 	n.clusterHealth(ctx)
-	if err := n.notes.checkLastCopy(id); err != nil {
+	if err := n.notes.CheckLastCopy(id); err != nil {
 		if !goneForGood {
 			return nil, err
 		}
-		lost = n.notes.stopOf(id)
+		lost = n.notes.StopOf(id)
 	}
 
 	_, err = n.change(ctx, &peerv1.ChangeMembershipRequest{
@@ -67,7 +62,7 @@ func (n *Node) remove(
 
 	// Only lost writes keep the members from answering checks, so only then is there an end to wait
 	// for.
-	if err == nil && isLoss(lost) {
+	if err == nil && membernotes.IsLoss(lost) {
 		n.waitRepairKnown(ctx, id)
 	}
 	return lost, err
@@ -111,7 +106,7 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string
 	// A transfer only starts an election, which another voter may win. Without an id, any new
 	// leader will do.
 	if id != "" && leader != id {
-		return leader, refuse("%s was elected instead of %s: try again", leader, id)
+		return leader, nodeerr.Refuse("%s was elected instead of %s: try again", leader, id)
 	}
 	return leader, nil
 }
@@ -126,15 +121,15 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	}
 	switch c.GetChange() {
 	case peerv1.MembershipChange_MEMBERSHIP_CHANGE_STOPPED:
-		return n.noteStop(c.GetStopped())
+		return n.stops.Receive(c.GetStopped(), n.servers(), n.logs)
 	case peerv1.MembershipChange_MEMBERSHIP_CHANGE_STARTED:
-		return n.noteStart(ctx, c)
+		return n.copies.Witness(ctx, c)
 	}
 
 	if !n.leads() {
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, ErrNotLeading)
 	}
-	ctx, cancel := freshness.WithReplyMargin(ctx, changeTimeout)
+	ctx, cancel := freshness.WithReplyMargin(ctx, membership.ChangeTimeout)
 	defer cancel()
 
 	// A replica without data must not build its state from the entries of an older version.
@@ -146,13 +141,13 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 		}
 	}
 
-	err := n.membership.change(ctx, c)
-	if !errors.Is(err, errTransferred) {
+	err := n.changer.Change(ctx, c)
+	if !errors.Is(err, membership.ErrTransferred) {
 		return err
 	}
 
 	// The change takes this replica's vote away, so the next leader has to make it.
-	if _, err := n.waitNextLeader(ctx, n.dir.nodeID); err != nil {
+	if _, err := n.waitNextLeader(ctx, n.dir.NodeID()); err != nil {
 		return err
 	}
 	_, err = n.forwardChange(ctx, c)
@@ -167,7 +162,7 @@ func (n *Node) change(
 		return "", err
 	}
 
-	ctx, cancel := freshness.WithReplyMargin(ctx, changeTimeout)
+	ctx, cancel := freshness.WithReplyMargin(ctx, membership.ChangeTimeout)
 	defer cancel()
 	return n.forwardChange(ctx, request)
 }
@@ -182,8 +177,8 @@ func (n *Node) forwardChange(
 		maxLeaderlessElections*n.options.tuning.electionTimeout)
 	defer cancel()
 
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		epoch := n.leader.current.Load()
+	for backoff := election.MinBackoff; ; backoff = min(2*backoff, election.MaxBackoff) {
+		epoch := n.leader.Current()
 		err := n.sendChange(ctx, epoch, request)
 		if !errors.Is(err, consent.ErrNoLeader) || !n.waitRetry(retryCtx, epoch, backoff) {
 			return n.leaderID(epoch), err
@@ -192,54 +187,47 @@ func (n *Node) forwardChange(
 }
 
 // sendChange makes one attempt to have an epoch's leader make a change. After consent.ErrNoLeader
-// the attempt may be repeated.
+// the attempt may be retried.
 func (n *Node) sendChange(
-	ctx context.Context, epoch *leaderEpoch, request *peerv1.ChangeMembershipRequest,
+	ctx context.Context, epoch *election.Epoch, request *peerv1.ChangeMembershipRequest,
 ) error {
-	if epoch.local != nil {
+	if epoch.Local() != nil {
 		return n.ChangeMembership(ctx, request)
 	}
-	if !epoch.isRemote() {
+	if !epoch.IsRemote() {
 		return consent.ErrNoLeader
 	}
 
-	err := n.peers.ChangeMembership(ctx, epoch.remote, request)
+	err := n.peers.ChangeMembership(ctx, epoch.Remote(), request)
 	switch {
-	case isAny(err, nil, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
+	case err == nil,
+		nodeerr.IsAny(err, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
 		// This is the leader's own answer.
 		return err
 	case errors.Is(err, consent.ErrUnreached):
 		// The request can't have arrived.
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, err)
 	default:
-		return refuse("the leader, %s, hasn't said whether it was done (%w): look at the "+
-			"cluster's status", epoch.remote.ID, err)
+		return nodeerr.Refuse("the leader, %s, hasn't said whether it was done (%w): look at the "+
+			"cluster's status", epoch.Remote().ID, err)
 	}
 }
 
 // waitNextLeader waits until another replica than former leads, and returns its id.
 func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error) {
 	// This replica stores the new term before it knows the new leader, so a slow disk adds time.
-	election := n.options.tuning.electionTimeout + n.logs.SyncTime()
-	ctx, cancel := context.WithTimeout(ctx, maxLeaderlessElections*election)
+	perElection := n.options.tuning.electionTimeout + n.logs.SyncTime()
+	ctx, cancel := context.WithTimeout(ctx, maxLeaderlessElections*perElection)
 	defer cancel()
 
 	for {
-		epoch := n.leader.current.Load()
+		epoch := n.leader.Current()
 		if leader := n.leaderID(epoch); leader != "" && leader != former {
 			return leader, nil
 		}
-		if !n.waitRetry(ctx, epoch, maxBackoff) {
+		if !n.waitRetry(ctx, epoch, election.MaxBackoff) {
 			return "", fmt.Errorf("%w (%s gave up leadership, and no other replica became leader)",
 				consent.ErrNoLeader, former)
 		}
 	}
-}
-
-// leaderID returns the id of an epoch's leader, or an empty string if there is none.
-func (n *Node) leaderID(epoch *leaderEpoch) string {
-	if epoch.local != nil {
-		return n.dir.nodeID
-	}
-	return epoch.remote.ID
 }

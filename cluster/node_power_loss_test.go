@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/chaos"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -21,8 +22,8 @@ import (
 // TestNodeSurvivesPowerLoss repeatedly cuts the power of a whole node, log and ledger on one disk:
 // during writes, while snapshots truncate the log as far as Raft allows, and in the middle of
 // starts. It also cuts the power between two writes to the log's database, among them those of the
-// node's vote. Every acknowledged write has to be there afterwards, once, and a repeated request has to
-// return its first result. CHAOSRUNS is the number of disks.
+// node's vote. Every acknowledged write has to be there afterwards, once, and a repeated request
+// has to return its first result. CHAOSRUNS is the number of disks.
 func TestNodeSurvivesPowerLoss(t *testing.T) {
 	disks, cycles := chaos.Runs(t, 4), 15
 	rng := rand.New(rand.NewPCG(testcrash.Seed(t), 7))
@@ -86,7 +87,7 @@ func (p *powerLossTest) open() *Node {
 func (p *powerLossTest) openLeading() *Node {
 	p.t.Helper()
 	n := p.open()
-	testwait.For(p.t, "leadership", func() bool { return n.leader.current.Load().local != nil })
+	testwait.For(p.t, "leadership", func() bool { return n.leader.Current().Local() != nil })
 	return n
 }
 
@@ -121,7 +122,7 @@ func (p *powerLossTest) cutPowerBeforeLogWrite(n int64) {
 	var writes atomic.Int64
 	cut := make(chan *testcrash.Disk, 1)
 	o := p.o
-	o.FS = testcrash.BeforeCommits(p.fs, p.fs.PathJoin(o.DataDir, logDir), func() {
+	o.FS = testcrash.BeforeCommits(p.fs, p.fs.PathJoin(o.DataDir, datadir.LogDir), func() {
 		if writes.Add(1) == n {
 			cut <- p.cutPower()
 		}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/barrier"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -29,8 +31,8 @@ const (
 	restoreStepTimeout = 30 * time.Second
 )
 
-// restoreSender sends a stream through the log, at the pace of the slowest member. Each step can be
-// repeated.
+// restoreSender sends a stream through the log, at the pace of the slowest member. Each step is
+// idempotent.
 type restoreSender struct {
 	node    *Node
 	rules   consent.Rules        // the rules by which the restore is applied
@@ -98,7 +100,7 @@ func readPiece(stream io.Reader) ([]byte, error) {
 	n, err := io.ReadFull(stream, piece)
 
 	// The error for a truncated backup wraps io.ErrUnexpectedEOF too.
-	isEnd := isAny(err, io.EOF, io.ErrUnexpectedEOF) && !errors.Is(err, consent.ErrBackup)
+	isEnd := nodeerr.IsAny(err, io.EOF, io.ErrUnexpectedEOF) && !errors.Is(err, consent.ErrBackup)
 	if err != nil && !isEnd {
 		return nil, err
 	}
@@ -168,7 +170,7 @@ func (s *restoreSender) waitBuilt(
 	for _, member := range stragglers {
 		// All opt-outs would wait for the leader, and the report needs this replica's state. A
 		// leader that is down has a successor, or else the last step fails.
-		isEssential := member.ID == s.node.dir.nodeID || member.Leads && !member.IsDown
+		isEssential := member.ID == s.node.dir.NodeID() || member.Leads && !member.IsDown
 		if isEssential {
 			return nil, apierrors.WithText(consent.ErrNotWritten, fmt.Sprintf("the restore was "+
 				"aborted and has changed nothing, because replica %s has stopped making progress: "+
@@ -227,7 +229,7 @@ func (s *restoreSender) step(
 	return result.Revision, err
 }
 
-// restoreMembers implements barrier.Cluster, so that Node needn't export these methods.
+// restoreMembers implements barrier.Cluster.
 type restoreMembers struct{ node *Node }
 
 func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }
@@ -235,7 +237,7 @@ func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }
 func (m restoreMembers) MemberReport(
 	ctx context.Context, member raft.Server,
 ) (*peerv1.ReportResponse, error) {
-	return m.node.memberReport(ctx, peerOf(member))
+	return m.node.memberReport(ctx, raftconf.PeerOf(member))
 }
 
 func (m restoreMembers) Awaiting(ids []string) {

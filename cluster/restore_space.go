@@ -5,7 +5,10 @@ import (
 	"math"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/fit"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -14,7 +17,7 @@ import (
 
 const (
 	// fitReportTimeout is how long a member may take to report its resources. It is longer than
-	// reportTimeout, because a busy member is the most likely to lack some.
+	// health.ReportTimeout, because a busy member is the most likely to lack some.
 	fitReportTimeout = 2 * time.Second
 	// unreportedDiskFloor is assumed for a member whose version doesn't report its floor.
 	unreportedDiskFloor = 256 << 20
@@ -32,7 +35,7 @@ func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int
 	if err != nil {
 		// A migration or an aborted restore may have just freed its space. The members measure
 		// their disks at intervals.
-		if err := pause.For(ctx, 2*spaceInterval); err != nil {
+		if err := pause.For(ctx, 2*diskwatch.CheckInterval); err != nil {
 			return err
 		}
 		unchecked, err = n.checkFit(ctx, restore, stored)
@@ -67,13 +70,13 @@ func (n *Node) checkFit(
 		}
 
 		member := resourcesOf(id, report)
-		if id == n.dir.nodeID {
+		if id == n.dir.NodeID() {
 			member.DiskFree += stored
 		}
 		members = append(members, member)
 	}
 
-	restore.CompressedInLog = raftlog.CompressesPieces(n.rules.newestKnown())
+	restore.CompressedInLog = raftlog.CompressesPieces(n.rules.NewestKnown())
 	return unchecked, fit.Check(restore, members)
 }
 
@@ -100,8 +103,8 @@ func (n *Node) reportsOf(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	return askAll(servers, func(server raft.Server) *peerv1.ReportResponse {
-		report, err := n.memberReport(ctx, peerOf(server))
+	return async.Map(servers, func(server raft.Server) *peerv1.ReportResponse {
+		report, err := n.memberReport(ctx, raftconf.PeerOf(server))
 		if err != nil {
 			return nil
 		}

@@ -81,7 +81,7 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 				t.Errorf("%s: %d bytes are unread, and the log has grown by %d", name, upload.Len(),
 					n.Stats().Last-last)
 			}
-			if names, err := n.dir.fs.List(n.dir.join(snapshotsDir)); err != nil || len(names) > 0 {
+			if names, err := snapshotFiles(n); err != nil || len(names) > 0 {
 				t.Errorf("%s: left behind: %q, %v", name, names, err)
 			}
 		}

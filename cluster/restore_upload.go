@@ -2,27 +2,24 @@ package cluster
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"runtime"
 	"sync"
-	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/backups"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/fit"
-	"github.com/consentd/consentd/cluster/internal/readahead"
-	"github.com/consentd/consentd/cluster/internal/spool"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/cluster/internal/readonce"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 )
 
 // storedBackup is a verified backup that waits on this replica's disk for its restore.
 type storedBackup struct {
-	file *spool.Spool // compressed
+	file *readonce.File // compressed
 	info *BackupInfo
 	size fit.Restore
 	// sum is the SHA-256 of the stream that was verified. The members compare it with the pieces,
@@ -41,11 +38,10 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 
 	announced := announcedSize(upload)
 	buffered := bufio.NewReader(n.whileSpace(ctx, upload))
-	magic, err := buffered.Peek(len(zstdMagic))
-	if err != nil && !errors.Is(err, io.EOF) {
+	isCompressed, err := backups.IsCompressed(buffered)
+	if err != nil {
 		return nil, err
 	}
-	isCompressed := bytes.Equal(magic, zstdMagic)
 
 	// This check spares the upload if the restore can't fit, whatever the backup contains. A ledger
 	// is compressed less than a backup.
@@ -98,14 +94,14 @@ func announcedSize(upload io.Reader) int64 {
 
 // whileSpace returns a reader that fails once the context ends, or the disk is nearly full.
 func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
-	return &guardedReader{ctx, &guardedReader{n.space, r}}
+	return backups.GuardReader(ctx, backups.GuardReader(n.space, r))
 }
 
 // storeBackup verifies a backup while it stores it, compressed.
 func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
 	name := fmt.Sprintf("backup-%016x", randomEpoch())
-	prefix := n.dir.fs.PathJoin(n.dir.join(snapshotsDir), name)
-	backup := &storedBackup{file: spool.New(n.dir.fs, prefix)}
+	prefix := n.dir.FS().PathJoin(n.dir.Join(datadir.SnapshotsDir), name)
+	backup := &storedBackup{file: readonce.New(n.dir.FS(), prefix)}
 	defer func() {
 		if err != nil {
 			backup.discard()
@@ -128,43 +124,36 @@ func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, 
 
 // verifyUpload reads an upload to its end, and describes it in backup if it can be restored here.
 func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
-	counted := &countingReader{from: upload}
-	plain := UncompressBackup(counted)
-	head, err := readBackupHeader(plain)
+	reader, err := backups.NewReader(upload)
 	if err != nil {
-		return counted.orElse(err)
+		return err
 	}
-	if head.keyCheck != n.pseudonyms.CheckValue() {
-		return backupError(errors.New("the backup is from a cluster with another pseudonym key: " +
-			"restore it into a new cluster that uses the key file of the old one"))
+	if reader.Origin().KeyCheck != n.pseudonyms.CheckValue() {
+		return fmt.Errorf("%w: the backup is from a cluster with another pseudonym key: restore "+
+			"it into a new cluster that uses the key file of the old one", consent.ErrBackup)
 	}
 
 	sum := sha256.New()
 	var meter fit.Meter
-	hashed := io.TeeReader(plain, io.MultiWriter(sum, &meter, &n.restoreActivity))
-
-	// Decompressing and hashing take about as long as decoding, so they run beside it.
-	stream := readahead.New(hashed)
-	content, err := inspectStream(&head, stream, n.pacer)
-	stream.Close()
+	info, err := reader.Verify(io.MultiWriter(sum, &meter, &n.restoreActivity), n.pacer)
 	if err != nil {
-		return counted.orElse(err)
+		return err
 	}
 
-	backup.info = describeBackup(&head, &content, counted.bytes)
+	backup.info = backupInfoOf(info)
 	backup.sum = [sha256.Size]byte(sum.Sum(nil))
 	backup.size = fit.Restore{
-		Stream: meter.Stream(), Records: content.RecordBytes, Ledger: meter.Ledger(),
+		Stream: meter.Stream(), Records: info.Contents.RecordBytes, Ledger: meter.Ledger(),
 	}
 	return nil
 }
 
 // migrateBackup consumes a backup, and returns a copy without outdated records.
 func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBackup, error) {
-	// After a kill, the next start removes offlineDir.
+	// After a kill, the next start removes datadir.OfflineDir.
 	name := fmt.Sprintf("restore-%016x", randomEpoch())
-	scratch := n.dir.fs.PathJoin(n.dir.join(offlineDir), name)
-	defer func() { _ = n.dir.fs.RemoveAll(scratch) }()
+	scratch := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
+	defer func() { _ = n.dir.FS().RemoveAll(scratch) }()
 
 	// Between its input and its output, only the store's disk access shows the progress.
 	options := n.storeOptions(scratch)
@@ -175,7 +164,7 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	migrating.Go(func() {
 		// The header is copied as it is read.
 		in := UncompressBackup(n.whileSpace(ctx, old.file))
-		if _, err := readBackupHeader(io.TeeReader(in, pipe)); err != nil {
+		if err := backups.SkipHeader(io.TeeReader(in, pipe)); err != nil {
 			_ = pipe.CloseWithError(err) // it never fails
 			return
 		}
@@ -185,65 +174,4 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	defer migrated.Close() //nolint:errcheck // it never fails, and ends the writing
 
 	return n.storeBackup(n.whileSpace(ctx, migrated), false)
-}
-
-// restoreActivity shows in the cluster's status what this replica does for a restore that it has
-// received. The caller of the restore gives up if the work stops.
-type restoreActivity struct {
-	stage atomic.Pointer[string]
-	work  atomic.Uint64 // the bytes that were verified, read or written before the first step
-}
-
-// setStage describes the current work. The empty string stands for none.
-func (a *restoreActivity) setStage(stage string) { a.stage.Store(&stage) }
-
-// Write counts bytes as work. It never fails.
-func (a *restoreActivity) Write(p []byte) (int, error) {
-	a.work.Add(uint64(len(p)))
-	return len(p), nil
-}
-
-func (a *restoreActivity) fillStatus(status *consentv1.GetClusterStatusResponse) {
-	status.RestoreWork = a.work.Load()
-	if stage := a.stage.Load(); stage != nil {
-		status.RestoreStage = *stage
-	}
-}
-
-// activeFS counts the access to its files as work for a restore.
-type activeFS struct {
-	vfs.FS
-	activity *restoreActivity
-}
-
-func (fs activeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	file, err := fs.FS.Create(name, category)
-	if err != nil {
-		return nil, err
-	}
-	return activeFile{file, fs.activity}, nil
-}
-
-func (fs activeFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
-	file, err := fs.FS.Open(name, options...)
-	if err != nil {
-		return nil, err
-	}
-	return activeFile{file, fs.activity}, nil
-}
-
-// activeFile is a file of an activeFS.
-type activeFile struct {
-	vfs.File
-	activity *restoreActivity
-}
-
-func (f activeFile) Write(p []byte) (int, error) {
-	f.activity.work.Add(uint64(len(p)))
-	return f.File.Write(p)
-}
-
-func (f activeFile) ReadAt(p []byte, offset int64) (int, error) {
-	f.activity.work.Add(uint64(len(p)))
-	return f.File.ReadAt(p, offset)
 }

@@ -92,7 +92,7 @@ func (n *Node) PurgeTenant(
 
 	if r.GetValidateOnly() {
 		// The caller has to learn of an older replica before it asks for a confirmation.
-		if err := n.allowAfterReport(ctx, consent.EighthRules); err != nil {
+		if err := (components{n}).AllowAfterReport(ctx, consent.EighthRules); err != nil {
 			return nil, err
 		}
 		count, err := n.store.CountRecords(ctx, tenant)

@@ -1,15 +1,13 @@
 package cluster
 
 import (
-	"fmt"
-	"slices"
-	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/hashicorp/raft"
 )
 
-// Stats are the node's figures for metrics and the status page, read at about the same time.
+// Stats are the node's statistics for metrics and the status page, read at about the same time.
 type Stats struct {
 	NodeID  string
 	State   string // Raft's state: Leader, Follower, Candidate or Shutdown
@@ -99,31 +97,45 @@ type Stats struct {
 // maxWarningTopics limits Stats.Warnings, because each topic is a series of a metric.
 const maxWarningTopics = 20
 
-// Stats returns the node's figures.
+// Stats returns the node's statistics.
 func (n *Node) Stats() Stats {
-	stats := Stats{NodeID: n.dir.nodeID}
+	stats := Stats{NodeID: n.dir.NodeID()}
 
 	// The applied index is read before Raft's indexes, so that it doesn't overtake them.
 	n.fillStoreStats(&stats)
 	n.fillRaftStats(&stats)
-	n.writePath.fillStats(&stats)
+	stats.setProposals(n.proposals.Stats())
 	n.fillDiskStats(&stats)
 	n.fillMemberStats(&stats)
-	n.memory.fillStats(&stats)
+	stats.setMemory(n.memory)
 
-	n.warnings.Range(func(topic, _ any) bool {
-		if topic != refoldWarning { // an upgrade is no reason for an alert
-			stats.Warnings = append(stats.Warnings, fmt.Sprint(topic))
+	for topic := range n.warnings.All() {
+		isAlert := topic != refoldWarning // an upgrade is no reason for an alert
+		if isAlert && len(stats.Warnings) < maxWarningTopics {
+			stats.Warnings = append(stats.Warnings, topic)
 		}
-		return len(stats.Warnings) < maxWarningTopics
-	})
+	}
 
 	stats.Fresh = n.Ready() == nil && n.LostWrites() == nil && n.Migrating() == nil
 	stats.Age = -time.Second
-	if proof := n.freshness.proof.Load(); proof != nil {
-		stats.Age = n.now().Sub(proof.asOf)
+	if proof := n.freshness.Proof(); proof != nil {
+		stats.Age = n.now().Sub(proof.AsOf())
 	}
 	return stats
+}
+
+// setMemory sets the results of the last check.
+func (s *Stats) setMemory(w *memoryWatch) {
+	s.MemoryFull = w.isRejecting.Load()
+	s.MemoryTooSmallForRestore = w.noRestore.Load()
+	s.MemoryReserveBytes = w.reserve.Load()
+}
+
+func (s *Stats) setProposals(counts proposal.Stats) {
+	s.Waiting = counts.Waiting
+	s.Entries = counts.Entries
+	s.Commands = counts.Commands
+	s.Forwarded = counts.Forwarded
 }
 
 func (n *Node) fillStoreStats(stats *Stats) {
@@ -149,12 +161,12 @@ func (n *Node) fillRaftStats(stats *Stats) {
 	stats.Last = n.raft.LastIndex()
 	stats.Commit = n.raft.CommitIndex()
 
-	epoch := n.leader.current.Load()
-	stats.LeaderKnown = !epoch.noLeader()
-	stats.LeaderChanges = n.leader.changes.Load()
-	if epoch.local != nil {
+	epoch := n.leader.Current()
+	stats.LeaderKnown = !epoch.NoLeader()
+	stats.LeaderChanges = n.leader.Changes()
+	if epoch.Local() != nil {
 		stats.Leads = true
-		stats.LeadsSince = epoch.local.since
+		stats.LeadsSince = epoch.Local().Since
 	}
 
 	stats.LastContact = -time.Second
@@ -163,10 +175,10 @@ func (n *Node) fillRaftStats(stats *Stats) {
 	}
 }
 
-// fillDiskStats sets the figures of the disk, the log, snapshots and backups.
+// fillDiskStats sets the statistics of the disk, the log, snapshots and backups.
 func (n *Node) fillDiskStats(stats *Stats) {
-	stats.StorageFull = n.space.full.Load()
-	stats.FreeBytes = n.space.free.Load()
+	stats.StorageFull = n.space.IsFull()
+	stats.FreeBytes = n.space.Free()
 	stats.LogBytes = n.logs.Size()
 	stats.LogSyncs = n.logSyncs.read()
 
@@ -176,19 +188,19 @@ func (n *Node) fillDiskStats(stats *Stats) {
 		stats.Covered = newest.Covers
 	}
 
-	stats.LastBackup = n.lastBackup()
+	stats.LastBackup = n.backedUp.last()
 	if n.options.Backups.Dir != "" {
 		stats.BackupInterval = n.options.Backups.Every
 	}
 }
 
-// fillMemberStats sets the figures of the members, and of this replica's relation to them.
+// fillMemberStats sets the statistics of the members, and of this replica's relation to them.
 func (n *Node) fillMemberStats(stats *Stats) {
 	stats.Stopped = map[string]bool{}
 	stats.LastCopy = map[string]bool{}
 	for _, server := range n.servers() {
 		id := string(server.ID)
-		stats.Stopped[id] = n.notes.stopOf(id) != nil
+		stats.Stopped[id] = n.notes.StopOf(id) != nil
 		stats.LastCopy[id] = false
 		stats.Members++
 		if server.Suffrage == raft.Voter {
@@ -197,53 +209,14 @@ func (n *Node) fillMemberStats(stats *Stats) {
 	}
 
 	// After force-new, the holder of a last copy is no member.
-	for _, id := range n.notes.lastCopies() {
+	for _, id := range n.notes.LastCopies() {
 		stats.LastCopy[id] = true
 	}
 
-	stats.FailuresTolerated = int(n.promoter.failuresTolerated.Load())
-	stats.StateDifferences = n.states.found.Load()
+	stats.FailuresTolerated = n.promoter.FailuresTolerated()
+	stats.StateDifferences = n.stateDifferences.Load()
 	stats.ClockOffset = n.clockMonitor.Offset()
 	if n.options.Wire != nil {
 		stats.CertificateExpires = n.options.Wire.CertificateExpires()
 	}
-}
-
-// durationBounds end the buckets: from the sync of a fast SSD to the timeout of the disk watchdog.
-var durationBounds = [...]time.Duration{
-	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
-	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,
-	10 * time.Millisecond, 25 * time.Millisecond, 50 * time.Millisecond,
-	100 * time.Millisecond, 250 * time.Millisecond,
-	time.Second, 5 * time.Second, 20 * time.Second,
-}
-
-// histogram counts durations by bucket. It takes no lock.
-type histogram struct {
-	counts [len(durationBounds) + 1]atomic.Uint64 // the last bucket is above all bounds
-	sum    atomic.Int64
-}
-
-func (h *histogram) observe(took time.Duration) {
-	bucket, _ := slices.BinarySearch(durationBounds[:], took)
-	h.counts[bucket].Add(1)
-	h.sum.Add(int64(took))
-}
-
-// Durations is a histogram of how long an operation took.
-type Durations struct {
-	Count  uint64
-	Sum    time.Duration
-	AtMost map[time.Duration]uint64 // number of operations that took at most this long
-}
-
-// read returns the histogram with cumulative buckets.
-func (h *histogram) read() Durations {
-	out := Durations{Sum: time.Duration(h.sum.Load()), AtMost: map[time.Duration]uint64{}}
-	for i, bound := range durationBounds {
-		out.Count += h.counts[i].Load()
-		out.AtMost[bound] = out.Count
-	}
-	out.Count += h.counts[len(durationBounds)].Load()
-	return out
 }

@@ -6,6 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/backups"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/diskwatch"
+	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/reaper"
 	"github.com/consentd/consentd/internal/pause"
 )
@@ -48,7 +52,7 @@ func (g workerGroup) tryEvery(
 func (n *Node) startWorkers() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.onClose(func() error {
-		n.writePath.close()
+		n.proposals.Close()
 		cancel()
 		n.workers.Wait()
 		return nil
@@ -56,10 +60,11 @@ func (n *Node) startWorkers() {
 
 	workers := workerGroup{ctx: ctx, running: &n.workers, log: n.log}
 	n.reaper = reaper.New(deleter{n}, n.log)
-	n.memory.check(ctx) // before the first write
-	workers.every(memoryInterval, n.memory.check)
+	checkMemory := func(context.Context) { n.memory.check(n.servers(), n.leads()) }
+	checkMemory(ctx) // before the first write
+	workers.every(memoryInterval, checkMemory)
 	n.startClusterWorkers(workers)
-	n.writePath.start(&n.workers)
+	n.proposals.Start(&n.workers)
 	n.startDiskWorkers(workers)
 	n.startStateWorkers(workers)
 }
@@ -67,22 +72,23 @@ func (n *Node) startWorkers() {
 // startClusterWorkers starts the workers that follow the leader and the other members.
 func (n *Node) startClusterWorkers(workers workerGroup) {
 	workers.run(n.keepConfirming)
-	workers.run(n.exchangeNotes)
-	workers.run(n.leader.run)
-	workers.run(n.freshness.run)
+	workers.run(n.readIndex.ExchangeNotes)
+	workers.run(n.leader.Run)
+	workers.run(n.freshness.Run)
 	workers.run(n.clockMonitor.Run)
 
 	// Without a peer port, the replica has no address to register, and no cluster to join.
 	if n.options.Wire != nil {
-		keeper := addressKeeper{node: n, waitLog: waitLogger{log: n.log}, startedAt: time.Now()}
-		workers.every(n.options.tuning.registerInterval, keeper.check)
-		workers.run(n.warnIgnoredOptions)
+		keeper := n.bootstrap.NewAddressKeeper(
+			components{n}, n.raft, n.options.Wire, n.options.tuning.electionTimeout)
+		workers.every(n.options.tuning.registerInterval, keeper.Check)
+		workers.run(func(ctx context.Context) { n.bootstrap.WarnIgnoredOptions(ctx, n.servers()) })
 	}
 
 	workers.run(func(ctx context.Context) {
-		n.promoter.run(ctx, func() (isLeader bool, changed <-chan struct{}) {
-			epoch := n.leader.current.Load()
-			return epoch.local != nil, epoch.ended.Done()
+		n.promoter.Run(ctx, func() (isLeader bool, changed <-chan struct{}) {
+			epoch := n.leader.Current()
+			return epoch.Local() != nil, epoch.Ended().Done()
 		})
 	})
 }
@@ -91,10 +97,11 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 func (n *Node) startDiskWorkers(workers workerGroup) {
 	workers.run(n.stopOnStoreFailure)
 	workers.every(diskCheckInterval, n.checkLeaderDisk)
-	workers.every(diskCheckInterval, (&spaceHandover{node: n}).check)
+	handover := membership.NewSpaceHandover(n.changer, n.space)
+	workers.every(diskCheckInterval, func(ctx context.Context) { handover.Check(ctx, n.leads()) })
 
-	workers.tryEvery(spaceInterval, "failed to read the free disk space",
-		func(context.Context) error { return n.space.check() })
+	workers.tryEvery(diskwatch.CheckInterval, "failed to read the free disk space",
+		func(context.Context) error { return n.space.Check() })
 	workers.tryEvery(shrinkInterval, "failed to shrink the Raft log on a nearly full disk",
 		n.shrinkLogIfFull)
 	workers.tryEvery(reclaimInterval, "failed to shrink the Raft log after a restore",
@@ -103,8 +110,12 @@ func (n *Node) startDiskWorkers(workers workerGroup) {
 		func(context.Context) error { return n.logs.SaveApplied() })
 
 	if schedule := n.options.Backups; schedule.Dir != "" {
-		scheduler := &backupScheduler{BackupSchedule: schedule, node: n}
-		workers.run(scheduler.run)
+		scheduler := backups.NewScheduler(backups.SchedulerOptions{
+			Dir: schedule.Dir, Every: schedule.Every, Keep: schedule.Keep,
+			DataDir: n.options.DataDir, Replica: components{n}, Leader: n.leader,
+			Pacer: n.pacer, Warnings: &n.warnings, Logger: n.log,
+		})
+		workers.run(scheduler.Run)
 	}
 }
 
@@ -121,7 +132,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	workers.every(agreementInterval, (&stateSettler{node: n}).check)
 	workers.every(agreementInterval, (&senderWatch{node: n, patience: minSenderPatience}).check)
 	workers.every(settleInterval, (&boundSettler{node: n}).check)
-	workers.every(24*time.Hour, n.writePath.clearWarnings)
+	workers.every(24*time.Hour, n.proposals.ClearWarnings)
 
 	// Without a summary, the next event of an id would wait until its long history is read.
 	if !n.options.tuning.skipSummaries {
@@ -129,13 +140,14 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 			n.store.BuildSummaries)
 	}
 
+	states := &stateChecker{node: n}
 	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {
 		// The entry gives all members a checksum to compare. A cluster of one has nobody to compare
 		// with, and is spared the write.
 		if len(n.servers()) > 1 {
 			n.probeDisks()
 		}
-		n.states.check(ctx)
+		states.check(ctx)
 	})
 }
 
@@ -143,13 +155,13 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 func (n *Node) stopOnStoreFailure(ctx context.Context) {
 	select {
 	case err := <-n.store.Failed():
-		n.failStop.report(dataDirError(err))
+		n.failStop.Report(datadir.Explain(err))
 	case <-ctx.Done():
 	}
 }
 
 func (n *Node) shrinkLogIfFull(ctx context.Context) error {
-	if !n.space.full.Load() {
+	if !n.space.IsFull() {
 		return nil
 	}
 	return n.shrinkLog(ctx, fullLogBytes)

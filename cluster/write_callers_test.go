@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,9 +14,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
-	"github.com/hashicorp/raft"
 )
 
 // recordedCallers returns the callers in a subject's history.
@@ -37,7 +34,7 @@ func TestCallersInHistory(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		leader := c.node(c.leader())
 		testwait.For(t, "all versions to be known", func() bool {
-			return leader.rules.allow(consent.NewestRules) == nil
+			return leader.rules.Allow(consent.NewestRules) == nil
 		})
 		const writes = 60
 		caller := func(i int) string { return [...]string{"", "crm", "shop-web"}[i%3] }
@@ -96,29 +93,6 @@ func TestCallerOfPolicy(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestCallerBesideAnUnknownMember encodes a write before a member has said which version it runs.
-// The name must not change the command for the next attempt.
-func TestCallerBesideAnUnknownMember(t *testing.T) {
-	gate := newTestRulesGate(t, raft.Server{ID: "n1"}, raft.Server{ID: "n2"})
-	n := &Node{writePath: &writePath{rules: gate, version: "v2"}}
-	ctx := consent.WithCaller(t.Context(), "crm")
-	command := store.Command{Write: n.pseudonymize(grant(t, "anna")), Writer: "v1"}
-
-	encoded := n.writePath.encodeForMembers(ctx, command, nil)
-	got, err := store.DecodeCommand(encoded)
-	if err != nil || got.Rules != consent.OldestRules || got.Write.Caller != "crm" {
-		t.Errorf("got %+v, %v, want the oldest rules and the caller", got, err)
-	}
-	if command.Write.Caller != "" {
-		t.Error("the command was changed")
-	}
-
-	forwarded := n.writePath.encodeForMembers(ctx, command, store.EncodeCommand(command))
-	if !bytes.Equal(encoded, forwarded) {
-		t.Errorf("forwarded, it is %x, want %x", forwarded, encoded)
-	}
 }
 
 // TestCallersBesideTheLastRelease adds two replicas to one of the last release, and then upgrades
@@ -191,8 +165,8 @@ func TestCallersBesideTheLastRelease(t *testing.T) {
 
 	first.wantReady(first.start())
 	testwait.For(t, "the upgrade to be known", func() bool {
-		return newer[0].rules.allow(consent.NewestRules) == nil &&
-			newer[1].rules.allow(consent.NewestRules) == nil
+		return newer[0].rules.Allow(consent.NewestRules) == nil &&
+			newer[1].rules.Allow(consent.NewestRules) == nil
 	})
 	newer = c.replicas
 	write("after the upgrade", "crm", "crm", "crm")

@@ -1,0 +1,165 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/owner"
+	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/userpath"
+)
+
+// WriteFile writes a backup to the file part, compressed, syncs it, verifies it, and renames it to
+// path. After an error, it has removed part and left path alone. A replica passes its pacer, and
+// other programs nil.
+func WriteFile(
+	ctx context.Context, pace *pacer.Pacer, path, part string, write func(io.Writer) error,
+) (*Info, error) {
+	target, err := userpath.Resolve(path)
+	if err != nil {
+		return nil, fmt.Errorf("the backup can't be written: %w", err)
+	}
+	if target.IsStream {
+		return nil, fmt.Errorf("%s isn't a regular file: choose another name", path)
+	}
+
+	file, err := createPart(part)
+	if err != nil {
+		return nil, err
+	}
+	if target.Info != nil {
+		// The new file gets the owner of the file that it replaces, if that is possible.
+		_ = owner.Keep(file, target.Info)
+	}
+
+	info, err := writeVerified(ctx, pace, file, write)
+	if err := errors.Join(err, file.Close()); err != nil {
+		return nil, errors.Join(err, os.Remove(part))
+	}
+	if err := os.Rename(part, target.Path); err != nil {
+		return nil, errors.Join(err, os.Remove(part))
+	}
+	return info, durable.SyncDir(vfs.Default, filepath.Dir(target.Path))
+}
+
+// writeVerified writes a compressed backup to a file, and syncs the file. It decodes the compressed
+// bytes while it writes them, so reading the file again only has to compare a checksum.
+func writeVerified(
+	ctx context.Context, pace *pacer.Pacer, file *os.File, write func(io.Writer) error,
+) (*Info, error) {
+	var info *Info
+	var inspectErr error
+	var inspecting sync.WaitGroup
+	inspected, pipe := io.Pipe()
+	inspecting.Go(func() {
+		info, inspectErr = Inspect(inspected, pace)
+		_ = inspected.CloseWithError(inspectErr) // it never fails, and ends the writing
+	})
+
+	written := crc32.New(codec.Castagnoli)
+	err := writeCompressed(io.MultiWriter(&syncingFile{File: file}, written, pipe), write)
+	_ = pipe.CloseWithError(err) // it never fails
+	inspecting.Wait()
+
+	// The inspection has the error of the writing, unless it has found damage before.
+	if err := cmp.Or(inspectErr, err); err != nil {
+		return nil, err
+	}
+	if err := file.Sync(); err != nil {
+		return nil, fmt.Errorf("the backup can't be written: %w", err)
+	}
+
+	stored := crc32.New(codec.Castagnoli)
+	fromStart := io.NewSectionReader(file, 0, math.MaxInt64)
+	if _, err := io.Copy(stored, &guardedReader{ctx, fromStart}); err != nil {
+		return nil, err
+	}
+	if stored.Sum32() != written.Sum32() {
+		return nil, backupError(fmt.Errorf("%s differs from the data that was written to it: "+
+			"check its disk", file.Name()))
+	}
+	return info, nil
+}
+
+// writeCompressed compresses the output of write. After an error, the output lacks its end.
+func writeCompressed(to io.Writer, write func(io.Writer) error) error {
+	compressed, err := Compress(to)
+	if err != nil {
+		return err
+	}
+	if err := write(compressed); err != nil {
+		return err
+	}
+	if err := compressed.Close(); err != nil {
+		return fmt.Errorf("the backup can't be written: %w", err)
+	}
+	return nil
+}
+
+// createPart creates a temporary file, or empties the file that an interrupted backup has
+// left.
+func createPart(path string) (*os.File, error) {
+	// Opening a symbolic link would empty its target, and a pipe or device is no file to rename.
+	if existing, err := os.Lstat(path); err == nil && !existing.Mode().IsRegular() {
+		return nil, fmt.Errorf("the backup needs %s for a temporary file: move what is there, or "+
+			"choose another name", path)
+	}
+
+	//nolint:gosec // the operator names the directory
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("the backup can't be written: %w", err)
+	}
+	return file, nil
+}
+
+// backupSyncBytes is the size of the pieces in which a backup is synced to disk. Syncing all of it
+// at the end would delay the log of a replica whose disk is the same.
+const backupSyncBytes = 16 << 20
+
+// syncingFile syncs a file after every backupSyncBytes.
+type syncingFile struct {
+	*os.File
+	unsynced int
+}
+
+func (f *syncingFile) Write(p []byte) (int, error) {
+	n, err := f.File.Write(p)
+	f.unsynced += n
+	if err != nil || f.unsynced < backupSyncBytes {
+		return n, err
+	}
+
+	f.unsynced = 0
+	return n, f.Sync()
+}
+
+// GuardReader returns a reader that fails once a guard has an error, such as a context that has
+// ended or a disk that is full.
+func GuardReader(guard interface{ Err() error }, r io.Reader) io.Reader {
+	return &guardedReader{guard, r}
+}
+
+// guardedReader implements GuardReader.
+type guardedReader struct {
+	guard interface{ Err() error }
+	from  io.Reader
+}
+
+func (r *guardedReader) Read(p []byte) (int, error) {
+	if err := r.guard.Err(); err != nil {
+		return 0, err
+	}
+	return r.from.Read(p)
+}

@@ -1,0 +1,289 @@
+package backups
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/requestid"
+	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+// backupDir is a directory with hourly backups of a cluster, the oldest first. It is also the
+// replica of their schedulers.
+type backupDir struct {
+	Replica
+	t     *testing.T
+	path  string
+	names []string
+	file  []byte // the content of each
+}
+
+func (*backupDir) ClusterID() string { return testClusterID }
+
+const testClusterID = "7c9e6679-7425-40de-944b-e07fc1f90ae7"
+
+// makeBackup returns an uncompressed backup of a store with some subjects.
+func makeBackup(t *testing.T, subjects int) []byte {
+	t.Helper()
+	s, err := store.Open(store.Options{Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+
+	now := consent.TimeOf(time.Now())
+	id, err := requestid.New(now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var pseudonyms store.Pseudonymizer
+	write := &store.WriteCommand{Tenant: "shop", RequestID: id}
+	for i := range subjects {
+		write.Events = append(write.Events, store.KeyedEvent{
+			Key:   pseudonyms.Of("shop", fmt.Sprint(i)),
+			Event: consent.Event{Kind: consent.Withdrawn},
+		})
+	}
+	origin := Origin{ClusterID: testClusterID, KeyCheck: pseudonyms.CheckValue()}
+	entry := store.EncodeEntry(now, []store.Command{
+		{TermStart: &store.TermStart{Term: 1, Epoch: 1, CheckValue: origin.KeyCheck}},
+		{Write: write, Rules: consent.NewestRules},
+	})
+	if results, err := s.Apply(1, entry); err != nil || results[1].Err != nil {
+		t.Fatal(results, err)
+	}
+
+	var file bytes.Buffer
+	if err := Write(t.Context(), s, origin, consent.NewestRules, &file); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
+}
+
+// newBackupDir creates backups without a mark, as the last release does.
+func newBackupDir(t *testing.T, count int) *backupDir {
+	t.Helper()
+	d := &backupDir{t: t, path: t.TempDir(), file: compress(t, makeBackup(t, 500))}
+
+	for age := count; age > 0; age-- {
+		at := time.Now().UTC().Add(-time.Duration(age) * time.Hour)
+		name := d.scheduler(0).prefix() + at.Format(backupTimeFormat) + backupSuffix
+		d.write(name, d.file)
+		d.names = append(d.names, name)
+	}
+	return d
+}
+
+// scheduler returns the scheduler of a new process.
+func (d *backupDir) scheduler(keep int) *Scheduler {
+	return NewScheduler(SchedulerOptions{
+		Dir: d.path, Keep: keep, Replica: d, Warnings: new(warning.Set),
+		Logger: slog.New(slog.DiscardHandler),
+	})
+}
+
+func (d *backupDir) write(name string, content []byte) {
+	d.t.Helper()
+	if err := os.WriteFile(filepath.Join(d.path, name), content, 0o600); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+func (d *backupDir) verifyAll() {
+	d.t.Helper()
+	for _, name := range d.names {
+		if state, err := d.scheduler(0).verify(d.t.Context(), name); state != backupVerified {
+			d.t.Fatalf("%s has the state %d: %v", name, state, err)
+		}
+	}
+}
+
+// deleteOld runs after the newest backup was made. It returns the number of reads from files.
+func (d *backupDir) deleteOld(s *Scheduler) (reads int) {
+	d.t.Helper()
+	ctx := &countingContext{Context: d.t.Context()}
+	files := len(fileNames(d.t, d.path))
+	if _, err := s.deleteOld(ctx, d.names[len(d.names)-1]); err != nil {
+		d.t.Fatal(err)
+	}
+	return ctx.calls - (files - 1) // the context is also asked once for each other file
+}
+
+// wantLeft compares the directory with some of d.names.
+func (d *backupDir) wantLeft(indexes ...int) {
+	d.t.Helper()
+	var want []string
+	for _, i := range indexes {
+		want = append(want, d.names[i])
+	}
+	if got := fileNames(d.t, d.path); !slices.Equal(got, want) {
+		d.t.Errorf("the files %q are left, want %q", got, want)
+	}
+}
+
+// countingContext counts the calls of Err, one of which precedes each read from a backup.
+type countingContext struct {
+	context.Context
+	calls int
+}
+
+func (c *countingContext) Err() error {
+	c.calls++
+	return c.Context.Err()
+}
+
+func TestVerifiedBackupsAreNotReadAgain(t *testing.T) {
+	t.Parallel()
+	d := newBackupDir(t, 5)
+	d.verifyAll()
+	if reads := d.deleteOld(d.scheduler(3)); reads != 0 {
+		t.Errorf("%d reads after a restart", reads)
+	}
+	d.wantLeft(2, 3, 4)
+}
+
+// TestUnmarkedBackups: of the files of the last release, most are judged by one read of the header.
+func TestUnmarkedBackups(t *testing.T) {
+	t.Parallel()
+	d := newBackupDir(t, 30)
+	const readsOfFile = 3
+	if reads := d.deleteOld(d.scheduler(3)); reads > 29+readsPerBackup*readsOfFile {
+		t.Errorf("%d reads of 29 files", reads)
+	}
+	d.wantLeft(27, 28, 29)
+}
+
+// TestChangedBackupsDoNotCount damages more verified backups than are read at once, behind their
+// headers. None of them takes the place of an intact backup.
+func TestChangedBackupsDoNotCount(t *testing.T) {
+	t.Parallel()
+	d := newBackupDir(t, 9)
+	d.verifyAll()
+	flipped := bytes.Clone(d.file)
+	flipped[len(flipped)/2] ^= 1
+	for i, content := range [][]byte{flipped, d.file[:len(d.file)-1], flipped, flipped, flipped} {
+		d.write(d.names[3+i], content)
+	}
+
+	s := d.scheduler(3)
+	for range 4 {
+		d.deleteOld(s)
+		d.wantLeft(1, 2, 3, 4, 5, 6, 7, 8)
+	}
+}
+
+// TestFullVolume writes backups to a volume with room for some files.
+func TestFullVolume(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		room    int
+		damaged []int
+		left    []int
+		isFull  bool
+	}{
+		"enough room":  {room: 6, left: []int{0, 1, 2, 3, 4}},
+		"one too many": {room: 5, left: []int{1, 2, 3, 4}},
+		"room for two": {room: 2, left: []int{4}},
+		"room for one": {room: 1, left: []int{4}, isFull: true},
+		"the newest are damaged": {
+			room: 1, damaged: []int{3, 4}, left: []int{2, 3, 4}, isFull: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newBackupDir(t, 5)
+			for _, i := range tt.damaged {
+				d.write(d.names[i], d.file[:len(d.file)-1])
+			}
+
+			err := d.scheduler(5).writeWithRoom(t.Context(), time.Now(), func() error {
+				if len(fileNames(t, d.path)) >= tt.room {
+					return &os.PathError{Op: "write", Err: syscall.ENOSPC}
+				}
+				return nil
+			})
+			if errors.Is(err, syscall.ENOSPC) != tt.isFull {
+				t.Errorf("the backup has returned %v", err)
+			}
+			d.wantLeft(tt.left...)
+		})
+	}
+}
+
+// TestUnfinishedFileMakesRoomFirst: a former leader has left it in a shared directory.
+func TestUnfinishedFileMakesRoomFirst(t *testing.T) {
+	t.Parallel()
+	d := newBackupDir(t, 2)
+	s := d.scheduler(2)
+	d.write(s.prefix()+"dead"+partSuffix, d.file)
+	if _, err := s.makeRoom(t.Context(), time.Now(), 1); err != nil {
+		t.Fatal(err)
+	}
+	d.wantLeft(0, 1)
+}
+
+func TestShortageWarning(t *testing.T) {
+	t.Parallel()
+	const small, huge = 1, 1 << 55
+	d := newBackupDir(t, 0)
+	s := d.scheduler(72)
+	s.reportShortage(1, huge) // a new cluster has few backups
+	wantWarning(t, s)
+
+	s.isShortOfSpace = true
+	s.reportShortage(10, huge)
+	wantWarning(t, s, "keeps only 10 of 72 backups", "--backup-keep")
+	s.reportShortage(10, small) // the volume has room again
+	wantWarning(t, s)
+}
+
+// TestBackupFileKeepsTheWritersError: a full volume isn't mistaken for a damaged backup.
+func TestBackupFileKeepsTheWritersError(t *testing.T) {
+	d := newBackupDir(t, 0)
+	path := filepath.Join(d.path, "backup")
+	_, err := WriteFile(t.Context(), nil, path, path+partSuffix, func(w io.Writer) error {
+		_, err := io.CopyN(w, Uncompress(bytes.NewReader(d.file)), 2*firstBlockBytes)
+		return errors.Join(err, syscall.ENOSPC)
+	})
+	if !isVolumeFull(err) {
+		t.Errorf("%v, want %v", err, syscall.ENOSPC)
+	}
+}
+
+// deletingContext deletes a file as soon as a backup is read.
+type deletingContext struct {
+	context.Context
+	path string
+}
+
+func (c deletingContext) Err() error {
+	if err := os.RemoveAll(c.path); err != nil {
+		return err
+	}
+	return c.Context.Err()
+}
+
+// TestOldBackupVanishes deletes a backup after the directory was listed, as another leader or an
+// operator may. That is no failure, and the file isn't among those that are kept.
+func TestOldBackupVanishes(t *testing.T) {
+	t.Parallel()
+	d := newBackupDir(t, 5)
+	d.verifyAll()
+
+	ctx := deletingContext{t.Context(), filepath.Join(d.path, d.names[2])}
+	if _, err := d.scheduler(3).deleteOld(ctx, d.names[4]); err != nil {
+		t.Error(err)
+	}
+	d.wantLeft(1, 3, 4)
+}

@@ -1,0 +1,313 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/internal/pacer"
+)
+
+const (
+	backupPrefix     = "consentd-"
+	backupSuffix     = ".backup"
+	partSuffix       = ".part"
+	backupTimeFormat = "20060102T150405Z"
+
+	backupPoll     = time.Minute // the longest time between two looks at the directory
+	maxBackupPause = time.Hour   // the longest time between two attempts that fail
+
+	// maxBackupDoublings limits how often failures double the pause, so that it can't overflow.
+	maxBackupDoublings = 8
+)
+
+// Scheduler makes backups at an interval. At most one replica leads, so the leader makes the
+// backups, and stops when it loses its leadership. The next leader finds out from the names of the
+// files whether its directory lacks a backup.
+type Scheduler struct {
+	dir     string
+	every   time.Duration
+	keep    int
+	dataDir string
+
+	replica  Replica
+	leader   *election.Tracker
+	pacer    *pacer.Pacer
+	warnings *warning.Set
+	log      *slog.Logger
+
+	// checked holds what this process has found out about the files without a mark, by name.
+	checked map[string]checkedBackup
+	// isShortOfSpace is true from a full volume until it has room for all backups to keep.
+	isShortOfSpace bool
+
+	// hangTimer calls warnHang after a minute in which a check has made no progress.
+	hangTimer *time.Timer
+}
+
+// Replica is the replica of a Scheduler.
+type Replica interface {
+	// ID returns the node id.
+	ID() string
+	// ClusterID returns the id of the cluster.
+	ClusterID() string
+	// ClusterTime returns the local time, or the nearest time that most clocks allow.
+	ClusterTime() time.Time
+	// WriteBackup writes a backup with all writes that were acknowledged before the call.
+	WriteBackup(ctx context.Context, madeAt time.Time, w io.Writer) error
+	// NoteBackup is called after each complete backup.
+	NoteBackup(madeAt time.Time)
+}
+
+// SchedulerOptions configure a Scheduler.
+type SchedulerOptions struct {
+	Dir     string        // the directory of the backups
+	Every   time.Duration // the time between two backups
+	Keep    int           // the number of backups to keep
+	DataDir string        // the replica's data directory, which should be on another disk
+
+	Replica  Replica
+	Leader   *election.Tracker
+	Pacer    *pacer.Pacer
+	Warnings *warning.Set
+	Logger   *slog.Logger
+}
+
+// NewScheduler returns a Scheduler that makes no backup before Run.
+func NewScheduler(o SchedulerOptions) *Scheduler {
+	return &Scheduler{
+		dir: o.Dir, every: o.Every, keep: o.Keep, dataDir: o.DataDir,
+		replica: o.Replica, leader: o.Leader, pacer: o.Pacer, warnings: o.Warnings, log: o.Logger,
+	}
+}
+
+// warnHang reports a system call that hangs. Such a call returns no error, and can't be canceled,
+// so only a timer notices it.
+func (s *Scheduler) warnHang() {
+	s.warn("no progress for a minute", "check the disk or mount of the directory")
+}
+
+// warn adds a failure to the log and to the status of the cluster.
+func (s *Scheduler) warn(failure, hint string, more ...any) {
+	s.log.Error("scheduled backup failed",
+		append([]any{"directory", s.dir, "error", failure, "hint", hint}, more...)...)
+	s.warnings.Show("backup",
+		fmt.Sprintf("scheduled backup to %s failed: %s: %s", s.dir, failure, hint))
+}
+
+// progressContext restarts a timer before each read and write of a backup, which call Err.
+type progressContext struct {
+	context.Context
+	hangTimer *time.Timer
+}
+
+func (c progressContext) Err() error {
+	// After the end of the context the check may be over, and its timer has to stay stopped.
+	if err := c.Context.Err(); err != nil {
+		return err
+	}
+	c.hangTimer.Reset(backupPoll)
+	return nil
+}
+
+// Run makes the backups that are due, until the context ends.
+func (s *Scheduler) Run(ctx context.Context) {
+	failures := 0 // in a row
+	diskCompared := false
+	for {
+		epoch := s.leader.Current()
+		s.hangTimer = time.AfterFunc(backupPoll, s.warnHang)
+		untilDue, err := s.check(ctx, epoch)
+		s.hangTimer.Stop()
+		if ctx.Err() != nil {
+			return
+		}
+
+		// After a failure, leaderChanged stays nil. An election doesn't fix this replica's
+		// directory, so it doesn't end the pause.
+		var pause time.Duration
+		var leaderChanged <-chan struct{}
+		if err == nil {
+			failures = 0
+			pause = min(untilDue, backupPoll)
+			leaderChanged = epoch.Ended().Done()
+
+			// The first success shows that the directory exists.
+			if !diskCompared {
+				s.warnIfSameDisk()
+				diskCompared = true
+			}
+			s.warnings.End("backup")
+		} else {
+			pause = min(backupPoll<<failures, maxBackupPause, s.every)
+			failures = min(failures+1, maxBackupDoublings)
+			s.warn(err.Error(), backupRemedy(err), "retry_in", pause)
+		}
+
+		select {
+		case <-time.After(pause):
+		case <-leaderChanged:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *Scheduler) warnIfSameDisk() {
+	if isSameDisk(s.dir, s.dataDir) {
+		s.log.Warn("backups are on the same disk as the data, and would be lost with it",
+			"directory", s.dir, "hint", "use another disk, or copy the backups elsewhere")
+	}
+}
+
+// backupRemedy returns the advice for the operator after a failed backup.
+func backupRemedy(err error) string {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "create the directory, or mount it"
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		return "let the user of this process write there. In a systemd unit, add the directory " +
+			"to ReadWritePaths"
+	case isVolumeFull(err):
+		return "free some space there, or enlarge the volume: it needs room for two backups"
+	default:
+		return "look at 'consentd cluster status', and at the disk of the directory"
+	}
+}
+
+// check makes a backup if this replica leads and a backup is due. Other replicas only find out
+// whether they could write to the directory, so that a problem shows before they lead. It returns
+// the time until the next backup.
+func (s *Scheduler) check(
+	ctx context.Context, epoch *election.Epoch,
+) (untilDue time.Duration, err error) {
+	part := filepath.Join(s.dir, s.prefix()+s.replica.ID()+partSuffix)
+	if epoch.Local() == nil {
+		s.warnings.End(shortageTopic) // only the leader keeps it current
+		file, err := createPart(part)
+		if err != nil {
+			return 0, err
+		}
+		return s.every, errors.Join(file.Close(), os.Remove(part))
+	}
+
+	names, err := s.list()
+	if err != nil {
+		return 0, err
+	}
+	now := s.replica.ClusterTime()
+	if wait := s.timeUntilDue(names, now); wait > 0 {
+		return wait, nil
+	}
+	return s.backUp(ctx, epoch, now, part)
+}
+
+// timeUntilDue returns the time until the next backup, or 0 if it is due. names lists the
+// existing backups, the oldest first.
+func (s *Scheduler) timeUntilDue(names []string, now time.Time) time.Duration {
+	for _, name := range slices.Backward(names) {
+		age := now.Sub(s.timeOf(name))
+
+		// A backup from the future was named by a wrong clock, and must not delay the next one.
+		// The tolerance is for the clock of an earlier leader, which may be a little ahead.
+		if age > -backupPoll {
+			return max(s.every-age, 0)
+		}
+	}
+	return 0
+}
+
+// backUp makes a backup by way of the temporary file part, and deletes old backups. It gives up
+// when the epoch ends. It returns the time until the next backup.
+func (s *Scheduler) backUp(
+	ctx context.Context, epoch *election.Epoch, now time.Time, part string,
+) (untilDue time.Duration, err error) {
+	ctx, cancel := epoch.Limit(ctx)
+	defer cancel()
+	ctx = progressContext{ctx, s.hangTimer}
+
+	name := s.prefix() + now.Format(backupTimeFormat) + backupSuffix
+	path := filepath.Join(s.dir, name)
+	var info *Info
+	err = s.writeWithRoom(ctx, now, func() (err error) {
+		info, err = WriteFile(ctx, s.pacer, path, part, func(w io.Writer) error {
+			return s.replica.WriteBackup(ctx, now, w)
+		})
+		return err
+	})
+	switch {
+	case err != nil && epoch.Ended().Err() != nil:
+		return 0, nil // the next leader makes the backup
+	case err != nil:
+		return 0, err
+	}
+	s.replica.NoteBackup(now)
+	s.log.Info("backup made", "file", path, "bytes", info.Bytes, "subjects", info.Contents.Subjects)
+
+	// WriteFile has verified the file, so no process needs to read it again.
+	file, err := os.Stat(path)
+	if err != nil {
+		return 0, err
+	}
+	s.markVerified(file)
+
+	kept, err := s.deleteOld(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	s.reportShortage(kept, info.Bytes)
+	return s.every, nil
+}
+
+// prefix begins the names of this cluster's backups. Several clusters may share a directory.
+func (s *Scheduler) prefix() string {
+	id := s.replica.ClusterID()
+	return backupPrefix + id[:min(8, len(id))] + "-"
+}
+
+// list returns the names that a schedule of this cluster gives to its backups, the oldest first.
+func (s *Scheduler) list() (names []string, err error) {
+	entries, err := os.ReadDir(s.dir)
+	for _, entry := range entries {
+		if entry.Type().IsRegular() && !s.timeOf(entry.Name()).IsZero() {
+			names = append(names, entry.Name())
+		}
+	}
+	return names, err
+}
+
+// timeOf returns the time in the name of a backup, or the zero time for another name.
+func (s *Scheduler) timeOf(name string) time.Time {
+	text, isOwn := strings.CutPrefix(name, s.prefix())
+	text, isBackup := strings.CutSuffix(text, backupSuffix)
+	at, err := time.Parse(backupTimeFormat, text)
+	if !isOwn || !isBackup || err != nil {
+		return time.Time{}
+	}
+	return at
+}
+
+// isSameDisk reports whether two directories are on one file system. It returns false if the
+// operating system doesn't tell.
+func isSameDisk(a, b string) bool {
+	first, firstErr := vfs.Default.Stat(a)
+	second, secondErr := vfs.Default.Stat(b)
+	if firstErr != nil || secondErr != nil {
+		return false
+	}
+
+	isKnown := first.DeviceID() != vfs.DeviceID{}
+	return isKnown && first.DeviceID() == second.DeviceID()
+}

@@ -1,0 +1,208 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/peernet"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+// AddressKeeper keeps this replica's address in the cluster's configuration up to date. It
+// registers the replica again while the configuration has another address, or while the leader is
+// silent, because the leader may be sending to an old address. This is also how a removed replica
+// learns of its removal: Raft doesn't notify it, and its leader just falls silent.
+//
+// If a majority of the members change their addresses at once, the configuration leads to none of
+// them, and no leader can be elected that would update it. So a replica that hears of no leader
+// looks the members up at Options.Join, and reaches them by id.
+type AddressKeeper struct {
+	bootstrap  *Bootstrapper
+	member     Member
+	raft       *raft.Raft
+	mux        *peernet.Mux
+	maxSilence time.Duration // see maxSilentElections
+	waitLog    waitLogger
+	startedAt  time.Time
+
+	// unknownAnswers counts the ErrUnknownMember answers since the last contact with the cluster.
+	unknownAnswers int
+}
+
+const (
+	// maxSilentElections is the number of election timeouts without a message from the leader,
+	// after which the leader may be using an old address.
+	maxSilentElections = 8
+
+	// maxUnknownAnswers is the number of ErrUnknownMember answers that prove a removal. The first
+	// answer may come from a leader that has just lost its leadership, and doesn't know of its
+	// successor's changes. By the time of the second answer such a leader has stepped down.
+	maxUnknownAnswers = 2
+)
+
+// Member is the running replica of an AddressKeeper.
+type Member interface {
+	// Servers returns the members in Raft's latest configuration.
+	Servers() []raft.Server
+	// ConfirmStart returns an error if this replica's data is a copy.
+	ConfirmStart(context.Context) error
+	// ChangeMembership makes a change while this replica leads.
+	ChangeMembership(context.Context, *peerv1.ChangeMembershipRequest) error
+}
+
+// NewAddressKeeper returns the AddressKeeper of a replica whose Raft has just started.
+func (b *Bootstrapper) NewAddressKeeper(
+	member Member, r *raft.Raft, mux *peernet.Mux, electionTimeout time.Duration,
+) *AddressKeeper {
+	return &AddressKeeper{
+		bootstrap: b, member: member, raft: r, mux: mux,
+		maxSilence: maxSilentElections * electionTimeout,
+		waitLog:    waitLogger{log: b.log}, startedAt: time.Now(),
+	}
+}
+
+// Check registers this replica again if necessary, and stops it if it was removed. Raft's state
+// shows no removal, not even of a leader: ShutdownOnRemove is off.
+func (k *AddressKeeper) Check(ctx context.Context) {
+	b := k.bootstrap
+
+	if !k.needsRegistration() {
+		k.unknownAnswers = 0
+		k.waitLog.endWait()
+		return
+	}
+
+	// A copy of a member's data must not take over the address of its original.
+	if err := k.member.ConfirmStart(ctx); err != nil {
+		b.failStop.Report(err)
+		return
+	}
+
+	err := k.register(ctx)
+	switch {
+	case errors.Is(err, consent.ErrUnknownMember):
+		k.unknownAnswers++
+		if k.unknownAnswers == maxUnknownAnswers {
+			b.failStop.Report(k.removedError())
+		}
+	case err != nil && ctx.Err() == nil:
+		k.logWait(err)
+	default:
+		k.unknownAnswers = 0
+	}
+}
+
+// needsRegistration reports whether the leader may have a wrong address of this replica.
+func (k *AddressKeeper) needsRegistration() bool {
+	b := k.bootstrap
+	self, _ := raftconf.Split(k.member.Servers(), b.dir.NodeID())
+	// A replica that has just started has had no contact yet, so its silence begins at the start.
+	silence := min(time.Since(k.raft.LastContact()), time.Since(k.startedAt))
+
+	switch {
+	case self.ID != "" && self.Address != b.options.Address:
+		// The zero entry has no address to compare. A replica that the configuration lacks has yet
+		// to receive it, or was removed, and only the silence shows a removal.
+		return true
+	case k.raft.State() == raft.Leader:
+		// A leader gets no heartbeats, so the silence means nothing.
+		return false
+	default:
+		return silence >= k.maxSilence
+	}
+}
+
+// logWait logs the reason why this replica waits, after a registration has failed.
+func (k *AddressKeeper) logWait(cause error) {
+	binding := k.bootstrap.dir.Binding()
+
+	var reason string
+	var fields []any
+	switch {
+	case binding.Founder != "":
+		reason = "waiting for a replica to create the cluster"
+		fields = []any{
+			"replica", binding.Founder,
+			"hint", "if it is lost, empty the data directories of all replicas, and start again",
+		}
+	case binding.State == datadir.StateJoining:
+		reason = "waiting for the cluster's leader"
+	default:
+		reason = "looking for the cluster's leader"
+	}
+	k.waitLog.waiting(reason, append(fields, "cluster", binding.ClusterID, "error", cause)...)
+}
+
+func (k *AddressKeeper) removedError() error {
+	b := k.bootstrap
+	return fmt.Errorf("%w: cluster %s has no replica %s, or removed it. To add it again, start "+
+		"it with an empty data directory", membership.ErrRemoved, b.dir.Binding().ClusterID,
+		b.dir.NodeID())
+}
+
+// register makes the leader check that the configuration contains this replica with its address. It
+// tries the other members in this replica's configuration, one of which may lead. Then it tries the
+// members that answer at the addresses in Options.Join.
+func (k *AddressKeeper) register(ctx context.Context) error {
+	b := k.bootstrap
+	const isBound = true // the replica has its data, and isn't asking to be added as a new member
+	address := string(b.options.Address)
+	change := membership.AddRequest(b.dir.NodeID(), address, b.options.Learner, isBound,
+		b.options.Instance)
+	if k.raft.State() == raft.Leader {
+		return k.member.ChangeMembership(ctx, change)
+	}
+
+	err := errors.New("no other replica is known")
+	_, others := raftconf.Split(k.member.Servers(), b.dir.NodeID())
+	for _, other := range others {
+		memberCtx, cancel := context.WithTimeout(ctx, DiscoveryTimeout)
+		err = b.peers.ChangeMembership(memberCtx, raftconf.PeerOf(other), change)
+		cancel()
+
+		// Only a leader accepts the change, or knows that there is no such member. After any other
+		// error, the next member may be the leader.
+		isLeadersAnswer := err == nil || errors.Is(err, consent.ErrUnknownMember)
+		if isLeadersAnswer {
+			return err
+		}
+	}
+
+	if len(b.options.Join) == 0 {
+		return err
+	}
+	return k.registerAtJoinAddresses(ctx)
+}
+
+// registerAtJoinAddresses registers this replica through the members of its cluster that answer at
+// the addresses in Options.Join.
+func (k *AddressKeeper) registerAtJoinAddresses(ctx context.Context) error {
+	b := k.bootstrap
+	seen, err := b.discover(ctx, b.options.Join)
+	if err != nil {
+		return err
+	}
+	clusterID := b.dir.Binding().ClusterID
+	members := ofCluster(seen.inState(peerv1.NodeState_NODE_STATE_MEMBER), clusterID)
+	if len(members) == 0 {
+		return fmt.Errorf("no member of the cluster answers%s", seen.probeErrors())
+	}
+
+	// These members may have moved too. Raft needs their new addresses to elect a leader, and only
+	// a leader can update the configuration.
+	for _, listed := range k.member.Servers() {
+		for _, found := range members {
+			if id := found.GetNodeId(); id == string(listed.ID) {
+				k.mux.Redirect(id, string(listed.Address), found.GetAddress())
+			}
+		}
+	}
+	return b.registerVia(ctx, members, clusterID)
+}

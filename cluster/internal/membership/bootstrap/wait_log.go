@@ -1,0 +1,43 @@
+package bootstrap
+
+import (
+	"context"
+	"log/slog"
+	"time"
+)
+
+const (
+	waitLogInterval = 3 * time.Second // the time between two messages about a wait
+	// waitWarnAfter is when a wait is logged as a warning, because it may need an operator.
+	waitWarnAfter = 30 * time.Second
+)
+
+// waitLogger logs the reason why a replica waits, first at once and then at intervals.
+type waitLogger struct {
+	log      *slog.Logger
+	since    time.Time // start of the wait; zero while there is none
+	loggedAt time.Time
+}
+
+// waiting logs the reason for a wait, at most once per waitLogInterval.
+func (l *waitLogger) waiting(reason string, fields ...any) {
+	now := time.Now()
+	if l.since.IsZero() {
+		l.since = now
+	}
+
+	if now.Sub(l.loggedAt) < waitLogInterval {
+		return
+	}
+	l.loggedAt = now
+
+	level := slog.LevelInfo
+	if waited := now.Sub(l.since); waited >= waitWarnAfter {
+		level = slog.LevelWarn
+		fields = append(fields, "waited", waited.Round(time.Second))
+	}
+	l.log.Log(context.Background(), level, reason, fields...)
+}
+
+// endWait makes the next call of waiting begin a new wait.
+func (l *waitLogger) endWait() { l.since = time.Time{} }

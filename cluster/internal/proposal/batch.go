@@ -1,0 +1,351 @@
+package proposal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// Limits of batching. A batch of commands is one log entry on the leader, and one Propose call on
+// other replicas. The last command of a batch may exceed maxBatchBytes. Two entries are in flight,
+// because with one the disk would be idle while the entry is applied. More make the batches smaller
+// and the writes no faster: with 256 writers, an entry carries 129 writes with one in flight, 80
+// with two, 69 with three and 59 with four.
+const (
+	maxBatchBytes      = 1 << 20
+	maxBatchCommands   = 4096
+	maxInflightEntries = 2 // one entry is synced to disk while the next entry fills
+	maxInflightCalls   = 2
+	maxQueuedBytes     = 64 << 20
+)
+
+// batcher sends commands in batches, where single commands would be expensive: in entries of the
+// log, and in calls to the leader.
+//
+// A batch costs about the same whatever its size, so all waiting commands share a batch. No command
+// is delayed to fill a batch: the first command is sent alone, and the commands that arrive
+// meanwhile form the next batch. With few batches in flight at a time, batches fill up by
+// themselves, the more the slower they are.
+//
+// Each command gets exactly one result, and an uncertain outcome is never reported as certain:
+// ErrNotWritten is only returned for a command that wasn't submitted.
+type batcher struct {
+	// submit starts a batch, and returns a function that waits for the result of each command.
+	// Batches are submitted one after the other.
+	submit func(batch []*Pending) (wait func() ([]store.Result, error))
+	// throttle waits until a batch may be submitted. It is called before the batch is collected.
+	throttle func()
+
+	queue       chan *Pending
+	queuedBytes atomic.Int64
+	slots       chan struct{}  // has an element for each batch in flight
+	inflight    sync.WaitGroup // counts the same batches, so that run can wait for all
+
+	mu     sync.RWMutex // held for reading while adding to queue
+	closed bool
+
+	batches, commands atomic.Uint64 // the numbers submitted so far
+}
+
+// Pending is a queued command, whose result the sender has yet to wait for.
+type Pending struct {
+	ctx     context.Context
+	encoded []byte
+	command *store.Command    // nil unless the command is forwarded
+	release func()            // called once the command has its result, or is dropped
+	state   atomic.Int32      // commandQueued, commandSubmitted or commandAbandoned
+	done    chan store.Result // has room for the result
+
+	steps  *steps.Recorder // nil unless the command is traced
+	queued time.Time       // zero unless the command is traced
+}
+
+// A command is queued until it is either submitted, or abandoned by its sender. Both sides swap the
+// state atomically, so an abandoned command is never submitted.
+const (
+	commandQueued int32 = iota
+	commandSubmitted
+	commandAbandoned
+)
+
+func newBatcher(maxQueued, maxInflight int) *batcher {
+	return &batcher{
+		throttle: func() {},
+		queue:    make(chan *Pending, maxQueued),
+		slots:    make(chan struct{}, maxInflight),
+	}
+}
+
+// do queues a command, and waits for its result.
+func (b *batcher) do(
+	ctx context.Context, encoded []byte, command *store.Command,
+) (store.Result, error) {
+	pending, err := b.enqueue(ctx, encoded, command, func() {})
+	if err != nil {
+		return store.Result{}, err
+	}
+	return pending.Wait(nil)
+}
+
+// enqueue queues a command without waiting. It returns consent.ErrOverloaded if the queue is full.
+// The batcher calls release later, unless enqueue returns an error.
+func (b *batcher) enqueue(
+	ctx context.Context, encoded []byte, command *store.Command, release func(),
+) (*Pending, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, outcome.NotWritten(err)
+	}
+
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	if b.closed {
+		return nil, outcome.NotWritten(consent.ErrNotReady)
+	}
+
+	pending := &Pending{
+		ctx:     ctx,
+		encoded: encoded,
+		command: command,
+		release: release,
+		done:    make(chan store.Result, 1),
+		steps:   steps.Of(ctx),
+	}
+	if pending.steps != nil {
+		pending.queued = time.Now()
+	}
+
+	// The queue is limited in bytes, and in commands by the capacity of its channel.
+	size := int64(len(encoded))
+	queuedBytes := b.queuedBytes.Add(size)
+	if queuedBytes <= maxQueuedBytes {
+		select {
+		case b.queue <- pending:
+			return pending, nil
+		default:
+		}
+	}
+	b.queuedBytes.Add(-size)
+	return nil, consent.ErrOverloaded
+}
+
+// lastResults is how long a command waits for its result after this replica has stopped leading.
+// Raft answers all commands at once then, unless it still waits for the disk.
+const lastResults = 100 * time.Millisecond
+
+// Wait returns the command's result. It gives up when the context ends, or lastResults after
+// leadershipEnded is closed. leadershipEnded may be nil.
+func (c *Pending) Wait(leadershipEnded <-chan struct{}) (store.Result, error) {
+	select {
+	case result := <-c.done:
+		return result, result.Err
+	case <-c.ctx.Done():
+		return c.giveUp(c.ctx.Err())
+	case <-leadershipEnded:
+	}
+
+	select {
+	case result := <-c.done:
+		return result, result.Err
+	case <-time.After(lastResults):
+		return c.giveUp(election.ErrNotLeading)
+	}
+}
+
+// giveUp ends the wait for a result. The error is ErrNotWritten for a command that is still queued,
+// and ErrOutcomeUnknown for a command that was submitted.
+func (c *Pending) giveUp(cause error) (store.Result, error) {
+	if c.state.CompareAndSwap(commandQueued, commandAbandoned) {
+		return store.Result{}, outcome.NotWritten(cause)
+	}
+
+	select {
+	case result := <-c.done:
+		// The result has arrived at the same moment.
+		return result, result.Err
+	default:
+		return store.Result{}, outcome.Unknown(cause)
+	}
+}
+
+// run submits batches until close and the end of the queue. It returns when all are complete.
+func (b *batcher) run() {
+	defer b.inflight.Wait()
+
+	for first := range b.queue {
+		// The commands that arrive during these two waits join the batch.
+		b.slots <- struct{}{}
+		b.throttle()
+
+		batch := b.collect(first)
+		if len(batch) == 0 {
+			// The senders of all commands have given up.
+			<-b.slots
+			continue
+		}
+
+		wait := b.submit(batch)
+		b.batches.Add(1)
+		b.commands.Add(uint64(len(batch)))
+
+		b.inflight.Go(func() {
+			results, err := wait()
+			deliverResults(batch, results, err)
+			<-b.slots
+		})
+	}
+}
+
+// deliverResults gives each command of a batch its result, or else the error of the whole batch.
+func deliverResults(batch []*Pending, results []store.Result, err error) {
+	for i, pending := range batch {
+		pending.release()
+		if err != nil {
+			pending.done <- store.Result{Err: err}
+		} else {
+			pending.done <- results[i]
+		}
+	}
+}
+
+// close refuses further commands, and lets run return.
+func (b *batcher) close() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.closed = true
+	close(b.queue)
+}
+
+// collect returns the first command and the commands queued after it, as many as fit in a batch. It
+// drops the commands whose senders have given up.
+func (b *batcher) collect(first *Pending) []*Pending {
+	var batch []*Pending
+	bytes := 0
+	for next := first; next != nil; next = b.poll() {
+		b.queuedBytes.Add(-int64(len(next.encoded)))
+		if !next.markSubmitted() {
+			next.release()
+			continue
+		}
+
+		batch = append(batch, next)
+		bytes += len(next.encoded)
+		if bytes >= maxBatchBytes || len(batch) >= maxBatchCommands {
+			break
+		}
+	}
+	return batch
+}
+
+// poll takes the next command from the queue without waiting. It returns nil if there is none.
+func (b *batcher) poll() *Pending {
+	select {
+	case next := <-b.queue: // nil once the queue is closed and empty
+		return next
+	default:
+		return nil
+	}
+}
+
+// markSubmitted takes a queued command for a batch. It returns false if the sender has given up.
+func (c *Pending) markSubmitted() bool {
+	return c.ctx.Err() == nil && c.state.CompareAndSwap(commandQueued, commandSubmitted)
+}
+
+// commandsOf returns the encoded commands of a batch.
+func commandsOf(batch []*Pending) [][]byte {
+	commands := make([][]byte, len(batch))
+	for i, pending := range batch {
+		commands[i] = pending.encoded
+	}
+	return commands
+}
+
+// proposer batches commands into log entries, each of which costs a disk sync on every replica.
+type proposer struct {
+	*batcher
+	apply      func(entry []byte) raft.ApplyFuture
+	entryClock *clock.EntryClock
+	progress   *Progress
+}
+
+func newProposer(
+	apply func([]byte) raft.ApplyFuture, entryClock *clock.EntryClock, maxWaiting int,
+) *proposer {
+	p := &proposer{
+		batcher:    newBatcher(maxWaiting, maxInflightEntries),
+		apply:      apply,
+		entryClock: entryClock,
+	}
+	p.submit = p.submitEntry
+	p.throttle = entryClock.WaitForClock
+	return p
+}
+
+// submitEntry passes a batch to Raft as one entry. Without a valid time there is no entry.
+func (p *proposer) submitEntry(batch []*Pending) (wait func() ([]store.Result, error)) {
+	times, err := p.entryClock.Next()
+	if err != nil {
+		return func() ([]store.Result, error) { return nil, outcome.NotWritten(err) }
+	}
+
+	trace := traceBatch(batch)
+	future := p.apply(times.Encode(commandsOf(batch)))
+
+	return func() ([]store.Result, error) {
+		results, err := waitResults(future, len(batch))
+		// A failed entry may have no index.
+		if err == nil && trace.isTraced() {
+			trace.addEntry(p.progress, future.Index())
+		}
+		return results, err
+	}
+}
+
+// waitResults waits until an entry is applied, and returns the results of its commands.
+func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) {
+	if err := future.Error(); err != nil {
+		return nil, classifyRaftError(err)
+	}
+
+	switch response := future.Response().(type) {
+	case []store.Result:
+		if len(response) != commands {
+			err := fmt.Errorf("%d results for %d commands", len(response), commands)
+			return nil, outcome.Unknown(err)
+		}
+		return response, nil
+	case error:
+		// The entry is in the log, but this replica has stopped before applying it.
+		return nil, outcome.Unknown(response)
+	default:
+		return nil, outcome.Unknown(fmt.Errorf("the state machine answered %T", response))
+	}
+}
+
+// classifyRaftError adds to Raft's error for an entry whether the entry may be in a log.
+func classifyRaftError(err error) error {
+	switch {
+	case errors.Is(err, raft.ErrNotLeader):
+		return outcome.NotWritten(election.ErrNotLeading)
+	case nodeerr.IsAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
+		// Raft returns these errors before it appends the entry.
+		return outcome.NotWritten(err)
+	default:
+		// The error is mostly ErrLeadershipLost or ErrRaftShutdown: another leader may have the
+		// entry or not. Raft returns ErrRaftShutdown both for entries that it never queued and for
+		// committed entries.
+		return outcome.Unknown(err)
+	}
+}

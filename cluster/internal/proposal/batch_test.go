@@ -1,0 +1,300 @@
+package proposal
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// entryFuture is the future of an entry that the test answers.
+type entryFuture struct {
+	entry    []byte
+	answered chan struct{}
+	response any
+	err      error
+}
+
+func newEntryFuture(entry []byte) *entryFuture {
+	return &entryFuture{entry: entry, answered: make(chan struct{})}
+}
+
+func (f *entryFuture) Error() error {
+	<-f.answered
+	return f.err
+}
+
+func (f *entryFuture) Response() any { return f.response }
+
+func (f *entryFuture) Index() uint64 { return 1 }
+
+func (f *entryFuture) answer(response any, err error) {
+	f.response, f.err = response, err
+	close(f.answered)
+}
+
+// startProposer runs a proposer. The test answers its entries.
+func startProposer(t *testing.T, maxWaiting int) (*proposer, <-chan *entryFuture) {
+	t.Helper()
+	futures := make(chan *entryFuture, 100)
+	apply := func(entry []byte) raft.ApplyFuture {
+		f := newEntryFuture(entry)
+		futures <- f
+		return f
+	}
+	clock := newTestEntryClock()
+	p := newProposer(apply, clock, maxWaiting)
+	ended := make(chan struct{})
+	go func() { p.run(); close(ended) }()
+	t.Cleanup(func() { p.close(); <-ended })
+	return p, futures
+}
+
+// policyCommand returns a command of about this many bytes.
+func policyCommand(bytes int) []byte {
+	return store.EncodeCommand(store.Command{
+		Policy: &store.PolicyCommand{Tenant: "shop", Document: make([]byte, bytes)},
+	})
+}
+
+// waitIdle gives the proposer time to wait for its clock, and waits until all goroutines are
+// blocked.
+func waitIdle() {
+	<-time.After(10 * time.Millisecond)
+	synctest.Wait()
+}
+
+func TestQueuedCommandsShareTheNextEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, futures := startProposer(t, 1000)
+		propose := func() { p.do(t.Context(), policyCommand(1), nil) }
+		for range maxInflightEntries {
+			go propose()
+			waitIdle()
+		}
+		for range 100 { // while the disk is busy with the earlier writes
+			go propose()
+		}
+		waitIdle()
+		if got := p.batches.Load(); got != maxInflightEntries {
+			t.Fatalf("%d entries are on their way, want %d", got, maxInflightEntries)
+		}
+		for range maxInflightEntries {
+			(<-futures).answer(make([]store.Result, 1), nil)
+		}
+		waitIdle()
+		(<-futures).answer(make([]store.Result, 100), nil)
+		waitIdle()
+		entries, commands := p.batches.Load(), p.commands.Load()
+		if entries != maxInflightEntries+1 || commands != maxInflightEntries+100 {
+			t.Errorf("%d commands went in %d entries, want %d in %d", commands, entries,
+				maxInflightEntries+100, maxInflightEntries+1)
+		}
+	})
+}
+
+func TestEntriesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, futures := startProposer(t, 10_000)
+		var waiting sync.WaitGroup
+		done := make(chan struct{})
+		defer close(done)
+		go func() {
+			for {
+				select {
+				case f := <-futures:
+					f.answer(nil, raft.ErrLeadershipLost)
+				case <-done:
+					return
+				}
+			}
+		}()
+		for range 20 {
+			waiting.Go(func() { p.do(t.Context(), policyCommand(300_000), nil) })
+		}
+		waiting.Wait()
+		if entries := p.batches.Load(); entries < 20/4 {
+			t.Errorf("20 commands of 300 kB went in %d entries, but no entry may be much over "+
+				"1 MiB", entries)
+		}
+		if left := p.queuedBytes.Load(); left != 0 {
+			t.Errorf("%d bytes are accounted as waiting, and nothing waits", left)
+		}
+	})
+}
+
+func TestOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, futures := startProposer(t, 5)
+		outcomes := make(chan error, 100)
+		propose := func(bytes int) {
+			_, err := p.do(t.Context(), policyCommand(bytes), nil)
+			outcomes <- err
+		}
+		// the last one is taken from the queue, and waits for a slot
+		for range maxInflightEntries + 1 {
+			go propose(1)
+			waitIdle()
+		}
+		for range 5 {
+			go propose(1)
+		}
+		waitIdle()
+		propose(1)
+		if err := <-outcomes; !errors.Is(err, consent.ErrOverloaded) {
+			t.Errorf("with a full queue: %v", err)
+		}
+		for range maxInflightEntries {
+			(<-futures).answer(make([]store.Result, 1), nil)
+		}
+		waitIdle()
+		propose(maxQueuedBytes)
+		for range maxInflightEntries { // of the writes that were answered
+			<-outcomes
+		}
+		if err := <-outcomes; !errors.Is(err, consent.ErrOverloaded) {
+			t.Errorf("with too many bytes: %v", err)
+		}
+		(<-futures).answer(make([]store.Result, 6), nil)
+	})
+}
+
+func TestContextOfAProposal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, futures := startProposer(t, 100)
+		outcomes := make(chan error, 100)
+		propose := func(ctx context.Context) {
+			_, err := p.do(ctx, policyCommand(1), nil)
+			outcomes <- err
+		}
+		want := func(when string, wanted, cause error) {
+			t.Helper()
+			if err := <-outcomes; !errors.Is(err, wanted) || !errors.Is(err, cause) {
+				t.Errorf("%s: %v, want %v because of %v", when, err, wanted, cause)
+			}
+		}
+		gone, leave := context.WithCancel(t.Context())
+		leave()
+		propose(gone)
+		want("before waiting", consent.ErrNotWritten, context.Canceled)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		go propose(ctx)
+		waitIdle()
+		<-ctx.Done()
+		want("on its way", consent.ErrOutcomeUnknown, context.DeadlineExceeded)
+
+		for range maxInflightEntries - 1 {
+			go propose(t.Context())
+			waitIdle()
+		}
+		go propose(t.Context()) // taken from the queue, and waiting for a slot
+		waitIdle()
+		ctx, cancel = context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		go propose(ctx)
+		waitIdle()
+		<-ctx.Done()
+		want("in the queue", consent.ErrNotWritten, context.DeadlineExceeded)
+		for range maxInflightEntries {
+			(<-futures).answer(make([]store.Result, 1), nil)
+		}
+		waitIdle()
+		if got := p.commands.Load(); got != maxInflightEntries+1 {
+			t.Errorf("%d commands were proposed, want %d without the one that gave up",
+				got, maxInflightEntries+1)
+		}
+		(<-futures).answer(make([]store.Result, 1), nil)
+	})
+}
+
+func TestOutcomes(t *testing.T) {
+	disk := errors.New("disk")
+	tests := []struct {
+		name     string
+		response any
+		err      error
+		want     error
+	}{
+		{"applied", []store.Result{{Stamp: 5}}, nil, nil},
+		{"never was the leader", nil, raft.ErrNotLeader, consent.ErrNotWritten},
+		{
+			"leadership is being handed over", nil, raft.ErrLeadershipTransferInProgress,
+			consent.ErrNotWritten,
+		},
+		{"never started", nil, raft.ErrEnqueueTimeout, consent.ErrNotWritten},
+		{"leadership lost on the way", nil, raft.ErrLeadershipLost, consent.ErrOutcomeUnknown},
+		{"shut down on the way", nil, raft.ErrRaftShutdown, consent.ErrOutcomeUnknown},
+		{"aborted by a restore", nil, raft.ErrAbortedByRestore, consent.ErrOutcomeUnknown},
+		{"the log failed", nil, disk, consent.ErrOutcomeUnknown},
+		{"the state machine stopped", errors.New("stopped"), nil, consent.ErrOutcomeUnknown},
+		{"skipped by the state machine", []store.Result(nil), nil, consent.ErrOutcomeUnknown},
+		{"no answer at all", nil, nil, consent.ErrOutcomeUnknown},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			f := newEntryFuture(nil)
+			f.answer(tt.response, tt.err)
+			results, err := waitResults(f, 1)
+			if !errors.Is(err, tt.want) {
+				t.Errorf("%v, want %v", err, tt.want)
+			}
+			if err == nil && results[0].Stamp != 5 {
+				t.Errorf("results %+v", results)
+			}
+			if errors.Is(err, consent.ErrNotWritten) && errors.Is(err, consent.ErrOutcomeUnknown) {
+				t.Errorf("%v is both certain and unknown", err)
+			}
+		})
+	}
+}
+
+func TestProposerCloses(t *testing.T) {
+	futures := make(chan *entryFuture, 10)
+	clock := newTestEntryClock()
+	p := newProposer(func(entry []byte) raft.ApplyFuture {
+		f := newEntryFuture(entry)
+		f.answer(make([]store.Result, 1), nil)
+		futures <- f
+		return f
+	}, clock, 10)
+	outcome := make(chan error, 1)
+	go func() {
+		_, err := p.do(context.Background(), policyCommand(1), nil)
+		outcome <- err
+	}()
+	testwait.For(t, "the command to wait", func() bool { return len(p.queue) == 1 })
+	p.close()
+	if _, err := p.do(t.Context(), policyCommand(1), nil); !errors.Is(err, consent.ErrNotWritten) {
+		t.Errorf("after close: %v", err)
+	}
+	p.run() // the rest of the queue is still submitted
+	if err := <-outcome; err != nil {
+		t.Errorf("what waited: %v", err)
+	}
+}
+
+// loneClock is the clock of a single replica that has applied nothing.
+type loneClock struct{}
+
+func (loneClock) Time() time.Time { return time.Now() }
+
+func (loneClock) Agreed() bool { return false }
+
+func (loneClock) Slowest() time.Time { return time.Now() }
+
+func (loneClock) Head() *consent.Head { return new(consent.Head) }
+
+func newTestEntryClock() *clock.EntryClock {
+	return clock.NewEntryClock(loneClock{}, loneClock{}, "", slog.New(slog.DiscardHandler))
+}

@@ -1,0 +1,150 @@
+package proposal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+const (
+	// manyEvents is a number of events that no person causes in a day.
+	manyEvents = store.MaxUntestedEvents
+	// countedSubjects limits the memory for counting. With that many subjects, the subjects with
+	// less than fewEvents are forgotten.
+	countedSubjects = 1 << 16
+	fewEvents       = manyEvents / 10
+)
+
+// busySubjects counts events by subject, so that an unusual history is noticed before it is long.
+type busySubjects struct {
+	mu     sync.Mutex
+	events map[store.Key]int
+}
+
+// ClearWarnings removes the counts of events and all warnings of the last day. Lasting problems
+// renew their warnings.
+func (p *Pipeline) ClearWarnings(context.Context) {
+	p.busy.mu.Lock()
+	defer p.busy.mu.Unlock()
+	clear(p.busy.events)
+	p.warnings.Clear()
+}
+
+// countEvents counts the events of a write on the leader. It warns each time that a subject has got
+// another manyEvents.
+func (p *Pipeline) countEvents(ctx context.Context, write *store.WriteCommand) {
+	p.busy.mu.Lock()
+	defer p.busy.mu.Unlock()
+
+	counts := p.busy.events
+	if len(counts) >= countedSubjects {
+		maps.DeleteFunc(counts, func(_ store.Key, events int) bool { return events < fewEvents })
+	}
+
+	for i := range write.Events {
+		keyed := &write.Events[i]
+		counts[keyed.Key]++
+		if events := counts[keyed.Key]; events%manyEvents == 0 {
+			p.warnOfEvents(ctx, write.Tenant, keyed, events)
+		}
+	}
+}
+
+// warnOfEvents logs that one id has got very many events, and shows it in the cluster's status.
+func (p *Pipeline) warnOfEvents(
+	ctx context.Context, tenant string, newest *store.KeyedEvent, events int,
+) {
+	caller := describeCaller(ctx)
+	text := fmt.Sprintf("%s has recorded %d events of one id within a day, the newest of the kind "+
+		"%q. Look for a program that repeats itself. The id has the pseudonym %s",
+		caller, events, newest.Event.Kind, newest.Key)
+
+	p.warnings.Show(fmt.Sprintf("events of the pseudonym %s from %s", newest.Key, caller), text)
+	p.log.Warn("one id has very many events", "tenant", tenant, "hint", text)
+}
+
+func describeCaller(ctx context.Context) string {
+	return cmp.Or(consent.CallerOf(ctx), "an unnamed caller")
+}
+
+const (
+	// maxEventNames is the number of a tenant's names up to which events may add names. The rest of
+	// the 65,535 is reserved for policies. Writes in flight may take a little of the reserve.
+	maxEventNames = 1 << 15
+	// manyNames is more than a large policy needs.
+	manyNames = 10_000
+)
+
+// limitNames returns a write that leaves a reserve of names. Beyond maxEventNames, a blocking event
+// with a new name applies to everything, and other events with a new name are refused, as in a
+// tenant without any name left. Only the leader does this, before the write is in the log: replicas
+// of all versions get the same state from the same entry.
+//
+// The write may be nil. It is returned itself if nothing changes, and is never modified.
+func (p *Pipeline) limitNames(
+	ctx context.Context, write *store.WriteCommand,
+) (*store.WriteCommand, error) {
+	if write == nil {
+		return nil, nil
+	}
+
+	var known *consent.Names
+	if tenant := p.store.Head().Tenants[write.Tenant]; tenant != nil {
+		known = tenant.Names
+	}
+
+	names := known
+	limited := write
+	for i := range write.Events {
+		event := &write.Events[i].Event
+		if extended, fits := addEventNames(names, event.Scope); fits {
+			names = extended
+			continue
+		}
+		if !event.IsDenial() {
+			return nil, consent.ErrTooManyNames
+		}
+
+		// An opt-out must not get lost. With an empty scope, it applies to everything.
+		if limited == write {
+			limited = new(*write)
+			limited.Events = slices.Clone(write.Events)
+		}
+		limited.Events[i].Event.Scope = consent.Scope{}
+	}
+
+	// Only a write that adds a name, or would have, points to the caller that uses the names up.
+	hasNewNames := names != known || limited != write
+	if names.Len() >= manyNames && hasNewNames {
+		p.warnOfNames(ctx, write.Tenant, names.Len())
+	}
+	return limited, nil
+}
+
+// addEventNames adds the names of an event's scope to names. fits is false if that would use the
+// reserve. A scope without new names always fits, even if policies have used the reserve.
+func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent.Names, fits bool) {
+	extended, err := names.AddScope(scope)
+	if err != nil {
+		return nil, false
+	}
+	return extended, extended == names || extended.Len() <= maxEventNames
+}
+
+// warnOfNames shows in the cluster's status that events use up a tenant's names. It logs that only
+// if the status had no such warning.
+func (p *Pipeline) warnOfNames(ctx context.Context, tenant string, names int) {
+	text := fmt.Sprintf("tenant %s has %d names of permissions, purposes and channels, the newest "+
+		"from %s: have it send only names of the policy. From %d on, an opt-out with a new name "+
+		"applies to everything", tenant, names, describeCaller(ctx), maxEventNames)
+
+	if isNew := p.warnings.Show("names of "+tenant, text); isNew {
+		p.log.Warn("events use up the names of a tenant", "tenant", tenant, "hint", text)
+	}
+}

@@ -1,0 +1,132 @@
+// Package readonce stores a stream on disk until it has been read once. The stream is split into
+// segments, and each segment is removed as soon as it is read. So a stream that is copied elsewhere
+// on the same disk never takes its space twice.
+package readonce
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/durable"
+)
+
+// segmentBytes is the size of each segment but the last.
+const segmentBytes = 4 << 20
+
+// File is written to its end, and then read. It isn't safe for concurrent use. Its segments aren't
+// synced, and end with durable.TemporarySuffix, because they are useless after a crash.
+type File struct {
+	fs           vfs.FS
+	prefix       string
+	segmentBytes int64
+
+	size    int64 // the number of bytes written
+	created int   // the number of segments created
+	removed int   // the number of segments removed, from the first on
+
+	writing durable.Writer // has the last segment while that is open
+	reading vfs.File       // the first segment that isn't removed, or nil
+}
+
+// New returns an empty file whose segments have paths that begin with a prefix. The caller must
+// close it.
+func New(fs vfs.FS, prefix string) *File {
+	return &File{fs: fs, prefix: prefix, segmentBytes: segmentBytes}
+}
+
+// Size returns the number of bytes that were written.
+func (f *File) Size() int64 { return f.size }
+
+// Write implements io.Writer. It must not be called after Read.
+func (f *File) Write(p []byte) (written int, err error) {
+	for written < len(p) {
+		if f.size == int64(f.created)*f.segmentBytes {
+			if err := f.createSegment(); err != nil {
+				return written, err
+			}
+		}
+
+		room := int64(f.created)*f.segmentBytes - f.size
+		rest := p[written:]
+		n, err := f.writing.Write(rest[:min(room, int64(len(rest)))])
+		written += n
+		f.size += int64(n)
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+func (f *File) createSegment() error {
+	if err := closeFile(&f.writing.File); err != nil {
+		return err
+	}
+
+	file, err := f.fs.Create(f.path(f.created), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	f.writing.File = file
+	f.created++
+	return nil
+}
+
+// Read implements io.Reader.
+func (f *File) Read(p []byte) (int, error) {
+	if err := closeFile(&f.writing.File); err != nil {
+		return 0, err
+	}
+
+	for f.removed < f.created {
+		if f.reading == nil {
+			file, err := f.fs.Open(f.path(f.removed))
+			if err != nil {
+				return 0, err
+			}
+			f.reading = file
+		}
+
+		n, err := f.reading.Read(p)
+		if !errors.Is(err, io.EOF) {
+			return n, err
+		}
+		if err := f.removeSegment(); err != nil || n > 0 {
+			return n, err
+		}
+	}
+	return 0, io.EOF
+}
+
+// removeSegment removes the first segment that is left.
+func (f *File) removeSegment() error {
+	err := errors.Join(closeFile(&f.reading), f.fs.Remove(f.path(f.removed)))
+	f.removed++
+	return err
+}
+
+// Close removes the segments that weren't read.
+func (f *File) Close() error {
+	err := closeFile(&f.writing.File)
+	for f.removed < f.created {
+		err = errors.Join(err, f.removeSegment())
+	}
+	return err
+}
+
+func (f *File) path(segment int) string {
+	return fmt.Sprintf("%s-%06d%s", f.prefix, segment, durable.TemporarySuffix)
+}
+
+// closeFile closes a file unless it is nil, and sets it to nil.
+func closeFile(file *vfs.File) error {
+	if *file == nil {
+		return nil
+	}
+
+	err := (*file).Close()
+	*file = nil
+	return err
+}

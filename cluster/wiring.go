@@ -1,0 +1,254 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/membership"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// components is a Node as its components see it. It implements the interfaces that they declare, so
+// that these methods stay out of the API of Node.
+type components struct{ *Node }
+
+func (n components) Now() time.Time { return n.now() }
+
+func (n components) Servers() []raft.Server { return n.servers() }
+
+func (n components) MemberReport(
+	ctx context.Context, member raft.Server,
+) (*peerv1.ReportResponse, error) {
+	return n.memberReport(ctx, raftconf.PeerOf(member))
+}
+
+// The following methods are for package membership.
+
+func (n components) Health(ctx context.Context) health.Cluster { return n.clusterHealth(ctx) }
+
+func (n components) ProbeDisks() { n.probeDisks() }
+
+func (n components) StaysLearner(id string) bool { return n.store.StaysLearner(id) }
+
+func (n components) SetMember(ctx context.Context, m store.MemberCommand) error {
+	return n.proposeLocal(ctx, store.Command{Member: &m})
+}
+
+func (n components) TransferTo(next Peer) error { return n.transfer.To(next.ID, next.Address) }
+
+// Unresponsive reports whether a member accepts nothing from Raft. Raft sends a message at least
+// every two commit timeouts.
+func (n components) Unresponsive(id string) bool {
+	tuning := n.options.tuning
+	return n.transport.Unresponsive(id, 2*tuning.commitTimeout+tuning.electionTimeout)
+}
+
+// AnswersAt reports whether the member with the peer's id can be reached at the peer's address.
+func (n components) AnswersAt(ctx context.Context, peer Peer) bool {
+	if peer.ID == n.dir.NodeID() {
+		return peer.Address == string(n.address())
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, health.ReportTimeout)
+	defer cancel()
+	_, err := n.peers.Report(ctx, peer)
+	return err == nil
+}
+
+// MovedAddress returns a placeholder for the address of a member that has moved, and whose old
+// address belongs to another member now. The cluster's configuration has the placeholder until the
+// member registers its new address. Meanwhile a redirection lets this replica reach the member.
+func (n components) MovedAddress(peer Peer) string {
+	placeholder := peer.ID + " moved"
+	if wire := n.options.Wire; wire != nil {
+		wire.Redirect(peer.ID, placeholder, wire.AddressOf(peer.ID, peer.Address))
+	}
+	return placeholder
+}
+
+// The following methods are for package election.
+
+func (n components) OtherLeader() Peer { return n.otherLeader() }
+
+// StartTerm applies the first command of this replica's term. It bypasses the queue of proposals,
+// which accepts commands only once the term has started.
+func (n components) StartTerm(ctx context.Context) (uint64, error) {
+	// The clocks of the members date the entry.
+	if err := n.clockMonitor.Wait(ctx); err != nil {
+		return 0, err
+	}
+	term, err := n.term()
+	if err != nil {
+		n.failStop.Report(fmt.Errorf("reading Raft's term: %w", err))
+		return 0, err
+	}
+
+	command := store.EncodeCommand(store.Command{TermStart: &store.TermStart{
+		Term:       term,
+		Epoch:      randomEpoch(),
+		CheckValue: n.pseudonyms.CheckValue(),
+		Bound:      cmp.Or(n.options.MaxStaleness, defaultMaxStaleness),
+	}})
+	results, err := n.proposals.ProposeEntry(command)
+	if err != nil {
+		return 0, err
+	}
+
+	// A refusal is fatal, as for a replica with the pseudonym key of another cluster.
+	if err := results[0].Err; err != nil {
+		err = fmt.Errorf("beginning term %d: %w", term, err)
+		n.failStop.Report(err)
+		return 0, err
+	}
+	return term, nil
+}
+
+// Resign makes another voter the leader, because this replica can't start its term. No member is
+// healthy then, since none can prove to be fresh. So Resign tries all voters that answer, and
+// begins with the newest state.
+func (n components) Resign() error {
+	ctx, cancel := context.WithTimeout(context.Background(), membership.HandOverTimeout)
+	defer cancel()
+
+	all := n.clusterHealth(ctx)
+	others := all.Answering(n.dir.NodeID())
+	slices.SortFunc(others, func(a, b health.Member) int { return cmp.Compare(a.Lag, b.Lag) })
+
+	err := errors.New("no other voter answers")
+	for _, m := range others {
+		if err = n.transfer.To(m.ID, m.Address); err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// The following methods are for package readindex.
+
+func (n components) CheckRunning() error { return n.checkRunning() }
+
+func (n components) StalenessBound() time.Duration { return n.stalenessBound() }
+
+func (n components) IsMigrating() bool { return n.isMigrating() }
+
+func (n components) StoredTerm() (uint64, error) { return n.term() }
+
+func (n components) Applied() uint64 { return n.store.Applied() }
+
+func (n components) WaitApplied(ctx context.Context, index uint64) error {
+	return n.store.WaitApplied(ctx, index)
+}
+
+// ProofIndex also waits until the clocks have been compared, because decisions follow the proof.
+func (n components) ProofIndex(ctx context.Context) (uint64, error) {
+	index, err := n.readIndex.Query(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return index, n.clockMonitor.Wait(ctx)
+}
+
+// WarnHigherBound warns if Options.MaxStaleness has no effect.
+func (n components) WarnHigherBound() {
+	own := n.options.MaxStaleness
+	clusterBound := n.store.Bound()
+	if own > clusterBound {
+		hint := fmt.Sprintf("change it with 'consentd cluster set --max-staleness %s'", own)
+		n.log.Warn("--max-staleness is higher than the cluster's bound, using the cluster's",
+			"hint", hint, "configured", own, "effective", clusterBound)
+	}
+}
+
+// The following methods are for package proposal.
+
+func (n components) NewestKnownRules() consent.Rules { return n.rules.NewestKnown() }
+
+// AllowAfterReport is like membership.RulesGate.allow, but asks the members for new reports before
+// it refuses. A member may have been upgraded since its last report.
+func (n components) AllowAfterReport(ctx context.Context, rules consent.Rules) error {
+	if n.rules.Allow(rules) == nil {
+		return nil
+	}
+
+	n.clusterHealth(ctx) // records the reports in n.notes
+	return n.rules.Allow(rules)
+}
+
+func (n components) CheckSpace(write *store.WriteCommand) error { return n.checkSpace(write) }
+
+func (n components) AdmitMemory(write *store.WriteCommand) (release func(), err error) {
+	return n.memory.admit(write)
+}
+
+func (n components) WaitRetry(
+	ctx context.Context, epoch *election.Epoch, backoff time.Duration,
+) bool {
+	return n.waitRetry(ctx, epoch, backoff)
+}
+
+// The following methods are for package bootstrap.
+
+func (n components) HasEntries() bool {
+	_, last := n.logs.Bounds()
+	return last != 0
+}
+
+func (n components) WriteFirstEntry(members []raft.Server) error {
+	// Raft writes the term before the first entry, and refuses to bootstrap if there is a term. A
+	// crash may have interrupted an earlier attempt between the two.
+	if err := n.logs.ResetTerm(); err != nil {
+		return err
+	}
+
+	all := raft.Configuration{Servers: members}
+	if n.options.tuning.members != nil {
+		all.Servers = n.options.tuning.members
+	}
+	config := raftConfig(n.options, n.dir.NodeID(), nil)
+
+	if err := raft.BootstrapCluster(config, n.logs, n.logs, n.snapshots, nil, all); err != nil {
+		return fmt.Errorf("bootstrapping a cluster of %d: %w", len(all.Servers), err)
+	}
+	n.log.Info("created a cluster", "cluster", n.ClusterID(), "members", len(all.Servers))
+	return nil
+}
+
+func (n components) RefuseOutdatedPeers(ctx context.Context, clusterID string, peers []Peer) error {
+	return n.refuseOutdatedPeers(ctx, clusterID, peers)
+}
+
+func (n components) ConfirmStart(ctx context.Context) error {
+	return n.confirmStart(ctx, n.servers())
+}
+
+// The following methods are for package backups.
+
+func (n components) ClusterTime() time.Time { return n.clusterTime() }
+
+func (n components) WriteBackup(ctx context.Context, madeAt time.Time, w io.Writer) error {
+	return n.writeBackup(ctx, madeAt, consent.NewestRules, w)
+}
+
+func (n components) NoteBackup(madeAt time.Time) { n.backedUp.record(madeAt) }
+
+// The following methods are for package copies.
+
+func (n components) PeerReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+	return n.memberReport(ctx, of)
+}
+
+func (n components) LastIndex() uint64 {
+	_, last := n.logs.Bounds()
+	return max(last, n.store.Applied()) // a received snapshot may be ahead of the log
+}
