@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -99,7 +100,7 @@ func supposedEvents(
 	events := make([]consent.Event, 0, len(list))
 	for i, sent := range list {
 		field := fmt.Sprintf("suppose[%d]", i)
-		event, err := eventOf(sent)
+		event, err := convert.Event(sent)
 		if err != nil {
 			return nil, rpcerror.PrefixField(field, err)
 		}
@@ -123,7 +124,7 @@ func supposedEvents(
 			return nil, rpcerror.Invalid(field+".subject",
 				"differs from the subject field of the question: omit it")
 		}
-		if err := fitPolicy(&event, tenant); err != nil {
+		if err := convert.FitPolicy(&event, tenant); err != nil {
 			return nil, rpcerror.PrefixField(field, err)
 		}
 

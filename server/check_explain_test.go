@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -231,7 +231,7 @@ func TestExplainWithoutPolicy(t *testing.T) {
 // than a page.
 func TestSupposedEventsFoldLikeWrittenOnes(t *testing.T) {
 	r := newRig(t)
-	r.memory.use(t, anna, "recommendations/web", 2*maxPage+1)
+	r.memory.use(t, anna, "recommendations/web", 2*convert.MaxPageSize+1)
 	late := grant("", "recommendations/web")
 	reply := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(
 		background(t), &consentv1.ExplainRequest{

@@ -9,6 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 )
@@ -17,9 +18,6 @@ import (
 // of them has acquired capacity. Further questions are refused at once, because waiting for
 // capacity would block the questions that can be answered immediately.
 const maxAsyncQuestions = 1024
-
-// maxQuestionsPerMessage bounds the delay of the first answer by the last question.
-const maxQuestionsPerMessage = 64
 
 // streamCheck answers the checks of many callers on one stream. A question with local data is
 // answered by the goroutine that reads the stream: it takes about a microsecond, less than a
@@ -57,7 +55,7 @@ type checkStream struct {
 	questions wire.Questions
 	answers   wire.Answers
 	deferred  []int // indexes of the questions that may block
-	subjects  [maxQuestionsPerMessage]string
+	subjects  [limits.MaxStreamQuestions]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
 	sendErr error      // the first error in sending the answer to a deferred question
@@ -70,9 +68,9 @@ func (s *checkStream) run() error {
 			return err
 		}
 
-		if n := len(s.questions.List); n > maxQuestionsPerMessage {
+		if n := len(s.questions.List); n > limits.MaxStreamQuestions {
 			return rpcerror.Invalid("also",
-				"%d questions in a message: send at most %d", n, maxQuestionsPerMessage)
+				"%d questions in a message: send at most %d", n, limits.MaxStreamQuestions)
 		}
 		if s.questions.Deep {
 			return rpcerror.Invalid("also.also",
@@ -238,7 +236,7 @@ func (s *checkStream) admit(question *wire.StreamQuestion) (held reservation, er
 		return held, err
 	}
 
-	if err := checkSize(question.Check.Size()); err != nil {
+	if err := limits.CheckSize(question.Check.Size()); err != nil {
 		return held, err
 	}
 

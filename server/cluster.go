@@ -3,22 +3,17 @@ package server
 import (
 	"context"
 	"fmt"
-	"net"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-const (
-	maxNameBytes = 255 // limits the name of a replica or a cluster
-	maxPeers     = 64  // limits the addresses in a request to join
-)
+// maxPeers limits the addresses in a request to join.
+const maxPeers = 64
 
 // clusterService implements ClusterService, for operators.
 type clusterService struct {
@@ -62,7 +57,7 @@ func (s *clusterService) JoinCluster(
 		if strings.HasPrefix(address, unixScheme+"/") {
 			continue
 		}
-		if err := checkHostPort(fmt.Sprintf("peers[%d]", i), address); err != nil {
+		if err := convert.CheckHostPort(fmt.Sprintf("peers[%d]", i), address); err != nil {
 			return nil, err
 		}
 	}
@@ -122,7 +117,7 @@ func (s *clusterService) DemoteMember(
 
 // changeMember validates a member's id, and calls a method with it.
 func changeMember(ctx context.Context, id string, call func(context.Context, string) error) error {
-	if err := checkName("id", id); err != nil {
+	if err := convert.CheckName("id", id); err != nil {
 		return err
 	}
 	return rpcerror.Public(call(ctx, id))
@@ -133,7 +128,7 @@ func (s *clusterService) TransferLeadership(
 ) (*consentv1.TransferLeadershipResponse, error) {
 	// An empty id leaves the choice to the cluster.
 	if r.GetId() != "" {
-		if err := checkName("id", r.GetId()); err != nil {
+		if err := convert.CheckName("id", r.GetId()); err != nil {
 			return nil, err
 		}
 	}
@@ -147,35 +142,6 @@ func (s *clusterService) TakeSnapshot(
 ) (*consentv1.TakeSnapshotResponse, error) {
 	index, err := s.Cluster.TakeSnapshot(ctx)
 	return &consentv1.TakeSnapshotResponse{Index: index}, rpcerror.Public(err)
-}
-
-// checkName validates the name of a replica or a cluster in a field of a request.
-func checkName(field, name string) error {
-	hasValidSize := name != "" && len(name) <= maxNameBytes
-	if !hasValidSize || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
-		return rpcerror.Invalid(field, "invalid name of %d bytes: use 1 to %d bytes of UTF-8 "+
-			"without control characters", len(name), maxNameBytes)
-	}
-	return nil
-}
-
-// checkHostPort validates the address of a replica in a field of a request.
-func checkHostPort(field, address string) error {
-	if !isHostPort(address) || len(address) > maxNameBytes {
-		return rpcerror.Invalid(field, "invalid address: use host:port")
-	}
-	return nil
-}
-
-// isHostPort reports whether an address has a host and the number of a port.
-func isHostPort(address string) bool {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil || host == "" {
-		return false
-	}
-
-	_, err = strconv.ParseUint(port, 10, 16)
-	return err == nil
 }
 
 // boundSetter is a Cluster whose staleness bound can be changed.
@@ -220,9 +186,9 @@ func (s *clusterService) RemoveTenant(
 	// Other calls take "" for the default tenant. Here a forgotten field would erase that tenant.
 	if r.GetTenant() == "" {
 		return nil, rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",
-			defaultTenant)
+			convert.DefaultTenant)
 	}
-	if _, err := tenantName(r.GetTenant()); err != nil {
+	if _, err := convert.TenantName(r.GetTenant()); err != nil {
 		return nil, err
 	}
 

@@ -7,7 +7,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -31,7 +33,7 @@ type ImportUndoer interface {
 func (s *recordService) BeginImport(
 	ctx context.Context, r *consentv1.BeginImportRequest,
 ) (*consentv1.BeginImportResponse, error) {
-	name, err := tenantName(r.GetTenant())
+	name, err := convert.TenantName(r.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +63,7 @@ func (s *recordService) UndoImport(
 	if !can {
 		return nil, rpcerror.ErrUnimplemented
 	}
-	name, err := tenantName(r.GetTenant())
+	name, err := convert.TenantName(r.GetTenant())
 	if err != nil {
 		return nil, err
 	}
@@ -158,17 +160,17 @@ func (s *recordService) ListImports(
 	if !can {
 		return nil, rpcerror.ErrUnimplemented
 	}
-	name, err := tenantName(r.GetTenant())
+	name, err := convert.TenantName(r.GetTenant())
 	if err != nil {
 		return nil, err
 	}
 
-	limit, err := pageSize(r.GetPageSize())
+	limit, err := convert.PageSize(r.GetPageSize())
 	if err != nil {
 		return nil, err
 	}
 	newest := uint64(math.MaxInt64)
-	if err := parsePageToken(r.GetPageToken(), importPages, &newest); err != nil {
+	if err := convert.ImportPages.Parse(r.GetPageToken(), &newest); err != nil {
 		return nil, err
 	}
 
@@ -181,7 +183,7 @@ func (s *recordService) ListImports(
 		return nil, err
 	}
 	if imports := reply.GetImports(); len(imports) == limit {
-		reply.NextPageToken = pageToken(importPages, imports[limit-1].GetNumber()-1)
+		reply.NextPageToken = convert.ImportPages.Token(imports[limit-1].GetNumber() - 1)
 	}
 	return reply, nil
 }
@@ -205,10 +207,11 @@ func listImports(
 
 // protoListedImport returns an import as a message that reports up to most subjects.
 func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedImport {
+	beganAt := consent.Time(listed.Number) //nolint:gosec // the number is a time
 	return &consentv1.ListedImport{
 		Number:       listed.Number,
-		BeganAt:      timestamp(consent.Time(listed.Number)), //nolint:gosec // the number is a time
-		UndoneAt:     timestamp(listed.UndoneAt),
+		BeganAt:      protoevent.Timestamp(beganAt),
+		UndoneAt:     protoevent.Timestamp(listed.UndoneAt),
 		Caller:       listed.Caller,
 		Subjects:     uint64(min(listed.Subjects, most)), //nolint:gosec // a count
 		MoreSubjects: listed.Subjects > most,

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/checkcount"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/recovery"
@@ -126,7 +127,7 @@ func (c *sharedState) admit(
 			return c.admission.acquireAlways(), nil
 		}
 	case *wire.Question:
-		if err := checkSize(request.Size()); err != nil {
+		if err := limits.CheckSize(request.Size()); err != nil {
 			return reservation{}, err
 		}
 	}

@@ -23,7 +23,6 @@ const DefaultInFlight = 8192
 
 // Limits of connections and messages. The handlers validate the other limits.
 const (
-	maxHeaderBytes   = 8 << 10
 	maxStreams       = 1024             // on one connection
 	minPingInterval  = 10 * time.Second // clients that ping more often are disconnected
 	idlePing         = time.Minute      // between the server's pings, which detect dead connections
@@ -43,7 +42,7 @@ const (
 func serverLimits(maxAge time.Duration) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.MaxRecvMsgSize(limits.MaxMessageBytes),
-		grpc.MaxHeaderListSize(maxHeaderBytes),
+		grpc.MaxHeaderListSize(limits.MaxHeaderBytes),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(streamWindow),

@@ -49,6 +49,9 @@ var (
 	scopeLimit = listlimit.Limit{
 		Each: maxScopeNames, Slack: itemSlack, Remedy: "write several events",
 	}
+	chunkLimit = listlimit.Limit{
+		Each: limits.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
+	}
 	// unusualLimit is for lists that no handler limits, and that have a few elements in practice.
 	unusualLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
 )
@@ -72,11 +75,11 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckQuestion.also_known_as":   furtherIDsLimit,
 
 	"consent.v1.StreamCheckRequest.also": {
-		Each: maxQuestionsPerMessage - 1, Total: maxQuestionsPerMessage - 1, Slack: callSlack,
+		Each: limits.MaxStreamQuestions - 1, Total: limits.MaxStreamQuestions - 1, Slack: callSlack,
 		Remedy: "send several messages",
 	},
-	"consent.v1.SubjectList.ids":     {Each: maxChunk, Slack: callSlack, Remedy: splitIDs},
-	"consent.v1.SubjectList.lengths": {Each: maxChunk, Slack: callSlack, Remedy: splitIDs},
+	"consent.v1.SubjectList.ids":     chunkLimit,
+	"consent.v1.SubjectList.lengths": chunkLimit,
 
 	"consent.v1.ExplainRequest.permissions":   permissionsLimit,
 	"consent.v1.ExplainRequest.also_known_as": furtherIDsLimit,
@@ -119,11 +122,9 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	},
 	"consent.v1.WatchStart.tenants": unusualLimit,
 	"consent.v1.WatchFills.requests": {
-		Each: maxFills, Slack: callSlack, Remedy: "send several messages",
+		Each: limits.MaxFills, Slack: callSlack, Remedy: "send several messages",
 	},
 }
-
-const splitIDs = "split the ids into several messages"
 
 func withTotal(limit listlimit.Limit, total int) listlimit.Limit {
 	limit.Total = total

@@ -14,6 +14,7 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
 	"github.com/consentd/consentd/server/internal/rpcmethod"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
@@ -391,7 +392,7 @@ func TestLimitsOfOtherPackages(t *testing.T) {
 	withdrawal := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "p")
 	for i := range maxScopeNames + 1 {
 		withdrawal.Scope.Purposes = append(withdrawal.Scope.Purposes, fmt.Sprint("p", i))
-		if _, err := eventOf(withdrawal); (err == nil) != (i < maxScopeNames) {
+		if _, err := convert.Event(withdrawal); (err == nil) != (i < maxScopeNames) {
 			t.Errorf("%d names: %v", i+1, err)
 		}
 	}

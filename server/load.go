@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/stripes"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -107,7 +108,7 @@ func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Durati
 	s.methodMetrics.PostMsgReceive(message, err, took)
 
 	questions, ok := message.(*wire.Questions)
-	if !ok || err != nil || len(questions.List) > maxQuestionsPerMessage {
+	if !ok || err != nil || len(questions.List) > limits.MaxStreamQuestions {
 		return
 	}
 

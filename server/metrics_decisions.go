@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ignoredsignals"
 	"github.com/consentd/consentd/internal/stripes"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -139,7 +140,7 @@ func (d *decisionCounts) collect(
 }
 
 func decisionLabel(allowed bool) string {
-	return strings.TrimPrefix(decisionOf(allowed).String(), "DECISION_")
+	return strings.TrimPrefix(convert.Decision(allowed).String(), "DECISION_")
 }
 
 // ignoredCounts counts the answers that ignored a signal of their question.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/internal/apierrors"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -34,8 +35,8 @@ func (s *discoveryService) Promise(
 	ctx context.Context, r *peerv1.PromiseRequest,
 ) (*peerv1.PromiseResponse, error) {
 	err := cmp.Or(
-		checkName("founder_id", r.GetFounderId()),
-		checkName("cluster_id", r.GetClusterId()),
+		convert.CheckName("founder_id", r.GetFounderId()),
+		convert.CheckName("cluster_id", r.GetClusterId()),
 		checkKeyCheck(r.GetKeyCheck()),
 	)
 	if err != nil {
@@ -49,8 +50,8 @@ func (s *discoveryService) Enrol(
 	ctx context.Context, r *peerv1.EnrolRequest,
 ) (*peerv1.EnrolResponse, error) {
 	err := cmp.Or(
-		checkName("node_id", r.GetNodeId()),
-		checkHostPort("address", r.GetAddress()),
+		convert.CheckName("node_id", r.GetNodeId()),
+		convert.CheckHostPort("address", r.GetAddress()),
 		checkKeyCheck(r.GetKeyCheck()),
 	)
 	if err != nil {

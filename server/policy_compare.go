@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 )
 
 const (
@@ -157,10 +158,10 @@ func protoFlips(compared *comparison.Comparison) (flips []*consentv1.Flip) {
 
 		// A policy that lacks the permission gives no reason, and no decision.
 		if change.From != 0 {
-			flip.FromDecision = decisionOf(change.From.Allows())
+			flip.FromDecision = convert.Decision(change.From.Allows())
 		}
 		if change.To != 0 {
-			flip.ToDecision = decisionOf(change.To.Allows())
+			flip.ToDecision = convert.Decision(change.To.Allows())
 		}
 		flips = append(flips, flip)
 	}

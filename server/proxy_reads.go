@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/convert"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
@@ -42,7 +43,7 @@ type hasAge interface {
 func (c *sharedState) proxyRead(
 	ctx context.Context, method string, r readRequest, reply proto.Message,
 ) error {
-	consistency, err := consistencyOf(r.GetConsistency())
+	consistency, err := convert.Consistency(r.GetConsistency())
 	if err != nil {
 		return err
 	}

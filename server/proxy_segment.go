@@ -11,6 +11,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/chunkstream"
+	"github.com/consentd/consentd/server/internal/convert"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -65,7 +66,7 @@ type segmentProxy struct {
 // queuedChunk is a message of the caller, or the error that ends the caller's messages.
 type queuedChunk struct {
 	message wire.Chunk
-	ids     idList
+	ids     convert.IDList
 	err     error
 
 	// These fields are set when the chunk is forwarded.
@@ -117,7 +118,7 @@ func (p *segmentProxy) receive(c *queuedChunk) (err error) {
 	if err := p.caller.RecvMsg(&c.message); err != nil {
 		return err
 	}
-	c.ids, err = idsOfChunk(&c.message)
+	c.ids, err = convert.ChunkIDs(&c.message)
 	return err
 }
 
@@ -149,7 +150,7 @@ func (p *segmentProxy) cancelPipeline() {
 func (p *segmentProxy) answer(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
-	held, err := p.admission.acquireLarge(p.callerLoad(ctx), oldest.ids.len())
+	held, err := p.admission.acquireLarge(p.callerLoad(ctx), oldest.ids.Len())
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +257,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 
 	bytes := 0
 	for _, c := range p.queue {
-		bytes += c.ids.bytes()
+		bytes += c.ids.Bytes()
 	}
 	hasRoom := len(p.queue) < chunkstream.Depth && bytes < maxPipelineBytes
 	if !hasRoom || p.reading != nil {
@@ -275,7 +276,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 
 // shouldForward reports whether a replica is asked for a chunk before the cache.
 func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
-	return c.err == nil && c.ids.len() >= minForwardedIDs && !p.Now().Before(p.backoffUntil)
+	return c.err == nil && c.ids.Len() >= minForwardedIDs && !p.Now().Before(p.backoffUntil)
 }
 
 // forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has

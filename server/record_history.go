@@ -9,18 +9,19 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 )
 
 // ListEvents returns a page of a subject's history.
 func (s *recordService) ListEvents(
 	ctx context.Context, r *consentv1.ListEventsRequest,
 ) (*consentv1.ListEventsResponse, error) {
-	limit, err := pageSize(r.GetPageSize())
+	limit, err := convert.PageSize(r.GetPageSize())
 	if err != nil {
 		return nil, err
 	}
-	var after historyPosition
-	if err := parsePageToken(r.GetPageToken(), historyPages, &after); err != nil {
+	var after convert.HistoryPosition
+	if err := convert.HistoryPages.Parse(r.GetPageToken(), &after); err != nil {
 		return nil, err
 	}
 
@@ -31,7 +32,7 @@ func (s *recordService) ListEvents(
 	if _, fresh := s.despiteLoss(view).Age(s.Now()); !fresh {
 		return nil, consent.ErrStale
 	}
-	subject, err := normalizeSubject(r.GetSubject(), tenant)
+	subject, err := convert.Subject(r.GetSubject(), tenant)
 	if err != nil {
 		return nil, err
 	}
@@ -59,8 +60,9 @@ func (s *recordService) ListEvents(
 	}
 	if more && len(events) > 0 {
 		last := &events[len(events)-1]
-		reply.NextPageToken = pageToken(historyPages,
-			historyPosition{last.Event.OccurredAt, last.Index, last.Ordinal})
+		reply.NextPageToken = convert.HistoryPages.Token(convert.HistoryPosition{
+			OccurredAt: last.Event.OccurredAt, Index: last.Index, Ordinal: last.Ordinal,
+		})
 	}
 	return reply, nil
 }
@@ -70,7 +72,7 @@ func (c *sharedState) eachEvent(
 	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	visit func(*consent.RecordedEvent),
 ) error {
-	page.Limit = maxPage
+	page.Limit = convert.MaxPageSize
 	for {
 		events, more, err := c.Records.History(ctx, t, subject, page)
 		if err != nil {
@@ -167,7 +169,7 @@ func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Eve
 	}
 
 	if retraction := r.retractionOf[e.ID()]; retraction != nil {
-		message.RetractedAt = timestamp(retraction.OccurredAt)
+		message.RetractedAt = protoevent.Timestamp(retraction.OccurredAt)
 		message.RetractedBy = retraction.Retraction.Author
 	}
 	if named := r.named[e.Retraction.Of]; named != nil && e.Kind == consent.Retracted {
@@ -183,10 +185,10 @@ func (r *pageRetractions) protoRecordedEvent(
 ) *consentv1.RecordedEvent {
 	message := &consentv1.RecordedEvent{
 		Event:         protoevent.Message(&e.Event),
-		Stamp:         timestamp(e.Stamp),
+		Stamp:         protoevent.Timestamp(e.Stamp),
 		Revision:      consent.Revision{Epoch: epoch, Index: e.Index}.String(),
 		Position:      &e.Ordinal,
-		RetainedUntil: timestamp(e.RetainedUntil),
+		RetainedUntil: protoevent.Timestamp(e.RetainedUntil),
 		Caller:        e.Caller,
 		ImportNumber:  e.Import,
 	}

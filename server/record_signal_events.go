@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/server/internal/limits"
 )
 
 // This file chooses the events for a statement. Pages send the same signals with every view, tabs
@@ -102,7 +103,7 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 
 	// Without the time of the click, the person refused at any time of a day. So the refusal
 	// applies from the end of that day. A time before the string's day is ignored.
-	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-clockTolerance
+	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-limits.ClockSkew
 	var recorded *consent.Event
 	switch {
 	case hasOwnTime && s.hasTimeOfClick():

@@ -8,18 +8,16 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	"github.com/consentd/consentd/internal/signals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-const (
-	// dayLength is also the time after the date of a TC string within which the person answered.
-	dayLength = consent.Time(24 * time.Hour / time.Millisecond)
-	// clockTolerance is the permitted difference between the clocks of callers and replicas.
-	clockTolerance = consent.Time(5 * time.Minute / time.Millisecond)
-)
+// dayLength is also the time after the date of a TC string within which the person answered.
+const dayLength = consent.Time(24 * time.Hour / time.Millisecond)
 
 // statement is what a person said in one call of RecordSignal.
 type statement struct {
@@ -70,7 +68,7 @@ func readStatement(
 		s.answers[i].permission = &policy.Permissions[i]
 	}
 	if r.GetOccurredAt() != nil {
-		s.occurredAt = min(timeOf(r.GetOccurredAt()), now)
+		s.occurredAt = min(protoevent.Time(r.GetOccurredAt()), now)
 	}
 
 	hasString, stringFault := s.readTCString(r, sent, policy)
@@ -183,11 +181,11 @@ func (s *statement) checkTime(r *consentv1.RecordSignalRequest) error {
 		return nil
 	}
 
-	switch at := timeOf(r.GetOccurredAt()); {
-	case at > s.now+clockTolerance:
+	switch at := protoevent.Time(r.GetOccurredAt()); {
+	case at > s.now+limits.ClockSkew:
 		return rpcerror.Invalid("occurred_at",
 			"%s is in the future: send the time of the person's answer", at)
-	case at < s.stringTime-clockTolerance || at > s.stringTime+dayLength+clockTolerance:
+	case at < s.stringTime-limits.ClockSkew || at > s.stringTime+dayLength+limits.ClockSkew:
 		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s "+
 			"(UTC): send the time of the person's answer, or omit it",
 			at, s.tcString.At.Format(time.DateOnly))

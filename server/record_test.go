@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 )
 
 func TestGetRecord(t *testing.T) {
@@ -108,7 +109,7 @@ func TestObjectionKindsInRecord(t *testing.T) {
 // TestEachEvent reads a history of several pages.
 func TestEachEvent(t *testing.T) {
 	r := newRig(t)
-	r.memory.use(t, anna, "recommendations/web", 2*maxPage+1)
+	r.memory.use(t, anna, "recommendations/web", 2*convert.MaxPageSize+1)
 	var got []uint32
 	err := r.server.shared.eachEvent(t.Context(), r.memory.tenants[defaultTenant], anna,
 		consent.HistoryPage{}, func(e *consent.RecordedEvent) { got = append(got, e.Ordinal) })
@@ -120,7 +121,7 @@ func TestEachEvent(t *testing.T) {
 			t.Fatalf("event %d was visited as number %d", ordinal, i)
 		}
 	}
-	if len(got) != 2*maxPage+1 {
+	if len(got) != 2*convert.MaxPageSize+1 {
 		t.Errorf("%d events were visited", len(got))
 	}
 }
@@ -160,7 +161,7 @@ func TestListEvents(t *testing.T) {
 		wantViolation(t, err, field)
 	}
 	_, err := r.records.ListEvents(background(t), &consentv1.ListEventsRequest{
-		Subject: anna, PageToken: pageToken(policyPages, int64(3)),
+		Subject: anna, PageToken: convert.PolicyPages.Token(int64(3)),
 	})
 	wantViolation(t, err, "page_token")
 }
@@ -176,5 +177,44 @@ func TestHistoryNamesCallers(t *testing.T) {
 		as(background(t), "read"), &consentv1.ListEventsRequest{Subject: anna}))
 	if events := reply.GetEvents(); len(events) != 1 || events[0].GetCaller() != "record" {
 		t.Errorf("the history has %v, want one event of the caller named record", events)
+	}
+}
+
+// TestMaxPageSize requests more than the maximum, and gets a full page.
+func TestMaxPageSize(t *testing.T) {
+	r := newRig(t)
+	r.memory.use(t, anna, "recommendations/web", convert.MaxPageSize+1)
+	reply := must[*consentv1.ListEventsResponse](t)(r.records.ListEvents(background(t),
+		&consentv1.ListEventsRequest{Subject: anna, PageSize: 5 * convert.MaxPageSize}))
+	if n := len(reply.GetEvents()); n != convert.MaxPageSize || reply.GetNextPageToken() == "" {
+		t.Errorf("%d events, followed by %q", n, reply.GetNextPageToken())
+	}
+}
+
+// TestHistoryCountsLinkedIDs: the store has the pseudonyms of all ids, the subject's included.
+func TestHistoryCountsLinkedIDs(t *testing.T) {
+	for linked, want := range map[int]uint32{0: 0, 2: 1, 8: 7} {
+		e := &consent.RecordedEvent{
+			Event: consent.Event{Kind: consent.Linked, Linked: make([]consent.Pseudonym, linked)},
+		}
+		if got := new(pageRetractions).protoRecordedEvent(e, 1).GetLinkedIds(); got != want {
+			t.Errorf("%d linked ids of %d, want %d", got, linked, want)
+		}
+	}
+}
+
+// TestLinkName checks that each set of ids has a name of its own.
+func TestLinkName(t *testing.T) {
+	nameOf := func(ids ...consent.Pseudonym) string {
+		e := &consent.RecordedEvent{Event: consent.Event{Kind: consent.Linked, Linked: ids}}
+		return new(pageRetractions).protoRecordedEvent(e, 1).GetLink()
+	}
+	a, b, c := consent.Pseudonym{1, 2}, consent.Pseudonym{1, 3}, consent.Pseudonym{2, 2}
+	if again := nameOf(a, b); again == "" || again != nameOf(a, b) {
+		t.Errorf("the same ids have the names %q and %q", again, nameOf(a, b))
+	}
+	names := map[string]bool{nameOf(a, b): true, nameOf(a, c): true, nameOf(a, b, c): true}
+	if len(names) != 3 || nameOf() != "" {
+		t.Errorf("3 links have the names %v, and another event %q", names, nameOf())
 	}
 }

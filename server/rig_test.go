@@ -25,6 +25,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+const defaultTenant = "default"
+
 const testPolicy = `
 notice: {current: 3, min_material: 2}
 tcf: {vendor: 755, consent: [1, 3, 4], interest: [2, 7, 9, 10]}

@@ -11,8 +11,11 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/fanout"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -95,7 +98,7 @@ func (s *watchService) newWatchReader(
 		r.tenantNumbers = map[uint32]bool{}
 	}
 	for _, name := range start.GetTenants() {
-		name, err := tenantName(name)
+		name, err := convert.TenantName(name)
 		if err != nil {
 			return nil, err
 		}
@@ -112,11 +115,11 @@ func (s *watchService) newWatchReader(
 func (s *watchService) Fill(
 	ctx context.Context, r *consentv1.FillRequest,
 ) (*consentv1.FillResponse, error) {
-	tenant, err := tenantName(r.GetTenant())
+	tenant, err := convert.TenantName(r.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	subject, err := checkedSubject(r.GetSubject(), true)
+	subject, err := convert.CheckableSubject(r.GetSubject(), true)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +147,6 @@ func (s *watchService) Fill(
 
 const (
 	maxPings       = 16   // unanswered pings on a stream
-	maxFills       = 64   // records that one message may request
 	maxFilledWords = 4096 // size of the largest record that a change stream returns: 32 KiB
 
 	// sendTimeoutBounds is the timeout for sending a message, in staleness bounds. After one bound
@@ -414,8 +416,8 @@ func (r *watchReader) setProof(pong *consentv1.WatchPong, view *consent.View, pi
 	r.setAge(pong, view, max(age, 0))
 
 	times := view.Interval(r.service.Now())
-	pong.EarliestTime = timestamp(times.Earliest)
-	pong.LatestTime = timestamp(times.Latest)
+	pong.EarliestTime = protoevent.Timestamp(times.Earliest)
+	pong.LatestTime = protoevent.Timestamp(times.Latest)
 }
 
 // setAge sets the age of the view that a pong proves.
@@ -441,8 +443,9 @@ func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age 
 
 // sendRecords answers a request for records, after all changes up to their positions.
 func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
-	if n := len(fills.GetRequests()); n > maxFills {
-		return rpcerror.Invalid("fills", "%d records requested: request at most %d", n, maxFills)
+	if n := len(fills.GetRequests()); n > limits.MaxFills {
+		return rpcerror.Invalid("fills",
+			"%d records requested: request at most %d", n, limits.MaxFills)
 	}
 	view, err := r.service.State.View(r.ctx, consent.Consistency{})
 	if err != nil {

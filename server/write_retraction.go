@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
@@ -93,7 +94,7 @@ func findRetracted(
 	candidates []consent.RecordedEvent, named *consentv1.Retraction,
 ) (*consent.Event, error) {
 	var found []*consent.RecordedEvent
-	occurredAt := timeOf(named.GetEventOccurredAt())
+	occurredAt := protoevent.Time(named.GetEventOccurredAt())
 	for i := range candidates {
 		candidate := &candidates[i]
 		fitsPosition := named.Position == nil || candidate.Ordinal == named.GetPosition()

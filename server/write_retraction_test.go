@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
@@ -181,11 +182,11 @@ func TestSameRevisionAndPosition(t *testing.T) {
 		}
 	}
 	wantError("send the time of the event")
-	named.EventOccurredAt = timestamp(at - 1)
+	named.EventOccurredAt = protoevent.Timestamp(at - 1)
 	if e, err := findRetracted(candidates, named); err != nil || e.Kind != consent.Suppressed {
 		t.Errorf("with its time: %v, %v", e, err)
 	}
-	named.EventOccurredAt = timestamp(at)
+	named.EventOccurredAt = protoevent.Timestamp(at)
 	wantError("kept it only as a proof")
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/server/internal/convert"
 )
 
 // writeTenant is the tenant of a write in the local state. That state may lag a little behind,
@@ -22,7 +23,7 @@ type writeTenant struct {
 
 // writeTenantOf returns the tenant of a write.
 func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeTenant, error) {
-	name, err := tenantName(tenant)
+	name, err := convert.TenantName(tenant)
 	if err != nil {
 		return nil, err
 	}
@@ -65,9 +66,9 @@ func (t *writeTenant) loadNewest(ctx context.Context) error {
 // repeats the conversion with the newest state, whose policy may declare the permission.
 func convertFor[Q, A any](
 	ctx context.Context, t *writeTenant, part Q,
-	convert func(Q, *consent.Tenant, consent.Time) (A, error),
+	converter func(Q, *consent.Tenant, consent.Time) (A, error),
 ) (A, error) {
-	converted, err := convert(part, t.tenant, t.now)
+	converted, err := converter(part, t.tenant, t.now)
 	if t.newest || !errors.Is(err, apierrors.ErrUnknownPermission) {
 		return converted, err
 	}
@@ -75,7 +76,7 @@ func convertFor[Q, A any](
 	if err := t.loadNewest(ctx); err != nil {
 		return converted, err
 	}
-	return convert(part, t.tenant, t.now)
+	return converter(part, t.tenant, t.now)
 }
 
 // tenantAfterWrite returns the tenant in the state that includes a write. If the local state

@@ -1,7 +1,13 @@
-// Package limits has the limits that the gRPC server and the HTTP gateway share.
+// Package limits has the limits that several stages of a request share, over gRPC and HTTP.
 package limits
 
-import "time"
+import (
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
 
 const (
 	// MaxCheckBytes is the size limit of a single check, in gRPC's encoding.
@@ -10,6 +16,22 @@ const (
 	// MaxMessageBytes is the size limit of any other message, in gRPC's encoding.
 	MaxMessageBytes = 4 << 20
 
+	// MaxHeaderBytes is the size limit of the headers of a gRPC call.
+	MaxHeaderBytes = 8 << 10
+
+	// MaxChunkIDs is the largest number of ids in one message of a segment.
+	MaxChunkIDs = 100_000
+
+	// MaxStreamQuestions is the largest number of questions in one message of StreamCheck. It
+	// bounds the delay of the first answer by the last question.
+	MaxStreamQuestions = 64
+
+	// MaxFills is the largest number of records that one message of a change stream may request.
+	MaxFills = 64
+
+	// ClockSkew is the permitted difference between the clocks of callers and replicas.
+	ClockSkew = consent.Time(5 * time.Minute / time.Millisecond)
+
 	// HandshakeTimeout is the time for a new connection to send its handshake or its headers.
 	HandshakeTimeout = 5 * time.Second
 
@@ -17,3 +39,12 @@ const (
 	// that no new calls are taken. The gRPC library alone waits 6 s for an unresponsive client.
 	DrainGrace = time.Second
 )
+
+// CheckSize enforces the size limit of a single check. The gRPC server has only one limit for all
+// methods.
+func CheckSize(bytes int) error {
+	if bytes > MaxCheckBytes {
+		return fmt.Errorf("%d bytes: %w", bytes, rpcerror.ErrCheckTooLarge)
+	}
+	return nil
+}

@@ -1,6 +1,7 @@
-package server
+package convert
 
 import (
+	"errors"
 	"os"
 	"regexp"
 	"slices"
@@ -17,6 +18,33 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
+
+const anna = "anna@example.org"
+
+func evidence() *consentv1.Evidence {
+	return &consentv1.Evidence{
+		NoticeVersion: 3, Method: consentv1.Method_METHOD_WEB_FORM, Source: "checkout",
+		Reference: "forms/1",
+	}
+}
+
+func attributes(a *consentv1.Attributes) *consentv1.Event {
+	return &consentv1.Event{
+		Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, Attributes: a,
+	}
+}
+
+// wantViolation fails unless an error is about a field, and doesn't quote Anna's id.
+func wantViolation(t *testing.T, err error, field string) {
+	t.Helper()
+	invalid, ok := errors.AsType[*rpcerror.InvalidError](err)
+	if !ok || !strings.HasPrefix(invalid.Error(), field+": ") {
+		t.Fatalf("error %v, want a violation of %s", err, field)
+	}
+	if strings.Contains(strings.ToLower(invalid.Error()), "anna") {
+		t.Errorf("%v quotes the id", err)
+	}
+}
 
 // TestEnumsMatchContract compares every number and name of the types in package consent with the
 // API's enums, in both directions. The conversions are casts.
@@ -138,7 +166,7 @@ func TestEventRoundTrip(t *testing.T) {
 		Kind:       consentv1.EventKind_EVENT_KIND_GRANTED,
 		OccurredAt: &timestamppb.Timestamp{Seconds: 1700000000, Nanos: 5e6},
 		Scope:      &consentv1.Scope{Permissions: []string{"a/b", "c"}},
-		Evidence:   grant("", "a").GetEvidence(),
+		Evidence:   evidence(),
 		Terms: &consentv1.GrantTerms{
 			Explicit: true, OverridesRestriction: true,
 			ValidFrom: &timestamppb.Timestamp{Seconds: 1700000001},
@@ -148,7 +176,7 @@ func TestEventRoundTrip(t *testing.T) {
 	}
 	want.Evidence.NoticeHash = []byte(strings.Repeat("h", 32))
 	facts := attributes(&consentv1.Attributes{
-		BirthDate: text("2011-07-24"), Country: text("DE"), GuardianAuthorised: &yes,
+		BirthDate: new("2011-07-24"), Country: new("DE"), GuardianAuthorised: &yes,
 		Relationship: 2, AddressFromSale: &no,
 		OptOutNoticeGiven: &yes, ContractActive: &no, Business: &yes,
 	})
@@ -157,16 +185,17 @@ func TestEventRoundTrip(t *testing.T) {
 		Kind: consentv1.EventKind_EVENT_KIND_OBJECTED, Objection: 1,
 		Scope: &consentv1.Scope{Purposes: []string{"a"}, Channels: []string{"b"}},
 	}
-	proof := grant("", "a", func(e *consentv1.Event) {
-		e.Kind, e.GrantAt =
-			consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED,
-			&timestamppb.Timestamp{Seconds: 1600000000}
-		e.OccurredAt = &timestamppb.Timestamp{Seconds: 1700000000}
-	})
-	forgotten := attributes(&consentv1.Attributes{BirthDate: text("none"), Country: text("none")})
+	proof := &consentv1.Event{
+		Kind:       consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED,
+		OccurredAt: &timestamppb.Timestamp{Seconds: 1700000000},
+		GrantAt:    &timestamppb.Timestamp{Seconds: 1600000000},
+		Scope:      &consentv1.Scope{Permissions: []string{"a"}},
+		Evidence:   evidence(),
+	}
+	forgotten := attributes(&consentv1.Attributes{BirthDate: new("none"), Country: new("none")})
 	forgotten.Subject = ""
 	for _, want := range []*consentv1.Event{want, facts, objected, proof, forgotten} {
-		event, err := eventOf(want)
+		event, err := Event(want)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -178,20 +207,21 @@ func TestEventRoundTrip(t *testing.T) {
 
 func TestTimes(t *testing.T) {
 	for _, at := range []consent.Time{1, 999, 1000, 1_700_000_000_123, consent.MaxTime, -1, -1001} {
-		if got := consent.TimeOf(timestamp(at).AsTime()); got != at ||
-			timestamp(at).CheckValid() != nil {
+		if got := consent.TimeOf(protoevent.Timestamp(at).AsTime()); got != at ||
+			protoevent.Timestamp(at).CheckValid() != nil {
 			t.Errorf("%d comes back as %d", at, got)
 		}
 	}
-	if timestamp(0) != nil || timeOf(nil) != 0 {
+	if protoevent.Timestamp(0) != nil || protoevent.Time(nil) != 0 {
 		t.Error("no time is some time")
 	}
-	if timeOf(timestamppb.New(time.UnixMilli(0))) == 0 {
+	if protoevent.Time(timestamppb.New(time.UnixMilli(0))) == 0 {
 		t.Error("1970 is no time")
 	}
 }
 
-// TestImplausibleTimes sends facts from devices with wrong clocks. No "no" may be older than these.
+// TestImplausibleTimes sends attributes from devices with wrong clocks. No opt-out may be older
+// than these.
 func TestImplausibleTimes(t *testing.T) {
 	t.Parallel()
 	const now = consent.Time(1_800_000_000_000)
@@ -204,8 +234,8 @@ func TestImplausibleTimes(t *testing.T) {
 		{"tomorrow", now + 24*3600*1000, true},
 		{"seconds taken for milliseconds", now / 1000, true},
 	} {
-		e := attributes(&consentv1.Attributes{Country: text("DE")})
-		e.OccurredAt = timestamp(tt.at)
+		e := attributes(&consentv1.Attributes{Country: new("DE")})
+		e.OccurredAt = protoevent.Timestamp(tt.at)
 		got, err := subjectEvent(e, &consent.Tenant{}, now)
 		if err != nil || got.Event.Undated != tt.undated ||
 			(got.Event.OccurredAt == 0) != tt.undated {
@@ -222,7 +252,7 @@ var reasonComment = regexp.MustCompile(
 // TestReasonsAllowByNumber: clients decode segments by the rule that the reasons 1 to 19 allow, and
 // no others do. The required comment extends the test to reasons that are added later.
 func TestReasonsAllowByNumber(t *testing.T) {
-	contract, err := os.ReadFile("../proto/consent/v1/decision.proto")
+	contract, err := os.ReadFile("../../../proto/consent/v1/decision.proto")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -247,57 +277,46 @@ func TestReasonsAllowByNumber(t *testing.T) {
 }
 
 func TestPageTokens(t *testing.T) {
-	last := historyPosition{OccurredAt: 1_700_000_000_123, Index: 1 << 40, Ordinal: 7}
-	var place historyPosition
-	err := parsePageToken(pageToken(historyPages, last), historyPages, &place)
+	last := HistoryPosition{OccurredAt: 1_700_000_000_123, Index: 1 << 40, Ordinal: 7}
+	var place HistoryPosition
+	err := HistoryPages.Parse(HistoryPages.Token(last), &place)
 	if err != nil || place != last {
 		t.Errorf("place %v, error %v", place, err)
 	}
-	if got, want := pageToken(historyPages, last), "AQAAAYvP5Wh7AAABAAAAAAAAAAAH"; got != want {
+	if got, want := HistoryPages.Token(last), "AQAAAYvP5Wh7AAABAAAAAAAAAAAH"; got != want {
 		t.Errorf("token %s, want %s as in earlier versions", got, want)
 	}
 	var version int64
-	err = parsePageToken(pageToken(policyPages, int64(12)), policyPages, &version)
+	err = PolicyPages.Parse(PolicyPages.Token(int64(12)), &version)
 	if err != nil || version != 12 {
 		t.Errorf("version %d, error %v", version, err)
 	}
-	if parsePageToken(pageToken(policyPages, int64(12)), historyPages, &place) == nil {
+	if HistoryPages.Parse(PolicyPages.Token(int64(12)), &place) == nil {
 		t.Error("a token of policies pages through a history")
 	}
 }
 
 // FuzzPageTokens: every accepted token is one that the server could have returned.
 func FuzzPageTokens(f *testing.F) {
-	f.Add(pageToken(policyPages, int64(3)))
-	f.Add(pageToken(historyPages, historyPosition{Index: 1}))
+	f.Add(PolicyPages.Token(int64(3)))
+	f.Add(HistoryPages.Token(HistoryPosition{Index: 1}))
 	f.Add("")
 	f.Add("AQ==")
 	f.Fuzz(func(t *testing.T, token string) {
-		var place historyPosition
-		if parsePageToken(token, historyPages, &place) == nil && token != "" &&
-			pageToken(historyPages, place) != token {
+		var place HistoryPosition
+		if HistoryPages.Parse(token, &place) == nil && token != "" &&
+			HistoryPages.Token(place) != token {
 			t.Errorf("%q is read as another token", token)
 		}
 		var version int64
-		if parsePageToken(token, policyPages, &version) == nil && token != "" &&
-			pageToken(policyPages, version) != token {
+		if PolicyPages.Parse(token, &version) == nil && token != "" &&
+			PolicyPages.Token(version) != token {
 			t.Errorf("%q is read as another token", token)
 		}
 	})
 }
 
-// TestMaxPageSize requests more than the maximum, and gets a full page.
-func TestMaxPageSize(t *testing.T) {
-	r := newRig(t)
-	r.memory.use(t, anna, "recommendations/web", maxPage+1)
-	reply := must[*consentv1.ListEventsResponse](t)(r.records.ListEvents(background(t),
-		&consentv1.ListEventsRequest{Subject: anna, PageSize: 5 * maxPage}))
-	if n := len(reply.GetEvents()); n != maxPage || reply.GetNextPageToken() == "" {
-		t.Errorf("%d events, followed by %q", n, reply.GetNextPageToken())
-	}
-}
-
-// TestLinkedIDs converts events with further ids.
+// TestLinkedIDs converts events with linked ids.
 func TestLinkedIDs(t *testing.T) {
 	const linked, unlinked = consentv1.EventKind_EVENT_KIND_LINKED,
 		consentv1.EventKind_EVENT_KIND_UNLINKED
@@ -325,9 +344,9 @@ func TestLinkedIDs(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			e := &consentv1.Event{Subject: anna, Kind: tt.kind, Linked: tt.ids}
-			events, err := subjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime)
+			events, err := SubjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime)
 			if tt.field != "" {
-				wantViolation(t, rpcerror.Status(err).Err(), "events[0]."+tt.field)
+				wantViolation(t, err, "events[0]."+tt.field)
 				return
 			}
 			if err != nil || !slices.Equal(events[0].Linked, tt.want) {
@@ -342,38 +361,10 @@ func TestLinksOfNobody(t *testing.T) {
 	e := &consentv1.Event{
 		Subject: "0", Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{"customer-50"},
 	}
-	_, err := subjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime)
-	wantViolation(t, rpcerror.Status(err).Err(), "events[0].subject")
+	_, err := SubjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime)
+	wantViolation(t, err, "events[0].subject")
 	e.Kind, e.Linked = consentv1.EventKind_EVENT_KIND_UNLINKED, nil
-	if _, err := subjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime); err != nil {
+	if _, err := SubjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime); err != nil {
 		t.Error(err)
-	}
-}
-
-// TestHistoryCountsLinkedIDs: the store has the pseudonyms of all ids, the subject's included.
-func TestHistoryCountsLinkedIDs(t *testing.T) {
-	for linked, want := range map[int]uint32{0: 0, 2: 1, 8: 7} {
-		e := &consent.RecordedEvent{
-			Event: consent.Event{Kind: consent.Linked, Linked: make([]consent.Pseudonym, linked)},
-		}
-		if got := new(pageRetractions).protoRecordedEvent(e, 1).GetLinkedIds(); got != want {
-			t.Errorf("%d linked ids of %d, want %d", got, linked, want)
-		}
-	}
-}
-
-// TestLinkName checks that each set of ids has a name of its own.
-func TestLinkName(t *testing.T) {
-	nameOf := func(ids ...consent.Pseudonym) string {
-		e := &consent.RecordedEvent{Event: consent.Event{Kind: consent.Linked, Linked: ids}}
-		return new(pageRetractions).protoRecordedEvent(e, 1).GetLink()
-	}
-	a, b, c := consent.Pseudonym{1, 2}, consent.Pseudonym{1, 3}, consent.Pseudonym{2, 2}
-	if again := nameOf(a, b); again == "" || again != nameOf(a, b) {
-		t.Errorf("the same ids have the names %q and %q", again, nameOf(a, b))
-	}
-	names := map[string]bool{nameOf(a, b): true, nameOf(a, c): true, nameOf(a, b, c): true}
-	if len(names) != 3 || nameOf() != "" {
-		t.Errorf("3 links have the names %v, and another event %q", names, nameOf())
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package convert
 
 import (
 	"fmt"
@@ -12,11 +12,12 @@ import (
 	"github.com/consentd/consentd/internal/protoevent"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// subjectEvents validates events and normalizes their subjects. Its error lists all violations.
-func subjectEvents(
+// SubjectEvents validates events and normalizes their subjects. Its error lists all violations.
+func SubjectEvents(
 	list []*consentv1.Event, t *consent.Tenant, now consent.Time,
 ) ([]consent.SubjectEvent, error) {
 	events := make([]consent.SubjectEvent, 0, len(list))
@@ -42,14 +43,14 @@ func subjectEvents(
 func subjectEvent(
 	sent *consentv1.Event, t *consent.Tenant, now consent.Time,
 ) (consent.SubjectEvent, error) {
-	event, err := eventOf(sent)
+	event, err := Event(sent)
 	if err != nil {
 		return consent.SubjectEvent{}, err
 	}
 
 	// A time so far ahead comes from a wrong clock, so the event may be older than any opt-out. If
 	// it may allow something, it is treated like an event of 1970, and overrides no opt-out.
-	if event.OccurredAt > now+clockTolerance && event.MayAllow() {
+	if event.OccurredAt > now+limits.ClockSkew && event.MayAllow() {
 		event.OccurredAt = 1
 		event = event.WithPlausibleTime()
 	}
@@ -62,7 +63,7 @@ func subjectEvent(
 		}
 	}
 
-	subject, err := normalizeSubject(sent.GetSubject(), t)
+	subject, err := Subject(sent.GetSubject(), t)
 	if err != nil {
 		return consent.SubjectEvent{}, err
 	}
@@ -71,7 +72,7 @@ func subjectEvent(
 		return consent.SubjectEvent{}, err
 	}
 
-	err = fitPolicy(&event, t)
+	err = FitPolicy(&event, t)
 	return consent.SubjectEvent{Subject: subject, Event: event, Linked: linked}, err
 }
 
@@ -124,10 +125,10 @@ func checkLinkable(field, id string) error {
 	return nil
 }
 
-// fitPolicy compares the permissions of an event with the tenant's policy. It refuses a permission
+// FitPolicy compares the permissions of an event with the tenant's policy. It refuses a permission
 // that the policy doesn't declare: no decision could rest on the event, so the name must be wrong.
 // It may also remove permissions from a confirmation.
-func fitPolicy(e *consent.Event, t *consent.Tenant) error {
+func FitPolicy(e *consent.Event, t *consent.Tenant) error {
 	if !needsDeclaredPermissions(e) {
 		return nil
 	}
@@ -197,9 +198,9 @@ func howToConfirm(k consent.Kind) string {
 	}
 }
 
-// eventOf converts and validates an event, except for its subject. An error is an
+// Event converts and validates an event, except for its subject. An error is an
 // *rpcerror.InvalidError or a *consent.EventError, with the field relative to the event.
-func eventOf(sent *consentv1.Event) (consent.Event, error) {
+func Event(sent *consentv1.Event) (consent.Event, error) {
 	if sent == nil {
 		return consent.Event{}, rpcerror.Invalid("event", "missing")
 	}
@@ -212,7 +213,7 @@ func eventOf(sent *consentv1.Event) (consent.Event, error) {
 
 	event := protoevent.Event(sent)
 	if r := sent.GetRetraction(); r != nil {
-		// The ID is a placeholder that passes the validation. resolveRetraction replaces it.
+		// The ID is a placeholder that passes the validation. The handler looks up the real ID.
 		event.Retraction = consent.Retraction{
 			Of: consent.EventID{1}, Reason: r.GetReason(), Author: r.GetAuthor(),
 		}
@@ -227,7 +228,7 @@ func eventOf(sent *consentv1.Event) (consent.Event, error) {
 		return consent.Event{}, err
 	}
 
-	// A caller can mark an event as a possible repeat, but not a blocking event.
+	// A caller can mark an event as a possible replay, but not a blocking event.
 	event.Stamped = event.Stamped && !event.IsDenial()
 	event.Dormant = nil // the store sets it
 	event = event.WithPlausibleTime()
@@ -284,7 +285,8 @@ func checkNames(s *consent.Scope) error {
 	return nil
 }
 
-// checkAttributes refuses texts that protoevent.Event would take for the deletion of a fact.
+// checkAttributes refuses strings that protoevent.Event would take for the deletion of an
+// attribute.
 func checkAttributes(a *consentv1.Attributes) error {
 	if a == nil {
 		return nil
@@ -303,7 +305,7 @@ func checkAttributes(a *consentv1.Attributes) error {
 	return nil
 }
 
-// checkAttributeDate accepts a date, the word that deletes a fact, and an unset field.
+// checkAttributeDate accepts a date, the word that deletes an attribute, and an unset field.
 func checkAttributeDate(field string, text *string) error {
 	if text == nil || *text == protoevent.Cleared {
 		return nil
@@ -315,7 +317,8 @@ func checkAttributeDate(field string, text *string) error {
 	return nil
 }
 
-func protoEffects(effects []consent.Effect) []consentv1.Effect {
+// Effects returns the effects of written events as the enum of the API.
+func Effects(effects []consent.Effect) []consentv1.Effect {
 	list := make([]consentv1.Effect, len(effects))
 	for i, e := range effects {
 		list[i] = consentv1.Effect(e)

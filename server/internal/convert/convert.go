@@ -1,0 +1,148 @@
+// Package convert validates the fields of requests, and converts between the messages of the API
+// and the types of package consent. The code behind it sees only valid events and normalized ids.
+//
+// An error names the invalid field. It never quotes an id or an invalid name, because a name may be
+// a person's id in the wrong field.
+//
+// The rules for events are asymmetric. An event that may allow something is rejected if the policy
+// doesn't declare its permission. A blocking event is accepted with any permission and any time,
+// because a rejected opt-out may be lost.
+package convert
+
+import (
+	"net"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// DefaultTenant is the tenant of a request that names none.
+const DefaultTenant = "default"
+
+// TenantName returns the tenant of a request, or an error for an invalid name.
+func TenantName(name string) (string, error) {
+	if name == "" {
+		return DefaultTenant, nil
+	}
+
+	// The message of ValidName repeats the name, which may be a person's id in the wrong field.
+	if consent.ValidName(name) != nil {
+		return "", rpcerror.Invalid("tenant",
+			"invalid name: use 1 to 64 characters of a to z, 0 to 9, _ - and .")
+	}
+	return name, nil
+}
+
+// Consistency converts the consistency of a request, which may be nil.
+func Consistency(c *consentv1.Consistency) (consent.Consistency, error) {
+	if token := c.GetAtLeast(); token != "" {
+		revision, err := consent.ParseRevision(token)
+		if err != nil {
+			return consent.Consistency{}, rpcerror.Invalid("consistency.at_least",
+				"invalid revision: copy it unchanged from a reply")
+		}
+		return consent.Consistency{AtLeast: revision}, nil
+	}
+	return consent.Consistency{Full: c.GetFullyConsistent()}, nil
+}
+
+// Question returns the evaluator's options from the fields of a request.
+func Question(t consentv1.SubjectType, similarGoods bool) (consent.Question, error) {
+	switch t {
+	case consentv1.SubjectType_SUBJECT_TYPE_UNSPECIFIED,
+		consentv1.SubjectType_SUBJECT_TYPE_CONSUMER:
+		return consent.Question{SubjectType: consent.Consumer, SimilarGoods: similarGoods}, nil
+	case consentv1.SubjectType_SUBJECT_TYPE_BUSINESS:
+		return consent.Question{SubjectType: consent.Business, SimilarGoods: similarGoods}, nil
+	default:
+		return consent.Question{}, rpcerror.Invalid("subject_type",
+			"unknown subject type %d: use one of the enum, or omit it", t)
+	}
+}
+
+// Decision returns a decision as the enum of the API.
+func Decision(allowed bool) consentv1.Decision {
+	if allowed {
+		return consentv1.Decision_DECISION_ALLOW
+	}
+	return consentv1.Decision_DECISION_DENY
+}
+
+// obligationSets has a shared list for each set of obligations.
+var obligationSets = [...][]consentv1.Obligation{
+	0:                  nil,
+	consent.LogUse:     {consentv1.Obligation_OBLIGATION_LOG_USE},
+	consent.ShowOptOut: {consentv1.Obligation_OBLIGATION_SHOW_OPT_OUT},
+	consent.LogUse | consent.ShowOptOut: {
+		consentv1.Obligation_OBLIGATION_LOG_USE, consentv1.Obligation_OBLIGATION_SHOW_OPT_OUT,
+	},
+}
+
+// Obligations returns a set of obligations as a list. The list is shared, and must not be changed.
+func Obligations(set consent.Obligations) []consentv1.Obligation { return obligationSets[set] }
+
+// Subject returns the normalized id of a tenant's subject, or an error for an unusable id.
+// All code behind the handlers uses the normalized form.
+func Subject(id string, t *consent.Tenant) (string, error) {
+	normalized, usable := consent.NormalizeSubject(id, t.KeepsCase())
+	if !usable {
+		return "", rpcerror.Invalid("subject", "it %s", consent.UnusableID)
+	}
+	return normalized, nil
+}
+
+// CheckableSubject normalizes the id of a question. Unlike Subject, it also refuses an id
+// that comes from an unset variable.
+func CheckableSubject(id string, keepCase bool) (string, error) {
+	normalized, fault := consent.CheckableSubject(id, keepCase)
+	if fault != "" {
+		return "", rpcerror.Invalid("subject", "it %s", fault)
+	}
+	return normalized, nil
+}
+
+// Permissions returns the permissions of a question, or the batch's if it names none.
+func Permissions(q *wire.BatchQuestions, one *wire.Question) []string {
+	if len(one.Permissions) > 0 {
+		return one.Permissions
+	}
+	return q.Permissions
+}
+
+// maxNameBytes limits the name of a replica or a cluster, and the address of a replica.
+const maxNameBytes = 255
+
+// CheckName validates the name of a replica or a cluster in a field of a request.
+func CheckName(field, name string) error {
+	hasValidSize := name != "" && len(name) <= maxNameBytes
+	if !hasValidSize || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+		return rpcerror.Invalid(field, "invalid name of %d bytes: use 1 to %d bytes of UTF-8 "+
+			"without control characters", len(name), maxNameBytes)
+	}
+	return nil
+}
+
+// CheckHostPort validates the address of a replica in a field of a request.
+func CheckHostPort(field, address string) error {
+	if !isHostPort(address) || len(address) > maxNameBytes {
+		return rpcerror.Invalid(field, "invalid address: use host:port")
+	}
+	return nil
+}
+
+// isHostPort reports whether an address has a host and the number of a port.
+func isHostPort(address string) bool {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil || host == "" {
+		return false
+	}
+
+	_, err = strconv.ParseUint(port, 10, 16)
+	return err == nil
+}

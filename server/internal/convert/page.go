@@ -1,0 +1,71 @@
+package convert
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// Pages identifies a paginated list. It is the first byte of the list's page tokens, so that the
+// tokens of different lists can't be mixed up.
+type Pages byte
+
+// The paginated lists of the API.
+const (
+	HistoryPages Pages = 1
+	PolicyPages  Pages = 2
+	ImportPages  Pages = 3
+)
+
+// MaxPageSize is the largest number of results in a page.
+const MaxPageSize = 1000
+
+const defaultPageSize = 100
+
+// PageSize returns the number of results of a page. As AIP-158 specifies, a larger value than the
+// maximum gives the maximum.
+func PageSize(requested int32) (int, error) {
+	switch {
+	case requested == 0:
+		return defaultPageSize, nil
+	case requested < 0:
+		return 0, rpcerror.Invalid("page_size", "%d: use 1 to %d, or 0 for %d",
+			requested, MaxPageSize, defaultPageSize)
+	}
+	return min(int(requested), MaxPageSize), nil
+}
+
+// HistoryPosition is the last event of a page of a history.
+type HistoryPosition struct {
+	OccurredAt consent.Time
+	Index      uint64
+	Ordinal    uint32
+}
+
+// Token encodes the last element of a page, which has a fixed size.
+func (p Pages) Token(last any) string {
+	raw, _ := binary.Append([]byte{byte(p)}, binary.BigEndian, last) // a fixed size gives no error
+	return base64.RawURLEncoding.EncodeToString(raw)
+}
+
+// Parse decodes the last element of the previous page. An empty token stands for the first
+// page, and changes nothing.
+func (p Pages) Parse(token string, last any) error {
+	if token == "" {
+		return nil
+	}
+
+	size := 1 + binary.Size(last)
+	raw, err := base64.RawURLEncoding.Strict().DecodeString(token)
+	// The decoder skips line breaks, so the token's length is compared as well.
+	hasSize := len(raw) == size && len(token) == base64.RawURLEncoding.EncodedLen(size)
+	if err != nil || !hasSize || raw[0] != byte(p) {
+		return rpcerror.Invalid("page_token",
+			"invalid page token: copy next_page_token unchanged from the previous reply")
+	}
+
+	_, err = binary.Decode(raw[1:], binary.BigEndian, last)
+	return err
+}
