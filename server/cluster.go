@@ -9,6 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -54,7 +55,7 @@ func (s *clusterService) JoinCluster(
 	}
 	for i, address := range r.GetPeers() {
 		// A replica may listen on a unix socket, which has no port.
-		if strings.HasPrefix(address, unixScheme+"/") {
+		if strings.HasPrefix(address, transport.UnixScheme+"/") {
 			continue
 		}
 		if err := convert.CheckHostPort(fmt.Sprintf("peers[%d]", i), address); err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/gateway"
 	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
@@ -215,8 +216,8 @@ func (metadataProbe) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Co
 
 func (p metadataProbe) HandleRPC(ctx context.Context, event stats.RPCStats) {
 	if begin, ok := event.(*stats.InHeader); ok {
-		if info, _ := connInfoOf(ctx); info != nil && info.certificate != nil {
-			begin.Header.Append("certificate", certificateNames(info.certificate)...)
+		if info, _ := transport.ConnInfoOf(ctx); info.HasCertificate() {
+			begin.Header.Append("certificate", info.CertificateNames()...)
 		}
 		p.seen <- begin.Header
 	}
@@ -361,18 +362,5 @@ func TestRolesOverHTTP(t *testing.T) {
 	}
 	if reply, _ := r.do(t, r.request(t, "GET", "/healthz", "")); reply.StatusCode != http.StatusOK {
 		t.Errorf("/healthz needs a role: %s", reply.Status)
-	}
-}
-
-// TestLocalAddresses: a token without TLS is accepted only from these.
-func TestLocalAddresses(t *testing.T) {
-	for addr, want := range map[net.Addr]bool{
-		&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}: true,
-		&net.UnixAddr{Net: "unix"}:               true,
-		&net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}: false,
-	} {
-		if got := (httpIdentity{}).IsLocal(addr); got != want {
-			t.Errorf("%s %s is local: %t, want %t", addr.Network(), addr, got, want)
-		}
 	}
 }

@@ -11,50 +11,17 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
 )
 
 // DefaultInFlight is the default of Options.MaxInFlight.
 const DefaultInFlight = 8192
 
-// Limits of connections and messages. The handlers validate the other limits.
 const (
-	maxStreams       = 1024             // on one connection
-	minPingInterval  = 10 * time.Second // clients that ping more often are disconnected
-	idlePing         = time.Minute      // between the server's pings, which detect dead connections
-	idlePingTimeout  = 20 * time.Second
 	questionsPerUnit = 256 // so many questions of a batch weigh as much as one call
 	backupWeight     = 40  // a backup weighs as much as a batch of 10,000 questions
-
-	// streamWindow is the flow control window of a stream in bytes. It is fixed, because the
-	// library's dynamic window sends a ping with nearly every message of a quiet connection. With a
-	// round trip of 50 ms, an import still reaches 20 MB/s.
-	streamWindow = 1 << 20
 )
-
-// serverLimits replaces the library's defaults: unlimited streams, 16 MiB of headers, and two
-// minutes for the handshake. A connection that reaches its maximum age takes no new calls, but
-// isn't closed, because imports, backups and change streams may last for hours.
-func serverLimits(maxAge time.Duration) []grpc.ServerOption {
-	return []grpc.ServerOption{
-		grpc.MaxRecvMsgSize(limits.MaxMessageBytes),
-		grpc.MaxHeaderListSize(limits.MaxHeaderBytes),
-		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.StaticStreamWindowSize(streamWindow),
-		grpc.StaticConnWindowSize(streamWindow),
-		grpc.ConnectionTimeout(limits.HandshakeTimeout),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			MinTime: minPingInterval, PermitWithoutStream: true,
-		}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{
-			Time: idlePing, Timeout: idlePingTimeout, MaxConnectionAge: maxAge,
-		}),
-	}
-}
 
 // admission limits the load of running calls. A call beyond the capacity is refused at once,
 // because a queue would only delay all calls. Large calls may use half of the capacity, so they are

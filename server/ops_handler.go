@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/transport"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/grpc/metadata"
@@ -125,7 +126,8 @@ func withRole(needs callers.Roles, file *callers.File, handler http.Handler) htt
 	auth := &authorizer{file: file}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// The authorizer expects the connection and the token where a gRPC call has them.
-		ctx := peer.NewContext(r.Context(), &peer.Peer{AuthInfo: tlsInfo(r.TLS)})
+		info := transport.HTTPIdentity{}.AuthInfo(r.TLS)
+		ctx := peer.NewContext(r.Context(), &peer.Peer{AuthInfo: info})
 		headers := metadata.MD{tokenHeader: r.Header.Values(tokenHeader)}
 
 		caller, err := auth.authenticate(metadata.NewIncomingContext(ctx, headers))

@@ -12,6 +12,7 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
 )
 
 // maxKeyCheck is the size limit of the field key_check, in bytes.
@@ -97,7 +98,8 @@ func callDiscovery[Request, Reply any](
 	call peerMethod[peerv1.DiscoveryServiceClient, Request, Reply], request Request,
 ) (reply Reply, err error) {
 	conn, err := newConn(func(ctx context.Context) (net.Conn, error) {
-		return p.dialDiscovery(ctx, address)
+		dialer := transport.ReplicaDialer{TLS: p.options.TLS, RequireTLS: p.options.RequireTLS}
+		return dialer.Dial(ctx, address)
 	})
 	if err != nil {
 		return reply, fmt.Errorf("%s: %w", address, err)
@@ -120,21 +122,10 @@ func fromDiscoveryStatus(statusErr error) error {
 	switch {
 	case cause == "EOF", strings.HasSuffix(cause, "connection reset by peer"):
 		// The other end has hung up at once, so it doesn't serve the API.
-		return errWrongPort
+		return transport.ErrWrongPort
 	case cause != err.Error():
 		return errors.New(cause)
 	default:
 		return err
 	}
-}
-
-var errWrongPort = errors.New(apierrors.WrongPort)
-
-// dialAPI dials an address in the format of Listen.
-func dialAPI(ctx context.Context, address string) (net.Conn, error) {
-	var dialer net.Dialer
-	if path, found := strings.CutPrefix(address, unixScheme); found {
-		return dialer.DialContext(ctx, "unix", path)
-	}
-	return dialer.DialContext(ctx, "tcp", address)
 }

@@ -1,4 +1,4 @@
-package server
+package transport
 
 import (
 	"cmp"
@@ -36,25 +36,18 @@ var cipherSuites = []uint16{
 	tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }
 
-// TLSOptions configure NewTLS. All files are PEM.
+// TLSOptions configure NewTLS. server.TLSOptions describes the fields.
 type TLSOptions struct {
-	// Cert and Key are the server's certificate and private key. Without them, only replicas can
-	// connect over TLS.
 	Cert, Key string
-	// ClientCA has the authorities that verify the certificates of callers. Without it, callers
-	// aren't asked for a certificate.
-	ClientCA string
-	// Replicas proves other replicas, which look for a cluster at the API's address. nil: replicas
-	// can't prove themselves.
-	Replicas PeerTLS
-	Logger   *slog.Logger     // nil disables logging
-	Now      func() time.Time // for the validity of certificates. Default: time.Now
+	ClientCA  string
+	Replicas  PeerTLS
+	Logger    *slog.Logger
+	Now       func() time.Time
 }
 
-// TLS secures the connections of a server with TLS 1.3, or for callers that lack it, such as nginx
-// 1.22, with TLS 1.2. Callers on this machine may also connect without. The files are read again
-// when they change. A connection ends within seconds after the caller's certificate has expired or
-// its CA was removed.
+// TLS is the server's side of TLS. It reloads its files when they change. TLS itself verifies
+// certificates only during the handshake, so this type tracks the connections with a certificate,
+// and closes those whose certificate is no longer valid.
 type TLS struct {
 	certs    *certs.Store // nil without a certificate for callers
 	replicas PeerTLS
@@ -66,10 +59,10 @@ type TLS struct {
 	stopped sync.WaitGroup
 
 	mu    sync.Mutex
-	conns map[*tlsConn]*clientCerts // the connections whose other end has shown a certificate
+	conns map[*tlsConn]*clientCerts // the connections whose other end has presented a certificate
 }
 
-// clientCerts are the certificates that the other end of a connection has proven.
+// clientCerts are the certificates that the other end of a connection has presented.
 type clientCerts struct {
 	chain   []*x509.Certificate
 	replica bool
@@ -78,8 +71,8 @@ type clientCerts struct {
 	validUntil time.Time  // the expiry according to that verification
 }
 
-// NewTLS returns the credentials for Options.TransportCredentials. Close them after the server has
-// stopped. It returns an error with file, cause and remedy for files that can't be used.
+// NewTLS reads the files, and reloads them until Close. It returns an error with file, cause and
+// remedy for files that can't be used.
 func NewTLS(o TLSOptions) (*TLS, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.Now == nil {
@@ -135,7 +128,7 @@ func openServerCerts(o TLSOptions) (*certs.Store, error) {
 	return store, nil
 }
 
-// Close stops following the files, and ends the connections of callers with a certificate.
+// Close stops reloading the files, and ends the connections of callers with a certificate.
 func (t *TLS) Close() {
 	t.stop()
 	t.stopped.Wait()
@@ -159,32 +152,12 @@ func (t *TLS) Err() error {
 	return t.certs.Err()
 }
 
-// ClientHandshake implements credentials.TransportCredentials. It returns an error, because a TLS
-// is for servers.
-func (*TLS) ClientHandshake(
-	context.Context, string, net.Conn,
-) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("server: TLS is for servers only: use credentials.NewTLS for " +
-		"clients")
-}
-
-// Info implements credentials.TransportCredentials.
-func (*TLS) Info() credentials.ProtocolInfo {
-	return credentials.ProtocolInfo{SecurityProtocol: "tls"}
-}
-
-// Clone implements credentials.TransportCredentials.
-func (t *TLS) Clone() credentials.TransportCredentials { return t }
-
-// OverrideServerName implements credentials.TransportCredentials. It does nothing.
-func (*TLS) OverrideServerName(string) error { return nil }
-
-// ServerHandshake implements credentials.TransportCredentials. Its AuthInfo is a *connInfo.
-func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+// Handshake secures a new gRPC connection. Its AuthInfo is a *ConnInfo.
+func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn := &tlsConn{Conn: raw, tls: t}
-	info := &connInfo{replicasProve: t.replicas != nil}
+	info := &ConnInfo{authenticatesReplicas: t.replicas != nil}
 
-	// Only connections from this machine may do without TLS.
+	// Only connections from this machine may be plaintext.
 	if isLocal(raw.RemoteAddr()) {
 		if err := conn.peek(); err != nil {
 			return nil, nil, err
@@ -207,7 +180,7 @@ func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, err
 	info.SecurityLevel = credentials.PrivacyAndIntegrity
 	info.encrypted = true
 
-	// Only the configuration for replicas has their protocol, and it demands their certificate.
+	// Only the configuration for replicas has their protocol, and it requires their certificate.
 	state := secured.ConnectionState()
 	info.replica = state.NegotiatedProtocol == replicaProtocol
 	if !info.replica && len(state.VerifiedChains) > 0 {
@@ -310,19 +283,18 @@ func (t *TLS) verifyAgain(client *clientCerts) (err error) {
 	return err
 }
 
-// closeConns closes the connections whose certificates have a fault. TLS verifies certificates only
-// during the handshake.
-func (t *TLS) closeConns(fault func(*clientCerts) error) {
+// closeConns closes the connections whose certificates fail a verification.
+func (t *TLS) closeConns(verify func(*clientCerts) error) {
 	ended := map[*tlsConn]error{}
 	t.mu.Lock()
 	for conn, c := range t.conns {
-		if err := fault(c); err != nil {
+		if err := verify(c); err != nil {
 			ended[conn] = err
 		}
 	}
 	t.mu.Unlock()
 
-	// Closing a connection takes the lock. The fault net.ErrClosed comes from TLS.Close, and is no
+	// Closing a connection takes the lock. The error net.ErrClosed comes from TLS.Close, and is no
 	// reason for a warning.
 	for conn, err := range ended {
 		conn.Close() //nolint:errcheck // it is of no use any more

@@ -1,4 +1,4 @@
-package server
+package transport
 
 import (
 	"context"
@@ -12,7 +12,8 @@ import (
 )
 
 // Listener returns a listener for an HTTP server whose connections use TLS. Connections from this
-// machine may also be plaintext. Closing the listener closes l.
+// machine may also be plaintext. Closing the listener closes l. The listener implements
+// gateway.Certificate.
 func (t *TLS) Listener(l net.Listener) net.Listener {
 	listener := &tlsListener{Listener: l, tls: t, accepted: make(chan net.Conn)}
 	listener.open, listener.stop = context.WithCancelCause(context.Background())
@@ -23,11 +24,6 @@ func (t *TLS) Listener(l net.Listener) net.Listener {
 		},
 	}
 	return listener
-}
-
-// covers reports whether the server's certificate is valid for a host name.
-func (t *TLS) covers(host string) bool {
-	return t.certs != nil && t.certs.Current().Chain[0].VerifyHostname(host) == nil
 }
 
 // tlsListener reads the first byte of local connections before it returns them, because an HTTP
@@ -62,6 +58,12 @@ func (l *tlsListener) Close() error {
 	return err
 }
 
+// Covers reports whether the listener's current certificate is valid for a host name.
+func (l *tlsListener) Covers(host string) bool {
+	store := l.tls.certs
+	return store != nil && store.Current().Chain[0].VerifyHostname(host) == nil
+}
+
 // acceptLoop passes new connections to Accept, until the underlying listener fails.
 func (l *tlsListener) acceptLoop() {
 	for {
@@ -71,7 +73,7 @@ func (l *tlsListener) acceptLoop() {
 			return
 		}
 
-		// Only connections from this machine may do without TLS.
+		// Only connections from this machine may be plaintext.
 		conn := &tlsConn{Conn: raw, tls: l.tls}
 		if isLocal(raw.RemoteAddr()) {
 			go l.detect(conn)

@@ -1,4 +1,4 @@
-package server
+package transport
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -32,8 +31,18 @@ type tlsRig struct {
 	files        *testca.Files // of the server; CA is that of the callers
 	log          *logtest.Recorder
 	clock        atomic.Int64 // the offset of the server's clock
-	seen         chan *connInfo
+	seen         chan *ConnInfo
 	near, far    string // the address for callers on this machine, and for others
+}
+
+// serverCredentials are the credentials of a gRPC server, which uses only the handshake.
+type serverCredentials struct {
+	credentials.TransportCredentials
+	tls *TLS
+}
+
+func (c serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return c.tls.Handshake(raw)
 }
 
 // farListener accepts connections that seem to come from another machine.
@@ -53,7 +62,7 @@ func newTLSRig(t *testing.T) *tlsRig {
 	long := func(c *x509.Certificate) { c.NotAfter = time.Now().Add(100 * time.Hour) }
 	r := &tlsRig{
 		t: t, ca: testca.New(t, long), clientCA: testca.New(t), log: &logtest.Recorder{},
-		seen: make(chan *connInfo, 1),
+		seen: make(chan *ConnInfo, 1),
 	}
 	r.files = r.ca.Issue(t, "api.example.org", long)
 	r.clientCA.WriteCertificate(t, r.files.CA)
@@ -62,10 +71,10 @@ func newTLSRig(t *testing.T) *tlsRig {
 		Now: func() time.Time { return time.Now().Add(time.Duration(r.clock.Load())) },
 	}))
 	t.Cleanup(r.Close)
-	server := grpc.NewServer(grpc.Creds(r.TLS), grpc.UnaryInterceptor(func(
+	server := grpc.NewServer(grpc.Creds(serverCredentials{tls: r.TLS}), grpc.UnaryInterceptor(func(
 		ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 	) (any, error) {
-		info, _ := connInfoOf(ctx)
+		info, _ := ConnInfoOf(ctx)
 		r.seen <- info
 		return handler(ctx, request)
 	}))
@@ -162,7 +171,7 @@ func TestTLSConnections(t *testing.T) {
 			if tt.far {
 				address = r.far
 			}
-			_, err := connectHealth(t, address, config).Check(background(t),
+			_, err := connectHealth(t, address, config).Check(t.Context(),
 				&healthpb.HealthCheckRequest{})
 			if tt.refused != "" {
 				if err == nil {
@@ -174,11 +183,9 @@ func TestTLSConnections(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			info, caller := <-r.seen, ""
-			if info.certificate != nil {
-				caller = strings.Join(certificateNames(info.certificate), " ")
-			}
-			if info.encrypted != (config != nil) || info.replica || caller != tt.caller {
+			info := <-r.seen
+			caller := strings.Join(info.CertificateNames(), " ")
+			if info.IsEncrypted() != (config != nil) || info.IsReplica() || caller != tt.caller {
 				t.Errorf("the connection tells %+v of the caller %q, want %q", info, caller,
 					tt.caller)
 			}
@@ -325,35 +332,4 @@ func TestTLSListener(t *testing.T) {
 		t.Errorf("plaintext of this machine gets status %d, certificates %v", reply.StatusCode, got)
 	}
 	http.DefaultClient.CloseIdleConnections()
-}
-
-// TestUnixSocketWithTLS: a server with TLS takes both on a unix socket.
-func TestUnixSocketWithTLS(t *testing.T) {
-	r := newRig(t)
-	secured := newTLSRig(t)
-	socket := "unix://" + filepath.Join(t.TempDir(), "s")
-	listener := must[net.Listener](t)(Listen(t.Context(), socket, ListenOptions{}))
-	server := must[*Server](t)(New(Options{
-		State: r.memory, TransportCredentials: secured.TLS,
-	}))
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(listener) }()
-	for name, by := range map[string]credentials.TransportCredentials{
-		"plaintext": insecure.NewCredentials(),
-		"TLS":       credentials.NewTLS(secured.clientTLS(nil)),
-	} {
-		conn := must[*grpc.ClientConn](t)(grpc.NewClient(socket,
-			grpc.WithTransportCredentials(by)))
-		if _, err := healthpb.NewHealthClient(conn).Check(background(t),
-			&healthpb.HealthCheckRequest{}); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
-		conn.Close()
-	}
-	if err := server.Drain(background(t)); err != nil {
-		t.Error(err)
-	}
-	if err := <-served; err != nil {
-		t.Error(err)
-	}
 }

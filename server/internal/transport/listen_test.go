@@ -1,4 +1,4 @@
-package server
+package transport
 
 import (
 	"errors"
@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 func TestListen(t *testing.T) {
@@ -18,7 +16,7 @@ func TestListen(t *testing.T) {
 		t.Fatal(err)
 	}
 	live := filepath.Join(dir, "live")
-	defer must[net.Listener](t)(Listen(background(t), "unix://"+live, ListenOptions{})).Close()
+	defer must[net.Listener](t)(Listen(t.Context(), "unix://"+live, ListenOptions{})).Close()
 	tests := []struct {
 		address string
 		want    error
@@ -29,7 +27,7 @@ func TestListen(t *testing.T) {
 		{"unix://" + live, ErrSocketInUse}, {"unix://" + plain, ErrSocketInUse},
 	}
 	for _, tt := range tests {
-		l, err := Listen(background(t), tt.address, ListenOptions{})
+		l, err := Listen(t.Context(), tt.address, ListenOptions{})
 		if !errors.Is(err, tt.want) || (err == nil) != (tt.want == nil) {
 			t.Errorf("%s: %v, want %v", tt.address, err, tt.want)
 		}
@@ -44,12 +42,12 @@ func TestListen(t *testing.T) {
 		"unix://" + nowhere:                   filepath.Dir(nowhere) + " doesn't exist",
 		"unix:///" + strings.Repeat("a", 107): "choose a shorter path",
 	} {
-		if _, err := Listen(background(t), address, ListenOptions{}); err == nil ||
+		if _, err := Listen(t.Context(), address, ListenOptions{}); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error %v, want %q", address, err, want)
 		}
 	}
-	danger := must[net.Listener](t)(Listen(background(t), ":0", ListenOptions{
+	danger := must[net.Listener](t)(Listen(t.Context(), ":0", ListenOptions{
 		AllowNonLoopback: true,
 	}))
 	if err := danger.Close(); err != nil {
@@ -71,35 +69,8 @@ func TestListenReplacesAStaleSocket(t *testing.T) {
 	if _, err := os.Stat(path); err != nil {
 		t.Fatal(err)
 	}
-	l := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))
+	l := must[net.Listener](t)(Listen(t.Context(), "unix://"+path, ListenOptions{}))
 	if err := l.Close(); err != nil {
 		t.Error(err)
-	}
-}
-
-// TestRemovedSocket: somebody removes the file of a unix socket. The server makes it again.
-func TestRemovedSocket(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(t.TempDir(), "s")
-	l := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))
-	s := must[*Server](t)(New(Options{State: newMemory()}))
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(l) }()
-	connect := func() error {
-		conn, err := (&net.Dialer{}).DialContext(t.Context(), "unix", path)
-		if err == nil {
-			err = conn.Close()
-		}
-		return err
-	}
-	if err := errors.Join(connect(), os.Remove(path)); err != nil {
-		t.Fatal(err)
-	}
-	testwait.For(t, "another socket", func() bool { return connect() == nil })
-	if err := s.Drain(background(t)); err != nil {
-		t.Error(err)
-	}
-	if err := <-served; err != nil {
-		t.Errorf("the server ended with %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package transport
 
 import (
 	"context"
@@ -17,7 +17,9 @@ import (
 )
 
 const (
-	unixScheme = "unix://"
+	// UnixScheme precedes the path in the address of a unix socket.
+	UnixScheme = "unix://"
+
 	// socketMode permits connections from the owner and the group. Every process that can connect
 	// can check and write.
 	socketMode = 0o660
@@ -42,7 +44,7 @@ type ListenOptions struct {
 // Listen listens on host:port for TCP, or on unix:///path for a unix socket with access for the
 // owner and the group. It replaces the socket file of a process that has ended.
 func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener, error) {
-	if path, found := strings.CutPrefix(address, unixScheme); found {
+	if path, found := strings.CutPrefix(address, UnixScheme); found {
 		return listenUnix(ctx, path)
 	}
 
@@ -84,7 +86,7 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 	return l, nil
 }
 
-// unixListener makes its socket again if the file is removed, since nobody could connect any more.
+// unixListener recreates its socket if the file is removed, since nobody could connect any more.
 type unixListener struct {
 	path string
 
@@ -123,7 +125,7 @@ func (l *unixListener) listen() error {
 	return nil
 }
 
-// Accept waits for a connection. After each idle second it looks whether the file still exists.
+// Accept waits for a connection. After each idle second it checks whether the file still exists.
 func (l *unixListener) Accept() (net.Conn, error) {
 	for {
 		l.mu.Lock()

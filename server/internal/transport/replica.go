@@ -1,0 +1,101 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+
+	"github.com/consentd/consentd/internal/apierrors"
+)
+
+// replicaProtocol is the ALPN name by which a replica selects the peer certificates at an API
+// address.
+const replicaProtocol = "consentd-replica"
+
+var (
+	// ErrWrongPort is returned for an address that doesn't serve the API.
+	ErrWrongPort = errors.New(apierrors.WrongPort)
+
+	errPlaintextReplica = errors.New("the other replica doesn't use TLS, but this one does: set " +
+		"--tls-cert and --peer-tls-cert on all replicas")
+	errForeignTLS = errors.New("the other replica doesn't accept certificates of replicas: set " +
+		"--peer-tls-cert, --peer-tls-key and --peer-tls-ca on all replicas")
+)
+
+// PeerTLS has the peer certificates of a replica. server.PeerTLS describes the methods.
+type PeerTLS interface {
+	ServerTLS() *tls.Config
+	ClientTLS() *tls.Config
+}
+
+// ReplicaDialer connects a replica to the API address of another replica.
+type ReplicaDialer struct {
+	// TLS authenticates both replicas. With nil, connections are plaintext.
+	TLS PeerTLS
+	// RequireTLS disables the fallback to plaintext for a replica without TLS.
+	RequireTLS bool
+}
+
+// Dial connects to an address in the format of Listen.
+func (d ReplicaDialer) Dial(ctx context.Context, address string) (net.Conn, error) {
+	raw, err := dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	if d.TLS == nil {
+		return raw, nil
+	}
+
+	config := d.TLS.ClientTLS()
+	config.NextProtos = []string{replicaProtocol}
+	conn := tls.Client(raw, config)
+	err = conn.HandshakeContext(ctx)
+	if err == nil && conn.ConnectionState().NegotiatedProtocol == replicaProtocol {
+		return conn, nil
+	}
+
+	raw.Close() //nolint:errcheck // it is of no use any more
+	switch {
+	case err == nil:
+		// The other end has TLS but lacks the protocol, so it is no API address of a replica.
+		return nil, ErrWrongPort
+	case isRemoteTLSAlert(err):
+		return nil, fmt.Errorf("%w (%w)", errForeignTLS, err)
+	case !showsMissingTLS(err):
+		return nil, fmt.Errorf("TLS: %w", err)
+	case d.RequireTLS:
+		return nil, errPlaintextReplica
+	default:
+		// The other replica has no TLS at its API address, so it is called in plaintext.
+		return dial(ctx, address)
+	}
+}
+
+// isRemoteTLSAlert reports whether the other end has TLS, and has refused a handshake.
+func isRemoteTLSAlert(err error) bool {
+	alert, ok := errors.AsType[*net.OpError](err)
+	return ok && alert.Op == "remote error"
+}
+
+// showsMissingTLS reports whether a handshake has failed as it does at a server without TLS. Such a
+// server answers in plaintext, or hangs up.
+func showsMissingTLS(err error) bool {
+	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
+	hasHungUp := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) ||
+		errors.Is(err, syscall.EPIPE)
+	return isPlaintext || hasHungUp
+}
+
+// dial connects to an address in the format of Listen, without TLS.
+func dial(ctx context.Context, address string) (net.Conn, error) {
+	var dialer net.Dialer
+	if path, found := strings.CutPrefix(address, UnixScheme); found {
+		return dialer.DialContext(ctx, "unix", path)
+	}
+	return dialer.DialContext(ctx, "tcp", address)
+}

@@ -1,0 +1,53 @@
+// Package transport has the connections of the API: listeners on TCP and unix sockets, TLS, and the
+// limits of a connection. Its result is a [ConnInfo] for each connection, from which package auth
+// identifies the caller.
+//
+// One address serves three kinds of clients:
+//
+//   - Callers on other machines have to use TLS, and may present a client certificate.
+//   - Callers on this machine may also use plaintext. The first byte of a connection tells which.
+//   - Replicas look for their cluster at each other's API addresses. They request the ALPN protocol
+//     "consentd-replica", and both sides then present their peer certificates. [ReplicaDialer] is
+//     the client's side.
+package transport
+
+import (
+	"time"
+
+	"github.com/consentd/consentd/server/internal/limits"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+)
+
+const (
+	maxStreams      = 1024             // on one connection
+	minPingInterval = 10 * time.Second // clients that ping more often are disconnected
+	idlePing        = time.Minute      // between the server's pings, which detect dead connections
+	idlePingTimeout = 20 * time.Second
+
+	// streamWindow is the flow control window of a stream in bytes. It is static, because the
+	// library's dynamic window sends a ping with nearly every message of a quiet connection. With a
+	// round trip of 50 ms, an import still reaches 20 MB/s.
+	streamWindow = 1 << 20
+)
+
+// ConnectionLimits returns the options for the API's gRPC server. They replace the library's
+// defaults: unlimited streams, 16 MiB of headers, and two minutes for the handshake. A connection
+// that reaches its maximum age takes no new calls, but isn't closed, because imports, backups and
+// change streams may last for hours.
+func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
+	return []grpc.ServerOption{
+		grpc.MaxRecvMsgSize(limits.MaxMessageBytes),
+		grpc.MaxHeaderListSize(limits.MaxHeaderBytes),
+		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.StaticStreamWindowSize(streamWindow),
+		grpc.StaticConnWindowSize(streamWindow),
+		grpc.ConnectionTimeout(limits.HandshakeTimeout),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: minPingInterval, PermitWithoutStream: true,
+		}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			Time: idlePing, Timeout: idlePingTimeout, MaxConnectionAge: maxAge,
+		}),
+	}
+}

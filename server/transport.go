@@ -1,0 +1,117 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/consentd/consentd/server/internal/transport"
+	"google.golang.org/grpc/credentials"
+)
+
+var (
+	// ErrNotLoopback is returned by Listen for an address that other machines could reach, unless
+	// that is allowed.
+	ErrNotLoopback = transport.ErrNotLoopback
+	// ErrSocketInUse is returned by Listen for a unix socket with a running listener, and for a
+	// path with another kind of file.
+	ErrSocketInUse = transport.ErrSocketInUse
+)
+
+// ListenOptions restrict the addresses of Listen.
+type ListenOptions struct {
+	AllowNonLoopback bool
+}
+
+// Listen listens on host:port for TCP, or on unix:///path for a unix socket with access for the
+// owner and the group. It replaces the socket file of a process that has ended.
+func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener, error) {
+	return transport.Listen(ctx, address, transport.ListenOptions(o))
+}
+
+// PeerTLS has the certificates with which replicas authenticate each other. cluster.PeerMux
+// implements it.
+type PeerTLS interface {
+	// ServerTLS returns the configuration for the server's side of a connection that begins now.
+	ServerTLS() *tls.Config
+	// ClientTLS returns the configuration for the client's side.
+	ClientTLS() *tls.Config
+}
+
+// TLSOptions configure NewTLS. All files are PEM.
+type TLSOptions struct {
+	// Cert and Key are the server's certificate and private key. Without them, only replicas can
+	// connect over TLS.
+	Cert, Key string
+	// ClientCA has the CAs that verify the certificates of callers. Without it, callers
+	// aren't asked for a certificate.
+	ClientCA string
+	// Replicas authenticates other replicas, which look for a cluster at the API's address. With
+	// nil, replicas aren't authenticated there.
+	Replicas PeerTLS
+	Logger   *slog.Logger     // nil disables logging
+	Now      func() time.Time // for the validity of certificates. Default: time.Now
+}
+
+// TLS secures the connections of a server with TLS 1.3, or with TLS 1.2 for callers that lack it,
+// such as nginx 1.22. Callers on this machine may also connect in plaintext. The files are reloaded
+// when they change. A connection ends within seconds after the caller's certificate has expired or
+// its CA was removed.
+type TLS struct {
+	tls *transport.TLS
+}
+
+// NewTLS returns the credentials for Options.TransportCredentials. Close them after the server has
+// stopped. It returns an error with file, cause and remedy for files that can't be used.
+func NewTLS(o TLSOptions) (*TLS, error) {
+	secured, err := transport.NewTLS(transport.TLSOptions{
+		Cert: o.Cert, Key: o.Key, ClientCA: o.ClientCA, Replicas: o.Replicas,
+		Logger: o.Logger, Now: o.Now,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &TLS{secured}, nil
+}
+
+// Close stops reloading the files, and ends the connections of callers with a certificate.
+func (t *TLS) Close() { t.tls.Close() }
+
+// CertificateExpires returns when callers stop accepting the server's certificate, or the zero time
+// if there is none.
+func (t *TLS) CertificateExpires() time.Time { return t.tls.CertificateExpires() }
+
+// Err returns why the newest content of the files isn't in use, or nil if it is.
+func (t *TLS) Err() error { return t.tls.Err() }
+
+// Listener returns a listener for an HTTP server whose connections use TLS. Connections from this
+// machine may also be plaintext. Closing the listener closes l.
+func (t *TLS) Listener(l net.Listener) net.Listener { return t.tls.Listener(l) }
+
+// ServerHandshake implements credentials.TransportCredentials.
+func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return t.tls.Handshake(raw)
+}
+
+// ClientHandshake implements credentials.TransportCredentials. It returns an error, because a TLS
+// is for servers.
+func (*TLS) ClientHandshake(
+	context.Context, string, net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, errors.New("server: TLS is for servers only: use credentials.NewTLS for " +
+		"clients")
+}
+
+// Info implements credentials.TransportCredentials.
+func (*TLS) Info() credentials.ProtocolInfo {
+	return credentials.ProtocolInfo{SecurityProtocol: "tls"}
+}
+
+// Clone implements credentials.TransportCredentials.
+func (t *TLS) Clone() credentials.TransportCredentials { return t }
+
+// OverrideServerName implements credentials.TransportCredentials. It does nothing.
+func (*TLS) OverrideServerName(string) error { return nil }
