@@ -9,6 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"golang.org/x/sync/errgroup"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 )
@@ -33,7 +34,7 @@ func (s *permissionService) Compare(
 	defer held.release()
 
 	// An error of the view fails the whole call, instead of each question.
-	_, _, err = s.viewTenant(ctx, r.GetTenant(), r.GetConsistency(), blocking)
+	_, _, err = s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
 	if err != nil && !s.needsReplica(err, false) {
 		return nil, err
 	}
@@ -83,11 +84,11 @@ func (s *permissionService) compareAll(
 		loop.Pace()
 
 		var err error
-		differences[i], err = s.compare(ctx, r, own, nonBlocking)
-		if errors.Is(err, errWouldBlock) {
+		differences[i], err = s.compare(ctx, r, own, views.NonBlocking)
+		if errors.Is(err, views.ErrWouldBlock) {
 			waiting.Go(func() (err error) {
-				defer s.recoverTo(ctx, &err)
-				differences[i], err = s.compare(ctx, r, own, blocking)
+				defer s.tasks.Recover(ctx, &err)
+				differences[i], err = s.compare(ctx, r, own, views.Blocking)
 				return err
 			})
 		}
@@ -98,9 +99,9 @@ func (s *permissionService) compareAll(
 }
 
 // compare decides and counts one question. It returns nil if the application has decided alike. The
-// only error is errWouldBlock.
+// only error is views.ErrWouldBlock.
 func (s *permissionService) compare(
-	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision, mode blockingMode,
+	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision, mode views.Mode,
 ) (*consentv1.Difference, error) {
 	q := &wire.Question{
 		Tenant:       r.GetTenant(),
@@ -113,7 +114,7 @@ func (s *permissionService) compare(
 		Consistency:  r.GetConsistency(),
 	}
 	reply, err := s.check(ctx, q, newReply(q), mode)
-	if errors.Is(err, errWouldBlock) {
+	if errors.Is(err, views.ErrWouldBlock) {
 		return nil, err
 	}
 

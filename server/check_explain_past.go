@@ -8,6 +8,7 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
 // PastRecords is a Records that also has the records of past times. A replica's node is one.
@@ -41,7 +42,7 @@ func (s *permissionService) explainPast(
 	newest := &consentv1.Consistency{
 		Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
 	}
-	view, tenant, err := s.viewTenant(ctx, r.GetTenant(), newest, blocking)
+	view, tenant, err := s.views.Tenant(ctx, r.GetTenant(), newest, views.Blocking)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +103,7 @@ func (s *permissionService) pastTimeOf(
 	switch {
 	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
 		return 0, rpcerror.Invalid("at", "it isn't a time since 1970")
-	case at > s.clusterTime(view):
+	case at > s.views.ClusterTime(view):
 		return 0, rpcerror.Invalid("at", "it is in the future: omit it for the current answer")
 	}
 

@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
 // person is a pooled answers.Person with memory for its records.
@@ -29,7 +30,7 @@ func (c *sharedState) putPerson(p *person) {
 // exactly of that view.
 func (c *sharedState) readPerson(
 	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
-	further []string, p *person, mode blockingMode,
+	further []string, p *person, mode views.Mode,
 ) (consent.View, *consent.Tenant, error) {
 	for {
 		if field, fault := p.SetIDs(tenant.KeepsCase(), subject, further); fault != "" {
@@ -42,7 +43,7 @@ func (c *sharedState) readPerson(
 		var exact consent.View
 		var err error
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
-		if mode == blocking {
+		if mode == views.Blocking {
 			exact, err = answers.LookAll(ctx, c.cache, tenant, ids, records)
 		} else {
 			exact, err = c.heldRecords(tenant, ids, records)
@@ -69,7 +70,7 @@ func (c *sharedState) readPerson(
 // The records are read one by one, so a write may come in between. They are of one state if none
 // has changed after the view. Otherwise they are read again, after a view with that change.
 func (c *sharedState) readReplica(
-	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode blockingMode,
+	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode views.Mode,
 ) (err error) {
 	for {
 		for i, id := range p.IDs[:p.N] {
@@ -89,10 +90,10 @@ func (c *sharedState) readReplica(
 
 		at := view.Revision
 		at.Index = lastChange
-		if mode == blocking {
-			view, err = c.view(ctx, consent.Consistency{AtLeast: at})
+		if mode == views.Blocking {
+			view, err = c.views.View(ctx, consent.Consistency{AtLeast: at})
 		} else {
-			view, err = c.localView(ctx, consent.Consistency{AtLeast: at})
+			view, err = c.views.LocalView(ctx, consent.Consistency{AtLeast: at})
 		}
 		if errors.Is(err, consent.ErrEpoch) { // a backup was restored meanwhile
 			return consent.ErrNotReady
@@ -104,13 +105,13 @@ func (c *sharedState) readReplica(
 }
 
 // heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
-// record isn't cached, or the tenant has changed, it returns errWouldBlock.
+// record isn't cached, or the tenant has changed, it returns views.ErrWouldBlock.
 func (c *sharedState) heldRecords(
 	t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
 	exact, cached := answers.HeldAll(c.cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
-		return consent.View{}, errWouldBlock
+		return consent.View{}, views.ErrWouldBlock
 	}
 	return exact, nil
 }
@@ -125,6 +126,6 @@ type recoveringCache struct {
 func (c *recoveringCache) Look(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (v consent.View, r consent.Record, err error) {
-	defer c.shared.recoverTo(ctx, &err)
+	defer c.shared.tasks.Recover(ctx, &err)
 	return c.CacheState.Look(ctx, t, subject)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 )
 
@@ -36,7 +37,7 @@ func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 
 	err := checks.run()
 	checks.async.Wait()
-	return errors.Join(ignoreEOF(err), checks.sendErr)
+	return errors.Join(rpcerror.IgnoreEOF(err), checks.sendErr)
 }
 
 // checkStream is the state of one call of StreamCheck.
@@ -134,7 +135,7 @@ func (s *checkStream) prefetch() {
 	}
 
 	ctx := s.stream.Context()
-	_, tenant, err := s.service.viewTenant(ctx, questions[0].Check.Tenant, nil, nonBlocking)
+	_, tenant, err := s.service.views.Tenant(ctx, questions[0].Check.Tenant, nil, views.NonBlocking)
 	if err != nil {
 		return
 	}
@@ -159,8 +160,8 @@ func (s *checkStream) prefetch() {
 // acquired a slot.
 func (s *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
 	answer := s.answers.Add(question.ID, resultCount(&question.Check))
-	_, err := s.check(question, &answer.Check, nonBlocking)
-	if errors.Is(err, errWouldBlock) {
+	_, err := s.check(question, &answer.Check, views.NonBlocking)
+	if errors.Is(err, views.ErrWouldBlock) {
 		select {
 		case s.slots <- struct{}{}:
 			s.answers.Drop()
@@ -175,7 +176,7 @@ func (s *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
 
 // answerBlocking returns the answer to one question. It may block.
 func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
-	reply, err := s.check(question, newReply(&question.Check), blocking)
+	reply, err := s.check(question, newReply(&question.Check), views.Blocking)
 	if proxied, ok := reply.(*consentv1.CheckResponse); ok && err == nil {
 		return &consentv1.StreamCheckResponse{
 			CorrelationId: question.ID,
@@ -206,10 +207,10 @@ func (s *checkStream) send(message any) error {
 
 // check decides a question. A panic becomes the error of this question only.
 func (s *checkStream) check(
-	question *wire.StreamQuestion, reply *wire.Reply, mode blockingMode,
+	question *wire.StreamQuestion, reply *wire.Reply, mode views.Mode,
 ) (answer any, err error) {
 	ctx := s.stream.Context()
-	defer s.service.recoverTo(ctx, &err)
+	defer s.service.tasks.Recover(ctx, &err)
 
 	held, err := s.admit(question)
 	if err != nil {

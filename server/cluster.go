@@ -65,8 +65,8 @@ func (s *clusterService) JoinCluster(
 
 	// Joining may last until the deadline, and must not hold up Drain.
 	reply := &consentv1.JoinClusterResponse{}
-	err := s.untilDrained(func() error {
-		return s.recoverErr(ctx, func() (err error) {
+	err := s.tasks.UntilDrained(func() error {
+		return s.tasks.Try(ctx, func() (err error) {
 			reply.ClusterId, err = s.Cluster.Join(ctx, r.GetPeers())
 			return err
 		})

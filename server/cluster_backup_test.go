@@ -149,7 +149,7 @@ func TestInterruptedBackup(t *testing.T) {
 		stream := must[consentv1.ClusterService_BackUpClient](t)(r.cluster.BackUp(background(t),
 			&consentv1.BackUpRequest{}))
 		must[*consentv1.BackUpResponse](t)(stream.Recv())
-		r.server.shared.endStreams()
+		r.server.shared.tasks.Drain()
 		var err error
 		for err == nil {
 			_, err = stream.Recv()
@@ -168,7 +168,7 @@ func TestDrainEndsIncompleteRestore(t *testing.T) {
 	testwait.For(t, "the restore to begin", func() bool {
 		return r.server.shared.admission.running.Load() > 0
 	})
-	r.server.shared.endStreams()
+	r.server.shared.tasks.Drain()
 	_, err := stream.CloseAndRecv()
 	wantError(t, err, codes.Unavailable, "NOT_READY")
 	if r.replica.restored.Load() != nil {
@@ -195,7 +195,7 @@ func TestDrainFinishesRestore(t *testing.T) {
 		defer cancel()
 		drained <- r.server.Drain(ctx)
 	}()
-	<-r.server.shared.draining.Done()
+	<-r.server.shared.tasks.Draining().Done()
 	close(release)
 	if err := errors.Join(<-done, <-drained); err != nil {
 		t.Error(err)

@@ -285,6 +285,6 @@ func TestDrainEndsJoin(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- everyClusterCall(r, "", "localhost:1", "")["JoinCluster"](background(t)) }()
 	<-begun
-	r.server.shared.endStreams()
+	r.server.shared.tasks.Drain()
 	wantError(t, <-done, codes.Unavailable, "NOT_READY")
 }

@@ -49,7 +49,7 @@ func (s *recordService) beginImport(
 	if !can {
 		return 0, rpcerror.ErrUnimplemented
 	}
-	if _, err := s.view(ctx, consent.Consistency{}); err != nil { // the replica isn't ready
+	if _, err := s.views.View(ctx, consent.Consistency{}); err != nil { // the replica isn't ready
 		return 0, err
 	}
 	return undoer.BeginImport(ctx, tenant, number)
@@ -94,14 +94,14 @@ func (s *recordService) UndoImport(
 	}
 
 	reply := &consentv1.UndoImportResponse{
-		Subjects: uint64(len(undone)), NextPageToken: next, Revision: s.token(revision),
+		Subjects: uint64(len(undone)), NextPageToken: next, Revision: s.views.Token(revision),
 	}
-	view, err := s.view(ctx, consent.Consistency{})
+	view, err := s.views.View(ctx, consent.Consistency{})
 	if err != nil {
 		return nil, err
 	}
 	tenant := view.Tenants[name]
-	now := s.clusterTime(view)
+	now := s.views.ClusterTime(view)
 	for _, subject := range undone {
 		if subject.HasLater && subject.Row != 0 {
 			reply.LaterRows = append(reply.LaterRows, subject.Row)
@@ -234,7 +234,7 @@ func (s *recordService) previewUndo(
 		return nil, err
 	}
 
-	view, err := s.view(ctx, consent.Consistency{})
+	view, err := s.views.View(ctx, consent.Consistency{})
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +243,7 @@ func (s *recordService) previewUndo(
 		policy = t.Policy
 	}
 	compared := comparison.New(policy, policy)
-	now := s.clusterTime(view)
+	now := s.views.ClusterTime(view)
 	compare := func(change consent.RecordChange) {
 		compared.Add(change.Before, change.After, consent.Question{}, now)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime/debug"
 	"strings"
 
 	"github.com/consentd/consentd/consent"
@@ -15,7 +14,9 @@ import (
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/recovery"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
@@ -31,7 +32,8 @@ import (
 // interceptor allocates one closure in all.
 func (c *sharedState) unaryInterceptor(metrics *callMetrics) grpc.UnaryServerInterceptor {
 	reported := interceptors.UnaryServerInterceptor(metrics)
-	recovered := recovery.UnaryServerInterceptor(recovery.WithRecoveryHandlerContext(c.handlePanic))
+	recovered := recovery.UnaryServerInterceptor(
+		recovery.WithRecoveryHandlerContext(c.tasks.HandlePanic))
 
 	return func(
 		ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
@@ -47,8 +49,8 @@ func (c *sharedState) unaryInterceptor(metrics *callMetrics) grpc.UnaryServerInt
 
 		// A write may have to wait until it is in effect everywhere. That wait holds no capacity,
 		// and the metrics don't take it for a slow call.
-		if write, ok := awaitedWriteOf(request); ok && waitsEverywhere(write) {
-			if err := c.acknowledge(ctx, reply); err != nil {
+		if _, isAwaited := propagation.Awaited(request); isAwaited {
+			if err := c.propagation.Wait(ctx, reply); err != nil {
 				return nil, c.callError(ctx, info.FullMethod, err)
 			}
 		}
@@ -118,7 +120,7 @@ func (c *sharedState) admit(
 		return reservation{}, nil
 	case *consentv1.WriteEventsRequest, *consentv1.RecordSignalRequest:
 		// On a sidecar, a write that has to be in effect everywhere mostly waits, which is no load.
-		if write, _ := awaitedWriteOf(request); c.Upstream != nil && waitsEverywhere(write) {
+		if _, isAwaited := propagation.Awaited(request); isAwaited && c.Upstream != nil {
 			return reservation{}, nil
 		}
 
@@ -139,7 +141,7 @@ func (c *sharedState) admit(
 func (c *sharedState) streamInterceptor(metrics *callMetrics) grpc.StreamServerInterceptor {
 	reported := interceptors.StreamServerInterceptor(metrics)
 	recovered := recovery.StreamServerInterceptor(
-		recovery.WithRecoveryHandlerContext(c.handlePanic))
+		recovery.WithRecoveryHandlerContext(c.tasks.HandlePanic))
 
 	return func(
 		service any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
@@ -205,7 +207,7 @@ func (c *sharedState) runStream(
 	if method == consentv1.ClusterService_Restore_FullMethodName {
 		err = handle(checked)
 	} else {
-		err = c.whileAllowed(checked, func() error { return handle(checked) })
+		err = c.tasks.WhileAllowed(checked, func() error { return handle(checked) })
 	}
 	if err != nil {
 		return err
@@ -243,7 +245,7 @@ func (c *sharedState) toStatus(ctx context.Context, method string, err error) *s
 
 	// A bare "not ready" or "stale" gets its cause, if the server knows the cause.
 	if result.Message() == consent.ErrNotReady.Error() {
-		if cause := cmp.Or(c.lostWrites(), c.Ready()); cause != nil {
+		if cause := cmp.Or(views.LostWrites(c.State), c.Ready()); cause != nil {
 			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
 		}
 	}
@@ -262,7 +264,7 @@ func (c *sharedState) logInternalError(ctx context.Context, method string, err e
 	// A status without a reason comes from the gRPC library, as for an undecodable message. The
 	// statuses of replicas have a reason.
 	var withStatus interface{ GRPCStatus() *status.Status }
-	if errors.As(err, &withStatus) && errorReason(err) == "" {
+	if errors.As(err, &withStatus) && rpcerror.ReasonOf(err) == "" {
 		c.Logger.LogAttrs(ctx, slog.LevelWarn, "received an invalid message",
 			slog.String("method", method), slog.Any("error", err))
 		return
@@ -275,16 +277,4 @@ func (c *sharedState) logInternalError(ctx context.Context, method string, err e
 // itemStatus returns the status of a question or row that fails while its call goes on.
 func (c *sharedState) itemStatus(ctx context.Context, err error) *statuspb.Status {
 	return c.toStatus(ctx, "item", err).Proto()
-}
-
-// handlePanic logs a panic with its stack, and returns the error for the caller. The process
-// continues, because a call has no shared state that a panic could leave inconsistent.
-func (c *sharedState) handlePanic(ctx context.Context, value any) error {
-	logPanic(ctx, c.Logger, "call panicked", value)
-	return apierrors.ErrInternal
-}
-
-func logPanic(ctx context.Context, log *slog.Logger, message string, value any, more ...slog.Attr) {
-	log.LogAttrs(ctx, slog.LevelError, message,
-		append(more, slog.Any("panic", value), slog.String("stack", string(debug.Stack())))...)
 }

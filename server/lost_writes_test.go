@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc/status"
 )
 
@@ -30,14 +31,14 @@ func whileMigrating(o *Options) { o.State = migratingState{o.State} }
 func TestCheckNamesMigration(t *testing.T) {
 	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
 	_, err := newRig(t, whileMigrating).permissions.Check(background(t), check)
-	if errorReason(err) != "STALE" || status.Convert(err).Message() != migrationText {
+	if rpcerror.ReasonOf(err) != "STALE" || status.Convert(err).Message() != migrationText {
 		t.Errorf("a check: %v", err)
 	}
 
 	// A server that is cut off doesn't know whether the migration goes on.
 	cutOff := func(o *Options) { o.Ready = func() error { return consent.ErrStale } }
 	_, err = newRig(t, whileMigrating, cutOff).permissions.Check(background(t), check)
-	if errorReason(err) != "STALE" || status.Convert(err).Message() == migrationText {
+	if rpcerror.ReasonOf(err) != "STALE" || status.Convert(err).Message() == migrationText {
 		t.Errorf("a check at a server that is cut off: %v", err)
 	}
 }

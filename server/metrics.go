@@ -9,6 +9,7 @@ import (
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -232,7 +233,8 @@ func (m *methodMetrics) PostCall(err error, took time.Duration) {
 		m.all.checks.observe(1, took)
 	}
 	if m.writes && err != nil {
-		m.all.refused.WithLabelValues(cmp.Or(errorReason(err), status.Code(err).String())).Inc()
+		reason := cmp.Or(rpcerror.ReasonOf(err), status.Code(err).String())
+		m.all.refused.WithLabelValues(reason).Inc()
 	}
 
 	if m.logsSlowCalls && took >= slowCall {

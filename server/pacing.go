@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -20,19 +19,6 @@ func pacerOf(state State) *pacer.Pacer {
 		return paced.Pacer()
 	}
 	return pacer.New()
-}
-
-// newestView returns the newest view for a job that has waited for its slot. It returns the old
-// view if the tenant or the epoch has changed, or after an error. The job then fails only if the
-// old view is stale.
-func (c *sharedState) newestView(
-	ctx context.Context, old consent.View, t *consent.Tenant,
-) consent.View {
-	newest, err := c.view(ctx, consent.Consistency{})
-	if err != nil || newest.Revision.Epoch != old.Revision.Epoch || newest.Tenants[t.Name] != t {
-		return old
-	}
-	return newest
 }
 
 // maxUnpacedBytes is the size up to which each request is decoded at once.

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/steps"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -240,7 +241,7 @@ func callPeer[Request, Reply any](
 	switch {
 	case err == nil:
 		return reply, nil
-	case !wasSent(&remote):
+	case !transport.WasSent(&remote):
 		return reply, fmt.Errorf("%s at %s: %w (%w)", to.ID, to.Address, consent.ErrUnreached,
 			fromPeerStatus(err))
 	default:

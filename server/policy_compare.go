@@ -51,7 +51,7 @@ func (s *policyService) comparePolicies(
 	ctx context.Context, reply *consentv1.PutPolicyResponse, before consent.PolicyVersion,
 	to *consent.Policy, question consent.Question, end sampleEnd,
 ) error {
-	view, err := s.view(ctx, consent.Consistency{})
+	view, err := s.views.View(ctx, consent.Consistency{})
 	if err != nil {
 		return err
 	}

@@ -11,8 +11,10 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -96,14 +98,14 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 
 	// A write may have to be in effect everywhere. After this function, the interceptor waits for
 	// that if the request still asks for it.
-	if write, ok := awaitedWriteOf(request); ok && waitsEverywhere(write) {
-		if m.everywhereWithin() <= 0 {
+	if write, isAwaited := propagation.Awaited(request); isAwaited {
+		if m.views.EverywhereWithin() <= 0 {
 			// The cluster's bound is unknown here. So the replica waits, and the interceptor won't.
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 		} else {
 			// The replica only commits, and the interceptor waits. At the replica, each such call
 			// would occupy one of the connection's streams for as long as the bound.
-			if err := m.checkWaitFor(ctx, write); err != nil {
+			if err := m.propagation.Check(ctx, write); err != nil {
 				return nil, err
 			}
 			setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
@@ -135,27 +137,7 @@ func (c *sharedState) waitForWrite(ctx context.Context, reply proto.Message) {
 		return
 	}
 
-	_, _ = c.viewSoon(ctx, revision) // the write has succeeded in any case
-}
-
-// viewSoon returns the local view once it includes a revision. It waits for an eighth of the bound,
-// and at most half of the time until the caller's deadline.
-func (c *sharedState) viewSoon(
-	ctx context.Context, revision consent.Revision,
-) (consent.View, error) {
-	view, err := c.view(ctx, consent.Consistency{})
-	if err != nil {
-		return view, err
-	}
-
-	wait := c.despiteLoss(view).Bound / 8
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, deadline.Sub(c.Now())/2)
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	return c.view(ctx, consent.Consistency{AtLeast: revision})
+	_, _ = c.views.ViewSoon(ctx, revision) // the write has succeeded in any case
 }
 
 // handleStream is the grpc.StreamHandler of a method with a stream in either direction. It
@@ -190,13 +172,14 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 
 	// The goroutine may stay blocked on the caller's next message until the call ends. io.EOF means
 	// that the replica's stream has ended, and forwardReplies then receives the cause.
-	m.streams.Go(func() {
-		if err := ignoreEOF(m.forwardRequests(caller, replica, &requestsDone)); err != nil {
+	m.tasks.Go(func() {
+		err := m.forwardRequests(caller, replica, &requestsDone)
+		if rpcerror.IgnoreEOF(err) != nil {
 			cancel(err)
 		}
 	})
 
-	ignoreDraining := context.AfterFunc(m.draining, func() {
+	ignoreDraining := context.AfterFunc(m.tasks.Draining(), func() {
 		if requestsDone.CompareAndSwap(false, true) {
 			cancel(rpcerror.ErrDraining)
 		}
@@ -234,7 +217,7 @@ func (m *proxiedMethod) forwardRequests(
 
 // endRequests tells the replica that the requests are complete, unless the server drains.
 func (m *proxiedMethod) endRequests(replica grpc.ClientStream, done *atomic.Bool) error {
-	if m.draining.Err() != nil {
+	if m.tasks.Draining().Err() != nil {
 		return rpcerror.ErrDraining
 	}
 	if !done.CompareAndSwap(false, true) {
@@ -321,13 +304,13 @@ func convertProxyError(ctx context.Context, method string, err error, upstream *
 		return rpcerror.WithText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
 			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
 			"--upstream-tls-cert")
-	case errorReason(err) != "":
+	case rpcerror.ReasonOf(err) != "":
 		// Only a status of the replica has a reason.
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
 	default:
-		return upstreamConnectionError(method, err, wasSent(upstream))
+		return upstreamConnectionError(method, err, transport.WasSent(upstream))
 	}
 }
 
@@ -354,9 +337,12 @@ func upstreamConnectionError(method string, err error, sent bool) error {
 	}
 }
 
-// wasSent reports whether a finished call may have reached a replica. The library fills in the peer
-// of a call as soon as it has a connection for the call, before the first byte.
-func wasSent(upstream *peer.Peer) bool { return upstream.Addr != nil || upstream.AuthInfo != nil }
-
-// errorReason returns the reason in an error of consentd, or an empty string.
-func errorReason(err error) string { return rpcerror.Reason(status.Convert(err)) }
+// setWaitFor changes a request, which belongs to the handler.
+func setWaitFor(r propagation.Write, value consentv1.WaitFor) {
+	switch r := r.(type) {
+	case *consentv1.WriteEventsRequest:
+		r.WaitFor = value
+	case *consentv1.RecordSignalRequest:
+		r.WaitFor = value
+	}
+}

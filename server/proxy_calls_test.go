@@ -52,13 +52,19 @@ func newSidecar(t *testing.T, isCached func(string) bool) *sidecar {
 	p := &sidecar{memory: newMemory(), upstream: &fakeUpstream{}}
 	p.memory.put(t, defaultTenant, testPolicy)
 	p.cache = &memoryCache{State: p.memory, isCached: isCached}
-	o := Options{State: p.cache, Upstream: p.upstream}
+	p.service = &permissionService{sharedState: p.withState(t, p.cache)}
+	return p
+}
+
+// withState returns the shared state of a sidecar with the same replicas, but another cache.
+func (p *sidecar) withState(t *testing.T, cache CacheState) *sharedState {
+	t.Helper()
+	o := Options{State: cache, Upstream: p.upstream}
 	if err := o.validate(); err != nil {
 		t.Fatal(err)
 	}
 	o.setDefaults()
-	p.service = &permissionService{sharedState: newSharedState(o)}
-	return p
+	return newSharedState(o)
 }
 
 func nothingCached(string) bool { return false }
@@ -284,8 +290,7 @@ func TestWaitForWrite(t *testing.T) {
 		p := newSidecar(t, nothingCached)
 		p.memory.bound = 2 * time.Second
 		slow := &slowState{State: p.memory, takes: 100 * time.Millisecond}
-		c := p.service.sharedState
-		c.State = slow
+		c := p.withState(t, &memoryCache{State: slow})
 		at := func(index uint64) string {
 			return consent.Revision{Epoch: memoryEpoch, Index: index}.String()
 		}

@@ -12,6 +12,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
@@ -47,13 +49,13 @@ func (c *sharedState) proxyRead(
 	if err != nil {
 		return err
 	}
-	view, err := c.view(ctx, consistency)
+	view, err := c.views.View(ctx, consistency)
 	if err != nil {
 		return err
 	}
 
 	// A read goes on after a loss of writes. If it asks for a decision, the replica refuses it.
-	return c.proxyReadAt(ctx, c.despiteLoss(view), method, r, reply)
+	return c.proxyReadAt(ctx, c.views.DespiteLoss(view), method, r, reply)
 }
 
 // proxyReadAt is proxyRead with a view that meets the request's consistency.
@@ -61,7 +63,7 @@ func (c *sharedState) proxyReadAt(
 	ctx context.Context, view consent.View, method string, r readRequest, reply proto.Message,
 ) error {
 	namesRevision := r.GetConsistency().GetAtLeast() != ""
-	setAtLeast(r, c.token(view.Revision))
+	setAtLeast(r, c.views.Token(view.Revision))
 
 	return c.proxyFresh(ctx, view, namesRevision, reply, func(ctx context.Context) error {
 		return c.invokeUpstream(ctx, method, r, reply)
@@ -109,7 +111,7 @@ func proxiedReadError(ctx context.Context, err error, namesRevision bool) error 
 		return consent.ErrStale
 	case isLate:
 		return err
-	case !namesRevision && errorReason(err) == consentv1.ErrorReason_EPOCH_CHANGED.String():
+	case !namesRevision && rpcerror.ReasonOf(err) == consentv1.ErrorReason_EPOCH_CHANGED.String():
 		// The revision was the sidecar's. The sidecar or the replica hasn't seen a restore yet.
 		return consent.ErrNotReady
 	default:
@@ -138,7 +140,7 @@ func (c *sharedState) waitForRevision(
 
 	waitCtx, cancel := context.WithTimeout(ctx, left)
 	defer cancel()
-	_, err = c.view(waitCtx, consent.Consistency{AtLeast: revision})
+	_, err = c.views.View(waitCtx, consent.Consistency{AtLeast: revision})
 
 	switch {
 	case ctx.Err() != nil:
@@ -250,8 +252,8 @@ func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) 
 		err := call(&upstream)
 
 		// The connection has broken during the call. A status of the replica would have a reason.
-		isLost := status.Code(err) == codes.Unavailable && errorReason(err) == "" &&
-			wasSent(&upstream)
+		isLost := status.Code(err) == codes.Unavailable && rpcerror.ReasonOf(err) == "" &&
+			transport.WasSent(&upstream)
 		mayRepeat := isLost && methodAccess[method].reads && attempt < maxReadAttempts
 		if !mayRepeat || ctx.Err() != nil {
 			return convertProxyError(ctx, method, err, &upstream)
@@ -259,7 +261,7 @@ func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) 
 	}
 }
 
-// proxyCallOptions accept replies of any size, and fill in upstream for wasSent.
+// proxyCallOptions accept replies of any size, and fill in upstream for transport.WasSent.
 func proxyCallOptions(upstream *peer.Peer) []grpc.CallOption {
 	return []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.Peer(upstream)}
 }

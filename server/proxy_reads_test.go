@@ -167,8 +167,7 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newSidecar(t, nothingCached)
-				c := p.service.sharedState
-				c.State = boundedCache{p.cache, tt.bound}
+				c := p.withState(t, boundedCache{p.cache, tt.bound})
 				var asked consentv1.WaitFor
 				p.upstream.answer = func(_ context.Context, request, _ proto.Message) error {
 					asked = request.(*consentv1.WriteEventsRequest).GetWaitFor()

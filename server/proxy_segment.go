@@ -12,6 +12,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/chunkstream"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -85,7 +87,7 @@ func (p *segmentProxy) run(ctx context.Context) error {
 		}
 		oldest := p.queue[0]
 		if oldest.err != nil {
-			return ignoreEOF(oldest.err)
+			return rpcerror.IgnoreEOF(oldest.err)
 		}
 
 		reply, err := p.answer(ctx, oldest)
@@ -157,7 +159,7 @@ func (p *segmentProxy) answer(
 	defer held.release()
 
 	if p.inFlight == 0 && p.shouldForward(oldest) {
-		if err := p.forward(ctx, oldest, blocking); err != nil {
+		if err := p.forward(ctx, oldest, views.Blocking); err != nil {
 			return nil, err
 		}
 	}
@@ -166,7 +168,7 @@ func (p *segmentProxy) answer(
 	}
 
 	reply, view, err := p.decideLocally(ctx, &oldest.message, oldest.ids)
-	if errors.Is(err, errWouldBlock) {
+	if errors.Is(err, views.ErrWouldBlock) {
 		return p.proxyChunk(ctx, view, oldest.message.Message())
 	}
 	return reply, err
@@ -187,7 +189,7 @@ func (p *segmentProxy) answerForwarded(
 	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
 
 	reply, view, err := p.decideLocally(ctx, &oldest.message, oldest.ids)
-	if !errors.Is(err, errWouldBlock) {
+	if !errors.Is(err, views.ErrWouldBlock) {
 		if isLate {
 			p.backoffUntil = p.Now().Add(forwardingBackoff)
 		}
@@ -250,7 +252,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 		if !p.shouldForward(c) {
 			return
 		}
-		if err := p.forward(ctx, c, nonBlocking); err != nil {
+		if err := p.forward(ctx, c, views.NonBlocking); err != nil {
 			return
 		}
 	}
@@ -267,9 +269,9 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 	// The goroutine may stay blocked on the caller's next message until the call ends.
 	reading := make(chan *queuedChunk, 1)
 	p.reading = reading
-	p.streams.Go(func() {
+	p.tasks.Go(func() {
 		c := new(queuedChunk)
-		c.err = p.recoverErr(ctx, func() error { return p.receive(c) })
+		c.err = p.tasks.Try(ctx, func() error { return p.receive(c) })
 		reading <- c
 	})
 }
@@ -281,9 +283,9 @@ func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
 
 // forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has
 // no fresh view that meets the segment's consistency.
-func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode blockingMode) error {
+func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.Mode) error {
 	// The replica may know a tenant that this sidecar doesn't follow.
-	view, _, err := p.viewTenant(ctx, p.request.GetTenant(), p.request.GetConsistency(), mode)
+	view, _, err := p.views.Tenant(ctx, p.request.GetTenant(), p.request.GetConsistency(), mode)
 	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
 		return err
 	}
@@ -298,7 +300,7 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode blockin
 		}
 		replica := chunkstream.New(ctx)
 		first := p.firstMessage(view)
-		p.streams.Go(func() { replica.Run(p.Upstream, first) })
+		p.tasks.Go(func() { replica.Run(p.Upstream, first) })
 		p.replica = replica
 	}
 
@@ -313,7 +315,7 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode blockin
 // firstMessage returns the first message of a stream whose replies are at least as new as a view.
 func (s *segment) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
 	request := proto.CloneOf(s.request)
-	setAtLeast(request, s.token(view.Revision))
+	setAtLeast(request, s.views.Token(view.Revision))
 	return &consentv1.CheckSegmentRequest{
 		Message: &consentv1.CheckSegmentRequest_Segment{Segment: request},
 	}

@@ -71,7 +71,7 @@ func newSegmentRig(t *testing.T, isCached func(string) bool) *segmentRig {
 		defer cancel()
 		r.result <- r.service.checkSegment(nil, r)
 	}()
-	t.Cleanup(r.service.streams.Wait)
+	t.Cleanup(r.service.tasks.Wait)
 	synctest.Wait()
 	return r
 }

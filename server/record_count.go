@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
 // maxCountedIDs is the largest number of ids in a call of CountRecords.
@@ -19,7 +20,7 @@ func (s *recordService) CountRecords(
 	if n := len(r.GetSubjects()); n == 0 || n > maxCountedIDs {
 		return nil, rpcerror.Invalid("subjects", "send 1 to %d, not %d", maxCountedIDs, n)
 	}
-	_, tenant, err := s.viewTenant(ctx, r.GetTenant(), nil, blocking)
+	_, tenant, err := s.views.Tenant(ctx, r.GetTenant(), nil, views.Blocking)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
 // ListEvents returns a page of a subject's history.
@@ -25,11 +26,11 @@ func (s *recordService) ListEvents(
 		return nil, err
 	}
 
-	view, tenant, err := s.viewTenant(ctx, r.GetTenant(), r.GetConsistency(), blocking)
+	view, tenant, err := s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
 	if err != nil {
 		return nil, err
 	}
-	if _, fresh := s.despiteLoss(view).Age(s.Now()); !fresh {
+	if _, fresh := s.views.DespiteLoss(view).Age(s.Now()); !fresh {
 		return nil, consent.ErrStale
 	}
 	subject, err := convert.Subject(r.GetSubject(), tenant)
@@ -53,7 +54,7 @@ func (s *recordService) ListEvents(
 		return nil, err
 	}
 
-	reply := &consentv1.ListEventsResponse{Revision: s.token(view.Revision)}
+	reply := &consentv1.ListEventsResponse{Revision: s.views.Token(view.Revision)}
 	for i := range events {
 		message := retractions.protoRecordedEvent(&events[i], view.Revision.Epoch)
 		reply.Events = append(reply.Events, message)

@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/server/internal/fanout"
 	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -46,7 +47,7 @@ func newWatchService(shared *sharedState) *watchService {
 func (s *watchService) Watch(stream watchStream) error {
 	first, err := stream.Recv()
 	if err != nil {
-		return ignoreEOF(err)
+		return rpcerror.IgnoreEOF(err)
 	}
 	reader, err := s.newWatchReader(stream, first.GetStart())
 	if err != nil {
@@ -58,7 +59,7 @@ func (s *watchService) Watch(stream watchStream) error {
 
 	done := make(chan error, 2)
 	for _, run := range []func() error{reader.receiveLoop, reader.sendLoop} {
-		s.streams.Go(func() { done <- s.recoverErr(reader.ctx, run) })
+		s.tasks.Go(func() { done <- s.tasks.Try(reader.ctx, run) })
 	}
 	select {
 	case err = <-done:
@@ -69,7 +70,7 @@ func (s *watchService) Watch(stream watchStream) error {
 	if errors.Is(err, apierrors.ErrSlowReader) {
 		s.watchMetrics.cutOff.Inc()
 	}
-	return ignoreEOF(err)
+	return rpcerror.IgnoreEOF(err)
 }
 
 // newWatchReader validates the first message of a change stream, and returns the stream's reader.
@@ -236,8 +237,8 @@ func (r *watchReader) queuePing(request *consentv1.WatchPing) error {
 
 	// A full ping needs a proof of freshness that begins after its arrival. Other messages must not
 	// wait for that proof.
-	r.service.streams.Go(func() {
-		p.err = r.service.recoverErr(r.ctx, func() error {
+	r.service.tasks.Go(func() {
+		p.err = r.service.tasks.Try(r.ctx, func() error {
 			view, err := r.service.State.View(r.ctx, consent.Consistency{Full: true})
 			p.view = &view
 			return err
@@ -424,13 +425,13 @@ func (r *watchReader) setProof(pong *consentv1.WatchPong, view *consent.View, pi
 func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
 	// After a loss of writes, the age is in a field that only near caches read that know of such
 	// losses. For older near caches, the pong proves nothing.
-	if loss := r.service.lostWrites(); loss != nil {
+	if loss := views.LostWrites(r.service.State); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
 		return
 	}
 
 	// The same holds during a migration.
-	if cause := r.service.migrating(); cause != nil {
+	if cause := views.Migrating(r.service.State); cause != nil {
 		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
 		return
 	}

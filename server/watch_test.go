@@ -97,7 +97,7 @@ func TestBlockedReader(t *testing.T) {
 			t.Errorf("%v are counted as cut off", cut)
 		}
 		cancel()
-		service.streams.Wait()
+		service.tasks.Wait()
 	})
 }
 

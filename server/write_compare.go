@@ -39,7 +39,7 @@ func (s *recordService) compare(
 	if !target.newest && target.loadNewest(ctx) != nil {
 		return nil
 	}
-	if view, err := s.view(ctx, consent.Consistency{}); err != nil || view.Bound == 0 {
+	if view, err := s.views.View(ctx, consent.Consistency{}); err != nil || view.Bound == 0 {
 		return nil // with a bound of 0, checks fail, so the answers are unknown
 	}
 

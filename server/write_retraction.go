@@ -69,7 +69,7 @@ func (c *sharedState) resolveRetraction(
 func (c *sharedState) eventsOfRevision(
 	ctx context.Context, tenant, subject string, revision consent.Revision,
 ) ([]consent.RecordedEvent, error) {
-	view, err := c.view(ctx, consent.Consistency{AtLeast: revision})
+	view, err := c.views.View(ctx, consent.Consistency{AtLeast: revision})
 	if err != nil {
 		return nil, err
 	}

@@ -46,14 +46,14 @@ func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeT
 
 // load takes the tenant from a state that meets the consistency.
 func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
-	view, err := t.shared.view(ctx, c)
+	view, err := t.shared.views.View(ctx, c)
 	if err != nil {
 		return err
 	}
 
 	t.tenant = view.Tenants[t.name]
 	t.newest = c.Full
-	t.now = t.shared.clusterTime(view)
+	t.now = t.shared.views.ClusterTime(view)
 	return nil
 }
 
@@ -88,7 +88,7 @@ type tenantAfterWrite func() *consent.Tenant
 // needs no tenant doesn't wait at all.
 func (t *writeTenant) afterWrite(ctx context.Context, written consent.Revision) tenantAfterWrite {
 	return sync.OnceValue(func() *consent.Tenant {
-		view, err := t.shared.viewSoon(ctx, written)
+		view, err := t.shared.views.ViewSoon(ctx, written)
 		if err != nil {
 			return t.tenant
 		}

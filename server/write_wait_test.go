@@ -240,7 +240,7 @@ func TestRepeatWaitsForRemainder(t *testing.T) {
 				w := newWriteCall(t, bound)
 				request := withdrawal(consentv1.WaitFor_WAIT_FOR_COMMITTED)
 				request.RequestId = uuid.Must(uuid.NewV7()).String()
-				w.shared.recordRevision()
+				w.shared.propagation.NoteRevision()
 				time.Sleep(time.Second)
 				if _, err := w.write(t.Context(), request); err != nil {
 					t.Fatal(err)
@@ -249,14 +249,11 @@ func TestRepeatWaitsForRemainder(t *testing.T) {
 				for end := time.Now().Add(tt.passes); time.Now().Before(end); time.Sleep(
 					readyInterval,
 				) {
-					w.shared.recordRevision()
+					w.shared.propagation.NoteRevision()
 				}
 				request.WaitFor = consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 				if took, err := w.write(t.Context(), request); err != nil || took != tt.took {
 					t.Errorf("acknowledged after %s (%v), want %s", took, err, tt.took)
-				}
-				if n := len(w.shared.revisionTimes.list); n > revisionTimeParts+2 {
-					t.Errorf("%d revisions are remembered", n)
 				}
 			})
 		})

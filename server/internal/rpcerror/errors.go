@@ -6,7 +6,9 @@
 package rpcerror
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/consentd/consentd/consent"
@@ -76,3 +78,11 @@ func (e *ShortDeadlineError) Error() string {
 
 // violation is one invalid field of a request.
 type violation = errdetails.BadRequest_FieldViolation
+
+// IgnoreEOF returns nil for io.EOF, with which a caller ends its messages.
+func IgnoreEOF(err error) error {
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}

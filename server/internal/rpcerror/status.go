@@ -211,3 +211,6 @@ func newStatusWithMetadata(
 	}
 	return detailed
 }
+
+// ReasonOf returns the reason in the status of an error, or "" if consentd hasn't made the status.
+func ReasonOf(err error) string { return Reason(status.Convert(err)) }

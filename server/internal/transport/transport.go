@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/server/internal/limits"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/peer"
 )
 
 const (
@@ -51,3 +52,7 @@ func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
 		}),
 	}
 }
+
+// WasSent reports whether a finished call may have reached a replica. The library fills in the peer
+// of a call as soon as it has a connection for the call, before the first byte.
+func WasSent(replica *peer.Peer) bool { return replica.Addr != nil || replica.AuthInfo != nil }

@@ -1,61 +1,84 @@
-package server
+// Package propagation delays the acknowledgement of a write until the write is in effect everywhere
+// (WAIT_FOR_EVERYWHERE).
+//
+// No decision rests on a proof of freshness older than the staleness bound, and every proof that
+// begins after the commit includes the write. So one bound after the commit, no replica or sidecar
+// answers without the write. The wait needs no list of these processes, and no message to them.
+// Trade-off: it always takes the whole bound.
+package propagation
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"google.golang.org/protobuf/proto"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
 // clockDriftParts divides the staleness bound to give a margin: clocks may drift by 1 %.
 const clockDriftParts = 100
 
-// awaitedWrite is a request whose caller chooses when it is acknowledged.
-type awaitedWrite interface {
-	proto.Message
+// Write is a request whose caller chooses when it is acknowledged.
+type Write interface {
 	GetWaitFor() consentv1.WaitFor
 	GetValidateOnly() bool
 }
 
-// awaitedWriteOf returns a request as an awaitedWrite, if it is one. It tests for concrete types,
-// because every call passes here, and a test for the interface would take longer.
-func awaitedWriteOf(request any) (write awaitedWrite, ok bool) {
+// Awaited returns a request as a Write, if it has to be in effect everywhere before it is
+// acknowledged. It tests for concrete types, because every call passes here, and a test for the
+// interface would take longer.
+func Awaited(request any) (write Write, isAwaited bool) {
 	switch r := request.(type) {
 	case *consentv1.WriteEventsRequest:
-		return r, true
+		return r, waitsEverywhere(r)
 	case *consentv1.RecordSignalRequest:
-		return r, true
+		return r, waitsEverywhere(r)
 	default:
 		return nil, false
 	}
 }
 
-// setWaitFor changes a request, which belongs to the handler.
-func setWaitFor(r awaitedWrite, value consentv1.WaitFor) {
-	switch r := r.(type) {
-	case *consentv1.WriteEventsRequest:
-		r.WaitFor = value
-	case *consentv1.RecordSignalRequest:
-		r.WaitFor = value
-	}
-}
-
 // waitsEverywhere reports whether a write is acknowledged only when it is in effect everywhere.
 // Validation alone waits for nothing.
-func waitsEverywhere(r awaitedWrite) bool {
+func waitsEverywhere(r Write) bool {
 	return r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE && !r.GetValidateOnly()
 }
 
-// checkWaitFor refuses a write before it is executed if the caller's deadline is too short for its
+// Options configure a Waiter.
+type Options struct {
+	State     views.State
+	Views     *views.Loader // of the same state
+	IsSidecar bool
+}
+
+// Waiter delays the acknowledgements of writes. It is safe for concurrent use.
+type Waiter struct {
+	state     views.State
+	views     *views.Loader
+	isSidecar bool
+
+	waiting atomic.Int64
+	reached revisionTimes
+}
+
+// NewWaiter returns a waiter. Its NoteRevision has to be called periodically.
+func NewWaiter(o Options) *Waiter {
+	return &Waiter{state: o.State, views: o.Views, isSidecar: o.IsSidecar}
+}
+
+// Waiting returns the number of committed writes that aren't acknowledged yet.
+func (w *Waiter) Waiting() int64 { return w.waiting.Load() }
+
+// Check refuses a write before it is executed if the caller's deadline is too short for its
 // acknowledgement.
-func (c *sharedState) checkWaitFor(ctx context.Context, r awaitedWrite) error {
+func (w *Waiter) Check(ctx context.Context, r Write) error {
 	if _, known := consentv1.WaitFor_name[int32(r.GetWaitFor())]; !known {
 		return rpcerror.Invalid("wait_for",
 			"unknown value %d: use COMMITTED or EVERYWHERE", r.GetWaitFor())
@@ -64,7 +87,7 @@ func (c *sharedState) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 		return nil
 	}
 
-	takes, err := c.propagationTime()
+	takes, err := w.propagationTime()
 	if err != nil {
 		return err
 	}
@@ -74,62 +97,43 @@ func (c *sharedState) checkWaitFor(ctx context.Context, r awaitedWrite) error {
 	return nil
 }
 
-// propagationTime returns the time from the commit of a write until it is in effect everywhere. No
-// decision rests on a proof of freshness older than the bound, and every proof begun after the
-// commit includes the write. So this needs no list of the processes. It takes the bound of the
+// propagationTime returns the time from the commit of a write until it is in effect everywhere. It
+// takes the bound of the
 // cluster, because the local bound may be lower than that of another process.
-func (c *sharedState) propagationTime() (time.Duration, error) {
-	bound := c.everywhereWithin()
+func (w *Waiter) propagationTime() (time.Duration, error) {
+	bound := w.views.EverywhereWithin()
 	if bound <= 0 {
 		return 0, consent.ErrNotReady
 	}
 	return bound + bound/clockDriftParts, nil
 }
 
-// everywhereWithin returns the staleness bound that applies to a write: the cluster's, or the
-// former bound for a while after it was lowered. It returns 0 while the bound is unknown. A sidecar
-// gets it from replicas.
-func (c *sharedState) everywhereWithin() time.Duration {
-	source := any(c.Records)
-	if c.Records == nil {
-		source = c.State
-	}
-
-	if changing, ok := source.(interface{ EverywhereWithin() time.Duration }); ok {
-		return changing.EverywhereWithin()
-	}
-	if fixed, ok := source.(interface{ ClusterBound() time.Duration }); ok {
-		return fixed.ClusterBound()
-	}
-	return 0
-}
-
-// acknowledge returns once a successful write is in effect everywhere, or with the context's error.
-// It runs after the call has released its capacity and was counted, so the wait is neither load nor
-// latency. Drain waits for it.
-func (c *sharedState) acknowledge(ctx context.Context, reply any) error {
-	if signal, ok := reply.(*consentv1.RecordSignalResponse); ok && len(signal.GetRecorded()) == 0 {
+// Wait returns once a successful write is in effect everywhere, or with the context's error.
+// It takes the write's response.
+func (w *Waiter) Wait(ctx context.Context, response any) error {
+	signal, isSignal := response.(*consentv1.RecordSignalResponse)
+	if isSignal && len(signal.GetRecorded()) == 0 {
 		return nil // the signals have no event to wait for
 	}
 
-	c.acknowledging.Add(1)
-	defer c.acknowledging.Add(-1)
+	w.waiting.Add(1)
+	defer w.waiting.Add(-1)
 
 	committed := time.Now()
 	var revision consent.Revision
-	if written, ok := reply.(interface{ GetRevision() string }); ok {
+	if written, ok := response.(interface{ GetRevision() string }); ok {
 		revision, _ = consent.ParseRevision(written.GetRevision())
 	}
 
-	takes, err := c.propagationTimeAfter(ctx, revision)
+	takes, err := w.propagationTimeAfter(ctx, revision)
 	if err != nil { // the write has succeeded, so its outcome can't be reported as a failure
 		return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, err)
 	}
 
 	if revision != (consent.Revision{}) {
-		// A repeated write, for example after the first replica stopped responding, has been
+		// A retried write, for example after the first replica stopped responding, has been
 		// committed for a while. The caller has waited for that time already.
-		takes -= c.revisionTimes.since(revision, committed)
+		takes -= w.reached.since(revision, committed)
 	}
 	return pause.For(ctx, takes-time.Since(committed))
 }
@@ -138,27 +142,26 @@ func (c *sharedState) acknowledge(ctx context.Context, reply any) error {
 //
 // The bound may have been raised just before the write. A replica knows that once it has applied
 // the write, and a sidecar from a proof that was requested after the write.
-func (c *sharedState) propagationTimeAfter(
+func (w *Waiter) propagationTimeAfter(
 	ctx context.Context, revision consent.Revision,
 ) (time.Duration, error) {
-	isSidecar := c.Records == nil
-	_, err := c.State.View(ctx, consent.Consistency{AtLeast: revision, Full: isSidecar})
+	_, err := w.state.View(ctx, consent.Consistency{AtLeast: revision, Full: w.isSidecar})
 
 	// ErrEpoch means that a backup was restored since the write, which changes no bound.
 	if err != nil && !errors.Is(err, consent.ErrEpoch) {
 		return 0, err
 	}
-	return c.propagationTime()
+	return w.propagationTime()
 }
 
-// recordRevision stores the time at which the local state has reached its revision.
-func (c *sharedState) recordRevision() {
-	view, err := c.State.View(context.Background(), consent.Consistency{})
+// NoteRevision stores the time at which the local state has reached its revision.
+func (w *Waiter) NoteRevision() {
+	view, err := w.state.View(context.Background(), consent.Consistency{})
 	if err != nil || view.Head == nil {
 		return
 	}
-	if takes, err := c.propagationTime(); err == nil {
-		c.revisionTimes.add(revisionTime{view.Revision, time.Now()}, takes)
+	if takes, err := w.propagationTime(); err == nil {
+		w.reached.add(revisionTime{view.Revision, time.Now()}, takes)
 	}
 }
 

@@ -1,0 +1,96 @@
+package propagation
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/views"
+)
+
+const (
+	bound = 2 * time.Second
+	takes = bound + bound/100
+)
+
+// fakeState is at a fixed revision, and records the consistency of the last view.
+type fakeState struct {
+	revision  consent.Revision
+	bound     time.Duration
+	requested consent.Consistency
+}
+
+func (s *fakeState) View(_ context.Context, c consent.Consistency) (consent.View, error) {
+	s.requested = c
+	return consent.View{Head: &consent.Head{Revision: s.revision}}, nil
+}
+
+func (s *fakeState) ClusterBound() time.Duration { return s.bound }
+
+func newWaiter(isSidecar bool) (*Waiter, *fakeState) {
+	state := &fakeState{revision: consent.Revision{Epoch: 1, Index: 5}, bound: bound}
+	loader := views.NewLoader(views.Options{State: state, Now: time.Now})
+	return NewWaiter(Options{State: state, Views: loader, IsSidecar: isSidecar}), state
+}
+
+// TestWaitTakesTheBound: only a sidecar needs a new proof to learn of a raised bound.
+func TestWaitTakesTheBound(t *testing.T) {
+	for _, isSidecar := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w, state := newWaiter(isSidecar)
+			var waiting atomic.Int64
+			time.AfterFunc(time.Second, func() { waiting.Store(w.Waiting()) })
+
+			began := time.Now()
+			written := &consentv1.WriteEventsResponse{Revision: state.revision.String()}
+			if err := w.Wait(t.Context(), written); err != nil || time.Since(began) != takes {
+				t.Errorf("error %v after %s, want none after %s", err, time.Since(began), takes)
+			}
+			if waiting.Load() != 1 || w.Waiting() != 0 {
+				t.Errorf("%d writes were waiting, and %d still are", waiting.Load(), w.Waiting())
+			}
+			want := consent.Consistency{AtLeast: state.revision, Full: isSidecar}
+			if state.requested != want {
+				t.Errorf("the bound is of a view with %+v, want %+v", state.requested, want)
+			}
+		})
+	}
+}
+
+// TestUnknownBound: before the write that is an error, and afterwards an unknown outcome.
+func TestUnknownBound(t *testing.T) {
+	w, state := newWaiter(false)
+	state.bound = 0
+
+	write := &consentv1.WriteEventsRequest{WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE}
+	if err := w.Check(t.Context(), write); !errors.Is(err, consent.ErrNotReady) {
+		t.Errorf("before the write: %v", err)
+	}
+	err := w.Wait(t.Context(), new(consentv1.WriteEventsResponse))
+	if !errors.Is(err, consent.ErrOutcomeUnknown) {
+		t.Errorf("after the write: %v", err)
+	}
+}
+
+func TestRevisionTimesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, state := newWaiter(false)
+		for range 10_000 {
+			state.revision.Index++
+			w.NoteRevision()
+			time.Sleep(10 * time.Millisecond)
+		}
+
+		if n := len(w.reached.list); n > revisionTimeParts+2 {
+			t.Errorf("%d revisions are remembered", n)
+		}
+		if age := w.reached.since(consent.Revision{Epoch: 1, Index: 1}, time.Now()); age < takes {
+			t.Errorf("the first revision seems %s old, want at least %s", age, takes)
+		}
+	})
+}

@@ -1,0 +1,108 @@
+// Package tasks supervises the goroutines of handlers. A panic fails only its call, open streams
+// end when the server drains, and no goroutine outlives the server.
+//
+// A goroutine that is blocked in a stream's Recv or Send can't be interrupted: gRPC unblocks it
+// only after the handler has returned. So a handler does such work in a goroutine of the [Group],
+// and returns without it. The server waits for the group at the end of its drain.
+package tasks
+
+import (
+	"context"
+	"log/slog"
+	"runtime/debug"
+	"sync"
+
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// Group has the goroutines that a server's handlers start. It is safe for concurrent use.
+type Group struct {
+	log     *slog.Logger
+	running sync.WaitGroup
+
+	draining context.Context
+	drain    context.CancelFunc
+}
+
+// NewGroup returns an empty group, which logs panics.
+func NewGroup(log *slog.Logger) *Group {
+	g := &Group{log: log}
+	g.draining, g.drain = context.WithCancel(context.Background())
+	return g
+}
+
+// Go runs f in a goroutine that may outlive its handler. f has to return when its call ends.
+func (g *Group) Go(f func()) { g.running.Go(f) }
+
+// Drain ends all calls of UntilDrained and WhileAllowed, and the context of Draining.
+func (g *Group) Drain() { g.drain() }
+
+// Draining returns a context that ends when Drain is called.
+func (g *Group) Draining() context.Context { return g.draining }
+
+// Wait returns when all goroutines of the group have returned.
+func (g *Group) Wait() { g.running.Wait() }
+
+// UntilDrained returns the result of f, or rpcerror.ErrDraining if the server drains first. f may
+// be blocked in a stream's Recv then. gRPC ends that Recv once the handler has returned.
+func (g *Group) UntilDrained(f func() error) error { return g.WhileAllowed(unguarded{}, f) }
+
+// Guard decides whether a stream may continue.
+type Guard interface {
+	// Recheck returns an error if the stream has to end. Otherwise it returns a channel that is
+	// closed when the next Recheck is due, or nil for never.
+	Recheck() (changed <-chan struct{}, err error)
+}
+
+type unguarded struct{}
+
+func (unguarded) Recheck() (<-chan struct{}, error) { return nil, nil }
+
+// WhileAllowed is UntilDrained, but also returns at the first error of a guard.
+func (g *Group) WhileAllowed(guard Guard, f func() error) error {
+	done := make(chan error, 1)
+	g.Go(func() { done <- f() })
+
+	for {
+		changed, err := guard.Recheck()
+		if err != nil {
+			return err
+		}
+
+		select {
+		case err := <-done:
+			return err
+		case <-g.draining.Done():
+			return rpcerror.ErrDraining
+		case <-changed:
+		}
+	}
+}
+
+// Try runs f, and turns a panic into an error. Goroutines that a handler starts need it, because
+// the recovery interceptor doesn't cover them.
+func (g *Group) Try(ctx context.Context, f func() error) (err error) {
+	defer g.Recover(ctx, &err)
+	return f()
+}
+
+// Recover turns a panic of the function that defers it into that function's error.
+func (g *Group) Recover(ctx context.Context, err *error) {
+	if value := recover(); value != nil {
+		*err = g.HandlePanic(ctx, value)
+	}
+}
+
+// HandlePanic logs a panic, and returns the error for the caller. The process continues, because a
+// call has no shared state that a panic could leave inconsistent.
+func (g *Group) HandlePanic(ctx context.Context, value any) error {
+	LogPanic(ctx, g.log, "call panicked", value)
+	return apierrors.ErrInternal
+}
+
+// LogPanic logs the value of a recovered panic, with the current stack.
+func LogPanic(ctx context.Context, log *slog.Logger, message string, value any, more ...slog.Attr) {
+	log.LogAttrs(ctx, slog.LevelError, message,
+		append(more, slog.Any("panic", value), slog.String("stack", string(debug.Stack())))...)
+}

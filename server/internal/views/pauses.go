@@ -1,0 +1,47 @@
+package views
+
+import "github.com/consentd/consentd/consent"
+
+// A cluster that knows that it has lost acknowledged writes has no fresh views, so every decision
+// fails with STALE. The rest of the API continues. The pause of checks after a migration works in
+// the same way, but ends by itself.
+
+// lossReporter is a State that knows whether its cluster has lost acknowledged writes. A replica's
+// node and a near cache implement it.
+type lossReporter interface {
+	// LostWrites returns a consent.ErrLostWrites with the remedy, or nil if no writes are lost.
+	LostWrites() error
+}
+
+// LostWrites returns why checks pause after a loss of writes, or nil if they don't.
+func LostWrites(state State) error {
+	if reporter, ok := state.(lossReporter); ok {
+		return reporter.LostWrites()
+	}
+	return nil
+}
+
+// migrationReporter is a State that knows whether the replicas may have diverged after an
+// upgrade. A replica's node and a near cache implement it.
+type migrationReporter interface {
+	// Migrating returns a consent.ErrStale with the cause, or nil if checks don't pause for that.
+	Migrating() error
+}
+
+// Migrating returns why checks pause during a migration, or nil if they don't.
+func Migrating(state State) error {
+	if reporter, ok := state.(migrationReporter); ok {
+		return reporter.Migrating()
+	}
+	return nil
+}
+
+// DespiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It
+// is for reads that decide nothing. Commands read records and histories after an opt-out, and
+// operators need them to find what is missing.
+func (l *Loader) DespiteLoss(view consent.View) consent.View {
+	if view.Bound == 0 {
+		view.Bound = l.EverywhereWithin()
+	}
+	return view
+}

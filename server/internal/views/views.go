@@ -1,0 +1,203 @@
+// Package views loads the view that a call is answered from: the newest state, with the time at
+// which it was last proven to be current.
+//
+// A [Loader] applies the consistency of a request, and finds its tenant. It doesn't guarantee that
+// the view is fresh, because a view ages while it is used. A handler loads the view, reads its
+// records, reads the clock, and only then tests the age.
+package views
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
+)
+
+// State has the views of a replica or a sidecar. server.State describes the method.
+type State interface {
+	View(ctx context.Context, c consent.Consistency) (consent.View, error)
+}
+
+// Options configure a Loader. State and Now are required.
+type Options struct {
+	State State
+	// Bounds reports the cluster's staleness bound, if it has a method EverywhereWithin or
+	// ClusterBound. Default: State.
+	Bounds any
+	Now    func() time.Time
+}
+
+// Loader loads the views for calls. It is safe for concurrent use.
+type Loader struct {
+	state  State
+	bounds any
+	now    func() time.Time
+
+	lastToken atomic.Pointer[revisionToken]
+}
+
+// NewLoader returns a loader for a state.
+func NewLoader(o Options) *Loader {
+	if o.Bounds == nil {
+		o.Bounds = o.State
+	}
+	return &Loader{state: o.State, bounds: o.Bounds, now: o.Now}
+}
+
+// Mode says whether a check may block: for a state newer than the local state, for a record that
+// isn't cached, and for a replica.
+type Mode bool
+
+const (
+	// Blocking is the mode of a check with its own goroutine.
+	Blocking Mode = true
+	// NonBlocking is the mode of a check on a shared stream, where others would wait behind it.
+	NonBlocking Mode = false
+)
+
+// ErrWouldBlock is returned for a non-blocking check that would have to block. It never reaches
+// callers of the API.
+var ErrWouldBlock = errors.New("the answer isn't here yet")
+
+// View returns the newest view that meets the consistency, and may wait for it. It returns
+// consent.ErrNotReady if the process has no state yet.
+func (l *Loader) View(
+	ctx context.Context, consistency consent.Consistency,
+) (consent.View, error) {
+	view, err := l.state.View(ctx, consistency)
+	if err != nil {
+		return consent.View{}, err
+	}
+	if view.Head == nil {
+		return consent.View{}, consent.ErrNotReady
+	}
+	return view, nil
+}
+
+// LocalView returns the local state, or ErrWouldBlock if it doesn't meet the consistency yet.
+func (l *Loader) LocalView(
+	ctx context.Context, consistency consent.Consistency,
+) (consent.View, error) {
+	if consistency.Full {
+		return consent.View{}, ErrWouldBlock
+	}
+
+	view, err := l.View(ctx, consent.Consistency{})
+	required := consistency.AtLeast
+	if required == (consent.Revision{}) {
+		return view, err
+	}
+
+	// The blocking check waits for the revision, or finds the right error.
+	if err != nil || view.Revision.Epoch != required.Epoch || view.Revision.Index < required.Index {
+		return consent.View{}, ErrWouldBlock
+	}
+	return view, nil
+}
+
+// Tenant returns a view that meets the consistency, and a tenant in it. With
+// consent.ErrUnknownTenant it also returns the view.
+func (l *Loader) Tenant(
+	ctx context.Context, name string, required *consentv1.Consistency, mode Mode,
+) (view consent.View, tenant *consent.Tenant, err error) {
+	consistency, err := convert.Consistency(required)
+	if err != nil {
+		return consent.View{}, nil, err
+	}
+
+	if mode == Blocking {
+		view, err = l.View(ctx, consistency)
+	} else {
+		view, err = l.LocalView(ctx, consistency)
+	}
+	if err != nil {
+		return consent.View{}, nil, err
+	}
+
+	tenant = view.Tenants[cmp.Or(name, convert.DefaultTenant)]
+	if tenant != nil {
+		return view, tenant, nil
+	}
+
+	// A stale view doesn't prove that the tenant is unknown: it may have been created since.
+	if _, fresh := view.Age(l.now()); !fresh {
+		return consent.View{}, nil, consent.ErrStale
+	}
+	return view, nil, consent.ErrUnknownTenant
+}
+
+// Refresh returns the newest view for a job that has waited for its slot. It returns the old
+// view if the tenant or the epoch has changed, or after an error. The job then fails only if the
+// old view is stale.
+func (l *Loader) Refresh(
+	ctx context.Context, old consent.View, t *consent.Tenant,
+) consent.View {
+	newest, err := l.View(ctx, consent.Consistency{})
+	if err != nil || newest.Revision.Epoch != old.Revision.Epoch || newest.Tenants[t.Name] != t {
+		return old
+	}
+	return newest
+}
+
+// ViewSoon returns the local view once it includes a revision. It waits for an eighth of the bound,
+// and at most half of the time until the caller's deadline.
+func (l *Loader) ViewSoon(
+	ctx context.Context, revision consent.Revision,
+) (consent.View, error) {
+	view, err := l.View(ctx, consent.Consistency{})
+	if err != nil {
+		return view, err
+	}
+
+	wait := l.DespiteLoss(view).Bound / 8
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, deadline.Sub(l.now())/2)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	return l.View(ctx, consent.Consistency{AtLeast: revision})
+}
+
+// EverywhereWithin returns the staleness bound that applies to a write: the cluster's, or the
+// former bound for a while after it was lowered. It returns 0 while the bound is unknown. A sidecar
+// gets it from replicas.
+func (l *Loader) EverywhereWithin() time.Duration {
+	if changing, ok := l.bounds.(interface{ EverywhereWithin() time.Duration }); ok {
+		return changing.EverywhereWithin()
+	}
+	if fixed, ok := l.bounds.(interface{ ClusterBound() time.Duration }); ok {
+		return fixed.ClusterBound()
+	}
+	return 0
+}
+
+// ClusterTime returns the time for validating events and request ids. It is the local time,
+// unless that is outside the interval of the cluster's clocks.
+func (l *Loader) ClusterTime(view consent.View) consent.Time {
+	now := l.now()
+	return view.Interval(now).Clamp(consent.TimeOf(now))
+}
+
+// revisionToken is a revision with its session token.
+type revisionToken struct {
+	revision consent.Revision
+	text     string
+}
+
+// Token returns the session token of a revision. The last token is cached, because most calls
+// between two writes have the same revision.
+func (l *Loader) Token(r consent.Revision) string {
+	if t := l.lastToken.Load(); t != nil && t.revision == r {
+		return t.text
+	}
+
+	t := &revisionToken{r, r.String()}
+	l.lastToken.Store(t)
+	return t.text
+}

@@ -1,0 +1,127 @@
+package views
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// fakeState has one view, and records the consistencies that are requested.
+type fakeState struct {
+	view      consent.View
+	requested []consent.Consistency
+}
+
+func (s *fakeState) View(_ context.Context, c consent.Consistency) (consent.View, error) {
+	s.requested = append(s.requested, c)
+	return s.view, nil
+}
+
+func (*fakeState) ClusterBound() time.Duration { return time.Minute }
+
+// newLoader returns a loader for a fresh state at index 5 of epoch 1, with the tenant shop.
+func newLoader() (*Loader, *fakeState) {
+	now := time.Now()
+	state := &fakeState{view: consent.View{
+		Head:      headAt(1, 5, &consent.Tenant{Name: "shop"}),
+		FreshAsOf: now, Bound: time.Second,
+	}}
+	return NewLoader(Options{State: state, Now: func() time.Time { return now }}), state
+}
+
+func headAt(epoch, index uint64, t *consent.Tenant) *consent.Head {
+	return &consent.Head{
+		Revision: consent.Revision{Epoch: epoch, Index: index},
+		Tenants:  map[string]*consent.Tenant{t.Name: t},
+	}
+}
+
+func TestLocalViewNeverWaits(t *testing.T) {
+	atLeast := func(epoch, index uint64) consent.Consistency {
+		return consent.Consistency{AtLeast: consent.Revision{Epoch: epoch, Index: index}}
+	}
+	for name, tt := range map[string]struct {
+		required consent.Consistency
+		want     error
+	}{
+		"no requirement":     {consent.Consistency{}, nil},
+		"a reached revision": {atLeast(1, 5), nil},
+		"a later revision":   {atLeast(1, 6), ErrWouldBlock},
+		"another epoch":      {atLeast(2, 1), ErrWouldBlock},
+		"full consistency":   {consent.Consistency{Full: true}, ErrWouldBlock},
+	} {
+		l, state := newLoader()
+		if _, err := l.LocalView(t.Context(), tt.required); !errors.Is(err, tt.want) {
+			t.Errorf("%s: error %v, want %v", name, err, tt.want)
+		}
+		for _, requested := range state.requested {
+			if requested != (consent.Consistency{}) {
+				t.Errorf("%s: the state was asked for %+v, which may block", name, requested)
+			}
+		}
+	}
+}
+
+// TestOnlyFreshViewsLackTenants: a stale view may have missed the creation of a tenant.
+func TestOnlyFreshViewsLackTenants(t *testing.T) {
+	l, state := newLoader()
+	want := func(tenant string, want error) {
+		t.Helper()
+		if _, _, err := l.Tenant(t.Context(), tenant, nil, Blocking); !errors.Is(err, want) {
+			t.Errorf("tenant %s: error %v, want %v", tenant, err, want)
+		}
+	}
+	want("shop", nil)
+	want("other", consent.ErrUnknownTenant)
+
+	state.view.FreshAsOf = state.view.FreshAsOf.Add(-time.Hour)
+	want("other", consent.ErrStale)
+
+	state.view.Head = nil
+	want("shop", consent.ErrNotReady)
+}
+
+func TestRefreshKeepsTenantAndEpoch(t *testing.T) {
+	l, state := newLoader()
+	old := state.view
+	shop := old.Tenants["shop"]
+
+	for name, tt := range map[string]struct {
+		head *consent.Head
+		want uint64
+	}{
+		"further writes": {headAt(1, 9, shop), 9},
+		"another policy": {headAt(1, 9, &consent.Tenant{Name: "shop"}), 5},
+		"a restore":      {headAt(2, 9, shop), 5},
+	} {
+		state.view.Head = tt.head
+		if got := l.Refresh(t.Context(), old, shop).Revision.Index; got != tt.want {
+			t.Errorf("after %s, the view has index %d, want %d", name, got, tt.want)
+		}
+	}
+}
+
+func TestReadsContinueAfterLostWrites(t *testing.T) {
+	l, state := newLoader()
+	if got := l.DespiteLoss(state.view).Bound; got != time.Second {
+		t.Errorf("without a loss, the bound is %s, want the view's", got)
+	}
+
+	state.view.Bound = 0
+	if got := l.DespiteLoss(state.view).Bound; got != time.Minute {
+		t.Errorf("after a loss, the bound is %s, want the cluster's", got)
+	}
+}
+
+func TestTokensFollowTheRevision(t *testing.T) {
+	l, _ := newLoader()
+	for _, index := range []uint64{1, 1, 2, 1} {
+		revision := consent.Revision{Epoch: 1, Index: index}
+		if got := l.Token(revision); got != revision.String() {
+			t.Errorf("token %s, want %s", got, revision)
+		}
+	}
+}
