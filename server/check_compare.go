@@ -27,11 +27,11 @@ func (s *permissionService) Compare(
 		return nil, err
 	}
 
-	held, err := s.admission.acquireLarge(s.callerLoad(ctx), len(own))
+	held, err := s.gate.AcquireLarge(ctx, len(own))
 	if err != nil {
 		return nil, err
 	}
-	defer held.release()
+	defer held.Release()
 
 	// An error of the view fails the whole call, instead of each question.
 	_, _, err = s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
@@ -120,7 +120,7 @@ func (s *permissionService) compare(
 
 	decision, reason, failure := onlyResult(reply)
 	if err != nil {
-		failure = s.itemStatus(ctx, err)
+		failure = s.statuses.ofItem(ctx, err)
 	}
 	if failure != nil {
 		s.comparisons.unanswered.Add(1)

@@ -8,7 +8,7 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/views"
@@ -26,13 +26,11 @@ const maxAsyncQuestions = 1024
 // questions can overtake it. A message costs several times as much as a check, so questions that
 // arrive in one message are answered in one message.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
-	caller, _ := stream.Context().Value(callerKey{}).(*callers.Caller)
 	checks := checkStream{
 		service: s,
 		stream:  stream,
 		slots:   make(chan struct{}, maxAsyncQuestions),
-		caller:  caller,
-		load:    s.callerLoad(stream.Context()),
+		call:    s.gate.StreamCheckCall(stream.Context()),
 	}
 
 	err := checks.run()
@@ -44,8 +42,7 @@ func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 type checkStream struct {
 	service *permissionService
 	stream  grpc.ServerStream
-	caller  *callers.Caller
-	load    *callerLoad // nil if callers aren't known
+	call    auth.Call
 
 	// Each question that may block holds an element of slots, and has a goroutine in async.
 	slots chan struct{}
@@ -195,7 +192,8 @@ func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
 // setError replaces the answer by the status of err, unless err is nil.
 func (s *checkStream) setError(answer *wire.Answer, err error) {
 	if err != nil {
-		*answer = wire.Answer{ID: answer.ID, Status: s.service.itemStatus(s.stream.Context(), err)}
+		failure := s.service.statuses.ofItem(s.stream.Context(), err)
+		*answer = wire.Answer{ID: answer.ID, Status: failure}
 	}
 }
 
@@ -216,13 +214,13 @@ func (s *checkStream) check(
 	if err != nil {
 		return nil, err
 	}
-	defer held.release()
+	defer held.Release()
 
 	return s.service.check(ctx, &question.Check, reply, mode)
 }
 
 // admit validates a question, and acquires capacity for it.
-func (s *checkStream) admit(question *wire.StreamQuestion) (held reservation, err error) {
+func (s *checkStream) admit(question *wire.StreamQuestion) (held auth.Reservation, err error) {
 	if question.None {
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")
 	}
@@ -230,21 +228,5 @@ func (s *checkStream) admit(question *wire.StreamQuestion) (held reservation, er
 		return held, rpcerror.Invalid("check", "the message has fields that this sidecar doesn't "+
 			"know: upgrade the sidecar, or call a replica directly")
 	}
-
-	const method = consentv1.PermissionService_StreamCheck_FullMethodName
-	err = s.service.checkRequest(s.stream.Context(), method, s.caller, &question.Check)
-	if err != nil {
-		return held, err
-	}
-
-	if err := limits.CheckSize(question.Check.Size()); err != nil {
-		return held, err
-	}
-
-	hasRateLimit := s.load != nil && s.load.maxChecks.Load() > 0
-	if hasRateLimit && s.load.delay(s.service.Now(), 1) > 0 {
-		s.load.refused.Inc()
-		return held, errCallerOverloaded
-	}
-	return s.service.admission.acquire(s.load)
+	return s.call.AdmitQuestion(s.stream.Context(), &question.Check)
 }

@@ -31,8 +31,8 @@ func (s *clusterService) GetClusterStatus(
 	}
 
 	// The cluster knows nothing of callers and checks, so the server adds their figures.
-	if s.authorizer != nil {
-		for _, caller := range s.authorizer.file.List().All() {
+	if s.Callers != nil {
+		for _, caller := range s.Callers.List().All() {
 			if !caller.Expires.IsZero() {
 				reply.ExpiringCallers = append(reply.ExpiringCallers, &consentv1.ExpiringCaller{
 					Name: caller.Name, Expires: timestamppb.New(caller.Expires),

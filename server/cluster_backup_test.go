@@ -79,7 +79,7 @@ func TestBackupRoundTrip(t *testing.T) {
 		t.Errorf("%d bytes were restored", len(*r.replica.restored.Load()))
 	}
 	testwait.For(t, "all places to be free", func() bool {
-		return r.server.shared.admission.running.Load() == 0
+		return isIdle(r.server.shared.gate)
 	})
 }
 
@@ -166,7 +166,7 @@ func TestDrainEndsIncompleteRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	testwait.For(t, "the restore to begin", func() bool {
-		return r.server.shared.admission.running.Load() > 0
+		return !isIdle(r.server.shared.gate)
 	})
 	r.server.shared.tasks.Drain()
 	_, err := stream.CloseAndRecv()
@@ -214,14 +214,14 @@ func TestRestoreCancelled(t *testing.T) {
 		t.Fatal(err)
 	}
 	testwait.For(t, "the restore to begin", func() bool {
-		return r.server.shared.admission.running.Load() > 0
+		return !isIdle(r.server.shared.gate)
 	})
 	cancel()
 	if err := stream.RecvMsg(new(consentv1.RestoreResponse)); status.Code(err) != codes.Canceled {
 		t.Errorf("error %v", err)
 	}
 	testwait.For(t, "the restore to end", func() bool {
-		return r.server.shared.admission.running.Load() == 0
+		return isIdle(r.server.shared.gate)
 	})
 	if r.replica.restored.Load() != nil {
 		t.Error("half a backup was restored")

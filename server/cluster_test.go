@@ -262,7 +262,7 @@ func TestStaleReportsReachedRevision(t *testing.T) {
 
 func TestStatusWhenOverloaded(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.MaxInFlight = 4 })
-	r.server.shared.admission.running.Add(4)
+	release := occupy(t, r.server.shared.gate, 4)
 	if err := everyClusterCall(r, "", "", "")["GetClusterStatus"](background(t)); err != nil {
 		t.Error(err)
 	}
@@ -270,7 +270,7 @@ func TestStatusWhenOverloaded(t *testing.T) {
 		wantError(t, everyClusterCall(r, "b", "", "file")[name](background(t)),
 			codes.ResourceExhausted, "OVERLOADED")
 	}
-	r.server.shared.admission.running.Add(-4)
+	release()
 }
 
 // TestDrainEndsJoin drains while a replica waits for a cluster.

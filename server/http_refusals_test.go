@@ -155,9 +155,9 @@ func TestGrpcTimeout(t *testing.T) {
 // TestUnavailableOverHTTP: clients learn when to try again.
 func TestUnavailableOverHTTP(t *testing.T) {
 	r := newHTTPRig(t, func(o *Options) { o.MaxInFlight = 1 })
-	r.server.shared.admission.running.Add(1)
+	release := occupy(t, r.server.shared.gate, 1)
 	reply, body := r.do(t, r.request(t, "POST", "/v1/check", question))
-	r.server.shared.admission.running.Add(-1)
+	release()
 	wantHTTPError(t, reply, body, 429, codes.ResourceExhausted, "OVERLOADED")
 	if reply.Header.Get("Retry-After") != "1" {
 		t.Errorf("headers %v", reply.Header)

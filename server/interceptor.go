@@ -1,166 +1,177 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"log/slog"
-	"strings"
 
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/checkcount"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/recovery"
-	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 )
 
-// unaryInterceptor combines the metrics, admission and panic recovery of unary calls.
-// grpc.ChainUnaryInterceptor would allocate a closure for each of them on every call. This
-// interceptor allocates one closure in all.
-func (c *sharedState) unaryInterceptor(metrics *callMetrics) grpc.UnaryServerInterceptor {
-	reported := interceptors.UnaryServerInterceptor(metrics)
-	recovered := recovery.UnaryServerInterceptor(
-		recovery.WithRecoveryHandlerContext(c.tasks.HandlePanic))
+// interceptor passes each call of both APIs through the stages before and after its handler. It is
+// one interceptor, because grpc.ChainUnaryInterceptor would allocate a closure for each stage on
+// every call.
+type interceptor struct {
+	gate        *auth.Gate
+	audit       *auth.AuditLog
+	checks      *checkcount.Counter
+	identity    *clusterIdentity
+	propagation *propagation.Waiter
+	statuses    *statusMapper
+	tasks       *tasks.Group
+	isSidecar   bool
 
-	return func(
-		ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
-	) (any, error) {
-		run := func(ctx context.Context, request any) (any, error) {
-			return c.runUnary(ctx, request, info, handler, recovered)
-		}
-		reply, err := reported(ctx, request, info, run)
-		c.checkCounter.Unary(ctx, info.FullMethod, request, reply, err)
-		if err != nil {
-			return nil, err
-		}
+	measureUnary, recoverUnary   grpc.UnaryServerInterceptor
+	measureStream, recoverStream grpc.StreamServerInterceptor
+}
 
-		// A write may have to wait until it is in effect everywhere. That wait holds no capacity,
-		// and the metrics don't take it for a slow call.
-		if _, isAwaited := propagation.Awaited(request); isAwaited {
-			if err := c.propagation.Wait(ctx, reply); err != nil {
-				return nil, c.callError(ctx, info.FullMethod, err)
-			}
-		}
-		return reply, nil
+func newInterceptor(c *sharedState, metrics *callMetrics) *interceptor {
+	onPanic := recovery.WithRecoveryHandlerContext(c.tasks.HandlePanic)
+	return &interceptor{
+		gate:          c.gate,
+		audit:         c.audit,
+		checks:        c.checkCounter,
+		identity:      newClusterIdentity(c.Options),
+		propagation:   c.propagation,
+		statuses:      c.statuses,
+		tasks:         c.tasks,
+		isSidecar:     c.Upstream != nil,
+		measureUnary:  interceptors.UnaryServerInterceptor(metrics),
+		recoverUnary:  recovery.UnaryServerInterceptor(onPanic),
+		measureStream: interceptors.StreamServerInterceptor(metrics),
+		recoverStream: recovery.StreamServerInterceptor(onPanic),
 	}
 }
 
-// runUnary runs a call's handler, if the caller may use it and the server has capacity. recovered
-// turns a panic of the handler into an error.
-func (c *sharedState) runUnary(
+// unary is the grpc.UnaryServerInterceptor.
+func (i *interceptor) unary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
-	recovered grpc.UnaryServerInterceptor,
+) (any, error) {
+	run := func(ctx context.Context, request any) (any, error) {
+		return i.runUnary(ctx, request, info, handler)
+	}
+	response, err := i.measureUnary(ctx, request, info, run)
+	i.checks.Unary(ctx, info.FullMethod, request, response, err)
+	if err != nil {
+		return nil, err
+	}
+
+	// A write may have to wait until it is in effect everywhere. That wait holds no capacity, and
+	// the metrics don't take it for a slow call.
+	if _, isAwaited := propagation.Awaited(request); isAwaited {
+		if err := i.propagation.Wait(ctx, response); err != nil {
+			return nil, i.statuses.callError(ctx, info.FullMethod, err)
+		}
+	}
+	return response, nil
+}
+
+// runUnary runs a call's handler, if the caller may use it and the server has capacity.
+func (i *interceptor) runUnary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
 	method := info.FullMethod
-	caller, err := c.authorizer.authorize(ctx, method)
+	call, err := i.gate.Authorize(ctx, method)
 	if err != nil {
 		return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
 	}
 
-	held, err := c.admit(ctx, method, caller, request)
+	held, err := i.admit(ctx, &call, request)
 	if err != nil {
 		return nil, rpcerror.FitHeaders(rpcerror.Status(err)).Err()
 	}
-	defer held.release()
+	defer held.Release()
 
-	if caller != nil {
-		ctx = nameCaller(ctx, method, caller)
+	if _, isHealthCheck := request.(*healthpb.HealthCheckRequest); isHealthCheck {
+		i.identity.setHeaders(ctx)
 	}
-	reply, err := recovered(ctx, request, info, handler)
+
+	ctx = call.Context(ctx)
+	response, err := i.recoverUnary(ctx, request, info, handler)
 	if err != nil {
-		return nil, c.callError(ctx, method, err)
+		return nil, i.statuses.callError(ctx, method, err)
 	}
 
-	c.logOperation(ctx, method, request)
-	return reply, nil
+	i.logOperation(ctx, method, request)
+	return response, nil
 }
 
-// admit acquires capacity for a call. It refuses requests that are too large, or that the caller
-// may not send.
-func (c *sharedState) admit(
-	ctx context.Context, method string, caller *callers.Caller, request any,
-) (reservation, error) {
-	var load *callerLoad
-	if caller != nil {
-		load = c.authorizer.loads.of(caller)
-		requests, areChecks := requestsIn(request)
-		load.requests.Add(float64(requests))
-
-		// delay tests for a limit too, but a caller without a limit shouldn't pay for the clock.
-		isLimited := areChecks && load.maxChecks.Load() > 0
-		if isLimited && load.delay(c.Now(), requests) > 0 {
-			load.refused.Inc()
-			return reservation{}, errCallerOverloaded
-		}
+// admit checks the request of a unary call, and acquires capacity for it.
+func (i *interceptor) admit(
+	ctx context.Context, call *auth.Call, request any,
+) (auth.Reservation, error) {
+	if err := call.Check(ctx, request); err != nil {
+		return auth.Reservation{}, err
 	}
 
-	if err := c.checkRequest(ctx, method, caller, request); err != nil {
-		return reservation{}, err
+	// On a sidecar, a write that has to be in effect everywhere mostly waits, which is no load.
+	if _, isAwaited := propagation.Awaited(request); isAwaited && i.isSidecar {
+		return auth.Reservation{}, nil
 	}
-
-	// Health and cluster status need no capacity, so that they work on an overloaded server.
-	switch request := request.(type) {
-	case *healthpb.HealthCheckRequest:
-		c.nameCluster(ctx)
-		return reservation{}, nil
-	case *consentv1.GetClusterStatusRequest:
-		return reservation{}, nil
-	case *consentv1.WriteEventsRequest, *consentv1.RecordSignalRequest:
-		// On a sidecar, a write that has to be in effect everywhere mostly waits, which is no load.
-		if _, isAwaited := propagation.Awaited(request); isAwaited && c.Upstream != nil {
-			return reservation{}, nil
-		}
-
-		// An opt-out must not get lost because the server is busy.
-		if onlyDenies(request) {
-			return c.admission.acquireAlways(), nil
-		}
-	case *wire.Question:
-		if err := limits.CheckSize(request.Size()); err != nil {
-			return reservation{}, err
-		}
-	}
-	return c.admission.acquire(load)
+	return call.Acquire(request)
 }
 
-// streamInterceptor combines the metrics, authorization and panic recovery of streams. Their
-// handlers acquire capacity themselves, for each message.
-func (c *sharedState) streamInterceptor(metrics *callMetrics) grpc.StreamServerInterceptor {
-	reported := interceptors.StreamServerInterceptor(metrics)
-	recovered := recovery.StreamServerInterceptor(
-		recovery.WithRecoveryHandlerContext(c.tasks.HandlePanic))
+// stream is the grpc.StreamServerInterceptor. The handlers of streams acquire capacity themselves,
+// for each message.
+func (i *interceptor) stream(
+	service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) (err error) {
+	if checks := i.checks.Stream(stream.Context(), info.FullMethod); checks != nil {
+		stream = &countedStream{stream, checks}
+		defer func() { checks.End(err) }()
+	}
 
-	return func(
-		service any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
-		handler grpc.StreamHandler,
-	) (err error) {
-		if checks := c.checkCounter.Stream(stream.Context(), info.FullMethod); checks != nil {
-			stream = &countedStream{stream, checks}
-			defer func() { checks.End(err) }()
+	run := func(service any, stream grpc.ServerStream) error {
+		handle := func(checked grpc.ServerStream) error {
+			return i.recoverStream(service, checked, info, handler)
 		}
+		if err := i.runStream(stream, info.FullMethod, handle); err != nil {
+			return i.statuses.callError(stream.Context(), info.FullMethod, err)
+		}
+		return nil
+	}
+	return i.measureStream(service, stream, info, run)
+}
 
-		return reported(service, stream, info, func(service any, stream grpc.ServerStream) error {
-			handle := func(checked grpc.ServerStream) error {
-				return recovered(service, checked, info, handler)
-			}
-			if err := c.runStream(stream, info.FullMethod, handle); err != nil {
-				return c.callError(stream.Context(), info.FullMethod, err)
-			}
-			return nil
-		})
+// runStream runs a stream's handler, while the caller may use it.
+func (i *interceptor) runStream(
+	stream grpc.ServerStream, method string, handle func(grpc.ServerStream) error,
+) error {
+	call, err := i.gate.Authorize(stream.Context(), method)
+	if err != nil {
+		return err
+	}
+	if err := i.identity.checkSameCluster(stream.Context()); err != nil {
+		return err
+	}
+	checked := call.Stream(stream)
+
+	// Streams end when the server drains. Otherwise even a stream of health or reflection would
+	// block Drain. Restore handles draining itself, because it completes a backup that has arrived.
+	if method == consentv1.ClusterService_Restore_FullMethodName {
+		err = handle(checked)
+	} else {
+		err = i.tasks.WhileAllowed(checked, func() error { return handle(checked) })
+	}
+	if err != nil {
+		return err
+	}
+
+	i.logOperation(checked.Context(), method, nil)
+	return nil
+}
+
+// logOperation passes a successful call to the audit log. A sidecar leaves that to the replica.
+func (i *interceptor) logOperation(ctx context.Context, method string, request any) {
+	if !i.isSidecar {
+		i.audit.Operation(ctx, method, request)
 	}
 }
 
@@ -180,101 +191,4 @@ func (s *countedStream) SendMsg(response any) error {
 	err := s.ServerStream.SendMsg(response)
 	s.checks.Sent(response, err)
 	return err
-}
-
-// runStream runs a stream's handler for a caller that may use it.
-func (c *sharedState) runStream(
-	stream grpc.ServerStream, method string, handle func(grpc.ServerStream) error,
-) error {
-	ctx := stream.Context()
-	caller, err := c.authorizer.authorize(ctx, method)
-	if err != nil {
-		return err
-	}
-	if err := c.checkSameCluster(ctx); err != nil {
-		return err
-	}
-
-	checked := &callerStream{ServerStream: stream, shared: c, ctx: ctx, method: method}
-	if caller != nil {
-		checked.caller = caller
-		checked.load = c.authorizer.loads.of(caller)
-		checked.ctx = context.WithValue(nameCaller(ctx, method, caller), callerKey{}, caller)
-	}
-
-	// Streams end when the server drains. Otherwise even a stream of health or reflection would
-	// block Drain. Restore handles draining itself, because it completes a backup that has arrived.
-	if method == consentv1.ClusterService_Restore_FullMethodName {
-		err = handle(checked)
-	} else {
-		err = c.tasks.WhileAllowed(checked, func() error { return handle(checked) })
-	}
-	if err != nil {
-		return err
-	}
-
-	c.logOperation(checked.ctx, method, nil)
-	return nil
-}
-
-// checkSameCluster refuses a stream that a client began in one cluster, and continues in another.
-func (c *sharedState) checkSameCluster(ctx context.Context) error {
-	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
-	if want == "" || c.ClusterID == nil {
-		return nil
-	}
-
-	// A replica has no id while it waits for a cluster.
-	own := c.ClusterID()
-	if own == "" || own == want {
-		return nil
-	}
-	return rpcerror.Invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this "+
-		"server has cluster %s: correct the addresses, and start again after the last position",
-		want, own)
-}
-
-// callError returns the error that ends a failed call. Its status fits into the reply's headers.
-func (c *sharedState) callError(ctx context.Context, method string, err error) error {
-	return rpcerror.FitHeaders(c.toStatus(ctx, method, err)).Err()
-}
-
-// toStatus returns the status for an error, and logs unexpected errors.
-func (c *sharedState) toStatus(ctx context.Context, method string, err error) *status.Status {
-	result := rpcerror.Status(err)
-
-	// A bare "not ready" or "stale" gets its cause, if the server knows the cause.
-	if result.Message() == consent.ErrNotReady.Error() {
-		if cause := cmp.Or(views.LostWrites(c.State), c.Ready()); cause != nil {
-			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
-		}
-	}
-	if result.Message() == consent.ErrStale.Error() {
-		result = cmp.Or(c.lossStatus(), c.migrationStatus(), result)
-	}
-
-	if result.Code() == codes.Internal {
-		c.logInternalError(ctx, method, err)
-	}
-	return result
-}
-
-// logInternalError logs an error that ends as INTERNAL.
-func (c *sharedState) logInternalError(ctx context.Context, method string, err error) {
-	// A status without a reason comes from the gRPC library, as for an undecodable message. The
-	// statuses of replicas have a reason.
-	var withStatus interface{ GRPCStatus() *status.Status }
-	if errors.As(err, &withStatus) && rpcerror.ReasonOf(err) == "" {
-		c.Logger.LogAttrs(ctx, slog.LevelWarn, "received an invalid message",
-			slog.String("method", method), slog.Any("error", err))
-		return
-	}
-
-	c.Logger.LogAttrs(ctx, slog.LevelError, "call failed", slog.String("method", method),
-		slog.Any("error", err))
-}
-
-// itemStatus returns the status of a question or row that fails while its call goes on.
-func (c *sharedState) itemStatus(ctx context.Context, err error) *statuspb.Status {
-	return c.toStatus(ctx, "item", err).Proto()
 }

@@ -17,8 +17,6 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -536,63 +534,4 @@ func TestRequireTenantOfNearCaches(t *testing.T) {
 	if _, err := stream.Recv(); err != nil {
 		t.Error(err)
 	}
-}
-
-// TestRequireTenantOfEveryRequest finds the tenant in each request of the API, including methods
-// that are added later.
-func TestRequireTenantOfEveryRequest(t *testing.T) {
-	c := &sharedState{Options: Options{RequireTenant: true}}
-	found := 0
-	each := func(method protoreflect.MethodDescriptor) {
-		of, err := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())
-		if err != nil {
-			t.Fatal(err)
-		}
-		request := of.New()
-		// its questions are checked one by one
-		if method.Name() == "StreamCheck" || !addTenant(request) {
-			return
-		}
-		found++
-		if c.checkRequest(t.Context(), "", nil, request.Interface()) == nil {
-			t.Errorf("%s without a tenant isn't refused", method.Name())
-		}
-	}
-	protoregistry.GlobalFiles.RangeFilesByPackage("consent.v1", func(
-		f protoreflect.FileDescriptor,
-	) bool {
-		for i := range f.Services().Len() {
-			for j := range f.Services().Get(i).Methods().Len() {
-				each(f.Services().Get(i).Methods().Get(j))
-			}
-		}
-		return true
-	})
-	if found < 15 {
-		t.Errorf("%d requests have a tenant, which can't be all", found)
-	}
-}
-
-// addTenant fills in the part of a request that has a tenant, without its name. It returns false if
-// no part has one.
-func addTenant(m protoreflect.Message) bool {
-	fields := m.Descriptor().Fields()
-	if fields.ByName("tenant") != nil {
-		return true
-	}
-	if list := fields.ByName("tenants"); list != nil {
-		m.Mutable(list).List().Append(protoreflect.ValueOfString(""))
-		return true
-	}
-	for i := range fields.Len() {
-		field := fields.Get(i)
-		if field.Message() == nil || field.IsList() || field.ContainingOneof() == nil {
-			continue
-		}
-		if part := m.NewField(field); addTenant(part.Message()) {
-			m.Set(field, part)
-			return true
-		}
-	}
-	return false
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +9,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/consentd/consentd/internal/logs"
 )
 
 // defaultChange is how long a change of the settings lasts, unless the request names a time.
@@ -159,7 +160,7 @@ func (s *liveSettings) restore(name string) {
 func (s *liveSettings) set(level slog.Level, profiling bool, message string, args ...any) {
 	s.level.Set(level)
 	s.profiling = profiling
-	_ = logAlways(s.log, message, append(args, "log_level", level, "pprof", profiling)...)
+	_ = logs.Always(s.log, message, append(args, "log_level", level, "pprof", profiling)...)
 }
 
 // profiles serves profiles while they are on.
@@ -176,11 +177,4 @@ func (s *liveSettings) profiles(serve http.HandlerFunc) http.Handler {
 		}
 		serve(w, r)
 	})
-}
-
-// logAlways logs a line whatever the log's level is, or returns an error if the log didn't take it.
-func logAlways(log *slog.Logger, message string, args ...any) error {
-	line := slog.NewRecord(time.Now(), slog.LevelInfo, message, 0)
-	line.Add(args...)
-	return log.Handler().Handle(context.Background(), line)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/prometheus/client_golang/prometheus"
@@ -127,7 +128,7 @@ func (m *callMetrics) newMethod(kind interceptors.GRPCType, service, method stri
 		labels: labels,
 
 		logsSlowCalls: kind == interceptors.Unary && !slices.Contains(m.untimed, service),
-		writes:        methodAccess[fullName].writes,
+		writes:        auth.IsWrite(fullName),
 		isCheck:       fullName == consentv1.PermissionService_Check_FullMethodName,
 		isStreamCheck: fullName == consentv1.PermissionService_StreamCheck_FullMethodName,
 	}

@@ -199,7 +199,7 @@ func TestRefusedChecksAreCounted(t *testing.T) {
 		})
 		t.Run("no capacity/"+name, func(t *testing.T) {
 			r := newRig(t)
-			r.server.shared.admission.running.Store(DefaultInFlight)
+			occupy(t, r.server.shared.gate, DefaultInFlight)
 			call.send(background(t), r, "crm_storage", "a", "b")
 			wantCounted(t, r.server, r.registry, counted{call.label + " failed OVERLOADED": 2})
 		})
@@ -212,7 +212,7 @@ func TestRefusedChecksAreCounted(t *testing.T) {
 		r := newRig(t, func(o *Options) {
 			o.Callers, o.Now = callers.Fixed(list), func() time.Time { return now }
 		})
-		r.server.shared.authorizer.loads.of(list.All()[0]).delay(now, 100)
+		r.exhaustRate(t, "sidecar")
 		checkCalls["BatchCheck"].send(as(background(t), "sidecar"), r, "crm_storage", "a", "b")
 		wantCounted(t, r.server, r.registry, counted{"batch failed OVERLOADED": 2})
 	})

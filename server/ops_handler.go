@@ -10,11 +10,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/server/callers"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 )
 
 // OpsOptions configure OpsHandler.
@@ -42,7 +40,8 @@ func OpsHandler(o OpsOptions) http.Handler {
 	mux := http.NewServeMux()
 
 	metrics := promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{})
-	mux.Handle("GET /metrics", withRole(callers.Operate|callers.Observe, o.Callers, metrics))
+	const readsMetrics = callers.Operate | callers.Observe
+	mux.Handle("GET /metrics", auth.RequireRole(readsMetrics, o.Callers, metrics))
 
 	handleProbes(mux, o.Ready)
 	handleDebugPages(mux, o)
@@ -82,7 +81,7 @@ func probeHandler(probe func() error) http.HandlerFunc {
 // handleDebugPages adds the settings and the profiles, which need the role operate.
 func handleDebugPages(mux *http.ServeMux, o OpsOptions) {
 	handle := func(pattern string, handler http.Handler) {
-		mux.Handle(pattern, withRole(callers.Operate, o.Callers, handler))
+		mux.Handle(pattern, auth.RequireRole(callers.Operate, o.Callers, handler))
 	}
 
 	level := cmp.Or(o.LogLevel, new(slog.LevelVar))
@@ -115,30 +114,4 @@ func onlyFromThisMachine(changeSettings http.Handler) http.HandlerFunc {
 		}
 		changeSettings.ServeHTTP(w, r)
 	}
-}
-
-// withRole admits callers with one of the roles. A nil file admits everybody.
-func withRole(needs callers.Roles, file *callers.File, handler http.Handler) http.Handler {
-	if file == nil {
-		return handler
-	}
-
-	auth := &authorizer{file: file}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// The authorizer expects the connection and the token where a gRPC call has them.
-		info := transport.HTTPIdentity{}.AuthInfo(r.TLS)
-		ctx := peer.NewContext(r.Context(), &peer.Peer{AuthInfo: info})
-		headers := metadata.MD{tokenHeader: r.Header.Values(tokenHeader)}
-
-		caller, err := auth.authenticate(metadata.NewIncomingContext(ctx, headers))
-		switch {
-		case err != nil:
-			w.Header().Set("WWW-Authenticate", "Bearer")
-			http.Error(w, err.Error(), http.StatusUnauthorized)
-		case caller.Roles&needs == 0:
-			http.Error(w, caller.Name+" lacks the role "+orRoles(needs), http.StatusForbidden)
-		default:
-			handler.ServeHTTP(w, r)
-		}
-	})
 }

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/rpcmethod"
@@ -145,11 +145,11 @@ func (c *sharedState) waitForWrite(ctx context.Context, reply proto.Message) {
 func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	// A change stream needs no capacity, because it is long-lived and mostly idle.
 	if m.Name != consentv1.WatchService_Watch_FullMethodName {
-		held, err := m.admission.acquire(m.callerLoad(caller.Context()))
+		held, err := m.gate.Acquire(caller.Context())
 		if err != nil {
 			return err
 		}
-		defer held.release()
+		defer held.Release()
 	}
 
 	ctx, err := m.withCredentials(caller.Context(), m.Name)
@@ -270,23 +270,13 @@ func (c *sharedState) withCredentials(ctx context.Context, method string) (conte
 		return ctx, nil
 	}
 
-	tokens := metadata.ValueFromIncomingContext(ctx, tokenHeader)
-	switch {
-	case len(tokens) == 0 && c.authorizer != nil:
-		// The sidecar has admitted the caller without a token, so by its certificate.
-		return nil, rpcerror.Public(fmt.Errorf("%w: a sidecar can't forward the caller's "+
-			"certificate: send a token, or call a replica directly", errPermission))
-	case len(tokens) > 0 && c.PlaintextUpstream:
-		return nil, rpcerror.Public(fmt.Errorf("%w: this sidecar forwards no tokens, because it "+
-			"reaches the replicas without TLS: start it with --upstream-tls-ca, or call a replica "+
-			"directly", errPermission))
+	headers, err := c.gate.ForwardedCredentials(ctx, c.PlaintextUpstream)
+	if err != nil {
+		return nil, err
 	}
-
-	md := metadata.MD{forwardedHeader: {"1"}}
-	for _, name := range []string{tokenHeader, extraHeader, apierrors.ClusterHeader} {
-		md.Set(name, metadata.ValueFromIncomingContext(ctx, name)...)
-	}
-	return metadata.NewOutgoingContext(ctx, md), nil
+	cluster := metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader)
+	headers.Set(apierrors.ClusterHeader, cluster...)
+	return metadata.NewOutgoingContext(ctx, headers), nil
 }
 
 // convertProxyError returns the error for the caller of a proxied call. It is the replica's status
@@ -318,7 +308,7 @@ func convertProxyError(ctx context.Context, method string, err error, upstream *
 // can simply be repeated. Any other call may have had an effect, if it was sent.
 func upstreamConnectionError(method string, err error, sent bool) error {
 	cause := apierrors.ConnectionCause(status.Convert(err).Message())
-	isRead := methodAccess[method].reads
+	isRead := auth.IsReadOnly(method)
 
 	switch {
 	case isRead && sent:

@@ -15,6 +15,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
@@ -363,7 +364,7 @@ func TestUpstreamFailures(t *testing.T) {
 			memory := newMemory()
 			memory.put(t, defaultTenant, testPolicy)
 			r := &rig{memory: memory}
-			_, conn := serve(t, Options{
+			sidecar, conn := serve(t, Options{
 				State:    &memoryCache{State: memory, isCached: nothingCached},
 				Upstream: brokenReplica(t, tt.cut),
 			})
@@ -376,8 +377,8 @@ func TestUpstreamFailures(t *testing.T) {
 					continue // not proxied
 				}
 				want := tt.write
-				for name, access := range methodAccess {
-					if access.reads && strings.HasSuffix(name, "/"+method) {
+				for service := range sidecar.grpc.GetServiceInfo() {
+					if auth.IsReadOnly("/" + service + "/" + method) {
 						want = tt.read
 					}
 				}
@@ -452,25 +453,8 @@ func (l *cuttingListener) cut() {
 	l.conns = nil
 }
 
-// TestReadMethodsExist: a new or renamed method counts as a write until methodAccess says
-// otherwise.
-func TestReadMethodsExist(t *testing.T) {
-	known := map[string]bool{}
+func TestUnknownServiceIsNotProxied(t *testing.T) {
 	c := newSharedState(Options{State: newMemory()})
-	for _, service := range append(proxiedServices, &consentv1.PermissionService_ServiceDesc) {
-		desc := must[*grpc.ServiceDesc](t)(c.proxiedService(service))
-		for _, m := range desc.Methods {
-			known["/"+desc.ServiceName+"/"+m.MethodName] = true
-		}
-		for _, m := range desc.Streams {
-			known["/"+desc.ServiceName+"/"+m.StreamName] = true
-		}
-	}
-	for name, access := range methodAccess {
-		if access.reads && !known[name] {
-			t.Errorf("%s is said to read, and there is no such method", name)
-		}
-	}
 	if _, err := c.proxiedService(&grpc.ServiceDesc{ServiceName: "no.such.Service"}); err == nil {
 		t.Error("a service without a description is proxied")
 	}

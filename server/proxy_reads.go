@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/transport"
@@ -254,7 +255,7 @@ func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) 
 		// The connection has broken during the call. A status of the replica would have a reason.
 		isLost := status.Code(err) == codes.Unavailable && rpcerror.ReasonOf(err) == "" &&
 			transport.WasSent(&upstream)
-		mayRepeat := isLost && methodAccess[method].reads && attempt < maxReadAttempts
+		mayRepeat := isLost && auth.IsReadOnly(method) && attempt < maxReadAttempts
 		if !mayRepeat || ctx.Err() != nil {
 			return convertProxyError(ctx, method, err, &upstream)
 		}

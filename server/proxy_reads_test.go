@@ -187,7 +187,7 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 								proto.Merge(into.(proto.Message),
 									withdrawal(consentv1.WaitFor_WAIT_FOR_EVERYWHERE))
 								return nil
-							}, c.unaryInterceptor(m))
+							}, newInterceptor(c, m).unary)
 							return err
 						}
 					}

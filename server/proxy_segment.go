@@ -152,11 +152,11 @@ func (p *segmentProxy) cancelPipeline() {
 func (p *segmentProxy) answer(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
-	held, err := p.admission.acquireLarge(p.callerLoad(ctx), oldest.ids.Len())
+	held, err := p.gate.AcquireLarge(ctx, oldest.ids.Len())
 	if err != nil {
 		return nil, err
 	}
-	defer held.release()
+	defer held.Release()
 
 	if p.inFlight == 0 && p.shouldForward(oldest) {
 		if err := p.forward(ctx, oldest, views.Blocking); err != nil {

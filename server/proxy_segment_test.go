@@ -320,7 +320,7 @@ func TestPipelineIsBoundedInBytes(t *testing.T) {
 func TestOverloadedSidecarForwardsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, nothingCached)
-		r.service.admission.running.Store(DefaultInFlight / 2)
+		occupy(t, r.service.gate, DefaultInFlight/2)
 		r.send(1000)
 		if err := r.wantEnd(); !errors.Is(err, consent.ErrOverloaded) || len(r.streams) > 0 {
 			t.Errorf("error %v after %d streams, want an overload and none", err, len(r.streams))

@@ -2,12 +2,11 @@ package server
 
 import (
 	"context"
-	"crypto/rand"
 	"sync"
-	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -24,8 +23,9 @@ type sharedState struct {
 	// cache is the State of a sidecar. It is nil on a replica.
 	cache CacheState
 
-	authorizer *authorizer // nil admits everybody
-	reads      *readLog
+	gate     *auth.Gate
+	audit    *auth.AuditLog
+	statuses *statusMapper
 
 	checkCounter *checkcount.Counter
 	decisions    *decisionCounts
@@ -33,16 +33,11 @@ type sharedState struct {
 	ignored      ignoredCounts
 	load         *loadMonitor
 	watchMetrics *watchMetrics
-	admission    admission
 	pacer        *pacer.Pacer
 
 	blocks  sync.Pool // holds *block
 	batches sync.Pool // holds *batch
 	persons sync.Pool // holds *person
-
-	cluster atomic.Pointer[namedCluster] // see nameCluster
-	// instance is a random text that tells this process from other processes with its NodeID.
-	instance string
 
 	views       *views.Loader
 	propagation *propagation.Waiter
@@ -54,16 +49,18 @@ func newSharedState(o Options) *sharedState {
 	loader := views.NewLoader(views.Options{State: o.State, Bounds: o.Records, Now: o.Now})
 
 	c := &sharedState{
-		Options:      o,
-		instance:     rand.Text(),
-		batchState:   batchState,
-		authorizer:   newAuthorizer(o.Callers, o.Logger, o.Now),
-		reads:        newReadLog(o.Logger),
+		Options:    o,
+		batchState: batchState,
+		gate: auth.NewGate(auth.Options{
+			Callers: o.Callers, RequireTenant: o.RequireTenant, Capacity: o.MaxInFlight,
+			Logger: o.Logger, Now: o.Now,
+		}),
+		audit:        auth.NewAuditLog(o.Logger),
+		statuses:     &statusMapper{state: o.State, ready: o.Ready, log: o.Logger},
 		checkCounter: checkcount.New(),
 		decisions:    new(decisionCounts),
 		comparisons:  &comparisonCounts{byOwn: map[bool]*decisionCounts{false: {}, true: {}}},
 		watchMetrics: newWatchMetrics(),
-		admission:    admission{capacity: o.MaxInFlight},
 		pacer:        pacerOf(o.State),
 		blocks:       sync.Pool{New: func() any { return new(block) }},
 		persons:      sync.Pool{New: func() any { return new(person) }},

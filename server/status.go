@@ -1,20 +1,81 @@
 package server
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/views"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
 
+// statusMapper turns the errors of handlers into statuses. It adds the causes that only the server
+// knows, and logs unexpected errors.
+type statusMapper struct {
+	state State
+	ready func() error
+	log   *slog.Logger
+}
+
+// callError returns the error that ends a failed call. Its status fits into the reply's headers.
+func (m *statusMapper) callError(ctx context.Context, method string, err error) error {
+	return rpcerror.FitHeaders(m.toStatus(ctx, method, err)).Err()
+}
+
+// ofItem returns the status of a question or row that fails while its call goes on.
+func (m *statusMapper) ofItem(ctx context.Context, err error) *statuspb.Status {
+	return m.toStatus(ctx, "item", err).Proto()
+}
+
+// toStatus returns the status for an error, and logs unexpected errors.
+func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *status.Status {
+	result := rpcerror.Status(err)
+
+	// A bare "not ready" or "stale" gets its cause, if the server knows the cause.
+	if result.Message() == consent.ErrNotReady.Error() {
+		if cause := cmp.Or(views.LostWrites(m.state), m.ready()); cause != nil {
+			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
+		}
+	}
+	if result.Message() == consent.ErrStale.Error() {
+		result = cmp.Or(m.lossStatus(), m.migrationStatus(), result)
+	}
+
+	if result.Code() == codes.Internal {
+		m.logInternalError(ctx, method, err)
+	}
+	return result
+}
+
+// logInternalError logs an error that ends as INTERNAL.
+func (m *statusMapper) logInternalError(ctx context.Context, method string, err error) {
+	// A status without a reason comes from the gRPC library, as for an undecodable message. The
+	// statuses of replicas have a reason.
+	var withStatus interface{ GRPCStatus() *status.Status }
+	if errors.As(err, &withStatus) && rpcerror.ReasonOf(err) == "" {
+		m.log.LogAttrs(ctx, slog.LevelWarn, "received an invalid message",
+			slog.String("method", method), slog.Any("error", err))
+		return
+	}
+
+	m.log.LogAttrs(ctx, slog.LevelError, "call failed", slog.String("method", method),
+		slog.Any("error", err))
+}
+
 // lossStatus returns the status of a STALE that is due to lost writes, or nil.
-func (c *sharedState) lossStatus() *status.Status {
-	loss := views.LostWrites(c.State)
+func (m *statusMapper) lossStatus() *status.Status {
+	loss := views.LostWrites(m.state)
 	switch {
 	case loss == nil:
 		return nil
-	case c.Ready() != nil:
-		// This server is cut off, and may have missed the repair. So another server is worth a try.
+	case m.ready() != nil:
+		// This server is partitioned, and may have missed the recovery. So another server is worth
+		// a try.
 		return rpcerror.Status(rpcerror.WithText(consent.ErrStale, loss.Error()))
 	default:
 		return rpcerror.Status(loss)
@@ -22,10 +83,10 @@ func (c *sharedState) lossStatus() *status.Status {
 }
 
 // migrationStatus returns the status of a STALE that is due to an upgrade, or nil. A server that is
-// cut off has another cause, and may have missed the end of the migration.
-func (c *sharedState) migrationStatus() *status.Status {
-	cause := views.Migrating(c.State)
-	if cause == nil || c.Ready() != nil {
+// partitioned has another cause, and may have missed the end of the migration.
+func (m *statusMapper) migrationStatus() *status.Status {
+	cause := views.Migrating(m.state)
+	if cause == nil || m.ready() != nil {
 		return nil
 	}
 	return rpcerror.Status(rpcerror.Public(cause))

@@ -36,7 +36,7 @@ func newWriteCall(t *testing.T, bound time.Duration) *writeCall {
 	m.resolve(map[string]grpc.ServiceInfo{
 		"consent.v1.RecordService": {Methods: []grpc.MethodInfo{{Name: "WriteEvents"}}},
 	})
-	return &writeCall{c, memory, c.unaryInterceptor(m), func() {}}
+	return &writeCall{c, memory, newInterceptor(c, m).unary, func() {}}
 }
 
 // write returns the time until the write was acknowledged.
@@ -162,7 +162,7 @@ func TestWaitForRefuses(t *testing.T) {
 func TestWaitIsNoLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriteCall(t, 2*time.Second)
-		w.shared.admission.capacity = 1
+		occupy(t, w.shared.gate, DefaultInFlight-1)
 		var calls sync.WaitGroup
 		defer calls.Wait()
 		for range 10 {
@@ -175,9 +175,10 @@ func TestWaitIsNoLoad(t *testing.T) {
 			})
 			synctest.Wait()
 		}
-		if n := len(w.memory.writeSizes()); n != 10 || w.shared.admission.running.Load() != 0 {
-			t.Errorf("%d were written, %d places are taken", n, w.shared.admission.running.Load())
+		if n := len(w.memory.writeSizes()); n != 10 {
+			t.Errorf("%d of 10 were written", n)
 		}
+		occupy(t, w.shared.gate, 1) // it fails if a waiting write holds the last place
 	})
 }
 

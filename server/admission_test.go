@@ -3,15 +3,20 @@ package server
 import (
 	"context"
 	"errors"
+	"math"
+	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/auth"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 )
 
@@ -103,22 +108,99 @@ func TestShedding(t *testing.T) {
 	if err := errors.Join(check(), batch()); err != nil {
 		t.Fatal(err)
 	}
-	admission := &r.server.shared.admission
-	admission.running.Add(2)
+	gate := r.server.shared.gate
+	releaseHalf := occupy(t, gate, 2)
 	if err := check(); err != nil {
 		t.Errorf("a check while half is taken: %v", err)
 	}
 	wantError(t, batch(), codes.ResourceExhausted, "OVERLOADED")
-	admission.running.Add(2)
+	releaseRest := occupy(t, gate, 2)
 	wantError(t, check(), codes.ResourceExhausted, "OVERLOADED")
 	if _, err := healthpb.NewHealthClient(r.conn).Check(
 		background(t), &healthpb.HealthCheckRequest{},
 	); err != nil {
 		t.Errorf("health while all is taken: %v", err)
 	}
-	admission.running.Add(-4)
+	releaseHalf()
+	releaseRest()
 	if err := errors.Join(check(), batch()); err != nil {
 		t.Errorf("after all have left: %v", err)
 	}
-	testwait.For(t, "all places to be free", func() bool { return admission.running.Load() == 0 })
+	testwait.For(t, "all places to be free", func() bool { return isIdle(gate) })
+}
+
+// TestBusyCallerCrowdsOutNobody: its further calls are refused, those of others are answered, and
+// an opt-out is written whatever runs.
+func TestBusyCallerCrowdsOutNobody(t *testing.T) {
+	r := newRig(t, withCallers(t), func(o *Options) { o.MaxInFlight = 8 })
+	busy := r.callAs(t, "check")
+	defer occupyBy(t, 5, func() (auth.Reservation, error) { return busy.Acquire(nil) })()
+	wantError(t, r.checkAs(as(background(t), "check")), codes.ResourceExhausted, "OVERLOADED")
+	if err := r.checkAs(as(background(t), "sidecar")); err != nil {
+		t.Errorf("another caller: %v", err)
+	}
+	if !strings.Contains(r.metrics(t), `consentd_caller_overloads_total{caller="check"} 1`) {
+		t.Error("no metric names the caller")
+	}
+	defer occupy(t, r.server.shared.gate, 3)()
+	write := func(kind consentv1.EventKind) error {
+		_, err := r.records.WriteEvents(as(background(t), "record"), &consentv1.WriteEventsRequest{
+			Events: []*consentv1.Event{event(anna, kind, "newsletter/email")},
+		})
+		return err
+	}
+	wantError(t, write(consentv1.EventKind_EVENT_KIND_GRANTED), codes.ResourceExhausted,
+		"OVERLOADED")
+	if err := write(consentv1.EventKind_EVENT_KIND_WITHDRAWN); err != nil {
+		t.Errorf("a withdrawal without any capacity left: %v", err)
+	}
+}
+
+// occupy takes so much of a server's capacity, as running calls do.
+func occupy(t *testing.T, gate *auth.Gate, weight int) (release func()) {
+	t.Helper()
+	acquire := func() (auth.Reservation, error) { return gate.Acquire(t.Context()) }
+	return occupyBy(t, weight, acquire)
+}
+
+func occupyBy(t *testing.T, weight int, acquire func() (auth.Reservation, error)) (release func()) {
+	t.Helper()
+	held := make([]auth.Reservation, weight)
+	for i := range held {
+		held[i] = must[auth.Reservation](t)(acquire())
+	}
+
+	return func() {
+		for _, reservation := range held {
+			reservation.Release()
+		}
+	}
+}
+
+// callAs returns an authorized call of Check by the owner of a token.
+func (r *rig) callAs(tb testing.TB, token string) *auth.Call {
+	tb.Helper()
+	ctx := peer.NewContext(tb.Context(), &peer.Peer{Addr: new(net.UnixAddr)})
+	ctx = metadata.NewIncomingContext(ctx, metadata.Pairs("authorization", "Bearer "+token))
+
+	const method = consentv1.PermissionService_Check_FullMethodName
+	return new(must[auth.Call](tb)(r.server.shared.gate.Authorize(ctx, method)))
+}
+
+// exhaustRate makes a caller with a limit of one check per second exceed it for an hour.
+func (r *rig) exhaustRate(tb testing.TB, token string) {
+	tb.Helper()
+	hour := &wire.Chunk{Lengths: make([]uint32, 3600)}
+	if err := r.callAs(tb, token).Check(tb.Context(), hour); err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// isIdle reports whether no call holds capacity. Only then the largest batch is admitted.
+func isIdle(gate *auth.Gate) bool { return admitsBatch(gate, math.MaxInt32) }
+
+func admitsBatch(gate *auth.Gate, checks int) bool {
+	held, err := gate.AcquireLarge(context.Background(), checks)
+	held.Release()
+	return err == nil
 }

@@ -1,12 +1,15 @@
-package server
+package auth
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -17,10 +20,14 @@ const (
 	maxLoggedPeople = 100
 )
 
-// readLog logs who reads whose record. It names a person once in a caller's readPeriod, and counts
-// the reads of people beyond maxLoggedPeople. If the log takes no more lines, it refuses the reads
-// that need a line. The log's level has no effect on these lines.
-type readLog struct {
+// AuditLog logs who changes the cluster or a policy, and who reads whose record. It is safe for
+// concurrent use.
+//
+// It names a person once in a caller's readPeriod, and only counts the reads beyond
+// maxLoggedPeople, because lists have millions. Trade-off: among many reads, a single read can't be
+// found. If the log accepts no more lines, the reads that need a line are refused. The log's level
+// has no effect on the lines about reads.
+type AuditLog struct {
 	log     *slog.Logger
 	mutex   sync.Mutex
 	callers map[string]*callerReads
@@ -35,12 +42,36 @@ type callerReads struct {
 	ended bool
 }
 
-func newReadLog(log *slog.Logger) *readLog {
-	return &readLog{log: log, callers: map[string]*callerReads{}}
+// NewAuditLog returns an audit log that writes to a logger. Close it after use.
+func NewAuditLog(log *slog.Logger) *AuditLog {
+	return &AuditLog{log: log, callers: map[string]*callerReads{}}
 }
 
-// add logs a read, unless the log has it already. After an error, the record must not be read.
-func (l *readLog) add(caller, tenant string, subject consent.Pseudonym) error {
+// Operation logs a successful call with its caller, if it has changed the cluster or a policy. The
+// request is nil for a stream.
+func (l *AuditLog) Operation(ctx context.Context, method string, request any) {
+	if !methodAccess[method].logged {
+		return
+	}
+	if dryRun, ok := request.(interface{ GetValidateOnly() bool }); ok && dryRun.GetValidateOnly() {
+		return
+	}
+
+	attributes := []slog.Attr{
+		slog.String("method", method), slog.String("caller", consent.CallerOf(ctx)),
+	}
+	if member, ok := request.(interface{ GetId() string }); ok && member.GetId() != "" {
+		attributes = append(attributes, slog.String("replica", member.GetId()))
+	}
+	if tenant, hasTenant := tenantOf(request); hasTenant {
+		tenant = cmp.Or(tenant, convert.DefaultTenant)
+		attributes = append(attributes, slog.String("tenant", tenant))
+	}
+	l.log.LogAttrs(ctx, slog.LevelInfo, "administrative call", attributes...)
+}
+
+// Read logs a read, unless the log has it already. After an error, the record must not be read.
+func (l *AuditLog) Read(caller, tenant string, subject consent.Pseudonym) error {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 
@@ -56,7 +87,7 @@ func (l *readLog) add(caller, tenant string, subject consent.Pseudonym) error {
 		return nil
 	}
 
-	err = logAlways(l.log, "read a person's record",
+	err = logs.Always(l.log, "read a person's record",
 		"caller", caller, "tenant", tenant, "pseudonym", subject.String())
 	if err != nil {
 		return rpcerror.ErrUnlogged
@@ -67,7 +98,7 @@ func (l *readLog) add(caller, tenant string, subject consent.Pseudonym) error {
 
 // periodOf returns the reads of a caller's current period, and begins a period if there is none. It
 // fails while the end of the last period can't be logged. The mutex has to be held.
-func (l *readLog) periodOf(caller string) (*callerReads, error) {
+func (l *AuditLog) periodOf(caller string) (*callerReads, error) {
 	if reads := l.callers[caller]; reads != nil {
 		if !reads.ended {
 			return reads, nil
@@ -89,14 +120,14 @@ func (l *readLog) periodOf(caller string) (*callerReads, error) {
 
 // finish ends a caller's period, and logs how many reads the log lacks. If that fails, the period
 // ends later, and the caller can read nothing before. The mutex has to be held.
-func (l *readLog) finish(caller string) error {
+func (l *AuditLog) finish(caller string) error {
 	reads := l.callers[caller]
 	if reads == nil {
 		return nil
 	}
 
 	if reads.further > 0 {
-		err := logAlways(l.log, "read the records of further people",
+		err := logs.Always(l.log, "read the records of further people",
 			"caller", caller, "reads", reads.further)
 		if err != nil {
 			reads.ended = true
@@ -110,8 +141,8 @@ func (l *readLog) finish(caller string) error {
 	return nil
 }
 
-// close ends all periods.
-func (l *readLog) close() {
+// Close ends all periods.
+func (l *AuditLog) Close() {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	for caller, reads := range l.callers {
@@ -119,20 +150,4 @@ func (l *readLog) close() {
 		reads.end.Stop()
 	}
 	clear(l.callers)
-}
-
-// logReads logs that a call reads the records of subjects. After an error, it must not answer.
-func (c *sharedState) logReads(ctx context.Context, t *consent.Tenant, subjects ...string) error {
-	caller := consent.CallerOf(ctx)
-	pseudonyms, ok := c.Records.(Pseudonyms)
-	if caller == "" || !ok {
-		return nil // a line needs a known caller, and must not contain an id
-	}
-
-	for _, subject := range subjects {
-		if err := c.reads.add(caller, t.Name, pseudonyms.Pseudonym(t, subject)); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -1,7 +1,6 @@
-package server
+package auth
 
 import (
-	"context"
 	"math"
 	"slices"
 	"sync"
@@ -10,13 +9,11 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/prometheus/client_golang/prometheus"
 )
-
-// DefaultInFlight is the default of Options.MaxInFlight.
-const DefaultInFlight = 8192
 
 const (
 	questionsPerUnit = 256 // so many questions of a batch weigh as much as one call
@@ -31,14 +28,15 @@ type admission struct {
 	running  atomic.Int64 // the total weight of the running calls
 }
 
-// reservation is the capacity that a call holds. The zero value is none.
-type reservation struct {
+// Reservation is the capacity that a call holds. The zero value is none.
+type Reservation struct {
 	admission *admission
-	caller    *callerLoad // nil if callers aren't known
+	caller    *callerLoad // nil without authentication
 	weight    int64
 }
 
-func (r reservation) release() {
+// Release frees the capacity. It has to be called once.
+func (r Reservation) Release() {
 	if r.admission != nil {
 		r.admission.running.Add(-r.weight)
 	}
@@ -48,26 +46,25 @@ func (r reservation) release() {
 }
 
 // acquire admits a call, or returns rpcerror.ErrOverloaded or errCallerOverloaded.
-func (a *admission) acquire(caller *callerLoad) (reservation, error) {
+func (a *admission) acquire(caller *callerLoad) (Reservation, error) {
 	return a.reserve(caller, 1, a.capacity)
 }
 
 // acquireAlways admits a call even beyond the capacity. The call still leaves less for others.
-func (a *admission) acquireAlways() reservation {
+func (a *admission) acquireAlways() Reservation {
 	a.running.Add(1)
-	return reservation{admission: a, weight: 1}
+	return Reservation{admission: a, weight: 1}
 }
 
-// acquireLarge admits a call with so many questions, within the half for large calls. A call of any
-// size fits if nothing else runs.
-func (a *admission) acquireLarge(caller *callerLoad, questions int) (reservation, error) {
+// acquireLarge admits a call with so many questions, within the half for large calls.
+func (a *admission) acquireLarge(caller *callerLoad, questions int) (Reservation, error) {
 	half := max(a.capacity/2, 1)
 	weight := min(1+int64(questions)/questionsPerUnit, half)
 	return a.reserve(caller, weight, half)
 }
 
-// acquireBackup admits a backup to the whole capacity, so that batches don't block an operator.
-func (a *admission) acquireBackup() (reservation, error) {
+// acquireBackup admits a backup, within the whole capacity.
+func (a *admission) acquireBackup() (Reservation, error) {
 	half := max(a.capacity/2, 1)
 	return a.reserve(nil, min(backupWeight, half), a.capacity)
 }
@@ -75,9 +72,9 @@ func (a *admission) acquireBackup() (reservation, error) {
 // reserve admits a call if its weight fits into the capacity. It also refuses a caller whose calls
 // hold more than is free. So a single caller can use half of the capacity, several callers get
 // equal shares, and a further caller always finds room.
-func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (reservation, error) {
+func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reservation, error) {
 	// The weight is added first, and taken back after a refusal. That needs no lock.
-	held := reservation{admission: a, caller: caller, weight: weight}
+	held := Reservation{admission: a, caller: caller, weight: weight}
 	heldByAll := a.running.Add(weight) - weight
 	var heldByCaller int64
 	if caller != nil {
@@ -87,29 +84,29 @@ func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (reserva
 	free := capacity - heldByAll
 	switch {
 	case weight > free:
-		held.release()
-		return reservation{}, rpcerror.ErrOverloaded
+		held.Release()
+		return Reservation{}, rpcerror.ErrOverloaded
 	case heldByCaller > free:
-		held.release()
+		held.Release()
 		caller.refused.Inc()
-		return reservation{}, errCallerOverloaded
+		return Reservation{}, errCallerOverloaded
 	default:
 		return held, nil
 	}
 }
 
-// errCallerOverloaded is returned when one caller would crowd out others.
+// errCallerOverloaded is returned for a caller above its concurrency limit or rate limit.
 var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller has too many "+
 	"calls in progress, or exceeds its max_checks_per_second: wait, then try again")
 
 // callerLoad is the load of one caller on this server. Callers have limits, and connections and
 // tenants don't: an application may open any number of connections, and many share a tenant. So
-// without callers, there is only the limit of all calls.
+// without authentication, there is only the limit of all calls.
 type callerLoad struct {
 	requests, refused prometheus.Counter
 
 	running   atomic.Int64 // the total weight of the caller's running calls
-	maxChecks atomic.Int64 // checks a second; 0 for no limit
+	maxChecks atomic.Int64 // checks per second; 0 for no limit
 
 	// checkedFor is the time up to which the caller has used up its rate, in nanoseconds since
 	// 1970. Each check moves it forward.
@@ -126,16 +123,25 @@ type callerLoads struct {
 
 func newCallerLoads() *callerLoads {
 	return &callerLoads{
-		requests: newCounter("consentd_caller_requests_total", "Total number of requests, by "+
-			"caller. Each check in a stream, batch or segment is a request, and so is each event "+
-			"and imported row.", "caller"),
-		refused: newCounter("consentd_caller_overloads_total", "Total number of calls and checks "+
-			"refused because their caller would have crowded out others, by caller.", "caller"),
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "consentd_caller_requests_total",
+			Help: "Total number of requests, by caller. Each check in a stream, batch or segment " +
+				"is a request, and so is each event and imported row.",
+		}, []string{"caller"}),
+		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "consentd_caller_overloads_total",
+			Help: "Total number of calls and checks refused because their caller would have " +
+				"crowded out others, by caller.",
+		}, []string{"caller"}),
 	}
 }
 
-// of returns the load of a caller, with its current limit.
+// of returns the load of a caller, with its current rate limit. It returns nil for nil.
 func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
+	if caller == nil {
+		return nil
+	}
+
 	found, isKnown := l.byName.Load(caller.Name)
 	if !isKnown {
 		found, _ = l.byName.LoadOrStore(caller.Name, &callerLoad{
@@ -153,15 +159,6 @@ func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
 	return load
 }
 
-// callerLoad returns the load of the caller in a stream's or batch's context, or nil.
-func (c *sharedState) callerLoad(ctx context.Context) *callerLoad {
-	caller, _ := ctx.Value(callerKey{}).(*callers.Caller)
-	if caller == nil {
-		return nil
-	}
-	return c.authorizer.loads.of(caller)
-}
-
 // checksBurst is the time for which a caller may exceed its rate. A call with more checks is
 // answered as a whole, and the next calls have to wait for its share of the rate.
 const checksBurst = time.Second
@@ -169,9 +166,6 @@ const checksBurst = time.Second
 // delay counts checks, and returns 0 if they are within the caller's rate. Otherwise it counts none
 // and returns the time until they are.
 func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
-	if l == nil {
-		return 0
-	}
 	rate := l.maxChecks.Load()
 	if rate == 0 {
 		return 0
@@ -191,24 +185,41 @@ func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
 	}
 }
 
-// onlyDenies reports whether a request is admitted as a write of nothing but blocking events. No
-// limit applies to such a write.
-func onlyDenies(request any) bool {
-	switch request := request.(type) {
-	case *consentv1.WriteEventsRequest:
-		return !slices.ContainsFunc(request.GetEvents(), func(event *consentv1.Event) bool {
-			return !isDenial(event.GetKind())
-		})
-	case *consentv1.RecordSignalRequest:
-		// The consent string isn't decoded yet, and may have an opt-out.
-		return true
-	default:
-		return false
-	}
+// areAllBlocking reports whether a write has nothing but blocking events.
+func areAllBlocking(events []*consentv1.Event) bool {
+	return !slices.ContainsFunc(events, func(e *consentv1.Event) bool {
+		return !isBlocking(e.GetKind())
+	})
 }
 
-// isDenial reports whether events of a kind are blocking events.
-func isDenial(kind consentv1.EventKind) bool {
+// isBlocking reports whether events of a kind are blocking events.
+func isBlocking(kind consentv1.EventKind) bool {
 	// A consent.EventKind is a byte, so a larger number would turn into another kind.
 	return kind > 0 && kind <= math.MaxUint8 && consent.EventKind(kind).IsDenial()
+}
+
+// requestsIn returns the number of requests in a message, and whether they are checks. Each
+// question, id, event and row is a request.
+func requestsIn(message any) (requests int, areChecks bool) {
+	switch message := message.(type) {
+	case *wire.Question:
+		return 1, true
+	case *wire.Questions:
+		return len(message.List), true
+	case *wire.BatchQuestions:
+		return len(message.List), true
+	case *consentv1.CompareRequest:
+		return len(message.GetDecisions()), true
+	case *wire.Chunk:
+		subjects := message.Other.GetSubjects()
+		return len(message.Lengths) + len(subjects.GetIds()) + len(subjects.GetLengths()), true
+	case *consentv1.WriteEventsRequest:
+		return len(message.GetEvents()), false
+	case *consentv1.ImportEventsRequest:
+		return len(message.GetRows().GetRows()), false
+	case *consentv1.WatchRequest:
+		return max(1, len(message.GetFills().GetRequests())), false
+	default:
+		return 1, false
+	}
 }

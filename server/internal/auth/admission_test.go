@@ -1,4 +1,4 @@
-package server
+package auth
 
 import (
 	"runtime"
@@ -11,7 +11,6 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
-	"google.golang.org/grpc/codes"
 )
 
 // TestCallersShareCapacity: each of several busy callers gets an equal share, and another one finds
@@ -34,7 +33,7 @@ func TestCallersShareCapacity(t *testing.T) {
 		if err != nil {
 			t.Errorf("beside %d callers, another one gets %v", busy, err)
 		}
-		held.release()
+		held.Release()
 	}
 }
 
@@ -60,42 +59,11 @@ func TestCallersAreCountedWithoutCopies(t *testing.T) {
 	}
 }
 
-// TestBusyCallerCrowdsOutNobody: its further calls are refused, those of others are answered, and
-// a "no" is written whatever runs.
-func TestBusyCallerCrowdsOutNobody(t *testing.T) {
-	r := newRig(t, withCallers(t), func(o *Options) { o.MaxInFlight = 8 })
-	shared := r.server.shared
-	busy := reservation{
-		&shared.admission, shared.authorizer.loads.of(&callers.Caller{Name: "check"}), -5,
-	}
-	busy.release()
-	defer func() { busy.weight = 5; busy.release() }()
-	wantError(t, r.checkAs(as(background(t), "check")), codes.ResourceExhausted, "OVERLOADED")
-	if err := r.checkAs(as(background(t), "sidecar")); err != nil {
-		t.Errorf("another caller: %v", err)
-	}
-	if !strings.Contains(r.metrics(t), `consentd_caller_overloads_total{caller="check"} 1`) {
-		t.Error("no metric names the caller")
-	}
-	shared.admission.running.Add(3)
-	defer shared.admission.running.Add(-3)
-	write := func(kind consentv1.EventKind) error {
-		_, err := r.records.WriteEvents(as(background(t), "record"), &consentv1.WriteEventsRequest{
-			Events: []*consentv1.Event{event(anna, kind, "newsletter/email")},
-		})
-		return err
-	}
-	wantError(t, write(consentv1.EventKind_EVENT_KIND_GRANTED), codes.ResourceExhausted,
-		"OVERLOADED")
-	if err := write(consentv1.EventKind_EVENT_KIND_WITHDRAWN); err != nil {
-		t.Errorf("a withdrawal without any capacity left: %v", err)
-	}
-}
-
 // TestCheckRate: a caller with a limit has single checks refused, and its jobs take longer.
 func TestCheckRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		loads := newCallerLoads()
+		gate := newGate(Options{})
+		loads := gate.loads
 		limited := &callers.Caller{Name: "job", MaxChecksPerSecond: 100}
 		load, began := loads.of(limited), time.Now()
 		answered := 0
@@ -110,10 +78,8 @@ func TestCheckRate(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		began = time.Now()
-		job := callerStream{
-			shared: &sharedState{Options: Options{Now: time.Now}}, ctx: t.Context(), load: load,
-			method: consentv1.PermissionService_CheckSegment_FullMethodName,
-		}
+		const segment = consentv1.PermissionService_CheckSegment_FullMethodName
+		job := Stream{call: gate.newCall(segment, limited), ctx: t.Context()}
 		for range 10 {
 			if err := job.countRequests(&wire.Chunk{Lengths: make([]uint32, 1000)}); err != nil {
 				t.Fatal(err)
@@ -126,7 +92,7 @@ func TestCheckRate(t *testing.T) {
 		}
 		limited.MaxChecksPerSecond = 200
 		if wait := loads.of(limited).delay(time.Now(), 1); wait > 0 {
-			t.Errorf("a raised limit counts only in %s", wait)
+			t.Errorf("a raised limit applies only in %s", wait)
 		}
 		limited.MaxChecksPerSecond = 0
 		if wait := loads.of(limited).delay(time.Now(), 1); wait != 0 {

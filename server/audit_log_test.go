@@ -7,11 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 )
@@ -84,73 +81,6 @@ func TestUnloggedReadsAreRefused(t *testing.T) {
 			t.Errorf("%s with a log again: %v", name, err)
 		}
 	}
-}
-
-// TestFurtherReadsAreLoggedLater ends a caller's period while the log has no room for the number of
-// further reads.
-func TestFurtherReadsAreLoggedLater(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		log, full := new(logtest.Recorder), new(atomic.Bool)
-		l := newReadLog(slog.New(fullLog{log.Logger().Handler(), full}))
-		read := func(person int) error {
-			return l.add("mara", "shop", consent.Pseudonym{uint64(person)})
-		}
-		for i := range maxLoggedPeople + 5 {
-			if err := read(i); err != nil {
-				t.Fatal(err)
-			}
-		}
-		full.Store(true)
-		time.Sleep(readPeriod + time.Second)
-		if err := read(0); !errors.Is(err, consent.ErrNotReady) {
-			t.Errorf("a read while the log lacks earlier ones: %v", err)
-		}
-		full.Store(false)
-		if err := read(0); err != nil {
-			t.Error(err)
-		}
-		l.close()
-		if got := log.Lines("further people"); len(got) != 1 ||
-			!strings.Contains(got[0], "reads=5") {
-			t.Errorf("the other reads aren't counted: %q", got)
-		}
-		if got := len(log.Lines("read a person's record")); got != maxLoggedPeople+1 {
-			t.Errorf("%d lines, want one more than %d", got, maxLoggedPeople)
-		}
-	})
-}
-
-// TestReadLogIsBounded reads many people, each of them twice, and some again in the next period.
-func TestReadLogIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		log := new(logtest.Recorder)
-		l := newReadLog(log.Logger())
-		const people = maxLoggedPeople + 7
-		for range 2 {
-			for i := range uint64(people) {
-				if err := l.add("mara", "shop", consent.Pseudonym{i}); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-		l.add("ben", "shop", consent.Pseudonym{people})
-		count := func(text string) int { return strings.Count(log.String(), text) }
-		if got := count("read a person's record"); got != maxLoggedPeople+1 {
-			t.Errorf("%d lines, want %d of one caller and one of the other", got, maxLoggedPeople)
-		}
-		time.Sleep(readPeriod + time.Second)
-		if count("further people") != 1 || count("reads=14") != 1 {
-			t.Errorf("the other reads aren't counted:\n%s", log)
-		}
-		l.add("mara", "shop", consent.Pseudonym{people})
-		if got := count("read a person's record"); got != maxLoggedPeople+2 {
-			t.Errorf("%d lines after a new period, want one more", got)
-		}
-		l.close()
-		if len(l.callers) > 0 {
-			t.Error("a timer is left")
-		}
-	})
 }
 
 func TestGetCaller(t *testing.T) {

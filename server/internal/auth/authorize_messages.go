@@ -1,4 +1,4 @@
-package server
+package auth
 
 import (
 	"cmp"
@@ -6,42 +6,37 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"google.golang.org/grpc"
 )
 
 // Requests are checked before their handler runs: for a tenant if Options.RequireTenant is set, and
 // for the tenants and events that their caller may send. So the checks also cover proxied calls,
 // and methods of later versions.
 
-// checkRequest refuses a message that the caller may not send, and a message without a required
-// tenant. caller is nil if callers aren't known.
-func (c *sharedState) checkRequest(
-	ctx context.Context, method string, caller *callers.Caller, message any,
-) error {
-	if c.RequireTenant && omitsTenant(message) {
+// authorizeMessage refuses a message that the caller may not send, and a message without a required
+// tenant.
+func (c *Call) authorizeMessage(ctx context.Context, message any) error {
+	if c.gate.requireTenant && omitsTenant(message) {
 		return rpcerror.Invalid("tenant", "missing, and this server requires one: set --tenant, "+
 			"or client.WithTenant in Go")
 	}
-	if caller == nil {
+	if c.caller == nil {
 		return nil
 	}
 
-	if caller.Tenants != nil {
-		if err := checkTenantAccess(caller, message); err != nil {
-			c.authorizer.refuse(ctx, caller, methodAccess[method].roles, method, err)
+	if c.caller.Tenants != nil {
+		if err := checkTenantAccess(c.caller, message); err != nil {
+			c.gate.refuse(ctx, c.caller, methodAccess[c.method].roles, c.method, err)
 			return err
 		}
 	}
 
-	if needs, err := checkMessage(caller, message); err != nil {
-		c.authorizer.refuse(ctx, caller, needs, method, err)
+	if needs, err := checkMessage(c.caller, message); err != nil {
+		c.gate.refuse(ctx, c.caller, needs, c.method, err)
 		return err
 	}
 	return nil
@@ -101,7 +96,7 @@ func rolesToWrite(kind consentv1.EventKind) callers.Roles {
 	switch {
 	case kind == consentv1.EventKind_EVENT_KIND_ERASED:
 		return callers.Erase
-	case isDenial(kind):
+	case isBlocking(kind):
 		// The kind alone decides. An invalid consent blocks too, but still needs the role record:
 		// nobody should have to tell it from a valid consent.
 		return callers.Record | callers.Refuse
@@ -171,100 +166,3 @@ func tenantOf(message any) (tenant string, hasTenant bool) {
 		return "", false
 	}
 }
-
-// callerStream is a stream that refuses the messages that its caller may not send. The questions
-// of StreamCheck are checked one by one instead, so that one refusal doesn't end the stream.
-type callerStream struct {
-	grpc.ServerStream
-	shared *sharedState
-	ctx    context.Context // with the caller's name
-	caller *callers.Caller // nil if callers aren't known
-	load   *callerLoad     // nil if callers aren't known
-	method string
-}
-
-// Context returns the context of the stream, with the caller's name.
-func (s *callerStream) Context() context.Context { return s.ctx }
-
-// RecvMsg receives a message, and returns an error if the caller may not send it.
-func (s *callerStream) RecvMsg(message any) error {
-	if err := s.ServerStream.RecvMsg(message); err != nil {
-		return err
-	}
-
-	// Other streams end when their caller loses access. A restore doesn't (see runStream), so its
-	// caller is checked with each message.
-	if s.method == consentv1.ClusterService_Restore_FullMethodName {
-		if err := s.recheck(); err != nil {
-			return err
-		}
-	}
-
-	if s.load != nil {
-		if err := s.countRequests(message); err != nil {
-			return err
-		}
-	}
-	return s.shared.checkRequest(s.ctx, s.method, s.caller, message)
-}
-
-// countRequests counts the requests in a message. It delays a caller that sends more checks than
-// it may, so its job takes longer instead of failing.
-func (s *callerStream) countRequests(message any) error {
-	requests, areChecks := requestsIn(message)
-	s.load.requests.Add(float64(requests))
-
-	// Only checks have a rate limit. StreamCheck applies it to each question itself.
-	if !areChecks || s.method == consentv1.PermissionService_StreamCheck_FullMethodName {
-		return nil
-	}
-
-	for {
-		wait := s.load.delay(s.shared.Now(), requests)
-		if wait == 0 {
-			return nil
-		}
-		if err := pause.For(s.ctx, wait); err != nil {
-			return err
-		}
-	}
-}
-
-// Recheck implements tasks.Guard.
-func (s *callerStream) Recheck() (changed <-chan struct{}, err error) {
-	if s.caller != nil {
-		changed = s.shared.authorizer.file.Changed()
-	}
-	return changed, s.recheck()
-}
-
-// recheck returns an error if the caller may no longer use the stream. A stream also ends if the
-// caller's roles or tenants have changed, because its messages are checked for the old ones.
-func (s *callerStream) recheck() error {
-	if s.caller == nil {
-		return nil
-	}
-
-	current, err := s.shared.authorizer.authorize(s.ctx, s.method)
-	if err != nil {
-		return err
-	}
-	if !hasSameRights(current, s.caller) {
-		return fmt.Errorf("the callers file has changed: %w", consent.ErrNotReady)
-	}
-
-	// The lookup applies a changed rate limit to the load that the stream already holds.
-	s.shared.authorizer.loads.of(current)
-	return nil
-}
-
-// hasSameRights reports whether two versions of a caller have the same name, roles and tenants.
-func hasSameRights(a, b *callers.Caller) bool {
-	// A nil list means all tenants, but slices.Equal doesn't tell it from an empty list.
-	sameTenants := slices.Equal(a.Tenants, b.Tenants) && (a.Tenants == nil) == (b.Tenants == nil)
-	return a.Name == b.Name && a.Roles == b.Roles && sameTenants
-}
-
-// callerKey is the key of the *callers.Caller in the context of a stream or a batch. It is absent
-// if callers aren't known.
-type callerKey struct{}

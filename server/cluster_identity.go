@@ -1,0 +1,135 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+)
+
+// clusterIdentity tells clients which cluster and which process they have reached.
+type clusterIdentity struct {
+	clusterID func() string            // may be nil
+	records   Records                  // may be nil
+	upstream  grpc.ClientConnInterface // nil on a replica
+	nodeID    string
+	instance  string // a random string that tells this process from others with its nodeID
+
+	named atomic.Pointer[namedCluster] // the last known values
+}
+
+func newClusterIdentity(o Options) *clusterIdentity {
+	return &clusterIdentity{
+		clusterID: o.ClusterID, records: o.Records, upstream: o.Upstream, nodeID: o.NodeID,
+		instance: rand.Text(),
+	}
+}
+
+// namedCluster has a cluster's id and staleness bound, as the headers of a health check have them.
+type namedCluster struct{ id, bound string }
+
+// A sidecar's health check waits upstreamIDWait for a replica to name its cluster. The call goes on
+// until upstreamIDTimeout, so that the next health check has the reply of a distant replica.
+const (
+	upstreamIDWait    = 100 * time.Millisecond
+	upstreamIDTimeout = 2 * time.Second
+)
+
+// setHeaders adds the cluster's id and staleness bound to the reply to a health check. A sidecar
+// sends the last values from its replicas, because it also answers while they hang.
+func (c *clusterIdentity) setHeaders(ctx context.Context) {
+	switch {
+	case metadata.ValueFromIncomingContext(ctx, apierrors.ProbeHeader) != nil:
+		return
+	case c.clusterID != nil:
+		c.noteOwnCluster()
+	case c.upstream != nil:
+		c.noteUpstreamCluster(ctx)
+	}
+
+	named := c.named.Load()
+	if named == nil {
+		return
+	}
+
+	// SetHeader fails for a call over HTTP, which has no such headers.
+	_ = grpc.SetHeader(ctx, metadata.Pairs(
+		apierrors.ClusterHeader, named.id,
+		apierrors.BoundHeader, named.bound,
+		apierrors.NodeHeader, c.nodeID,
+		apierrors.InstanceHeader, c.instance,
+	))
+}
+
+// noteOwnCluster stores the id and the bound of a replica's cluster.
+func (c *clusterIdentity) noteOwnCluster() {
+	id := c.clusterID()
+	if id == "" {
+		// The replica still waits for a cluster.
+		return
+	}
+
+	named := namedCluster{id: id}
+	if c.records != nil {
+		named.bound = c.records.ClusterBound().String()
+	}
+	c.named.Store(&named)
+}
+
+// noteUpstreamCluster asks a replica for the id and the bound of its cluster, and waits briefly.
+func (c *clusterIdentity) noteUpstreamCluster(ctx context.Context) {
+	done := make(chan error, 1)
+	go func() { done <- c.askUpstreamCluster(context.WithoutCancel(ctx)) }()
+
+	select {
+	case err := <-done:
+		if err == nil {
+			return
+		}
+	case <-time.After(upstreamIDWait):
+	case <-ctx.Done():
+	}
+
+	// If no replica has ever answered, an empty id makes the client ask again.
+	c.named.CompareAndSwap(nil, new(namedCluster))
+}
+
+// askUpstreamCluster stores the id and the bound that a replica names.
+func (c *clusterIdentity) askUpstreamCluster(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, upstreamIDTimeout)
+	defer cancel()
+
+	var header metadata.MD
+	replica := healthpb.NewHealthClient(c.upstream)
+	_, err := replica.Check(ctx, new(healthpb.HealthCheckRequest), grpc.Header(&header))
+
+	if ids := header.Get(apierrors.ClusterHeader); len(ids) == 1 {
+		bound := strings.Join(header.Get(apierrors.BoundHeader), "")
+		c.named.Store(&namedCluster{id: ids[0], bound: bound})
+	}
+	return err
+}
+
+// checkSameCluster refuses a stream that a client began in one cluster, and continues in another.
+func (c *clusterIdentity) checkSameCluster(ctx context.Context) error {
+	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
+	if want == "" || c.clusterID == nil {
+		return nil
+	}
+
+	// A replica has no id while it waits for a cluster.
+	own := c.clusterID()
+	if own == "" || own == want {
+		return nil
+	}
+	return rpcerror.Invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this "+
+		"server has cluster %s: correct the addresses, and start again after the last position",
+		want, own)
+}

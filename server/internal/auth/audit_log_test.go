@@ -1,0 +1,95 @@
+package auth
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/logtest"
+)
+
+// fullLog is the handler of a log that takes no lines while full is set.
+type fullLog struct {
+	slog.Handler
+	full *atomic.Bool
+}
+
+func (f fullLog) Handle(ctx context.Context, line slog.Record) error {
+	if f.full.Load() {
+		return errors.New("no room")
+	}
+	return f.Handler.Handle(ctx, line)
+}
+
+// TestFurtherReadsAreLoggedLater ends a caller's period while the log has no room for the number of
+// further reads.
+func TestFurtherReadsAreLoggedLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log, full := new(logtest.Recorder), new(atomic.Bool)
+		l := NewAuditLog(slog.New(fullLog{log.Logger().Handler(), full}))
+		read := func(person int) error {
+			return l.Read("mara", "shop", consent.Pseudonym{uint64(person)})
+		}
+		for i := range maxLoggedPeople + 5 {
+			if err := read(i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		full.Store(true)
+		time.Sleep(readPeriod + time.Second)
+		if err := read(0); !errors.Is(err, consent.ErrNotReady) {
+			t.Errorf("a read while the log lacks earlier ones: %v", err)
+		}
+		full.Store(false)
+		if err := read(0); err != nil {
+			t.Error(err)
+		}
+		l.Close()
+		if got := log.Lines("further people"); len(got) != 1 ||
+			!strings.Contains(got[0], "reads=5") {
+			t.Errorf("the other reads aren't counted: %q", got)
+		}
+		if got := len(log.Lines("read a person's record")); got != maxLoggedPeople+1 {
+			t.Errorf("%d lines, want one more than %d", got, maxLoggedPeople)
+		}
+	})
+}
+
+// TestReadLogIsBounded reads many people, each of them twice, and some again in the next period.
+func TestReadLogIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := new(logtest.Recorder)
+		l := NewAuditLog(log.Logger())
+		const people = maxLoggedPeople + 7
+		for range 2 {
+			for i := range uint64(people) {
+				if err := l.Read("mara", "shop", consent.Pseudonym{i}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		l.Read("ben", "shop", consent.Pseudonym{people})
+		count := func(text string) int { return strings.Count(log.String(), text) }
+		if got := count("read a person's record"); got != maxLoggedPeople+1 {
+			t.Errorf("%d lines, want %d of one caller and one of the other", got, maxLoggedPeople)
+		}
+		time.Sleep(readPeriod + time.Second)
+		if count("further people") != 1 || count("reads=14") != 1 {
+			t.Errorf("the other reads aren't counted:\n%s", log)
+		}
+		l.Read("mara", "shop", consent.Pseudonym{people})
+		if got := count("read a person's record"); got != maxLoggedPeople+2 {
+			t.Errorf("%d lines after a new period, want one more", got)
+		}
+		l.Close()
+		if len(l.callers) > 0 {
+			t.Error("a timer is left")
+		}
+	})
+}

@@ -1,0 +1,129 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+)
+
+var (
+	// errUnauthenticated is returned for a call without valid credentials.
+	errUnauthenticated = rpcerror.WithText(apierrors.ErrUnauthenticated, "the caller isn't known")
+	// errPermission is returned for a call that the caller's roles or tenants don't cover.
+	errPermission = rpcerror.WithText(apierrors.ErrPermissionDenied, "the caller may not do this")
+)
+
+// authorize returns the caller of a method, or an error if the caller may not call the method. The
+// caller is nil if the call needs no authentication.
+func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, error) {
+	if g.callers == nil {
+		return nil, nil //nolint:nilnil // everybody is admitted
+	}
+
+	// An unknown method requires no role. Its call ends as UNIMPLEMENTED.
+	needs := methodAccess[method]
+	if needs.open {
+		return nil, nil //nolint:nilnil // everybody is admitted
+	}
+	if needs.replicas {
+		err := authenticateReplica(ctx)
+		if err != nil {
+			g.refuse(ctx, nil, 0, method, err)
+		}
+		return nil, rpcerror.Public(err)
+	}
+
+	caller, err := g.Authenticate(ctx)
+	if err != nil {
+		g.refuse(ctx, caller, needs.roles, method, err)
+		return nil, rpcerror.Public(err)
+	}
+
+	if needs.roles != 0 && caller.Roles&needs.roles == 0 {
+		err = missingRoleError(caller, "this call", needs.roles)
+		if instead := allowedInstead(caller, method); instead != "" {
+			err = fmt.Errorf("%w. %s", err, instead)
+		}
+		g.refuse(ctx, caller, needs.roles, method, err)
+		return nil, rpcerror.Public(err)
+	}
+	return caller, nil
+}
+
+// missingRoleError returns the error for a caller that has none of the roles for an action.
+func missingRoleError(caller *callers.Caller, action string, needs callers.Roles) error {
+	return fmt.Errorf("%w: caller %s has the roles %s, but %s requires %s",
+		errPermission, caller.Name, caller.Roles, action, orRoles(needs))
+}
+
+// allowedInstead returns a sentence about another call that gives a refused caller the answer, or
+// "" if there is none. A check and its explanation need different roles, so an operator who may
+// read a person's record often has only one of them.
+func allowedInstead(caller *callers.Caller, refusedMethod string) string {
+	switch refusedMethod {
+	case consentv1.PermissionService_Check_FullMethodName,
+		consentv1.PermissionService_BatchCheck_FullMethodName,
+		consentv1.PermissionService_StreamCheck_FullMethodName:
+		if caller.Roles&callers.Read != 0 {
+			return "The role read allows the same answer with its explanation: " +
+				"'consentd check --explain', or the call Explain"
+		}
+	case consentv1.PermissionService_Explain_FullMethodName:
+		if caller.Roles&callers.Check != 0 {
+			return "The role check allows a check without --explain, --steps and --at"
+		}
+	}
+	return ""
+}
+
+// orRoles describes roles of which one is enough.
+func orRoles(r callers.Roles) string {
+	switch r {
+	case callers.Record | callers.Erase:
+		return "record, or erase for erasures"
+	case callers.Record | callers.Refuse | callers.Erase:
+		return "record, refuse for blocking events, or erase for erasures"
+	}
+	return strings.Join(r.Names(), " or ")
+}
+
+// refuse counts and logs a refused call. caller may be nil.
+func (g *Gate) refuse(
+	ctx context.Context, caller *callers.Caller, needs callers.Roles, method string, why error,
+) {
+	name := ""
+	if caller != nil {
+		name = caller.Name
+	}
+
+	// An optional call has a label of its own and no log line, so that it raises no alarm.
+	if caller != nil && len(metadata.ValueFromIncomingContext(ctx, extraHeader)) > 0 {
+		g.refused.WithLabelValues(name, "extra").Inc()
+		return
+	}
+
+	// Alerts select the label "policy". The method's other role, read, can only validate.
+	if method == consentv1.PolicyService_PutPolicy_FullMethodName {
+		needs = callers.Policy
+	}
+	g.refused.WithLabelValues(name, strings.Join(needs.Names(), "|")).Inc()
+
+	if !g.logLimiter.Allow(name + " " + method) {
+		return
+	}
+	remote := ""
+	if from, ok := peer.FromContext(ctx); ok && from.Addr != nil {
+		remote = from.Addr.String()
+	}
+	g.log.LogAttrs(ctx, slog.LevelWarn, "refused a call", slog.String("caller", name),
+		slog.String("method", method), slog.String("remote", remote),
+		slog.Any("error", why))
+}

@@ -1,0 +1,130 @@
+package auth
+
+import (
+	"fmt"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/callers"
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
+	reflectionalphapb "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
+)
+
+// access describes what an RPC requires of its caller, and what the RPC does.
+type access struct {
+	roles    callers.Roles // one of these roles is enough; 0 admits any authenticated caller
+	open     bool          // the RPC needs no authentication
+	replicas bool          // only replicas may call the RPC: see authenticateReplica
+
+	reads  bool // the RPC changes nothing, so it can be retried
+	writes bool // the RPC changes records or policies, so the store keeps the caller's name
+	logged bool // each successful call is logged with the caller's name
+	person bool // the RPC reads a person's record, and the reader is logged: see AuditLog
+}
+
+// methodAccess has every RPC. docs/security.md shows the roles, and a test compares both.
+//
+//   - The events of WriteEvents and ImportEvents need roles of their own: see checkEvents.
+//   - With the role read, PutPolicy only validates: see checkMessage.
+var methodAccess = map[string]access{
+	consentv1.PermissionService_Check_FullMethodName:        {roles: callers.Check, reads: true},
+	consentv1.PermissionService_BatchCheck_FullMethodName:   {roles: callers.Check, reads: true},
+	consentv1.PermissionService_CheckSegment_FullMethodName: {roles: callers.Check, reads: true},
+	consentv1.PermissionService_StreamCheck_FullMethodName:  {roles: callers.Check},
+	consentv1.PermissionService_Compare_FullMethodName:      {roles: callers.Check},
+	consentv1.PermissionService_Explain_FullMethodName: {
+		roles: callers.Read, reads: true, person: true,
+	},
+
+	consentv1.RecordService_RecordUses_FullMethodName: {roles: callers.Check, writes: true},
+	consentv1.RecordService_WriteEvents_FullMethodName: {
+		roles: callers.Record | callers.Refuse | callers.Erase, writes: true,
+	},
+	consentv1.RecordService_RecordSignal_FullMethodName: {roles: callers.Record, writes: true},
+	consentv1.RecordService_ImportEvents_FullMethodName: {
+		roles: callers.Record | callers.Refuse | callers.Erase, writes: true,
+	},
+	consentv1.RecordService_BeginImport_FullMethodName: {
+		roles: callers.Record | callers.Refuse | callers.Erase, writes: true,
+	},
+	consentv1.RecordService_UndoImport_FullMethodName: {roles: callers.Record, writes: true},
+	consentv1.RecordService_ListImports_FullMethodName: {
+		roles: callers.Read | callers.Record, reads: true,
+	},
+	consentv1.RecordService_CountRecords_FullMethodName: {
+		roles: callers.Check | callers.Read | callers.Record, reads: true,
+	},
+	consentv1.RecordService_GetRecord_FullMethodName: {
+		roles: callers.Read, reads: true, person: true,
+	},
+	consentv1.RecordService_ListEvents_FullMethodName: {
+		roles: callers.Read, reads: true, person: true,
+	},
+
+	consentv1.PolicyService_PutPolicy_FullMethodName: {
+		roles: callers.Policy | callers.Read, logged: true, writes: true,
+	},
+	consentv1.PolicyService_GetPolicy_FullMethodName: {
+		roles: callers.Read | callers.Policy | callers.Operate, reads: true,
+	},
+	consentv1.PolicyService_ListPolicies_FullMethodName: {
+		roles: callers.Read | callers.Policy | callers.Operate, reads: true,
+	},
+
+	consentv1.CallerService_GetCaller_FullMethodName: {reads: true},
+
+	consentv1.ClusterService_GetClusterStatus_FullMethodName: {
+		roles: callers.Operate | callers.Observe, reads: true,
+	},
+	consentv1.ClusterService_JoinCluster_FullMethodName:        operation,
+	consentv1.ClusterService_RemoveMember_FullMethodName:       operation,
+	consentv1.ClusterService_PromoteMember_FullMethodName:      operation,
+	consentv1.ClusterService_DemoteMember_FullMethodName:       operation,
+	consentv1.ClusterService_TransferLeadership_FullMethodName: operation,
+	consentv1.ClusterService_SetMaxStaleness_FullMethodName:    operation,
+	consentv1.ClusterService_TakeSnapshot_FullMethodName:       operation,
+	consentv1.ClusterService_BackUp_FullMethodName: {
+		roles: callers.Operate | callers.BackUp, logged: true, reads: true,
+	},
+	consentv1.ClusterService_Restore_FullMethodName:      operation,
+	consentv1.ClusterService_RemoveTenant_FullMethodName: {roles: callers.Erase, logged: true},
+
+	consentv1.WatchService_Watch_FullMethodName: {roles: callers.Follow, reads: true},
+	consentv1.WatchService_Fill_FullMethodName:  {roles: callers.Follow, reads: true},
+
+	peerv1.DiscoveryService_Introduce_FullMethodName: {replicas: true},
+	peerv1.DiscoveryService_Promise_FullMethodName:   {replicas: true},
+	peerv1.DiscoveryService_Enrol_FullMethodName:     {replicas: true},
+
+	healthpb.Health_Check_FullMethodName: {open: true},
+	healthpb.Health_Watch_FullMethodName: {open: true},
+	healthpb.Health_List_FullMethodName:  {open: true},
+
+	reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName:      {},
+	reflectionalphapb.ServerReflection_ServerReflectionInfo_FullMethodName: {},
+}
+
+// operation is the access to an RPC that changes the cluster.
+var operation = access{roles: callers.Operate, logged: true}
+
+// CheckMethods returns an error if a registered method isn't in methodAccess. Such a method would
+// require no role, so the server must not start.
+func CheckMethods(services map[string]grpc.ServiceInfo) error {
+	for service, info := range services {
+		for _, method := range info.Methods {
+			name := "/" + service + "/" + method.Name
+			if _, found := methodAccess[name]; !found {
+				return fmt.Errorf("server: no role is set for %s: add it to methodAccess", name)
+			}
+		}
+	}
+	return nil
+}
+
+// IsReadOnly reports whether a method changes nothing, so that its calls can be retried.
+func IsReadOnly(method string) bool { return methodAccess[method].reads }
+
+// IsWrite reports whether a method changes records or policies.
+func IsWrite(method string) bool { return methodAccess[method].writes }

@@ -1,0 +1,117 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/callers"
+	"google.golang.org/grpc"
+)
+
+// Stream is a stream that refuses the messages that its caller may not send. The questions of
+// StreamCheck are checked one by one instead: see Call.AdmitQuestion.
+type Stream struct {
+	grpc.ServerStream
+	call Call
+	ctx  context.Context // with the caller
+}
+
+// Stream returns the stream for the handler of a streaming call.
+func (c *Call) Stream(stream grpc.ServerStream) *Stream {
+	ctx := c.Context(stream.Context())
+	if c.caller != nil {
+		ctx = context.WithValue(ctx, callerKey{}, c.caller)
+	}
+	return &Stream{ServerStream: stream, call: *c, ctx: ctx}
+}
+
+// Context returns the context of the stream, with the caller.
+func (s *Stream) Context() context.Context { return s.ctx }
+
+// RecvMsg receives a message, and returns an error if the caller may not send it.
+func (s *Stream) RecvMsg(message any) error {
+	if err := s.ServerStream.RecvMsg(message); err != nil {
+		return err
+	}
+
+	// Other streams end when their caller loses access. A restore doesn't, so its caller is
+	// checked with each message.
+	if s.call.method == consentv1.ClusterService_Restore_FullMethodName {
+		if err := s.reauthorize(); err != nil {
+			return err
+		}
+	}
+
+	if s.call.load != nil {
+		if err := s.countRequests(message); err != nil {
+			return err
+		}
+	}
+	return s.call.authorizeMessage(s.ctx, message)
+}
+
+// countRequests counts the requests in a message. It delays a caller that exceeds its rate limit,
+// so its job takes longer instead of failing.
+func (s *Stream) countRequests(message any) error {
+	requests, areChecks := requestsIn(message)
+	s.call.load.requests.Add(float64(requests))
+
+	// Only checks have a rate limit. StreamCheck applies it to each question itself.
+	isShared := s.call.method == consentv1.PermissionService_StreamCheck_FullMethodName
+	if !areChecks || isShared {
+		return nil
+	}
+
+	for {
+		wait := s.call.load.delay(s.call.gate.now(), requests)
+		if wait == 0 {
+			return nil
+		}
+		if err := pause.For(s.ctx, wait); err != nil {
+			return err
+		}
+	}
+}
+
+// Recheck implements tasks.Guard. It returns an error if the caller may no longer use the stream,
+// and otherwise a channel that is closed when the callers file changes.
+func (s *Stream) Recheck() (changed <-chan struct{}, err error) {
+	if s.call.caller == nil {
+		return nil, nil
+	}
+
+	// The channel is taken before the caller is checked, so that no change is missed.
+	changed = s.call.gate.callers.Changed()
+	return changed, s.reauthorize()
+}
+
+// reauthorize returns an error if the caller may no longer use the stream. A stream also ends if
+// the caller's roles or tenants have changed, because its messages are checked for the old ones.
+func (s *Stream) reauthorize() error {
+	if s.call.caller == nil {
+		return nil
+	}
+
+	current, err := s.call.gate.authorize(s.ctx, s.call.method)
+	if err != nil {
+		return err
+	}
+	if !hasSameRights(current, s.call.caller) {
+		return fmt.Errorf("the callers file has changed: %w", consent.ErrNotReady)
+	}
+
+	// The lookup applies a changed rate limit to the load that the stream already holds.
+	s.call.gate.loads.of(current)
+	return nil
+}
+
+// hasSameRights reports whether two versions of a caller have the same name, roles and tenants.
+func hasSameRights(a, b *callers.Caller) bool {
+	// A nil list means all tenants, but slices.Equal doesn't tell it from an empty list.
+	sameTenants := slices.Equal(a.Tenants, b.Tenants) && (a.Tenants == nil) == (b.Tenants == nil)
+	return a.Name == b.Name && a.Roles == b.Roles && sameTenants
+}
