@@ -161,3 +161,9 @@ type CacheState interface {
 	// the list.
 	Foresee(t *consent.Tenant, subjects []string)
 }
+
+// LoadReporter is a Cluster that reports the load of each server in its status.
+type LoadReporter interface {
+	// ReportLoad sets the function that returns the current load.
+	ReportLoad(load func() *consentv1.MemberLoad)
+}

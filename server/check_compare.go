@@ -39,7 +39,7 @@ func (s *permissionService) Compare(
 		return nil, err
 	}
 
-	s.comparisons.unanswered.Add(uint64(r.GetUnanswered()))
+	s.comparisons.AddUnanswered(uint64(r.GetUnanswered()))
 	differences, err := s.compareAll(ctx, r)
 	if err != nil {
 		return nil, err
@@ -123,13 +123,13 @@ func (s *permissionService) compare(
 		failure = s.statuses.ofItem(ctx, err)
 	}
 	if failure != nil {
-		s.comparisons.unanswered.Add(1)
+		s.comparisons.AddUnanswered(1)
 		return &consentv1.Difference{Status: failure}, nil
 	}
 
 	isAllowed := own.GetDecision() == consentv1.Decision_DECISION_ALLOW
-	counts := s.comparisons.byOwn[isAllowed].forPermission(own.GetPermission())
-	counts.add(consent.Reason(reason), 1) //nolint:gosec // a newer replica may have other reasons
+	counted := consent.Reason(reason) //nolint:gosec // a newer replica may have other reasons
+	s.comparisons.Add(isAllowed, own.GetPermission(), counted)
 	if decision == own.GetDecision() {
 		return nil, nil //nolint:nilnil // no difference
 	}

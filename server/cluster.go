@@ -40,7 +40,7 @@ func (s *clusterService) GetClusterStatus(
 			}
 		}
 	}
-	load, byCaller := s.load.recent(s.Now())
+	load, byCaller := s.load.Recent(s.Now())
 	reply.CallerLoads = byCaller
 	reply.CheckP99 = load.GetCheckP99()
 	return reply, nil

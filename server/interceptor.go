@@ -32,7 +32,7 @@ type interceptor struct {
 	measureStream, recoverStream grpc.StreamServerInterceptor
 }
 
-func newInterceptor(c *sharedState, metrics *callMetrics) *interceptor {
+func newInterceptor(c *sharedState) *interceptor {
 	onPanic := recovery.WithRecoveryHandlerContext(c.tasks.HandlePanic)
 	return &interceptor{
 		gate:          c.gate,
@@ -43,9 +43,9 @@ func newInterceptor(c *sharedState, metrics *callMetrics) *interceptor {
 		statuses:      c.statuses,
 		tasks:         c.tasks,
 		isSidecar:     c.Upstream != nil,
-		measureUnary:  interceptors.UnaryServerInterceptor(metrics),
+		measureUnary:  interceptors.UnaryServerInterceptor(c.calls),
 		recoverUnary:  recovery.UnaryServerInterceptor(onPanic),
-		measureStream: interceptors.StreamServerInterceptor(metrics),
+		measureStream: interceptors.StreamServerInterceptor(c.calls),
 		recoverStream: recovery.StreamServerInterceptor(onPanic),
 	}
 }

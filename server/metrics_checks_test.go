@@ -59,7 +59,8 @@ func wantCounted(t *testing.T, server *Server, registry *prometheus.Registry, wa
 		return sum
 	}
 	testwait.For(t, "the checks to be counted", func() bool {
-		return server.metrics.running() == 0 && total(checksCounted(t, registry)) >= total(want)
+		return server.shared.calls.Running() == 0 &&
+			total(checksCounted(t, registry)) >= total(want)
 	})
 	if diff := cmp.Diff(want, checksCounted(t, registry)); diff != "" {
 		t.Errorf("counted checks (-want +got):\n%s", diff)

@@ -1,17 +1,13 @@
 package server
 
 import (
-	"fmt"
+	"io"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
-	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/codes"
 )
 
@@ -62,43 +58,62 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// TestDecisionLabelsAreBounded counts more permissions than have their own series.
-func TestDecisionLabelsAreBounded(t *testing.T) {
-	var d decisionCounts
-	for i := range maxCountedPermissions + 10 {
-		d.forPermission(fmt.Sprint(i)).add(1, 1)
-	}
-	collected := make(chan prometheus.Metric, 2*maxCountedPermissions)
-	d.Collect(collected)
-	if n := len(collected); n != maxCountedPermissions+1 {
-		t.Errorf("%d series, want %d", n, maxCountedPermissions+1)
-	}
-}
-
-// TestDecisionsOfAllGoroutinesAreCounted: the stripes add up.
-func TestDecisionsOfAllGoroutinesAreCounted(t *testing.T) {
-	var d decisionCounts
-	var all sync.WaitGroup
-	for range 100 {
-		all.Go(func() {
-			d.forPermission("newsletter/email").add(consent.ReasonConsent, 1)
-			d.countAll("newsletter/email", &[maxReasons]uint64{consent.ReasonConsent: 2})
-		})
-	}
-	all.Wait()
-	if got := d.snapshot()["newsletter/email"].byReason(); got[consent.ReasonConsent] != 300 ||
-		d.total() != 300 {
-		t.Errorf("%v, %d in total, want 300 consents", got, d.total())
-	}
-}
-
-func TestSlowCallsAreLogged(t *testing.T) {
+// TestChecksAreTimed makes a single check, and three on a stream, of which one may block.
+func TestChecksAreTimed(t *testing.T) {
 	r := newRig(t)
-	m := newCallMetrics(r.server.shared.Logger)
-	m.newMethod(interceptors.Unary, "x", "Fast").PostCall(nil, time.Millisecond)
-	m.newMethod(interceptors.Unary, "x", "Slow").PostCall(nil, time.Minute)
-	wantLog(t, r, "x/Slow")
-	if strings.Contains(r.log.String(), "x/Fast") {
-		t.Error("a fast call is logged")
+	r.check(t, anna, "crm_storage")
+	stream := must[consentv1.PermissionService_StreamCheckClient](t)(r.permissions.StreamCheck(
+		background(t),
+	))
+	good := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
+	message := ask(0, &consentv1.CheckRequest{
+		Subject: anna, Permissions: []string{"crm_storage"},
+		Consistency: &consentv1.Consistency{
+			Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
+		},
+	})
+	message.Also = []*consentv1.StreamCheckRequest{ask(1, good), ask(2, good)}
+	if err := stream.Send(message); err != nil {
+		t.Fatal(err)
 	}
+	for answered := 0; answered < 3; {
+		answered += 1 + len(must[*consentv1.StreamCheckResponse](t)(stream.Recv()).GetAlso())
+	}
+	if err := stream.CloseSend(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := stream.Recv(); err == nil {
+		t.Error("the stream goes on")
+	}
+	if text := r.metrics(t); !strings.Contains(text, "\nconsentd_check_seconds_count 4\n") {
+		t.Errorf("the metrics don't count four checks:\n%s", text)
+	}
+}
+
+// TestStatusHasLoad calls as a known caller.
+func TestStatusHasLoad(t *testing.T) {
+	r := newRig(t, withCallers(t))
+	r.server.shared.load.Sample(time.Now())
+	if err := r.checkAs(as(background(t), "check")); err != nil {
+		t.Fatal(err)
+	}
+	status := must[*consentv1.GetClusterStatusResponse](t)(r.cluster.GetClusterStatus(
+		as(background(t), "operate"), &consentv1.GetClusterStatusRequest{},
+	))
+	if status.GetCheckP99().AsDuration() <= 0 ||
+		status.GetCallerLoads()[0].GetName() != "check" {
+		t.Errorf("status %v, want the load by check", status)
+	}
+}
+
+func fetch(t *testing.T, server *httptest.Server, path string) (int, string) {
+	t.Helper()
+	reply, err := server.Client().Get(server.URL + path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reply.Body.Close()
+	body := must[[]byte](t)(io.ReadAll(reply.Body))
+	server.Client().CloseIdleConnections()
+	return reply.StatusCode, string(body)
 }

@@ -14,9 +14,11 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -503,11 +505,21 @@ func TestCacheMissDoesntBlockStream(t *testing.T) {
 // TestSidecarTimesOnlyChecks: replicas log slow writes, and waiting until a write is in effect
 // everywhere isn't slow.
 func TestSidecarTimesOnlyChecks(t *testing.T) {
-	s, _ := serve(t, Options{State: &memoryCache{State: newMemory()}, Upstream: &fakeUpstream{}})
-	for name, method := range s.metrics.methods {
-		if want := name.service == "consent.v1.PermissionService" ||
-			strings.HasPrefix(name.service, "grpc."); method.logsSlowCalls && !want {
-			t.Errorf("%s is timed", name)
+	log := new(logtest.Recorder)
+	s, _ := serve(t, Options{
+		State: &memoryCache{State: newMemory()}, Upstream: &fakeUpstream{}, Logger: log.Logger(),
+	})
+
+	for service, info := range s.grpc.GetServiceInfo() {
+		for _, method := range info.Methods {
+			call := interceptors.CallMeta{Service: service, Method: method.Name}
+			reporter, _ := s.shared.calls.ServerReporter(t.Context(), call)
+			reporter.PostCall(nil, time.Minute)
+		}
+
+		want := service == "consent.v1.PermissionService" || service == "grpc.health.v1.Health"
+		if isTimed := len(log.Lines("method="+service+"/")) > 0; isTimed != want {
+			t.Errorf("%s is timed: %t, want %t", service, isTimed, want)
 		}
 	}
 }

@@ -176,8 +176,7 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 				desc := must[*grpc.ServiceDesc](t)(c.proxiedService(
 					&consentv1.RecordService_ServiceDesc,
 				))
-				m := newCallMetrics(c.Logger)
-				m.resolve(map[string]grpc.ServiceInfo{
+				c.calls.Resolve(map[string]grpc.ServiceInfo{
 					"consent.v1.RecordService": {Methods: []grpc.MethodInfo{{Name: "WriteEvents"}}},
 				})
 				write := func(ctx context.Context) error {
@@ -187,7 +186,7 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 								proto.Merge(into.(proto.Message),
 									withdrawal(consentv1.WaitFor_WAIT_FOR_EVERYWHERE))
 								return nil
-							}, newInterceptor(c, m).unary)
+							}, newInterceptor(c).unary)
 							return err
 						}
 					}

@@ -6,11 +6,13 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
+	"github.com/consentd/consentd/server/internal/telemetry"
 	"github.com/consentd/consentd/server/internal/views"
 )
 
@@ -28,10 +30,11 @@ type sharedState struct {
 	statuses *statusMapper
 
 	checkCounter *checkcount.Counter
-	decisions    *decisionCounts
-	comparisons  *comparisonCounts
-	ignored      ignoredCounts
-	load         *loadMonitor
+	decisions    *telemetry.Decisions
+	comparisons  *telemetry.Comparisons
+	ignored      *telemetry.IgnoredSignals
+	calls        *telemetry.Calls
+	load         *telemetry.LoadMonitor
 	watchMetrics *watchMetrics
 	pacer        *pacer.Pacer
 
@@ -58,8 +61,10 @@ func newSharedState(o Options) *sharedState {
 		audit:        auth.NewAuditLog(o.Logger),
 		statuses:     &statusMapper{state: o.State, ready: o.Ready, log: o.Logger},
 		checkCounter: checkcount.New(),
-		decisions:    new(decisionCounts),
-		comparisons:  &comparisonCounts{byOwn: map[bool]*decisionCounts{false: {}, true: {}}},
+		decisions:    new(telemetry.Decisions),
+		comparisons:  new(telemetry.Comparisons),
+		ignored:      telemetry.NewIgnoredSignals(o.Logger),
+		calls:        telemetry.NewCalls(o.Logger, untimedServices(o)...),
 		watchMetrics: newWatchMetrics(),
 		pacer:        pacerOf(o.State),
 		blocks:       sync.Pool{New: func() any { return new(block) }},
@@ -70,6 +75,8 @@ func newSharedState(o Options) *sharedState {
 			State: o.State, Views: loader, IsSidecar: o.Records == nil,
 		}),
 	}
+	c.load = telemetry.NewLoadMonitor(c.calls, c.decisions, c.gate)
+
 	if o.Upstream != nil {
 		c.Upstream = checkcount.Forwarding(o.Upstream)
 		c.cache = &recoveringCache{o.State.(CacheState), c} //nolint:errcheck // validated
@@ -86,4 +93,18 @@ func (c *sharedState) ownRecord(
 		return nil, nil, rpcerror.ErrUnimplemented
 	}
 	return linked.OwnRecord(ctx, t, subject)
+}
+
+// untimedServices returns the services whose slow calls aren't logged.
+func untimedServices(o Options) []string {
+	// Membership changes take long by nature.
+	untimed := []string{consentv1.ClusterService_ServiceDesc.ServiceName}
+
+	// The replicas log the slow calls that a sidecar proxies.
+	if o.Upstream != nil {
+		for _, service := range proxiedServices {
+			untimed = append(untimed, service.ServiceName)
+		}
+	}
+	return untimed
 }

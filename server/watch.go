@@ -518,12 +518,19 @@ func newWatchMetrics() *watchMetrics {
 			Name: "consentd_change_readers",
 			Help: "Number of sidecars and other caches connected to the change stream.",
 		}),
-		changes: newCounter("consentd_change_buckets_sent_total",
-			"Total number of changed buckets sent to sidecars and other caches.").WithLabelValues(),
-		cutOff: newCounter("consentd_change_readers_cut_off_total",
-			"Total number of sidecars and other caches disconnected because they were too "+
-				"slow.").WithLabelValues(),
-		resets: newCounter("consentd_change_resets_total", "Total number of sidecars and other "+
-			"caches told to empty themselves, by reason: start, position_gone or epoch.", "reason"),
+		changes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "consentd_change_buckets_sent_total",
+			Help: "Total number of changed buckets sent to sidecars and other caches.",
+		}),
+		cutOff: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "consentd_change_readers_cut_off_total",
+			Help: "Total number of sidecars and other caches disconnected because they were too " +
+				"slow.",
+		}),
+		resets: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "consentd_change_resets_total",
+			Help: "Total number of sidecars and other caches told to empty themselves, by " +
+				"reason: start, position_gone or epoch.",
+		}, []string{"reason"}),
 	}
 }

@@ -32,11 +32,10 @@ func newWriteCall(t *testing.T, bound time.Duration) *writeCall {
 	o := Options{State: memory, Records: memory}
 	o.setDefaults()
 	c := newSharedState(o)
-	m := newCallMetrics(c.Logger)
-	m.resolve(map[string]grpc.ServiceInfo{
+	c.calls.Resolve(map[string]grpc.ServiceInfo{
 		"consent.v1.RecordService": {Methods: []grpc.MethodInfo{{Name: "WriteEvents"}}},
 	})
-	return &writeCall{c, memory, newInterceptor(c, m).unary, func() {}}
+	return &writeCall{c, memory, newInterceptor(c).unary, func() {}}
 }
 
 // write returns the time until the write was acknowledged.

@@ -1,4 +1,13 @@
-package server
+// Package telemetry has the Prometheus metrics of calls and decisions, and the load that a replica
+// reports in the cluster's status.
+//
+// Every check updates these metrics, so an update takes no lock that processors would contend for,
+// and allocates nothing. The counters of decisions and check times are striped by processor, and
+// become metrics only when they are collected.
+//
+// Labels come from policies, registered services and the callers file, never from requests. So no
+// caller can create series, and no label contains a person's id.
+package telemetry
 
 import (
 	"cmp"
@@ -25,11 +34,11 @@ var latencyBuckets = [...]float64{
 	250e-3, 1, 5,
 }
 
-// callMetrics are the metrics of calls, with the names of go-grpc-middleware, which existing
-// dashboards use. The middleware's own collector looks up labels five times per call. Here the
-// labels of each series are resolved once, at its first use. A method has over 20 series, and a
-// sidecar gets calls of few methods.
-type callMetrics struct {
+// Calls has the metrics of the calls of one gRPC server, with the names of go-grpc-middleware,
+// which existing dashboards use. The middleware's own collector looks up labels five times per
+// call. Here the labels of each series are resolved once, at its first use. A method has over 20
+// series, and a sidecar gets calls of few methods.
+type Calls struct {
 	started, handled *prometheus.CounterVec
 	received, sent   *prometheus.CounterVec
 	seconds          *prometheus.HistogramVec
@@ -51,9 +60,9 @@ func newCounter(name, help string, labels ...string) *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
-// newCallMetrics returns metrics that also log each slow unary call. Calls of the untimed services
+// NewCalls returns metrics that also log each slow unary call. Calls of the untimed services
 // aren't logged.
-func newCallMetrics(log *slog.Logger, untimed ...string) *callMetrics {
+func NewCalls(log *slog.Logger, untimed ...string) *Calls {
 	refused := newCounter("consentd_writes_refused_total",
 		"Total number of failed writes, imports and policy changes, by error reason.", "reason")
 
@@ -70,7 +79,7 @@ func newCallMetrics(log *slog.Logger, untimed ...string) *callMetrics {
 	}
 
 	labels := []string{"grpc_type", "grpc_service", "grpc_method"}
-	return &callMetrics{
+	return &Calls{
 		started: newCounter("grpc_server_started_total",
 			"Total number of RPCs started on the server.", labels...),
 		handled: newCounter("grpc_server_handled_total", "Total number of RPCs completed on the "+
@@ -90,8 +99,8 @@ func newCallMetrics(log *slog.Logger, untimed ...string) *callMetrics {
 	}
 }
 
-// resolve prepares the metrics of every method. It has to be called before the first call.
-func (m *callMetrics) resolve(services map[string]grpc.ServiceInfo) {
+// Resolve prepares the metrics of every method. It has to be called before the first call.
+func (m *Calls) Resolve(services map[string]grpc.ServiceInfo) {
 	m.methods = map[methodName]*methodMetrics{}
 	for service, info := range services {
 		for _, method := range info.Methods {
@@ -100,7 +109,7 @@ func (m *callMetrics) resolve(services map[string]grpc.ServiceInfo) {
 		}
 	}
 
-	// The map has the unknown methods too, so that running counts their calls.
+	// The map has the unknown methods too, so that Running counts their calls.
 	m.unknown = m.newMethod(interceptors.BidiStream, "unknown", "unknown")
 	m.methods[methodName{}] = m.unknown
 }
@@ -119,7 +128,7 @@ func grpcTypeOf(method grpc.MethodInfo) interceptors.GRPCType {
 	}
 }
 
-func (m *callMetrics) newMethod(kind interceptors.GRPCType, service, method string) *methodMetrics {
+func (m *Calls) newMethod(kind interceptors.GRPCType, service, method string) *methodMetrics {
 	labels := []string{string(kind), service, method}
 	fullName := "/" + service + "/" + method
 	return &methodMetrics{
@@ -134,9 +143,10 @@ func (m *callMetrics) newMethod(kind interceptors.GRPCType, service, method stri
 	}
 }
 
-// ServerReporter counts the start of a call, and returns its reporter. All calls of a method share
-// one reporter. Only a StreamCheck gets its own, which remembers the open questions.
-func (m *callMetrics) ServerReporter(
+// ServerReporter implements interceptors.ServerReportable. It counts the start of a call, and
+// returns its reporter. All calls of a method share one reporter. Only a StreamCheck gets its own,
+// which remembers the open questions.
+func (m *Calls) ServerReporter(
 	ctx context.Context, call interceptors.CallMeta,
 ) (interceptors.Reporter, context.Context) {
 	method := cmp.Or(m.methods[methodName{call.Service, call.Method}], m.unknown)
@@ -148,9 +158,9 @@ func (m *callMetrics) ServerReporter(
 	return method, ctx
 }
 
-// running returns the number of running calls. It reads the counters of ended calls first, so the
+// Running returns the number of running calls. It reads the counters of ended calls first, so the
 // result is never too low.
-func (m *callMetrics) running() int64 {
+func (m *Calls) Running() int64 {
 	var ended, started float64
 	for _, method := range m.methods {
 		for i := range method.handled {
@@ -176,13 +186,20 @@ func counterValue(c prometheus.Counter) float64 {
 	return metric.GetCounter().GetValue()
 }
 
-func (m *callMetrics) collectors() []prometheus.Collector {
+// CheckTimes returns the histogram of the durations of checks.
+func (m *Calls) CheckTimes() prometheus.Collector { return m.checks }
+
+// RefusedWrites returns the counter of failed writes.
+func (m *Calls) RefusedWrites() prometheus.Collector { return m.refused }
+
+// Collectors returns the metrics that every gRPC server has.
+func (m *Calls) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.started, m.handled, m.received, m.sent, m.seconds}
 }
 
 // methodMetrics implements interceptors.Reporter for one method.
 type methodMetrics struct {
-	all    *callMetrics
+	all    *Calls
 	name   string
 	labels []string
 

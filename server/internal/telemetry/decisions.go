@@ -1,6 +1,7 @@
-package server
+package telemetry
 
 import (
+	"log/slog"
 	"maps"
 	"strings"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ignoredsignals"
 	"github.com/consentd/consentd/internal/stripes"
+	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -20,10 +22,9 @@ const (
 	maxReasons       = 64 // more than exist
 )
 
-// decisionCounts counts decisions by permission and reason. The labels come from policies, never
-// from callers. Counting takes a lookup in a copy-on-write map and an atomic addition. The metrics
-// are built when they are collected.
-type decisionCounts struct {
+// Decisions counts decisions by permission and reason. Counting takes a lookup in a
+// copy-on-write map and an atomic addition. The zero value is ready for use.
+type Decisions struct {
 	byPermission atomic.Pointer[map[string]*reasonCounts]
 	adding       sync.Mutex
 }
@@ -33,10 +34,23 @@ type reasonCounts [1 << countStripeBits][maxReasons]atomic.Uint64
 
 const countStripeBits = 4
 
-// countAll adds a count for each reason. The permission isn't registered if all of them are zero.
-func (d *decisionCounts) countAll(permission string, byReason *[maxReasons]uint64) {
+// Tally counts the decisions of one goroutine by reason. A batch adds its tally at once, which is
+// faster than an atomic addition for each decision.
+type Tally [maxReasons]uint64
+
+// Add counts a decision.
+func (t *Tally) Add(r consent.Reason) { t[int(r)%maxReasons]++ }
+
+// Add counts a decision about a permission that a policy declares.
+func (d *Decisions) Add(permission string, r consent.Reason) {
+	d.forPermission(permission).add(r, 1)
+}
+
+// AddTally counts the decisions in a tally. An empty tally creates no series, so its permission
+// needn't be declared.
+func (d *Decisions) AddTally(permission string, tally *Tally) {
 	var counts *reasonCounts
-	for reason, n := range byReason {
+	for reason, n := range tally {
 		if n == 0 {
 			continue
 		}
@@ -52,7 +66,7 @@ func (c *reasonCounts) add(r consent.Reason, n uint64) {
 }
 
 // byReason returns the sums of the stripes.
-func (c *reasonCounts) byReason() (sums [maxReasons]uint64) {
+func (c *reasonCounts) byReason() (sums Tally) {
 	for stripe := range c {
 		for reason := range sums {
 			sums[reason] += c[stripe][reason].Load()
@@ -62,7 +76,7 @@ func (c *reasonCounts) byReason() (sums [maxReasons]uint64) {
 }
 
 // snapshot returns the current map, which must not be changed.
-func (d *decisionCounts) snapshot() map[string]*reasonCounts {
+func (d *Decisions) snapshot() map[string]*reasonCounts {
 	if known := d.byPermission.Load(); known != nil {
 		return *known
 	}
@@ -70,7 +84,7 @@ func (d *decisionCounts) snapshot() map[string]*reasonCounts {
 }
 
 // forPermission returns the counts of a permission that a policy declares.
-func (d *decisionCounts) forPermission(permission string) *reasonCounts {
+func (d *Decisions) forPermission(permission string) *reasonCounts {
 	if counts := d.snapshot()[permission]; counts != nil {
 		return counts
 	}
@@ -78,7 +92,7 @@ func (d *decisionCounts) forPermission(permission string) *reasonCounts {
 }
 
 // addPermission is the slow path of forPermission: it replaces the map by a larger copy.
-func (d *decisionCounts) addPermission(permission string) *reasonCounts {
+func (d *Decisions) addPermission(permission string) *reasonCounts {
 	d.adding.Lock()
 	defer d.adding.Unlock()
 
@@ -101,7 +115,7 @@ func (d *decisionCounts) addPermission(permission string) *reasonCounts {
 }
 
 // total returns the number of decisions since the start.
-func (d *decisionCounts) total() (n uint64) {
+func (d *Decisions) total() (n uint64) {
 	for _, counts := range d.snapshot() {
 		for _, decisions := range counts.byReason() {
 			n += decisions
@@ -115,14 +129,16 @@ var decisionsDesc = prometheus.NewDesc("consentd_decisions_total",
 		"decision", "reason", "permission",
 	}, nil)
 
-func (d *decisionCounts) Describe(descs chan<- *prometheus.Desc) { descs <- decisionsDesc }
+// Describe implements prometheus.Collector.
+func (d *Decisions) Describe(descs chan<- *prometheus.Desc) { descs <- decisionsDesc }
 
-func (d *decisionCounts) Collect(metrics chan<- prometheus.Metric) {
+// Collect implements prometheus.Collector.
+func (d *Decisions) Collect(metrics chan<- prometheus.Metric) {
 	d.collect(metrics, decisionsDesc)
 }
 
 // collect sends a metric with the labels decision, reason and permission, and further labels.
-func (d *decisionCounts) collect(
+func (d *Decisions) collect(
 	metrics chan<- prometheus.Metric, desc *prometheus.Desc, further ...string,
 ) {
 	for permission, counts := range d.snapshot() {
@@ -143,28 +159,66 @@ func decisionLabel(allowed bool) string {
 	return strings.TrimPrefix(convert.Decision(allowed).String(), "DECISION_")
 }
 
-// ignoredCounts counts the answers that ignored a signal of their question.
-type ignoredCounts struct{ ignoredsignals.Counter }
+// IgnoredSignals counts and logs the answers that ignored a signal of their question.
+type IgnoredSignals struct {
+	log    *slog.Logger
+	counts ignoredsignals.Counter
+}
+
+// NewIgnoredSignals returns a counter that logs its warnings to a logger.
+func NewIgnoredSignals(log *slog.Logger) *IgnoredSignals { return &IgnoredSignals{log: log} }
+
+// Add counts the signals that some results ignored.
+func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
+	for i := range results {
+		if r := &results[i]; r.IgnoredSignals != 0 {
+			c.counts.Add(c.log, t.Name, r.Permission, r.IgnoredSignals)
+		}
+	}
+}
+
+// WarnOfVendors logs once that a tenant is asked about vendors without their registrations. The
+// signals may be nil.
+func (c *IgnoredSignals) WarnOfVendors(t *consent.Tenant, sent *wire.Signals) {
+	if sent != nil && len(sent.Vendors) > 0 {
+		c.counts.WarnOfVendors(c.log, t)
+	}
+}
 
 var ignoredDesc = prometheus.NewDesc("consentd_ignored_signals_total",
 	"Total number of answers that ignored a consent string or Global Privacy Control because the "+
 		"policy has no key for it, by tenant, permission and signal.",
 	[]string{"tenant", "permission", "signal"}, nil)
 
-func (c *ignoredCounts) Describe(descs chan<- *prometheus.Desc) { descs <- ignoredDesc }
+// Describe implements prometheus.Collector.
+func (c *IgnoredSignals) Describe(descs chan<- *prometheus.Desc) { descs <- ignoredDesc }
 
-func (c *ignoredCounts) Collect(metrics chan<- prometheus.Metric) {
-	for key, n := range c.All() {
+// Collect implements prometheus.Collector.
+func (c *IgnoredSignals) Collect(metrics chan<- prometheus.Metric) {
+	for key, n := range c.counts.All() {
 		metrics <- prometheus.MustNewConstMetric(ignoredDesc, prometheus.CounterValue, float64(n),
 			key.Tenant, key.Permission, key.Signal.String())
 	}
 }
 
-// comparisonCounts counts the decisions on questions that applications have decided themselves.
-type comparisonCounts struct {
-	byOwn      map[bool]*decisionCounts // by the application's own decision
-	unanswered atomic.Uint64
+// Comparisons counts the decisions of shadow mode, on questions that applications have decided
+// themselves. The zero value is ready for use.
+type Comparisons struct {
+	allowed, denied Decisions // by the application's own decision
+	unanswered      atomic.Uint64
 }
+
+// Add counts consentd's decision on a question that the application has allowed or denied.
+func (c *Comparisons) Add(ownAllows bool, permission string, r consent.Reason) {
+	if ownAllows {
+		c.allowed.Add(permission, r)
+	} else {
+		c.denied.Add(permission, r)
+	}
+}
+
+// AddUnanswered counts decisions of applications for which consentd had no decision.
+func (c *Comparisons) AddUnanswered(n uint64) { c.unanswered.Add(n) }
 
 var (
 	comparisonsDesc = prometheus.NewDesc("consentd_comparisons_total",
@@ -177,15 +231,16 @@ var (
 		nil, nil)
 )
 
-func (c *comparisonCounts) Describe(descs chan<- *prometheus.Desc) {
+// Describe implements prometheus.Collector.
+func (c *Comparisons) Describe(descs chan<- *prometheus.Desc) {
 	descs <- comparisonsDesc
 	descs <- unansweredDesc
 }
 
-func (c *comparisonCounts) Collect(metrics chan<- prometheus.Metric) {
-	for own, counts := range c.byOwn {
-		counts.collect(metrics, comparisonsDesc, decisionLabel(own))
-	}
+// Collect implements prometheus.Collector.
+func (c *Comparisons) Collect(metrics chan<- prometheus.Metric) {
+	c.allowed.collect(metrics, comparisonsDesc, decisionLabel(true))
+	c.denied.collect(metrics, comparisonsDesc, decisionLabel(false))
 	metrics <- prometheus.MustNewConstMetric(unansweredDesc, prometheus.CounterValue,
 		float64(c.unanswered.Load()))
 }

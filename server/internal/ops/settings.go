@@ -1,4 +1,4 @@
-package server
+package ops
 
 import (
 	"errors"
@@ -13,16 +13,16 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// defaultChange is how long a change of the settings lasts, unless the request names a time.
+// defaultChange is how long a change of the settings lasts, unless the request names a duration.
 const defaultChange = time.Hour
 
-// liveSettings are the settings that operators change without a restart, as during an incident. The
-// settings of the start return by themselves, because nobody remembers to restore them.
+// liveSettings are the settings that operators change without a restart, as during an incident.
+// They revert to their initial values by themselves, because nobody remembers to restore them.
 type liveSettings struct {
-	log            *slog.Logger
-	level          *slog.LevelVar
-	firstLevel     slog.Level // the level at the start
-	firstProfiling bool       // whether profiles were on at the start
+	log              *slog.Logger
+	level            *slog.LevelVar
+	initialLevel     slog.Level
+	initialProfiling bool
 
 	mu        sync.Mutex
 	profiling bool
@@ -31,12 +31,12 @@ type liveSettings struct {
 
 func newLiveSettings(log *slog.Logger, level *slog.LevelVar, profiling bool) *liveSettings {
 	return &liveSettings{
-		log:            log,
-		level:          level,
-		firstLevel:     level.Level(),
-		firstProfiling: profiling,
-		profiling:      profiling,
-		resets:         map[string]*time.Timer{},
+		log:              log,
+		level:            level,
+		initialLevel:     level.Level(),
+		initialProfiling: profiling,
+		profiling:        profiling,
+		resets:           map[string]*time.Timer{},
 	}
 }
 
@@ -144,14 +144,14 @@ func (s *liveSettings) resetAfter(lasts time.Duration, name string) {
 	s.resets[name] = reset
 }
 
-// restore gives one setting its value of the start. It needs the lock.
+// restore gives one setting its initial value. It needs the lock.
 func (s *liveSettings) restore(name string) {
 	level := s.level.Level()
 	profiling := s.profiling
 	if name == levelSetting {
-		level = s.firstLevel
+		level = s.initialLevel
 	} else {
-		profiling = s.firstProfiling
+		profiling = s.initialProfiling
 	}
 	s.set(level, profiling, "restored a setting of the start", "setting", name)
 }

@@ -1,7 +1,8 @@
-package server
+package ops
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -17,6 +18,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
+func must[T any](tb testing.TB) func(T, error) T {
+	tb.Helper()
+	return func(v T, err error) T {
+		tb.Helper()
+		if err != nil {
+			tb.Fatal(err)
+		}
+		return v
+	}
+}
+
 func fetch(t *testing.T, server *httptest.Server, path string) (int, string) {
 	t.Helper()
 	reply, err := server.Client().Get(server.URL + path)
@@ -31,11 +43,11 @@ func fetch(t *testing.T, server *httptest.Server, path string) (int, string) {
 
 func TestOps(t *testing.T) {
 	var ready error
-	o := OpsOptions{Gatherer: prometheus.NewRegistry(), Ready: func() error { return ready }}
-	server := httptest.NewServer(OpsHandler(o))
+	o := Options{Gatherer: prometheus.NewRegistry(), Ready: func() error { return ready }}
+	server := httptest.NewServer(NewHandler(o))
 	defer server.Close()
 	o.Profiling = true
-	profiled := httptest.NewServer(OpsHandler(o))
+	profiled := httptest.NewServer(NewHandler(o))
 	defer profiled.Close()
 	want := func(s *httptest.Server, path string, code int, text string) {
 		t.Helper()
@@ -55,7 +67,7 @@ func TestOps(t *testing.T) {
 // TestStartupProbe asks a process that isn't ready before and after the time for its start.
 func TestStartupProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		handler := OpsHandler(OpsOptions{
+		handler := NewHandler(Options{
 			Gatherer: prometheus.NewRegistry(), Ready: func() error { return consent.ErrNotReady },
 		})
 		for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
@@ -71,9 +83,16 @@ func TestStartupProbe(t *testing.T) {
 
 // TestOpsRoles asks for metrics and profiles as callers with one role each.
 func TestOpsRoles(t *testing.T) {
-	s := httptest.NewTLSServer(OpsHandler(OpsOptions{
+	text := "callers:\n"
+	for _, role := range callers.RoleNames() {
+		hash := callers.HashToken(role)
+		text += fmt.Sprintf("  %s: {token_sha256: %s, roles: [%[1]s]}\n", role, hash)
+	}
+	list := must[*callers.List](t)(callers.Parse([]byte(text), time.Now()))
+
+	s := httptest.NewTLSServer(NewHandler(Options{
 		Gatherer: prometheus.NewRegistry(), Ready: func() error { return nil }, Profiling: true,
-		Callers: callers.Fixed(parseCallers(t, testCallers())),
+		Callers: callers.Fixed(list),
 	}))
 	defer s.Close()
 	for _, role := range callers.RoleNames() {
@@ -102,7 +121,7 @@ func TestOpsRoles(t *testing.T) {
 func TestSettingsChangeForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		level, log := new(slog.LevelVar), new(logtest.Recorder)
-		handler := OpsHandler(OpsOptions{
+		handler := NewHandler(Options{
 			Gatherer: prometheus.NewRegistry(), LogLevel: level, Logger: log.Logger(),
 		})
 		ask := func(method, path, from string, want int) {

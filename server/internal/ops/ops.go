@@ -1,0 +1,114 @@
+// Package ops serves the HTTP endpoints for operators: metrics, health probes, profiles, and the
+// settings that can be changed without a restart.
+//
+// The probes need no authentication. A changed setting reverts by itself after a while.
+package ops
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/pprof"
+	"net/netip"
+	"time"
+
+	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+)
+
+// startupTimeout is how long an application waits for its sidecar.
+const startupTimeout = 30 * time.Second
+
+// Options configure NewHandler. server.OpsOptions describes the fields.
+type Options struct {
+	Gatherer  prometheus.Gatherer
+	Ready     func() error
+	Profiling bool
+	LogLevel  *slog.LevelVar
+	Logger    *slog.Logger
+	Callers   *callers.File
+}
+
+// NewHandler returns the handler of all endpoints. server.OpsHandler describes them.
+func NewHandler(o Options) http.Handler {
+	mux := http.NewServeMux()
+
+	metrics := promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{})
+	const readsMetrics = callers.Operate | callers.Observe
+	mux.Handle("GET /metrics", auth.RequireRole(readsMetrics, o.Callers, metrics))
+
+	handleProbes(mux, o.Ready)
+	handleDebugPages(mux, o)
+	return mux
+}
+
+// handleProbes adds the health probes, which need no role.
+func handleProbes(mux *http.ServeMux, ready func() error) {
+	began := time.Now()
+	hasStarted := func() error {
+		if time.Since(began) >= startupTimeout {
+			return nil
+		}
+		return ready()
+	}
+
+	mux.Handle("GET /livez", probeHandler(func() error { return nil }))
+	mux.Handle("GET /readyz", probeHandler(ready))
+	mux.Handle("GET /startupz", probeHandler(hasStarted))
+}
+
+// probeHandler answers with 200, or with 503 and the error of the probe.
+func probeHandler(probe func() error) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		w.Header().Set("Cache-Control", "no-store")
+
+		if err := probe(); err != nil {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			fmt.Fprintln(w, err)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	}
+}
+
+// handleDebugPages adds the settings and the profiles, which need the role operate.
+func handleDebugPages(mux *http.ServeMux, o Options) {
+	handle := func(pattern string, handler http.Handler) {
+		mux.Handle(pattern, auth.RequireRole(callers.Operate, o.Callers, handler))
+	}
+
+	level := cmp.Or(o.LogLevel, new(slog.LevelVar))
+	log := cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	settings := newLiveSettings(log, level, o.Profiling)
+
+	var changeSettings http.Handler = settings
+	if o.Callers == nil {
+		changeSettings = onlyFromThisMachine(settings)
+	}
+	handle("GET /debug/settings", settings)
+	handle("PUT /debug/settings", changeSettings)
+
+	handle("GET /debug/pprof/", settings.profiles(pprof.Index))
+	handle("GET /debug/pprof/cmdline", settings.profiles(pprof.Cmdline))
+	handle("GET /debug/pprof/profile", settings.profiles(pprof.Profile))
+	handle("GET /debug/pprof/symbol", settings.profiles(pprof.Symbol))
+	handle("GET /debug/pprof/trace", settings.profiles(pprof.Trace))
+}
+
+// onlyFromThisMachine refuses changes of the settings that come from other machines.
+func onlyFromThisMachine(changeSettings http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		// A client on a unix socket has no IP address, and is on this machine.
+		from, err := netip.ParseAddrPort(r.RemoteAddr)
+		if err == nil && !from.Addr().IsLoopback() {
+			http.Error(w, "only clients on this machine may change settings, because callers "+
+				"aren't authenticated", http.StatusForbidden)
+			return
+		}
+		changeSettings.ServeHTTP(w, r)
+	}
+}
