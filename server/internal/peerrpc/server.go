@@ -1,4 +1,13 @@
-package server
+// Package peerrpc has both ends of the gRPC calls between replicas, apart from Raft's own messages.
+//
+// Members of a cluster call each other's peer port, whose connections package cluster has
+// authenticated: see [Server]. Replicas without a common cluster know only each other's API
+// addresses, so discovery is a service of the API's server: see [NewDiscoveryService]. A [Client]
+// makes both kinds of calls.
+//
+// An error keeps its sentinel and its message across a call. consent.ErrUnreached means that the
+// call can't have arrived, so a proposal is safe to retry. After any other error it may have.
+package peerrpc
 
 import (
 	"cmp"
@@ -32,43 +41,34 @@ const maxPeerCalls = 8192
 // from the errors of API callers.
 const peerMetrics = "consentd_peers_"
 
-// PeerBackend answers the calls of other replicas. The connection has authenticated them.
-type PeerBackend interface {
-	// Term returns the current Raft term, read from the stable store.
+// Backend answers the calls of other replicas. server.PeerBackend describes the methods.
+type Backend interface {
 	Term(ctx context.Context) (uint64, error)
-	// Cover returns the ReadIndex if this replica leads: an index that includes every write
-	// acknowledged before the call.
 	Cover(ctx context.Context) (uint64, error)
-	// Propose returns the outcome of each command, if this replica leads.
 	Propose(ctx context.Context, commands [][]byte) (outcomes [][]byte, err error)
-	// Report returns this replica's term, log position and readiness.
 	Report(ctx context.Context) (*peerv1.ReportResponse, error)
-	// ChangeMembership changes the members of the cluster, if this replica leads.
 	ChangeMembership(ctx context.Context, change *peerv1.ChangeMembershipRequest) error
 }
 
-// PeerServerOptions configure a PeerServer. Backend is required.
-type PeerServerOptions struct {
-	Backend    PeerBackend
+// ServerOptions configure a Server. Backend is required.
+type ServerOptions struct {
+	Backend    Backend
 	Logger     *slog.Logger          // nil disables logging
 	Registerer prometheus.Registerer // nil disables metrics
 }
 
-// PeerServer answers the calls of other replicas.
-type PeerServer struct {
+// Server answers the calls of other replicas.
+type Server struct {
 	grpc *grpc.Server
 }
 
-// NewPeerServer returns a server that doesn't listen yet, or an error if Backend is missing.
-func NewPeerServer(o PeerServerOptions) (*PeerServer, error) {
-	if o.Backend == nil {
-		return nil, errors.New("server: PeerServerOptions.Backend is missing")
-	}
+// NewServer returns a server that doesn't listen yet, or an error if a metric can't be registered.
+func NewServer(o ServerOptions) (*Server, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 
 	// The calling replica logs slow calls, so these metrics need no log.
 	metrics := telemetry.NewCalls(slog.New(slog.DiscardHandler))
-	s := &PeerServer{grpc: grpc.NewServer(
+	s := &Server{grpc: grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxPeerBytes),
 		grpc.MaxHeaderListSize(limits.MaxHeaderBytes),
 		grpc.MaxConcurrentStreams(maxPeerCalls),
@@ -100,7 +100,7 @@ func NewPeerServer(o PeerServerOptions) (*PeerServer, error) {
 
 // Serve answers calls on a listener until Stop, and then returns nil. It closes the listener. It
 // may be called once.
-func (s *PeerServer) Serve(l net.Listener) error {
+func (s *Server) Serve(l net.Listener) error {
 	if err := s.grpc.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
 		return err
 	}
@@ -109,7 +109,7 @@ func (s *PeerServer) Serve(l net.Listener) error {
 
 // Stop refuses new calls, and returns once the running ones have ended. If the context ends first,
 // it cancels them and returns the context's error.
-func (s *PeerServer) Stop(ctx context.Context) error {
+func (s *Server) Stop(ctx context.Context) error {
 	cancelForcedStop := context.AfterFunc(ctx, s.grpc.Stop)
 	s.grpc.GracefulStop()
 	if cancelForcedStop() {
@@ -124,8 +124,8 @@ func (s *PeerServer) Stop(ctx context.Context) error {
 // peerInterceptor adds metrics, and turns errors and panics of handlers into statuses. Errors
 // aren't logged here, because the calling replica gets the full message. During an election many
 // calls fail, which is normal.
-func peerInterceptor(m *telemetry.Calls, log *slog.Logger) grpc.UnaryServerInterceptor {
-	reported := interceptors.UnaryServerInterceptor(m)
+func peerInterceptor(metrics *telemetry.Calls, log *slog.Logger) grpc.UnaryServerInterceptor {
+	reported := interceptors.UnaryServerInterceptor(metrics)
 	return func(
 		ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 	) (any, error) {
@@ -149,10 +149,10 @@ func peerInterceptor(m *telemetry.Calls, log *slog.Logger) grpc.UnaryServerInter
 	}
 }
 
-// peerService implements PeerService by a PeerBackend.
+// peerService implements PeerService by a Backend.
 type peerService struct {
 	peerv1.UnimplementedPeerServiceServer
-	backend PeerBackend
+	backend Backend
 }
 
 func (s *peerService) Term(

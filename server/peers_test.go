@@ -1,13 +1,89 @@
 package server
 
 import (
+	"errors"
+	"fmt"
 	"net"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testca"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
+
+var _ cluster.Peers = (*Peers)(nil)
+
+func TestPeerServerNeedsABackend(t *testing.T) {
+	if _, err := NewPeerServer(PeerServerOptions{}); err == nil {
+		t.Error("no error without a backend")
+	}
+}
+
+// TestDiscoveryRoundTrip calls an API address on TCP and on a unix socket.
+func TestDiscoveryRoundTrip(t *testing.T) {
+	r := newRig(t)
+	tcp := must[net.Listener](t)(Listen(background(t), "127.0.0.1:0", ListenOptions{}))
+	socket := "unix://" + filepath.Join(t.TempDir(), "s")
+	unix := must[net.Listener](t)(Listen(background(t), socket, ListenOptions{}))
+	addresses := []string{tcp.Addr().String(), socket}
+	served := make(chan error, 1)
+	server := must[*Server](t)(New(Options{State: r.memory, Discovery: r.replica}))
+	go func() { served <- server.Serve(tcp, unix) }()
+	peers := NewPeers(nil)
+	for _, address := range addresses {
+		if reply := must[*peerv1.IntroduceResponse](t)(peers.Introduce(
+			background(t), address,
+		)); reply.GetNodeId() != "b" {
+			t.Errorf("%s introduces %v", address, reply)
+		}
+		if err := peers.Promise(background(t), address, &peerv1.PromiseRequest{
+			FounderId: "a", ClusterId: "one", KeyCheck: []byte{1},
+		}); err != nil {
+			t.Error(err)
+		}
+		reply := must[*peerv1.EnrolResponse](t)(peers.Enrol(
+			background(t), address, &peerv1.EnrolRequest{
+				NodeId: "a", Address: "localhost:1", KeyCheck: []byte{1},
+			}))
+		if reply.GetClusterId() != "one" {
+			t.Errorf("enrolled in %v", reply)
+		}
+	}
+	r.memory.failWith(func(string) error {
+		return fmt.Errorf("%w: it is bound to c", consent.ErrMembership)
+	})
+	err := peers.Promise(background(t), addresses[0], &peerv1.PromiseRequest{
+		FounderId: "a", ClusterId: "one", KeyCheck: []byte{1},
+	})
+	if !errors.Is(err, consent.ErrMembership) ||
+		!strings.Contains(err.Error(), "it is bound to c") {
+		t.Errorf("error %v", err)
+	}
+	if err := errors.Join(server.Drain(background(t)), <-served, peers.Close()); err != nil {
+		t.Error(err)
+	}
+	if _, err := peers.Introduce(background(t), addresses[0]); err == nil ||
+		!strings.Contains(err.Error(), addresses[0]) {
+		t.Errorf("nobody is there, but the error is %v", err)
+	}
+}
+
+// TestDiscoveryIsAnsweredBeforeReady covers the cluster status too.
+func TestDiscoveryIsAnsweredBeforeReady(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Ready = func() error { return consent.ErrNotReady } })
+	for _, name := range []string{
+		"Introduce", "Promise", "Enrol", "GetClusterStatus", "JoinCluster",
+	} {
+		if err := everyClusterCall(
+			r, "b", "localhost:1", "check",
+		)[name](background(t)); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
 
 // peerTLS returns the certificates of a replica.
 func peerTLS(t *testing.T, ca *testca.CA, id string) PeerTLS {

@@ -1,4 +1,4 @@
-package server
+package peerrpc
 
 import (
 	"context"
@@ -29,8 +29,9 @@ const (
 	maxPeerBytes = 16 << 20
 
 	// peerWindow is the flow control window of streams and connections between replicas. It is
-	// static for the same reason as streamWindow. It holds the largest message, and is as large as
-	// the library's dynamic window can grow, so it doesn't limit throughput on a slow link.
+	// static, because the library's dynamic window sends a ping with nearly every message of a
+	// quiet connection. It holds the largest message, and is as large as the library's dynamic
+	// window can grow, so it doesn't limit throughput on a slow link.
 	peerWindow = maxPeerBytes
 
 	// peerConnectTime is the timeout for a connection, including the round trips of the handshakes
@@ -48,62 +49,51 @@ const (
 	peerPingTimeout = 2 * time.Second
 )
 
-// Peer is another replica. The type is identical to cluster.Peer, so this package needn't import
-// package cluster.
+// Peer is another replica. The type is identical to server.Peer and cluster.Peer.
 type Peer = struct {
 	ID      string
-	Address string // host and port for calls between replicas
+	Address string // of the peer port
 }
 
-// DialPeer connects to the peer port of another replica, and verifies the replica's identity.
-type DialPeer func(ctx context.Context, id, address string) (net.Conn, error)
+// ClientOptions configure a Client.
+type ClientOptions struct {
+	// Dial connects to the peer port of a member, and verifies the member's identity.
+	Dial func(ctx context.Context, id, address string) (net.Conn, error)
+	// Discovery connects to the API address of a replica.
+	Discovery transport.ReplicaDialer
+}
 
-// Peers calls other replicas. It keeps one connection to each, made on first use. Errors of its
-// methods have the remote message, and errors.Is finds the sentinel of package consent in them.
-// Peers is safe for concurrent use.
-type Peers struct {
-	options PeersOptions
+// Client calls other replicas. It keeps one connection to each member, made on first use. It is
+// safe for concurrent use.
+type Client struct {
+	options ClientOptions
 
 	mu     sync.Mutex
 	conns  map[Peer]*grpc.ClientConn
 	closed bool
 }
 
-// PeersOptions configure Peers.
-type PeersOptions struct {
-	Dial DialPeer // connects to the peer port of another replica
-	// TLS proves this replica and the others to each other at their API addresses. nil: replicas
-	// aren't proven there.
-	TLS PeerTLS
-	// RequireTLS refuses replicas that can't prove themselves at their API address. Without it,
-	// they are called in plaintext, which replicas of versions without TLS for the API need.
-	RequireTLS bool
-}
-
-// NewPeers returns Peers that connect by dial. Close it after use.
-func NewPeers(dial DialPeer) *Peers { return NewPeersWith(PeersOptions{Dial: dial}) }
-
-// NewPeersWith returns Peers. Close it after use.
-func NewPeersWith(o PeersOptions) *Peers {
-	return &Peers{options: o, conns: map[Peer]*grpc.ClientConn{}}
+// NewClient returns a client without connections. Close it after use.
+func NewClient(o ClientOptions) *Client {
+	return &Client{options: o, conns: map[Peer]*grpc.ClientConn{}}
 }
 
 // Term returns a replica's current Raft term, read from its stable store after the call.
-func (p *Peers) Term(ctx context.Context, of Peer) (uint64, error) {
-	reply, err := callPeer(ctx, p, of, peerv1.PeerServiceClient.Term, &peerv1.TermRequest{})
+func (c *Client) Term(ctx context.Context, of Peer) (uint64, error) {
+	reply, err := callPeer(ctx, c, of, peerv1.PeerServiceClient.Term, &peerv1.TermRequest{})
 	return reply.GetTerm(), err
 }
 
 // Cover returns the leader's ReadIndex: an index that includes every write acknowledged before the
 // call.
-func (p *Peers) Cover(ctx context.Context, leader Peer) (uint64, error) {
-	reply, err := callPeer(ctx, p, leader, peerv1.PeerServiceClient.Cover, &peerv1.CoverRequest{})
+func (c *Client) Cover(ctx context.Context, leader Peer) (uint64, error) {
+	reply, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Cover, &peerv1.CoverRequest{})
 	return reply.GetIndex(), err
 }
 
 // Propose returns the outcomes of commands, from the leader. consent.ErrUnreached means that the
 // call can't have arrived. After any other error it may have.
-func (p *Peers) Propose(
+func (c *Client) Propose(
 	ctx context.Context, leader Peer, commands [][]byte,
 ) (outcomes [][]byte, err error) {
 	recorder := steps.Of(ctx)
@@ -112,7 +102,7 @@ func (p *Peers) Propose(
 	request := &peerv1.ProposeRequest{
 		Commands: commands, Callers: consent.CallersOf(ctx), Traced: recorder != nil,
 	}
-	reply, err := callPeer(ctx, p, leader, peerv1.PeerServiceClient.Propose, request)
+	reply, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Propose, request)
 
 	recordLeaderSteps(recorder, reply.GetSteps(), began)
 	return reply.GetOutcomes(), err
@@ -138,60 +128,60 @@ func recordLeaderSteps(recorder *steps.Recorder, leaderSteps []*peerv1.WriteStep
 func microseconds(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 
 // Report returns a replica's term, log position and readiness.
-func (p *Peers) Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
-	return callPeer(ctx, p, of, peerv1.PeerServiceClient.Report, &peerv1.ReportRequest{})
+func (c *Client) Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+	return callPeer(ctx, c, of, peerv1.PeerServiceClient.Report, &peerv1.ReportRequest{})
 }
 
 // ChangeMembership makes the leader change the members of the cluster.
-func (p *Peers) ChangeMembership(
+func (c *Client) ChangeMembership(
 	ctx context.Context, leader Peer, change *peerv1.ChangeMembershipRequest,
 ) error {
-	_, err := callPeer(ctx, p, leader, peerv1.PeerServiceClient.ChangeMembership, change)
+	_, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.ChangeMembership, change)
 	return err
 }
 
 // Keep closes the connections to all replicas that aren't in the list.
-func (p *Peers) Keep(peers []Peer) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (c *Client) Keep(peers []Peer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	for replica, conn := range p.conns {
+	for replica, conn := range c.conns {
 		if !slices.Contains(peers, replica) {
-			delete(p.conns, replica)
+			delete(c.conns, replica)
 			conn.Close() //nolint:errcheck // it fails only if the connection is closed already
 		}
 	}
 }
 
 // Close closes all connections. Running and later calls return an error.
-func (p *Peers) Close() error {
-	p.Keep(nil)
+func (c *Client) Close() error {
+	c.Keep(nil)
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closed = true
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
 	return nil
 }
 
 // conn returns the connection to a replica, which may not be established yet.
-func (p *Peers) conn(to Peer) (*grpc.ClientConn, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (c *Client) conn(to Peer) (*grpc.ClientConn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	if p.closed {
+	if c.closed {
 		return nil, fmt.Errorf("%w (this replica is closing)", consent.ErrUnreached)
 	}
-	if conn := p.conns[to]; conn != nil {
+	if conn := c.conns[to]; conn != nil {
 		return conn, nil
 	}
 
 	conn, err := newConn(func(ctx context.Context) (net.Conn, error) {
-		return p.options.Dial(ctx, to.ID, to.Address)
+		return c.options.Dial(ctx, to.ID, to.Address)
 	})
 	if err != nil {
 		return nil, err
 	}
-	p.conns[to] = conn
+	c.conns[to] = conn
 	return conn, nil
 }
 
@@ -222,16 +212,16 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 }
 
 // peerMethod is a method of a service between replicas.
-type peerMethod[Client, Request, Reply any] func(
-	client Client, ctx context.Context, request Request, o ...grpc.CallOption,
+type peerMethod[Stub, Request, Reply any] func(
+	stub Stub, ctx context.Context, request Request, o ...grpc.CallOption,
 ) (Reply, error)
 
 // callPeer calls a replica. If the call never had a connection, the error is ErrUnreached.
 func callPeer[Request, Reply any](
-	ctx context.Context, p *Peers, to Peer,
+	ctx context.Context, c *Client, to Peer,
 	call peerMethod[peerv1.PeerServiceClient, Request, Reply], request Request,
 ) (reply Reply, err error) {
-	conn, err := p.conn(to)
+	conn, err := c.conn(to)
 	if err != nil {
 		return reply, err
 	}

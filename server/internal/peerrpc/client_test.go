@@ -1,4 +1,4 @@
-package server
+package peerrpc
 
 import (
 	"bytes"
@@ -17,21 +17,52 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/telemetry"
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"go.uber.org/goleak"
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/testing/protocmp"
 )
 
-var _ cluster.Peers = (*Peers)(nil)
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func must[T any](tb testing.TB) func(T, error) T {
+	tb.Helper()
+	return func(v T, err error) T {
+		tb.Helper()
+		if err != nil {
+			tb.Fatal(err)
+		}
+		return v
+	}
+}
+
+// clientWith returns a client that connects to members by dial.
+func clientWith(dial func(ctx context.Context, id, address string) (net.Conn, error)) *Client {
+	return NewClient(ClientOptions{Dial: dial})
+}
+
+// deadAddress returns an address that refuses connections until the test ends. It is the local end
+// of a connection, so no other process can listen there in the meantime.
+func deadAddress(t *testing.T) string {
+	t.Helper()
+	listener := must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
+	conn := must[net.Conn](t)(net.Dial("tcp", listener.Addr().String()))
+	t.Cleanup(func() {
+		conn.Close()
+		listener.Close()
+	})
+	return conn.LocalAddr().String()
+}
 
 // fakeReplica answers other replicas with scripted replies.
 type fakeReplica struct {
@@ -67,10 +98,10 @@ func echo(_ context.Context, commands [][]byte) ([][]byte, error) { return comma
 
 // peerRig is a replica on loopback with Peers that call it. The test can close their connections.
 type peerRig struct {
-	peers   *Peers
+	peers   *Client
 	to      Peer
 	replica *fakeReplica
-	log     *safeText
+	log     *logtest.Recorder
 	metrics *prometheus.Registry // of the latest server
 
 	mu    sync.Mutex
@@ -91,9 +122,9 @@ func (c *trackedConn) Close() error {
 
 func newPeerRig(t *testing.T, replica *fakeReplica) *peerRig {
 	t.Helper()
-	r := &peerRig{replica: replica, log: new(safeText)}
+	r := &peerRig{replica: replica, log: new(logtest.Recorder)}
 	r.to = Peer{ID: "b", Address: r.serve(t, "127.0.0.1:0").address}
-	r.peers = NewPeers(r.dial)
+	r.peers = clientWith(r.dial)
 	t.Cleanup(func() {
 		if err := r.peers.Close(); err != nil {
 			t.Error(err)
@@ -105,14 +136,14 @@ func newPeerRig(t *testing.T, replica *fakeReplica) *peerRig {
 // servedReplica is a running server.
 type servedReplica struct {
 	address string
-	server  *PeerServer
+	server  *Server
 	stop    func()
 }
 
 func (r *peerRig) serve(t *testing.T, address string) servedReplica {
 	t.Helper()
 	r.metrics = prometheus.NewRegistry()
-	server := must[*PeerServer](t)(NewPeerServer(PeerServerOptions{
+	server := must[*Server](t)(NewServer(ServerOptions{
 		Backend: r.replica, Logger: slog.New(slog.NewTextHandler(r.log, nil)),
 		Registerer: r.metrics,
 	}))
@@ -164,7 +195,7 @@ func TestPeers(t *testing.T) {
 		Listen: []string{"127.0.0.1:1"},
 	}
 	r := newPeerRig(t, &fakeReplica{propose: echo, report: report})
-	ctx := background(t)
+	ctx := t.Context()
 	if term := must[uint64](t)(r.peers.Term(ctx, r.to)); term != 7 {
 		t.Errorf("term %d", term)
 	}
@@ -212,7 +243,7 @@ func TestPeersNameCallers(t *testing.T) {
 	})
 	commands := [][]byte{[]byte("a"), []byte("b")}
 	for _, want := range [][]string{{"crm", ""}, nil} {
-		ctx := background(t)
+		ctx := t.Context()
 		if want != nil {
 			ctx = consent.WithCallers(ctx, want)
 		}
@@ -239,7 +270,7 @@ func TestPeerErrorRoundTrip(t *testing.T) {
 	for _, sentinel := range sentinels {
 		t.Run(rpcerror.Lookup(sentinel).Reason.String(), func(t *testing.T) {
 			failure = fmt.Errorf("the reason is this: %w", sentinel)
-			_, err := r.peers.Propose(background(t), r.to, nil)
+			_, err := r.peers.Propose(t.Context(), r.to, nil)
 			for _, other := range append(sentinels, consent.ErrUnreached) {
 				if is := errors.Is(err, other); is != errors.Is(failure, other) {
 					t.Errorf("%v is %v: %v", err, other, is)
@@ -252,18 +283,18 @@ func TestPeerErrorRoundTrip(t *testing.T) {
 		})
 	}
 	failure = consent.ErrUnreached
-	if _, err := r.peers.Propose(background(t), r.to, nil); errors.Is(err, consent.ErrUnreached) {
+	if _, err := r.peers.Propose(t.Context(), r.to, nil); errors.Is(err, consent.ErrUnreached) {
 		t.Errorf("%v is taken for a call that never arrived", err)
 	}
 	first := errors.Join(consent.ErrNotReady, consent.ErrOutcomeUnknown)
 	failure = first
-	if _, err := r.peers.Propose(background(t), r.to, nil); !errors.Is(
+	if _, err := r.peers.Propose(t.Context(), r.to, nil); !errors.Is(
 		err, consent.ErrOutcomeUnknown,
 	) {
 		t.Errorf("of two meanings: %v", err)
 	}
 	failure = errors.New(strings.Repeat("ä", 1<<20))
-	if _, err := r.peers.Propose(background(t), r.to, nil); err == nil ||
+	if _, err := r.peers.Propose(t.Context(), r.to, nil); err == nil ||
 		len(err.Error()) > 2*rpcerror.MaxMessageBytes {
 		t.Errorf("an endless error has %d bytes", len(err.Error()))
 	}
@@ -288,21 +319,21 @@ func TestUnreachedIsCertain(t *testing.T) {
 	}})
 	mute := must[net.Listener](t)(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))
 	defer mute.Close()
-	refuse := NewPeers(func(context.Context, string, string) (net.Conn, error) {
+	refuse := clientWith(func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("it is a stranger")
 	})
 	defer refuse.Close()
-	hang := NewPeers(func(ctx context.Context, _, _ string) (net.Conn, error) {
+	hang := clientWith(func(ctx context.Context, _, _ string) (net.Conn, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
 	defer hang.Close()
-	closed := NewPeers(r.dial)
+	closed := clientWith(r.dial)
 	closed.Close()
 
 	tests := []struct {
 		name    string
-		peers   *Peers
+		peers   *Client
 		to      Peer
 		command string
 		within  time.Duration
@@ -346,7 +377,7 @@ func TestPeersReconnect(t *testing.T) {
 		var running atomic.Pointer[bufconn.Listener]
 		start := func() (stop func()) {
 			listener := bufconn.Listen(1 << 16)
-			server := must[*PeerServer](t)(NewPeerServer(PeerServerOptions{
+			server := must[*Server](t)(NewServer(ServerOptions{
 				Backend: &fakeReplica{propose: echo},
 			}))
 			served := make(chan error, 1)
@@ -359,7 +390,7 @@ func TestPeersReconnect(t *testing.T) {
 				}
 			}
 		}
-		peers := NewPeers(func(ctx context.Context, _, _ string) (net.Conn, error) {
+		peers := clientWith(func(ctx context.Context, _, _ string) (net.Conn, error) {
 			if listener := running.Load(); listener != nil {
 				return listener.DialContext(ctx)
 			}
@@ -390,7 +421,7 @@ func TestKeepClosesOthers(t *testing.T) {
 	r := newPeerRig(t, &fakeReplica{propose: echo})
 	other := Peer{"c", r.to.Address}
 	for _, to := range []Peer{r.to, other, r.to} {
-		must[uint64](t)(r.peers.Term(background(t), to))
+		must[uint64](t)(r.peers.Term(t.Context(), to))
 	}
 	if n := r.dialed(); n != 2 {
 		t.Fatalf("%d connections for two replicas", n)
@@ -402,7 +433,7 @@ func TestKeepClosesOthers(t *testing.T) {
 		t.Error("a connection to keep was closed")
 	default:
 	}
-	must[uint64](t)(r.peers.Term(background(t), other))
+	must[uint64](t)(r.peers.Term(t.Context(), other))
 	if n := r.dialed(); n != 3 {
 		t.Errorf("%d connections after a closed one is needed again", n)
 	}
@@ -412,11 +443,11 @@ func TestPeerServerPanic(t *testing.T) {
 	r := newPeerRig(t, &fakeReplica{
 		propose: func(context.Context, [][]byte) ([][]byte, error) { panic("at the disco") },
 	})
-	if _, err := r.peers.Propose(background(t), r.to, nil); err == nil ||
+	if _, err := r.peers.Propose(t.Context(), r.to, nil); err == nil ||
 		errors.Is(err, consent.ErrUnreached) {
 		t.Errorf("error %v", err)
 	}
-	must[uint64](t)(r.peers.Term(background(t), r.to))
+	must[uint64](t)(r.peers.Term(t.Context(), r.to))
 	if !strings.Contains(r.log.String(), "at the disco") {
 		t.Error("the panic isn't logged")
 	}
@@ -427,15 +458,15 @@ func TestPeerCallsAreCounted(t *testing.T) {
 	r := newPeerRig(t, &fakeReplica{propose: func(context.Context, [][]byte) ([][]byte, error) {
 		return nil, consent.ErrNoLeader
 	}})
-	must[uint64](t)(r.peers.Term(background(t), r.to))
-	if _, err := r.peers.Propose(background(t), r.to, nil); !errors.Is(err, consent.ErrNoLeader) {
+	must[uint64](t)(r.peers.Term(t.Context(), r.to))
+	if _, err := r.peers.Propose(t.Context(), r.to, nil); !errors.Is(err, consent.ErrNoLeader) {
 		t.Fatal(err)
 	}
 	for _, collector := range telemetry.NewCalls(nil).Collectors() {
 		r.metrics.MustRegister(collector)
 	}
-	ops := httptest.NewRecorder()
-	OpsHandler(OpsOptions{Gatherer: r.metrics}).ServeHTTP(ops,
+	scraped := httptest.NewRecorder()
+	promhttp.HandlerFor(r.metrics, promhttp.HandlerOpts{}).ServeHTTP(scraped,
 		httptest.NewRequest(http.MethodGet, "/metrics", http.NoBody))
 	for _, want := range []string{
 		`consentd_peers_grpc_server_handled_total{grpc_code="OK",grpc_method="Term",` +
@@ -443,15 +474,9 @@ func TestPeerCallsAreCounted(t *testing.T) {
 		`consentd_peers_grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Propose"`,
 		`consentd_peers_grpc_server_handling_seconds_count{grpc_method="Propose"`,
 	} {
-		if !strings.Contains(ops.Body.String(), want) {
-			t.Errorf("%s isn't there in\n%s", want, ops.Body)
+		if !strings.Contains(scraped.Body.String(), want) {
+			t.Errorf("%s isn't there in\n%s", want, scraped.Body)
 		}
-	}
-}
-
-func TestPeerServerNeedsABackend(t *testing.T) {
-	if _, err := NewPeerServer(PeerServerOptions{}); err == nil {
-		t.Error("no error without a backend")
 	}
 }
 
@@ -504,7 +529,7 @@ func TestPeerServerStops(t *testing.T) {
 // tappedConn keeps a copy of the bytes of both directions.
 type tappedConn struct {
 	net.Conn
-	sent, received *safeText
+	sent, received *logtest.Recorder
 }
 
 func (c tappedConn) Write(p []byte) (int, error) {
@@ -522,14 +547,14 @@ func (c tappedConn) Read(p []byte) (int, error) {
 // and the largest message needs no window update.
 func TestPeerWindowsAreStatic(t *testing.T) {
 	r := newPeerRig(t, &fakeReplica{})
-	sent, received := new(safeText), new(safeText)
-	peers := NewPeers(func(ctx context.Context, id, address string) (net.Conn, error) {
+	sent, received := new(logtest.Recorder), new(logtest.Recorder)
+	peers := clientWith(func(ctx context.Context, id, address string) (net.Conn, error) {
 		conn, err := r.dial(ctx, id, address)
 		return tappedConn{conn, sent, received}, err
 	})
 	defer peers.Close()
 	for range 5 {
-		must[uint64](t)(peers.Cover(background(t), r.to))
+		must[uint64](t)(peers.Cover(t.Context(), r.to))
 	}
 
 	for side, frames := range map[string]string{

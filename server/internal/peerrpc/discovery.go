@@ -1,4 +1,4 @@
-package server
+package peerrpc
 
 import (
 	"cmp"
@@ -18,8 +18,19 @@ import (
 // maxKeyCheck is the size limit of the field key_check, in bytes.
 const maxKeyCheck = 64
 
-// discoveryService serves replicas that look for a cluster. It only validates the form of their
-// requests, because they aren't authenticated yet.
+// Discovery answers replicas that look for a cluster. server.Discovery describes the methods.
+type Discovery interface {
+	Introduce(ctx context.Context) (*peerv1.IntroduceResponse, error)
+	Promise(ctx context.Context, promise *peerv1.PromiseRequest) error
+	Enrol(ctx context.Context, enrol *peerv1.EnrolRequest) (*peerv1.EnrolResponse, error)
+}
+
+// NewDiscoveryService returns the service for replicas that look for a cluster. It validates the
+// form of their requests, and passes them to a Discovery.
+func NewDiscoveryService(discovery Discovery) peerv1.DiscoveryServiceServer {
+	return &discoveryService{discovery: discovery}
+}
+
 type discoveryService struct {
 	peerv1.UnimplementedDiscoveryServiceServer
 	discovery Discovery
@@ -72,34 +83,33 @@ func checkKeyCheck(check []byte) error {
 }
 
 // Introduce returns the identity of the replica at an API address.
-func (p *Peers) Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error) {
+func (c *Client) Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error) {
 	return callDiscovery(
-		ctx, p, address, peerv1.DiscoveryServiceClient.Introduce, &peerv1.IntroduceRequest{},
+		ctx, c, address, peerv1.DiscoveryServiceClient.Introduce, &peerv1.IntroduceRequest{},
 	)
 }
 
 // Promise binds a new replica to the replica that bootstraps a cluster.
-func (p *Peers) Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error {
-	_, err := callDiscovery(ctx, p, address, peerv1.DiscoveryServiceClient.Promise, promise)
+func (c *Client) Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error {
+	_, err := callDiscovery(ctx, c, address, peerv1.DiscoveryServiceClient.Promise, promise)
 	return err
 }
 
 // Enrol adds a new replica to the cluster of the replica at an address.
-func (p *Peers) Enrol(
+func (c *Client) Enrol(
 	ctx context.Context, address string, enrol *peerv1.EnrolRequest,
 ) (*peerv1.EnrolResponse, error) {
-	return callDiscovery(ctx, p, address, peerv1.DiscoveryServiceClient.Enrol, enrol)
+	return callDiscovery(ctx, c, address, peerv1.DiscoveryServiceClient.Enrol, enrol)
 }
 
 // callDiscovery calls a replica's API on a new connection. Before there is a cluster, another
 // replica may soon have the same address.
 func callDiscovery[Request, Reply any](
-	ctx context.Context, p *Peers, address string,
+	ctx context.Context, c *Client, address string,
 	call peerMethod[peerv1.DiscoveryServiceClient, Request, Reply], request Request,
 ) (reply Reply, err error) {
 	conn, err := newConn(func(ctx context.Context) (net.Conn, error) {
-		dialer := transport.ReplicaDialer{TLS: p.options.TLS, RequireTLS: p.options.RequireTLS}
-		return dialer.Dial(ctx, address)
+		return c.options.Discovery.Dial(ctx, address)
 	})
 	if err != nil {
 		return reply, fmt.Errorf("%s: %w", address, err)
@@ -113,8 +123,8 @@ func callDiscovery[Request, Reply any](
 	return reply, nil
 }
 
-// fromDiscoveryStatus is fromPeerStatus with a short text for a failed connection, because the
-// library's text is long.
+// fromDiscoveryStatus is fromPeerStatus with a short message for a failed connection, because the
+// library's message is long.
 func fromDiscoveryStatus(statusErr error) error {
 	err := fromPeerStatus(statusErr)
 	cause := apierrors.ConnectionCause(err.Error())

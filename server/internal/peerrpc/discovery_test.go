@@ -1,0 +1,42 @@
+package peerrpc
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+)
+
+// TestWrongPort calls a port with another protocol, for example the peer port.
+func TestWrongPort(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			conn.Write([]byte("\x20something else than HTTP/2"))
+			io.Copy(io.Discard, conn) // until the caller disconnects
+			conn.Close()
+		}
+	}()
+	_, err = clientWith(nil).Introduce(t.Context(), listener.Addr().String())
+	if err == nil || !strings.Contains(err.Error(), "use a --listen address") {
+		t.Errorf("%v", err)
+	}
+}
+
+// TestConnectionRefused expects the operating system's reason.
+func TestConnectionRefused(t *testing.T) {
+	address := deadAddress(t)
+	want := fmt.Sprintf("%s: connection refused by %s", address, address)
+	if _, err := clientWith(nil).Introduce(t.Context(), address); err == nil || err.Error() != want {
+		t.Errorf("%v, want %s", err, want)
+	}
+}

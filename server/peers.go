@@ -1,0 +1,154 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/internal/peerrpc"
+	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// PeerBackend answers the calls of other replicas. The connection has authenticated them.
+type PeerBackend interface {
+	// Term returns the current Raft term, read from the stable store.
+	Term(ctx context.Context) (uint64, error)
+	// Cover returns the ReadIndex if this replica leads: an index that includes every write
+	// acknowledged before the call.
+	Cover(ctx context.Context) (uint64, error)
+	// Propose returns the outcome of each command, if this replica leads.
+	Propose(ctx context.Context, commands [][]byte) (outcomes [][]byte, err error)
+	// Report returns this replica's term, log position and readiness.
+	Report(ctx context.Context) (*peerv1.ReportResponse, error)
+	// ChangeMembership changes the members of the cluster, if this replica leads.
+	ChangeMembership(ctx context.Context, change *peerv1.ChangeMembershipRequest) error
+}
+
+// PeerServerOptions configure a PeerServer. Backend is required.
+type PeerServerOptions struct {
+	Backend    PeerBackend
+	Logger     *slog.Logger          // nil disables logging
+	Registerer prometheus.Registerer // nil disables metrics
+}
+
+// PeerServer answers the calls of other replicas.
+type PeerServer struct {
+	server *peerrpc.Server
+}
+
+// NewPeerServer returns a server that doesn't listen yet, or an error if Backend is missing.
+func NewPeerServer(o PeerServerOptions) (*PeerServer, error) {
+	if o.Backend == nil {
+		return nil, errors.New("server: PeerServerOptions.Backend is missing")
+	}
+
+	server, err := peerrpc.NewServer(peerrpc.ServerOptions{
+		Backend: o.Backend, Logger: o.Logger, Registerer: o.Registerer,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &PeerServer{server}, nil
+}
+
+// Serve answers calls on a listener until Stop, and then returns nil. It closes the listener. It
+// may be called once.
+func (s *PeerServer) Serve(l net.Listener) error { return s.server.Serve(l) }
+
+// Stop refuses new calls, and returns once the running ones have ended. If the context ends first,
+// it cancels them and returns the context's error.
+func (s *PeerServer) Stop(ctx context.Context) error { return s.server.Stop(ctx) }
+
+// Peer is another replica. The type is identical to cluster.Peer, so this package needn't import
+// package cluster.
+type Peer = struct {
+	ID      string
+	Address string // host and port for calls between replicas
+}
+
+// DialPeer connects to the peer port of another replica, and verifies the replica's identity.
+type DialPeer func(ctx context.Context, id, address string) (net.Conn, error)
+
+// PeersOptions configure Peers.
+type PeersOptions struct {
+	Dial DialPeer // connects to the peer port of another replica
+	// TLS authenticates this replica and the others at their API addresses. With nil, replicas
+	// aren't authenticated there.
+	TLS PeerTLS
+	// RequireTLS refuses replicas that can't authenticate at their API address. Without it,
+	// they are called in plaintext, which replicas of versions without TLS for the API need.
+	RequireTLS bool
+}
+
+// Peers calls other replicas. It keeps one connection to each, made on first use. Errors of its
+// methods have the remote message, and errors.Is finds the sentinel of package consent in them.
+// Peers is safe for concurrent use.
+type Peers struct {
+	client *peerrpc.Client
+}
+
+// NewPeers returns Peers that connect by dial. Close it after use.
+func NewPeers(dial DialPeer) *Peers { return NewPeersWith(PeersOptions{Dial: dial}) }
+
+// NewPeersWith returns Peers. Close it after use.
+func NewPeersWith(o PeersOptions) *Peers {
+	discovery := transport.ReplicaDialer{TLS: o.TLS, RequireTLS: o.RequireTLS}
+	return &Peers{peerrpc.NewClient(peerrpc.ClientOptions{Dial: o.Dial, Discovery: discovery})}
+}
+
+// Term returns a replica's current Raft term, read from its stable store after the call.
+func (p *Peers) Term(ctx context.Context, of Peer) (uint64, error) {
+	return p.client.Term(ctx, of)
+}
+
+// Cover returns the leader's ReadIndex: an index that includes every write acknowledged before the
+// call.
+func (p *Peers) Cover(ctx context.Context, leader Peer) (uint64, error) {
+	return p.client.Cover(ctx, leader)
+}
+
+// Propose returns the outcomes of commands, from the leader. consent.ErrUnreached means that the
+// call can't have arrived. After any other error it may have.
+func (p *Peers) Propose(
+	ctx context.Context, leader Peer, commands [][]byte,
+) (outcomes [][]byte, err error) {
+	return p.client.Propose(ctx, leader, commands)
+}
+
+// Report returns a replica's term, log position and readiness.
+func (p *Peers) Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
+	return p.client.Report(ctx, of)
+}
+
+// ChangeMembership makes the leader change the members of the cluster.
+func (p *Peers) ChangeMembership(
+	ctx context.Context, leader Peer, change *peerv1.ChangeMembershipRequest,
+) error {
+	return p.client.ChangeMembership(ctx, leader, change)
+}
+
+// Introduce returns the identity of the replica at an API address.
+func (p *Peers) Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error) {
+	return p.client.Introduce(ctx, address)
+}
+
+// Promise binds a new replica to the replica that bootstraps a cluster.
+func (p *Peers) Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error {
+	return p.client.Promise(ctx, address, promise)
+}
+
+// Enrol adds a new replica to the cluster of the replica at an address.
+func (p *Peers) Enrol(
+	ctx context.Context, address string, enrol *peerv1.EnrolRequest,
+) (*peerv1.EnrolResponse, error) {
+	return p.client.Enrol(ctx, address, enrol)
+}
+
+// Keep closes the connections to all replicas that aren't in the list.
+func (p *Peers) Keep(peers []Peer) { p.client.Keep(peers) }
+
+// Close closes all connections. Running and later calls return an error.
+func (p *Peers) Close() error { return p.client.Close() }
