@@ -35,7 +35,6 @@ type sharedState struct {
 	ignored      *telemetry.IgnoredSignals
 	calls        *telemetry.Calls
 	load         *telemetry.LoadMonitor
-	watchMetrics *watchMetrics
 	pacer        *pacer.Pacer
 
 	blocks  sync.Pool // holds *block
@@ -65,7 +64,6 @@ func newSharedState(o Options) *sharedState {
 		comparisons:  new(telemetry.Comparisons),
 		ignored:      telemetry.NewIgnoredSignals(o.Logger),
 		calls:        telemetry.NewCalls(o.Logger, untimedServices(o)...),
-		watchMetrics: newWatchMetrics(),
 		pacer:        pacerOf(o.State),
 		blocks:       sync.Pool{New: func() any { return new(block) }},
 		persons:      sync.Pool{New: func() any { return new(person) }},

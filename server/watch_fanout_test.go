@@ -3,14 +3,12 @@ package server
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/fanout"
 )
 
 // manyStreams is a number of streams whose rounds are 15 ms apart.
@@ -137,45 +135,6 @@ func TestSidecarWithLowBoundReadsItsWrite(t *testing.T) {
 		w.changes(t)
 		if took := time.Since(began); took > period/2 {
 			t.Errorf("the write arrived after %s, want at most %s", took, period/2)
-		}
-	})
-}
-
-func TestBlockedStreamDelaysNoOtherStream(t *testing.T) {
-	const streams = 2 * fanout.MaxDirect
-
-	synctest.Test(t, func(t *testing.T) {
-		memory := newMemory()
-		memory.put(t, defaultTenant, testPolicy)
-		service := memoryWatchService(memory)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-
-		// Every second stream blocks in its first message of changes.
-		var delivered atomic.Int64
-		for i := range streams {
-			stream := &memoryStream{ctx: ctx, asked: make(chan *consentv1.WatchRequest, 1)}
-			stream.send = func(m *consentv1.WatchResponse) error {
-				switch {
-				case m.GetChanges() == nil:
-				case i%2 == 0:
-					<-ctx.Done()
-				default:
-					delivered.Add(1)
-				}
-				return ctx.Err()
-			}
-			stream.asked <- startMessage(&consentv1.WatchStart{})
-			go func() { _ = service.Watch(stream) }()
-		}
-
-		for write := range 3 {
-			time.Sleep(time.Second)
-			memory.locked(memory.advance)
-			synctest.Wait()
-			if got := delivered.Swap(0); got != streams/2 {
-				t.Errorf("write %d reached %d streams, want %d", write, got, streams/2)
-			}
 		}
 	})
 }

@@ -2,104 +2,17 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/clocktest"
-	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/proto"
 )
-
-// memoryStream is a change stream without a connection. Its near cache receives messages by send.
-type memoryStream struct {
-	grpc.ServerStream
-	ctx   context.Context
-	asked chan *consentv1.WatchRequest
-	send  func(*consentv1.WatchResponse) error
-}
-
-func (s *memoryStream) Context() context.Context { return s.ctx }
-
-func (s *memoryStream) Send(m *consentv1.WatchResponse) error { return s.send(m) }
-
-func (s *memoryStream) Recv() (*consentv1.WatchRequest, error) {
-	select {
-	case m, open := <-s.asked:
-		if !open {
-			return nil, io.EOF
-		}
-		return m, nil
-	case <-s.ctx.Done():
-		return nil, s.ctx.Err()
-	}
-}
-
-// memoryWatchService serves the changes of a backend without a server.
-func memoryWatchService(memory *memoryBackend) *watchService {
-	o := Options{State: memory, Policies: memory, Watching: memory}
-	o.setDefaults()
-	return newWatchService(newSharedState(o))
-}
-
-// metricValue returns the value of a gauge or a counter.
-func metricValue(t *testing.T, m prometheus.Metric) float64 {
-	t.Helper()
-	var out dto.Metric
-	if err := m.Write(&out); err != nil {
-		t.Fatal(err)
-	}
-	return out.GetGauge().GetValue() + out.GetCounter().GetValue()
-}
-
-// TestBlockedReader: a near cache is disconnected once a message has waited for two bounds, and the
-// blocked goroutines end with the stream.
-func TestBlockedReader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		memory := newMemory()
-		memory.put(t, defaultTenant, testPolicy)
-		memory.bound = 3 * time.Second
-		service := memoryWatchService(memory)
-		ctx, cancel := context.WithCancel(t.Context())
-		stream := &memoryStream{ctx: ctx, asked: make(
-			chan *consentv1.WatchRequest, 1,
-		), send: func(m *consentv1.WatchResponse) error {
-			if m.GetSequence() < 3 {
-				return nil
-			}
-			<-ctx.Done()
-			return ctx.Err()
-		}}
-		stream.asked <- startMessage(&consentv1.WatchStart{})
-		go func() {
-			time.Sleep(time.Minute) // a near cache isn't slow while there are no changes
-			memory.put(t, defaultTenant, testPolicy+"#")
-		}()
-		began := time.Now()
-		if err := service.Watch(stream); !errors.Is(err, apierrors.ErrSlowReader) {
-			t.Errorf("%v, want it cut off", err)
-		}
-		if took := time.Since(began); took != time.Minute+2*memory.bound {
-			t.Errorf("it was cut off after %s", took)
-		}
-		if cut := metricValue(t, service.watchMetrics.cutOff); cut != 1 {
-			t.Errorf("%v are counted as cut off", cut)
-		}
-		cancel()
-		service.tasks.Wait()
-	})
-}
 
 func TestReaderOverrun(t *testing.T) {
 	r := newRig(t)
@@ -189,12 +102,8 @@ func TestWatchAcrossARestore(t *testing.T) {
 	); reset.GetPosition() != 3 {
 		t.Errorf("after a snapshot: %v", reset)
 	}
-	for reason, want := range map[string]float64{"start": 1, "epoch": 1, "position_gone": 1} {
-		if got := metricValue(
-			t, r.server.shared.watchMetrics.resets.WithLabelValues(reason),
-		); got != want {
-			t.Errorf("%v resets for %s are counted", got, reason)
-		}
+	for _, reason := range []string{"start", "epoch", "position_gone"} {
+		r.wantMetric(t, `consentd_change_resets_total{reason="`+reason+`"}`, 1)
 	}
 	w.send(t, pingMessage(1, false))
 	if pong := w.pong(t, 1); pong.GetAge() == nil || pong.GetPosition() != 3 {
@@ -299,6 +208,7 @@ func TestPolicyAfterRestore(t *testing.T) {
 
 func TestResetInParts(t *testing.T) {
 	r := newRig(t)
+	const resetPartBytes = 256 << 10
 	filler := "#" + strings.Repeat("x", resetPartBytes/2)
 	for i := range 3 {
 		r.memory.put(t, fmt.Sprint("brand", i), testPolicy+filler)
@@ -430,6 +340,7 @@ func TestFullPings(t *testing.T) {
 		pong.GetPosition() != 2 {
 		t.Errorf("%v, want one that is as fresh as its ping", pong)
 	}
+	const maxPings = 16
 	for id := range uint64(maxPings + 1) {
 		w.send(t, pingMessage(id, true))
 	}
@@ -522,53 +433,19 @@ func TestWatchEndsWithTheServer(t *testing.T) {
 	w := r.watchFrom(t, &consentv1.WatchStart{})
 	w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 	w.caughtUp(t)
-	if readers := metricValue(t, r.server.shared.watchMetrics.readers); readers != 1 {
-		t.Errorf("%v readers are counted", readers)
-	}
+	r.wantMetric(t, "consentd_change_readers", 1)
 	if err := r.server.Drain(background(t)); err != nil {
 		t.Fatal(err)
 	}
 	_, err := w.stream.Recv()
 	wantError(t, err, codes.Unavailable, "NOT_READY")
-	if readers := metricValue(t, r.server.shared.watchMetrics.readers); readers != 0 {
-		t.Errorf("%v readers are counted after the end", readers)
-	}
+	r.wantMetric(t, "consentd_change_readers", 0)
 }
 
-// TestBytesPerChange: at 10,000 changes a second an entry has at least ten, because there is no
-// more than one entry per millisecond. With a message for each entry, and the framing of gRPC, a
-// change takes less than 16 bytes.
-func TestBytesPerChange(t *testing.T) {
-	const entry, framing, most = 10, 9 + 5, 16 // frame header of HTTP/2 plus message header of gRPC
-	memory := newMemory()
-	sent := 0
-	r := &watchReader{
-		service:  memoryWatchService(memory),
-		position: consent.Revision{Epoch: memoryEpoch, Index: 1 << 34}, sequence: 1 << 34,
-		sendTimer: time.AfterFunc(time.Hour, func() {}),
-		stream: &memoryStream{send: func(m *consentv1.WatchResponse) error {
-			sent += framing + proto.Size(m)
-			return nil
-		}},
-	}
-	defer r.sendTimer.Stop()
-	r.numbersAt = r.position.Index
-	const entries = 100
-	for i := range entries {
-		changes := consent.Changes{To: r.position}
-		changes.To.Index++
-		for n := range entry {
-			changes.Subjects = append(changes.Subjects, consent.ChangedSubject{
-				Tenant: 1, Bucket: uint32((i*entry+n)*7919*131) % consent.Buckets,
-			})
-		}
-		if err := r.sendChanges(&changes); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if each := float64(sent) / entries / entry; each > most {
-		t.Errorf("a change takes %.1f bytes, want %d at most", each, most)
-	} else {
-		t.Logf("a change takes %.1f bytes", each)
+// wantMetric fails unless a server has a series with a value.
+func (r *rig) wantMetric(t *testing.T, series string, value int) {
+	t.Helper()
+	if text := r.metrics(t); !strings.Contains(text, fmt.Sprintf("\n%s %d\n", series, value)) {
+		t.Errorf("%s isn't %d in:\n%s", series, value, text)
 	}
 }

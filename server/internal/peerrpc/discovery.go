@@ -90,7 +90,9 @@ func (c *Client) Introduce(ctx context.Context, address string) (*peerv1.Introdu
 }
 
 // Promise binds a new replica to the replica that bootstraps a cluster.
-func (c *Client) Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error {
+func (c *Client) Promise(
+	ctx context.Context, address string, promise *peerv1.PromiseRequest,
+) error {
 	_, err := callDiscovery(ctx, c, address, peerv1.DiscoveryServiceClient.Promise, promise)
 	return err
 }

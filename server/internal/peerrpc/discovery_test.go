@@ -36,7 +36,8 @@ func TestWrongPort(t *testing.T) {
 func TestConnectionRefused(t *testing.T) {
 	address := deadAddress(t)
 	want := fmt.Sprintf("%s: connection refused by %s", address, address)
-	if _, err := clientWith(nil).Introduce(t.Context(), address); err == nil || err.Error() != want {
+	_, err := clientWith(nil).Introduce(t.Context(), address)
+	if err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
 }

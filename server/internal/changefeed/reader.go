@@ -1,9 +1,8 @@
-package server
+package changefeed
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,138 +12,12 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/fanout"
 	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/views"
-	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
-
-// errRestoredMeanwhile ends a change stream because the state it describes was replaced.
-var errRestoredMeanwhile = fmt.Errorf("a backup was restored meanwhile: %w", consent.ErrNotReady)
-
-type watchStream = grpc.BidiStreamingServer[consentv1.WatchRequest, consentv1.WatchResponse]
-
-// watchService implements WatchService, which keeps near caches up to date.
-type watchService struct {
-	consentv1.UnimplementedWatchServiceServer
-	*sharedState
-
-	followers *fanout.Group
-	packer    fanout.Packer
-}
-
-func newWatchService(shared *sharedState) *watchService {
-	return &watchService{sharedState: shared, followers: fanout.NewGroup(shared.Watching)}
-}
-
-// Watch sends changes until the near cache disconnects or is disconnected. One goroutine sends and
-// one receives. Watch doesn't wait for them, because a client that reads nothing blocks the sender
-// for ever. gRPC ends both after Watch has returned, and Drain waits for that.
-func (s *watchService) Watch(stream watchStream) error {
-	first, err := stream.Recv()
-	if err != nil {
-		return rpcerror.IgnoreEOF(err)
-	}
-	reader, err := s.newWatchReader(stream, first.GetStart())
-	if err != nil {
-		return err
-	}
-
-	s.watchMetrics.readers.Inc()
-	defer s.watchMetrics.readers.Dec()
-
-	done := make(chan error, 2)
-	for _, run := range []func() error{reader.receiveLoop, reader.sendLoop} {
-		s.tasks.Go(func() { done <- s.tasks.Try(reader.ctx, run) })
-	}
-	select {
-	case err = <-done:
-	case <-reader.sendTimedOut:
-		err = apierrors.ErrSlowReader
-	}
-
-	if errors.Is(err, apierrors.ErrSlowReader) {
-		s.watchMetrics.cutOff.Inc()
-	}
-	return rpcerror.IgnoreEOF(err)
-}
-
-// newWatchReader validates the first message of a change stream, and returns the stream's reader.
-func (s *watchService) newWatchReader(
-	stream watchStream, start *consentv1.WatchStart,
-) (*watchReader, error) {
-	switch {
-	case start == nil:
-		return nil, rpcerror.Invalid("start", "missing: the first message must contain it")
-	case start.GetEpoch() == 0 && start.GetPosition() != 0:
-		return nil, rpcerror.Invalid("start.epoch", "missing: send the epoch of the position")
-	}
-
-	r := &watchReader{
-		service:      s,
-		stream:       stream,
-		ctx:          stream.Context(),
-		position:     consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()},
-		rules:        consent.Rules(start.GetRules()),
-		pings:        make(chan ping, maxPings),
-		sendTimedOut: make(chan struct{}, 1),
-	}
-
-	if len(start.GetTenants()) > 0 {
-		r.tenants = map[string]bool{}
-		r.tenantNumbers = map[uint32]bool{}
-	}
-	for _, name := range start.GetTenants() {
-		name, err := convert.TenantName(name)
-		if err != nil {
-			return nil, err
-		}
-		r.tenants[name] = true
-	}
-
-	// The timer runs only during send. It ends the stream, so one signal is enough.
-	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
-	r.sendTimer.Stop()
-	return r, nil
-}
-
-// Fill returns a copy of one record. The caller has normalized the id by the tenant's policy.
-func (s *watchService) Fill(
-	ctx context.Context, r *consentv1.FillRequest,
-) (*consentv1.FillResponse, error) {
-	tenant, err := convert.TenantName(r.GetTenant())
-	if err != nil {
-		return nil, err
-	}
-	subject, err := convert.CheckableSubject(r.GetSubject(), true)
-	if err != nil {
-		return nil, err
-	}
-	if r.GetEpoch() == 0 {
-		return nil, rpcerror.Invalid("epoch", "missing: send the epoch of the position")
-	}
-
-	// A check at a sidecar waits for this record, so bulk work has to give way.
-	s.pacer.NoteCheck()
-	filled, err := s.Watching.Fill(ctx, tenant, subject, consent.Revision{
-		Epoch: r.GetEpoch(), Index: r.GetPosition(),
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	return &consentv1.FillResponse{
-		Epoch:    filled.Revision.Epoch,
-		Position: filled.Revision.Index,
-		Bucket:   filled.Bucket,
-		Format:   consent.RecordFormat,
-		Record:   filled.Record.Downgrade(consent.Rules(r.GetRules())),
-	}, nil
-}
 
 const (
 	maxPings       = 16   // unanswered pings on a stream
@@ -155,14 +28,14 @@ const (
 	sendTimeoutBounds = 2
 )
 
-// watchReader is the server's side of one near cache's change stream.
+// reader is the server's side of one near cache's change stream.
 //
 // When a pong arrives, the near cache has to be at least as new as the pong claims. So the proof of
 // freshness and the head are loaded first (State.View, in that order). Then all changes up to that
 // head are sent, and then the pong. The age in a pong ends when the ping arrived, which was after
 // the near cache noted its time.
-type watchReader struct {
-	service *watchService
+type reader struct {
+	service *Service
 	stream  watchStream
 	ctx     context.Context
 	tenants map[string]bool // the tenants that the near cache follows; nil for all
@@ -197,10 +70,10 @@ type ping struct {
 }
 
 // follows reports whether the near cache follows a tenant.
-func (r *watchReader) follows(tenant string) bool { return r.tenants == nil || r.tenants[tenant] }
+func (r *reader) follows(tenant string) bool { return r.tenants == nil || r.tenants[tenant] }
 
 // receiveLoop receives pings and requests for records until the near cache disconnects.
-func (r *watchReader) receiveLoop() error {
+func (r *reader) receiveLoop() error {
 	for {
 		message, err := r.stream.Recv()
 		if err != nil {
@@ -223,13 +96,13 @@ func (r *watchReader) receiveLoop() error {
 }
 
 // queuePing passes a ping to sendLoop.
-func (r *watchReader) queuePing(request *consentv1.WatchPing) error {
+func (r *reader) queuePing(request *consentv1.WatchPing) error {
 	if r.unanswered.Add(1) > maxPings {
 		return rpcerror.Invalid("ping", "more than %d pings without an answer: wait for the pongs",
 			maxPings)
 	}
 
-	p := ping{id: request.GetId(), receivedAt: r.service.Now()}
+	p := ping{id: request.GetId(), receivedAt: r.service.now()}
 	if !request.GetFull() {
 		r.pings <- p
 		return nil
@@ -239,7 +112,7 @@ func (r *watchReader) queuePing(request *consentv1.WatchPing) error {
 	// wait for that proof.
 	r.service.tasks.Go(func() {
 		p.err = r.service.tasks.Try(r.ctx, func() error {
-			view, err := r.service.State.View(r.ctx, consent.Consistency{Full: true})
+			view, err := r.service.state.View(r.ctx, consent.Consistency{Full: true})
 			p.view = &view
 			return err
 		})
@@ -249,7 +122,7 @@ func (r *watchReader) queuePing(request *consentv1.WatchPing) error {
 }
 
 // sendLoop brings the near cache to the current position, and then sends changes and pongs.
-func (r *watchReader) sendLoop() error {
+func (r *reader) sendLoop() error {
 	r.follower = r.service.followers.Join()
 	defer r.follower.Leave()
 
@@ -278,7 +151,7 @@ func (r *watchReader) sendLoop() error {
 }
 
 // catchUp brings the near cache to the current position, and tells it so.
-func (r *watchReader) catchUp() error {
+func (r *reader) catchUp() error {
 	newest, err := r.newestState()
 	if err != nil {
 		return err
@@ -308,7 +181,7 @@ func (r *watchReader) catchUp() error {
 
 // waitForWork waits until changes are due or a ping arrives, and returns an error if the stream
 // ends first. It releases the lock meanwhile, so that sendRecords can send.
-func (r *watchReader) waitForWork() (p ping, isPing bool, err error) {
+func (r *reader) waitForWork() (p ping, isPing bool, err error) {
 	due, cancel := r.follower.Beyond(r.position.Index)
 	r.mu.Unlock()
 
@@ -327,7 +200,7 @@ func (r *watchReader) waitForWork() (p ping, isPing bool, err error) {
 }
 
 // sendUpTo sends the changes up to a revision that the local state has reached.
-func (r *watchReader) sendUpTo(to consent.Revision) error {
+func (r *reader) sendUpTo(to consent.Revision) error {
 	// If the epochs differ, a restore has ended one of them, and any newer state will do.
 	if r.position.Epoch != to.Epoch {
 		if err := r.sendNext(); err != nil {
@@ -344,17 +217,17 @@ func (r *watchReader) sendUpTo(to consent.Revision) error {
 }
 
 // sendNext sends the next batch of changes, if there are any.
-func (r *watchReader) sendNext() error {
-	changes, err := r.service.Watching.Changes(r.position, fanout.MaxBatch, r.subjectBuf)
+func (r *reader) sendNext() error {
+	changes, err := r.service.log.Changes(r.position, fanout.MaxBatch, r.subjectBuf)
 	switch {
 	case errors.Is(err, consent.ErrEpoch):
 		// A backup was restored.
 		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH)
 	case errors.Is(err, consent.ErrOverrun) && r.caughtUp:
-		// The near cache was up to date, and has fallen behind the remembered changes since.
+		// The near cache was up to date, and has fallen behind the change log since.
 		return apierrors.ErrSlowReader
 	case errors.Is(err, consent.ErrPositionGone):
-		// The near cache has come with a position before the remembered changes.
+		// The near cache has come with a position before the start of the change log.
 		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE)
 	case err != nil:
 		return err
@@ -371,18 +244,18 @@ func (r *watchReader) sendNext() error {
 }
 
 // sendPong sends a pong after all changes that it covers.
-func (r *watchReader) sendPong(p ping) error {
+func (r *reader) sendPong(p ping) error {
 	// Only a full ping comes with its view. The other pings are periodic.
 	if p.view == nil {
 		r.follower.NotePing(p.receivedAt)
 
-		view, err := r.service.State.View(r.ctx, consent.Consistency{})
+		view, err := r.service.state.View(r.ctx, consent.Consistency{})
 		p.view = &view
 		p.err = err
 	}
 
 	// Without a view, the pong has no age, and proves nothing.
-	pong := &consentv1.WatchPong{Id: p.id, Bound: durationpb.New(r.service.Watching.ClusterBound())}
+	pong := &consentv1.WatchPong{Id: p.id, Bound: durationpb.New(r.service.log.ClusterBound())}
 	if p.err == nil && p.view.Head != nil {
 		if err := r.sendProvenChanges(p.view); err != nil {
 			return err
@@ -398,12 +271,12 @@ func (r *watchReader) sendPong(p ping) error {
 // sendProvenChanges sends the changes that a view's proof of freshness covers. They have to arrive
 // before the pong. Otherwise the near cache would take its state for fresh, although it lacks
 // Anna's opt-out.
-func (r *watchReader) sendProvenChanges(view *consent.View) error {
+func (r *reader) sendProvenChanges(view *consent.View) error {
 	return r.sendUpTo(view.Revision)
 }
 
 // setProof adds the bounds, the age and the cluster's time of a view to a pong.
-func (r *watchReader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedAt time.Time) {
+func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedAt time.Time) {
 	// The bound may change, so the pong has the bound of the state that it proves.
 	if view.MaxStaleness > 0 {
 		pong.Bound = durationpb.New(view.MaxStaleness)
@@ -416,22 +289,22 @@ func (r *watchReader) setProof(pong *consentv1.WatchPong, view *consent.View, pi
 	age, _ := view.Age(pingedAt)
 	r.setAge(pong, view, max(age, 0))
 
-	times := view.Interval(r.service.Now())
+	times := view.Interval(r.service.now())
 	pong.EarliestTime = protoevent.Timestamp(times.Earliest)
 	pong.LatestTime = protoevent.Timestamp(times.Latest)
 }
 
 // setAge sets the age of the view that a pong proves.
-func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
+func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
 	// After a loss of writes, the age is in a field that only near caches read that know of such
 	// losses. For older near caches, the pong proves nothing.
-	if loss := views.LostWrites(r.service.State); loss != nil {
+	if loss := views.LostWrites(r.service.state); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
 		return
 	}
 
 	// The same holds during a migration.
-	if cause := views.Migrating(r.service.State); cause != nil {
+	if cause := views.Migrating(r.service.state); cause != nil {
 		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
 		return
 	}
@@ -443,12 +316,12 @@ func (r *watchReader) setAge(pong *consentv1.WatchPong, view *consent.View, age 
 }
 
 // sendRecords answers a request for records, after all changes up to their positions.
-func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
+func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 	if n := len(fills.GetRequests()); n > limits.MaxFills {
 		return rpcerror.Invalid("fills",
 			"%d records requested: request at most %d", n, limits.MaxFills)
 	}
-	view, err := r.service.State.View(r.ctx, consent.Consistency{})
+	view, err := r.service.state.View(r.ctx, consent.Consistency{})
 	if err != nil {
 		return err
 	}
@@ -478,7 +351,7 @@ func (r *watchReader) sendRecords(fills *consentv1.WatchFills) error {
 // fillAtOnce returns a record for the change stream. It returns an empty response if the near cache
 // has to call Fill instead. Pongs must not wait for a large record, or for a position that this
 // replica hasn't reached.
-func (r *watchReader) fillAtOnce(
+func (r *reader) fillAtOnce(
 	request *consentv1.FillRequest, reached consent.Revision,
 ) *consentv1.FillResponse {
 	hasPosition := reached.Epoch == request.GetEpoch() && reached.Index >= request.GetPosition()
@@ -496,41 +369,11 @@ func (r *watchReader) fillAtOnce(
 }
 
 // send sends the next message. If that takes too long, the stream ends.
-func (r *watchReader) send(m *consentv1.WatchResponse) error {
+func (r *reader) send(m *consentv1.WatchResponse) error {
 	r.sequence++
 	m.Sequence = r.sequence
 
-	r.sendTimer.Reset(sendTimeoutBounds * r.service.Watching.ClusterBound())
+	r.sendTimer.Reset(sendTimeoutBounds * r.service.log.ClusterBound())
 	defer r.sendTimer.Stop()
 	return r.stream.Send(m)
-}
-
-// watchMetrics are the metrics of change streams.
-type watchMetrics struct {
-	readers         prometheus.Gauge
-	changes, cutOff prometheus.Counter
-	resets          *prometheus.CounterVec
-}
-
-func newWatchMetrics() *watchMetrics {
-	return &watchMetrics{
-		readers: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "consentd_change_readers",
-			Help: "Number of sidecars and other caches connected to the change stream.",
-		}),
-		changes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "consentd_change_buckets_sent_total",
-			Help: "Total number of changed buckets sent to sidecars and other caches.",
-		}),
-		cutOff: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "consentd_change_readers_cut_off_total",
-			Help: "Total number of sidecars and other caches disconnected because they were too " +
-				"slow.",
-		}),
-		resets: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "consentd_change_resets_total",
-			Help: "Total number of sidecars and other caches told to empty themselves, by " +
-				"reason: start, position_gone or epoch.",
-		}, []string{"reason"}),
-	}
 }

@@ -1,7 +1,8 @@
-package server
+package changefeed
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -13,9 +14,12 @@ import (
 // resetPartBytes is the size of the policies from which a reset continues in another message.
 const resetPartBytes = 256 << 10
 
+// errRestoredMeanwhile ends a change stream because the state it describes was replaced.
+var errRestoredMeanwhile = fmt.Errorf("a backup was restored meanwhile: %w", consent.ErrNotReady)
+
 // newestState returns the newest position and all tenants.
-func (r *watchReader) newestState() (consent.Changes, error) {
-	newest, err := r.service.Watching.Changes(consent.Revision{}, 0, nil)
+func (r *reader) newestState() (consent.Changes, error) {
+	newest, err := r.service.log.Changes(consent.Revision{}, 0, nil)
 	if err != nil {
 		return newest, err
 	}
@@ -28,14 +32,14 @@ func (r *watchReader) newestState() (consent.Changes, error) {
 }
 
 // reset makes the near cache start again from the newest state.
-func (r *watchReader) reset(reason consentv1.WatchResetReason) error {
+func (r *reader) reset(reason consentv1.WatchResetReason) error {
 	newest, err := r.newestState()
 	if err != nil {
 		return err
 	}
 
 	label := strings.ToLower(strings.TrimPrefix(reason.String(), "WATCH_RESET_REASON_"))
-	r.service.watchMetrics.resets.WithLabelValues(label).Inc()
+	r.service.metrics.resets.WithLabelValues(label).Inc()
 
 	clear(r.tenantNumbers)
 	r.position = newest.To
@@ -43,7 +47,7 @@ func (r *watchReader) reset(reason consentv1.WatchResetReason) error {
 }
 
 // sendReset sends a reset with the policies of some tenants, in parts if they are large.
-func (r *watchReader) sendReset(
+func (r *reader) sendReset(
 	reason consentv1.WatchResetReason, tenants []*consent.Tenant,
 ) error {
 	var part []*consentv1.WatchTenant
@@ -77,7 +81,7 @@ func (r *watchReader) sendReset(
 }
 
 // filterTenants returns the tenants that the near cache follows, and stores their numbers.
-func (r *watchReader) filterTenants(changes *consent.Changes) []*consent.Tenant {
+func (r *reader) filterTenants(changes *consent.Changes) []*consent.Tenant {
 	r.numbersAt = changes.To.Index
 	if r.tenants == nil {
 		return changes.Tenants
@@ -93,7 +97,7 @@ func (r *watchReader) filterTenants(changes *consent.Changes) []*consent.Tenant 
 }
 
 // sendChanges sends a batch of changes, even an empty one: the near cache needs the position.
-func (r *watchReader) sendChanges(changes *consent.Changes) error {
+func (r *reader) sendChanges(changes *consent.Changes) error {
 	// The near cache may come from a replica that was ahead of this one. It may then follow tenants
 	// that didn't exist here when the stream began, so their numbers are looked up now.
 	if r.numbersAt < r.position.Index {
@@ -126,7 +130,7 @@ func (r *watchReader) sendChanges(changes *consent.Changes) error {
 
 // packSubjects returns the buckets of the changed subjects that the near cache follows, in the
 // encoding of WatchChanges. Other streams may share the result.
-func (r *watchReader) packSubjects(subjects []consent.ChangedSubject) []byte {
+func (r *reader) packSubjects(subjects []consent.ChangedSubject) []byte {
 	r.bucketBuf = r.bucketBuf[:0]
 	for _, subject := range subjects {
 		if r.tenants == nil || r.tenantNumbers[subject.Tenant] {
@@ -135,7 +139,7 @@ func (r *watchReader) packSubjects(subjects []consent.ChangedSubject) []byte {
 	}
 
 	packed := r.service.packer.Pack(r.bucketBuf)
-	r.service.watchMetrics.changes.Add(float64(packed.Count))
+	r.service.metrics.changes.Add(float64(packed.Count))
 
 	// The memory is reused, unless a huge entry has enlarged it.
 	if cap(r.bucketBuf) > fanout.MaxBatch {
@@ -146,7 +150,7 @@ func (r *watchReader) packSubjects(subjects []consent.ChangedSubject) []byte {
 
 // tenantMessage returns the data of a tenant that decisions need. Without a policy in the message,
 // the near cache answers nothing for the tenant.
-func (r *watchReader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, error) {
+func (r *reader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, error) {
 	message := &consentv1.WatchTenant{Name: tenant.Name, Number: tenant.Number}
 	if tenant.Policy == nil {
 		return message, nil
@@ -198,8 +202,8 @@ func (r *watchReader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTen
 
 // policyAtPosition returns the version of the policy that a tenant has at the stream's position,
 // never a newer version.
-func (r *watchReader) policyAtPosition(tenant *consent.Tenant) (consent.PolicyVersion, error) {
-	policy, err := r.service.Policies.Policy(r.ctx, tenant.Name, tenant.Policy.Version)
+func (r *reader) policyAtPosition(tenant *consent.Tenant) (consent.PolicyVersion, error) {
+	policy, err := r.service.policies.Policy(r.ctx, tenant.Name, tenant.Policy.Version)
 	switch {
 	case errors.Is(err, consent.ErrUnknownTenant), errors.Is(err, consent.ErrUnknownVersion):
 		// A version exists as long as its epoch.

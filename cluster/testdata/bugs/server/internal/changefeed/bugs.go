@@ -1,8 +1,8 @@
-package server
+package changefeed
 
 import "github.com/consentd/consentd/consent"
 
-func (r *watchReader) waitForWork() (p ping, isPing bool, err error) {
+func (r *reader) waitForWork() (p ping, isPing bool, err error) {
 	p, isPing, err = r.soundWaitForWork()
 	if deliberate("pong before its changes") && !isPing {
 		deliberatePause() // so that pings arrive while changes wait
@@ -10,7 +10,7 @@ func (r *watchReader) waitForWork() (p ping, isPing bool, err error) {
 	return p, isPing, err
 }
 
-func (r *watchReader) sendProvenChanges(view *consent.View) error {
+func (r *reader) sendProvenChanges(view *consent.View) error {
 	if deliberate("pong before its changes") {
 		return nil
 	}

@@ -1,0 +1,230 @@
+// Package changefeed serves WatchService, by which sidecars and other near caches follow a replica.
+//
+// A stream has the changed buckets and tenants after a position, which is an index of the Raft log.
+// So a near cache can resume on any replica. If the replica no longer has that position, or a
+// backup was restored, the stream has a reset. The stream also returns records, for a third of the
+// CPU time of a Fill each.
+//
+// A near cache proves its freshness by pings. The pong has the age of the replica's state, and
+// follows all changes that this age covers. While checks pause, after a loss of writes or during a
+// migration, the age is in another field. A sidecar that reads that field stays ready and forwards
+// opt-outs, but answers no check. Trade-off: an older sidecar isn't ready then.
+//
+// Each stream reads the change log itself, so a slow stream delays no other stream. A near cache
+// that accepts no message for two staleness bounds, or falls behind the change log, is disconnected
+// with SLOW_READER. Package fanout decides when the streams are woken.
+package changefeed
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/pacer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/fanout"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/tasks"
+	"github.com/consentd/consentd/server/internal/views"
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+)
+
+// Log is a replica's change log, with its records. server.Watching describes the methods.
+type Log interface {
+	fanout.Log
+	Fill(
+		ctx context.Context, tenant, subject string, atLeast consent.Revision,
+	) (consent.FillResult, error)
+}
+
+// Policies has all versions of the tenants' policies. server.Policies describes the method.
+type Policies interface {
+	Policy(ctx context.Context, tenant string, version int64) (consent.PolicyVersion, error)
+}
+
+// Options configure a Service. All fields are required.
+type Options struct {
+	Log      Log
+	Policies Policies
+	State    views.State // proves the freshness of pongs
+	Tasks    *tasks.Group
+	Pacer    *pacer.Pacer
+	Now      func() time.Time
+}
+
+// Service implements WatchService, which keeps near caches up to date.
+type Service struct {
+	consentv1.UnimplementedWatchServiceServer
+
+	log      Log
+	policies Policies
+	state    views.State
+	tasks    *tasks.Group
+	pacer    *pacer.Pacer
+	now      func() time.Time
+
+	followers *fanout.Group
+	packer    fanout.Packer
+	metrics   *metrics
+}
+
+// New returns a service without streams.
+func New(o Options) *Service {
+	return &Service{
+		log:       o.Log,
+		policies:  o.Policies,
+		state:     o.State,
+		tasks:     o.Tasks,
+		pacer:     o.Pacer,
+		now:       o.Now,
+		followers: fanout.NewGroup(o.Log),
+		metrics:   newMetrics(),
+	}
+}
+
+// Collectors returns the metrics of the change streams.
+func (s *Service) Collectors() []prometheus.Collector {
+	m := s.metrics
+	return []prometheus.Collector{m.readers, m.changes, m.cutOff, m.resets}
+}
+
+type watchStream = grpc.BidiStreamingServer[consentv1.WatchRequest, consentv1.WatchResponse]
+
+// Watch sends changes until the near cache disconnects or is disconnected. One goroutine sends and
+// one receives. Watch doesn't wait for them, because a client that reads nothing blocks the sender
+// forever. gRPC ends both after Watch has returned, and Drain waits for that.
+func (s *Service) Watch(stream watchStream) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return rpcerror.IgnoreEOF(err)
+	}
+	r, err := s.newReader(stream, first.GetStart())
+	if err != nil {
+		return err
+	}
+
+	s.metrics.readers.Inc()
+	defer s.metrics.readers.Dec()
+
+	done := make(chan error, 2)
+	for _, run := range []func() error{r.receiveLoop, r.sendLoop} {
+		s.tasks.Go(func() { done <- s.tasks.Try(r.ctx, run) })
+	}
+	select {
+	case err = <-done:
+	case <-r.sendTimedOut:
+		err = apierrors.ErrSlowReader
+	}
+
+	if errors.Is(err, apierrors.ErrSlowReader) {
+		s.metrics.cutOff.Inc()
+	}
+	return rpcerror.IgnoreEOF(err)
+}
+
+// newReader validates the first message of a change stream, and returns the stream's reader.
+func (s *Service) newReader(
+	stream watchStream, start *consentv1.WatchStart,
+) (*reader, error) {
+	switch {
+	case start == nil:
+		return nil, rpcerror.Invalid("start", "missing: the first message must contain it")
+	case start.GetEpoch() == 0 && start.GetPosition() != 0:
+		return nil, rpcerror.Invalid("start.epoch", "missing: send the epoch of the position")
+	}
+
+	r := &reader{
+		service:      s,
+		stream:       stream,
+		ctx:          stream.Context(),
+		position:     consent.Revision{Epoch: start.GetEpoch(), Index: start.GetPosition()},
+		rules:        consent.Rules(start.GetRules()),
+		pings:        make(chan ping, maxPings),
+		sendTimedOut: make(chan struct{}, 1),
+	}
+
+	if len(start.GetTenants()) > 0 {
+		r.tenants = map[string]bool{}
+		r.tenantNumbers = map[uint32]bool{}
+	}
+	for _, name := range start.GetTenants() {
+		name, err := convert.TenantName(name)
+		if err != nil {
+			return nil, err
+		}
+		r.tenants[name] = true
+	}
+
+	// The timer runs only during send. It ends the stream, so one signal is enough.
+	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
+	r.sendTimer.Stop()
+	return r, nil
+}
+
+// Fill returns a copy of one record. The caller has normalized the id by the tenant's policy.
+func (s *Service) Fill(
+	ctx context.Context, r *consentv1.FillRequest,
+) (*consentv1.FillResponse, error) {
+	tenant, err := convert.TenantName(r.GetTenant())
+	if err != nil {
+		return nil, err
+	}
+	subject, err := convert.CheckableSubject(r.GetSubject(), true)
+	if err != nil {
+		return nil, err
+	}
+	if r.GetEpoch() == 0 {
+		return nil, rpcerror.Invalid("epoch", "missing: send the epoch of the position")
+	}
+
+	// A check at a sidecar waits for this record, so bulk work gets lower priority.
+	s.pacer.NoteCheck()
+	filled, err := s.log.Fill(ctx, tenant, subject, consent.Revision{
+		Epoch: r.GetEpoch(), Index: r.GetPosition(),
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return &consentv1.FillResponse{
+		Epoch:    filled.Revision.Epoch,
+		Position: filled.Revision.Index,
+		Bucket:   filled.Bucket,
+		Format:   consent.RecordFormat,
+		Record:   filled.Record.Downgrade(consent.Rules(r.GetRules())),
+	}, nil
+}
+
+// metrics are the metrics of change streams.
+type metrics struct {
+	readers         prometheus.Gauge
+	changes, cutOff prometheus.Counter
+	resets          *prometheus.CounterVec
+}
+
+func newMetrics() *metrics {
+	return &metrics{
+		readers: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "consentd_change_readers",
+			Help: "Number of sidecars and other caches connected to the change stream.",
+		}),
+		changes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "consentd_change_buckets_sent_total",
+			Help: "Total number of changed buckets sent to sidecars and other caches.",
+		}),
+		cutOff: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "consentd_change_readers_cut_off_total",
+			Help: "Total number of sidecars and other caches disconnected because they were too " +
+				"slow.",
+		}),
+		resets: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "consentd_change_resets_total",
+			Help: "Total number of sidecars and other caches told to empty themselves, by " +
+				"reason: start, position_gone or epoch.",
+		}, []string{"reason"}),
+	}
+}
