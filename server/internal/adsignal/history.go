@@ -1,9 +1,7 @@
-package server
+package adsignal
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -12,10 +10,10 @@ import (
 	"github.com/consentd/consentd/internal/signals"
 )
 
-// signalHistory is what RecordSignal knows of a person. A record doesn't say where an opt-out came
-// from, so it reads the events. All lists begin with the oldest, and may lack the events that a
-// signalFilter leaves out.
-type signalHistory struct {
+// History has the recorded events of a person. The record isn't enough, because it doesn't say
+// where an opt-out came from. All lists begin with the oldest, and may lack the events that a
+// filter leaves out.
+type History struct {
 	// all has the events of the id, including retracted and erased events.
 	all []consent.Event
 	// own has the events of the id that apply.
@@ -33,48 +31,29 @@ type signalHistory struct {
 	elsewhere map[consent.Time][]consent.Record
 }
 
-// personEvents is a Records that reads some events of all ids of a person at once. A replica's node
-// is one: see cluster.Node.PersonEvents.
-type personEvents interface {
-	PersonEvents(
-		ctx context.Context, t *consent.Tenant, subject string,
-		newFilter func() func(*consent.Event) bool,
-	) (consent.PersonEvents, error)
-}
-
-// readSignalHistory reads the events of a subject and of its linked ids, as far as a statement
-// needs them.
-func (s *recordService) readSignalHistory(
-	ctx context.Context, t *consent.Tenant, subject string, sent *statement,
-) (*signalHistory, error) {
-	var (
-		person consent.PersonEvents
-		err    error
-	)
-	if records, canFilter := s.Records.(personEvents); canFilter {
-		person, err = records.PersonEvents(ctx, t, subject, sent.newSignalFilter)
-	} else {
-		person, err = s.readAllEvents(ctx, t, subject)
-	}
-	if err != nil {
-		return nil, err
-	}
-
+// NewHistory returns the history that a statement's events depend on. The person's events may be
+// all of them, or those that the statement's filter has selected.
+func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents) *History {
 	own := person.IDs[0]
-	h := &signalHistory{tenant: t, own: applyingEvents(own), lacksLinked: person.LacksLinked}
+	h := &History{tenant: t, own: applyingEvents(own), lacksLinked: person.LacksLinked}
 	for i := range own {
 		h.all = append(h.all, own[i].ToFold())
 	}
 	for _, events := range person.IDs[1:] {
 		h.linked = append(h.linked, applyingEvents(events))
 	}
+
 	h.setRenewalTimes(sent, person.Overrides)
-	return h, nil
+	return h
 }
 
-// setRenewalTimes finds the last events that a repeated opt-out has to follow. All permissions of
+// Contains reports whether an equal event is recorded under the id, even if it was retracted or
+// erased.
+func (h *History) Contains(e *consent.Event) bool { return contains(h.all, e) }
+
+// setRenewalTimes finds the last events that a replayed opt-out has to follow. All permissions of
 // the statement get the same time, so that a concurrent consent doesn't override only some of them.
-func (h *signalHistory) setRenewalTimes(sent *statement, overrides consent.Overrides) {
+func (h *History) setRenewalTimes(sent *Statement, overrides consent.Overrides) {
 	refusals := h.lastReassignment()
 	objections := refusals
 	for _, answer := range sent.answers {
@@ -89,9 +68,10 @@ func (h *signalHistory) setRenewalTimes(sent *statement, overrides consent.Overr
 	h.renewRefusalsBefore, h.renewObjectionsBefore = refusals, objections
 }
 
-// lastReassignment returns the time of the latest event that may pass the id to another person, or
-// zero. An invalidation and an unlink do that together, and take earlier opt-outs off the record.
-func (h *signalHistory) lastReassignment() consent.Time {
+// lastReassignment returns the time of the latest event that may reassign the id to another person,
+// or zero. An invalidation and an unlink do that together, and take earlier opt-outs off the
+// record.
+func (h *History) lastReassignment() consent.Time {
 	var invalidatedAt, unlinkedAt consent.Time
 	for i := range h.own {
 		switch e := &h.own[i]; e.Kind {
@@ -108,54 +88,9 @@ func (h *signalHistory) lastReassignment() consent.Time {
 	return max(invalidatedAt, unlinkedAt)
 }
 
-// unknownOverrides is the consent.Overrides of a Records without watermarks. Every opt-out may have
-// been overridden.
-type unknownOverrides struct{}
-
-func (unknownOverrides) Last(*consent.Tenant, consent.EventKind, *consent.Permission) consent.Time {
-	return consent.MaxTime
-}
-
-// readAllEvents is PersonEvents without a filter, for any other Records.
-func (s *recordService) readAllEvents(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (consent.PersonEvents, error) {
-	all := consent.PersonEvents{IDs: [][]consent.RecordedEvent{nil}, Overrides: unknownOverrides{}}
-	page := consent.HistoryPage{IncludeRetained: true}
-	err := s.eachEvent(ctx, t, subject, page, func(e *consent.RecordedEvent) {
-		all.IDs[0] = append(all.IDs[0], *e)
-	})
-	if err != nil {
-		return all, err
-	}
-
-	record, err := s.State.Record(ctx, t, subject, new(consent.Buffer))
-	if err != nil {
-		return all, err
-	}
-	records, readsLinks := s.Records.(PastRecords)
-	if !record.HasLinks() || !readsLinks {
-		all.LacksLinked = record.HasLinks()
-		return all, nil
-	}
-
-	person, err := records.PastRecord(ctx, t, subject, consent.MaxTime)
-	if errors.Is(err, consent.ErrLongHistory) {
-		all.LacksLinked = true
-		return all, nil
-	}
-	if err != nil {
-		return all, err
-	}
-	for _, id := range person.Then.IDs[1:] { // the first id is the subject
-		all.IDs = append(all.IDs, id.Events)
-	}
-	return all, nil
-}
-
-// signalFilter chooses the events of one id that the choice of a statement's events depends on. A
+// filter chooses the events of one id that the choice of a statement's events depends on. A
 // regular visitor has thousands of answers, and only the latest of each kind matters.
-type signalFilter struct {
+type filter struct {
 	reference string // of the statement's TC string
 	isSeen    map[answerKind]bool
 }
@@ -168,13 +103,14 @@ type answerKind struct {
 	permission                         string
 }
 
-// newSignalFilter returns a filter that gets an id's events from the newest to the oldest.
-func (s *statement) newSignalFilter() func(*consent.Event) bool {
-	f := signalFilter{reference: s.tcString.Reference, isSeen: map[answerKind]bool{}}
+// NewFilter returns a filter for the events that the statement depends on. It has to get one id's
+// events from the newest to the oldest.
+func (s *Statement) NewFilter() func(*consent.Event) bool {
+	f := filter{reference: s.tcString.Reference, isSeen: map[answerKind]bool{}}
 	return f.wants
 }
 
-func (f *signalFilter) wants(e *consent.Event) bool {
+func (f *filter) wants(e *consent.Event) bool {
 	isSignal := isFromString(e) || isSignalObjection(e)
 	isAnswer := e.Kind == consent.Granted || (isSignal && len(e.Scope.Permissions) > 0)
 	switch {
@@ -198,7 +134,7 @@ func (f *signalFilter) wants(e *consent.Event) bool {
 }
 
 // isFirstSeen reports whether the filter meets a kind for the first time, and remembers it.
-func (f *signalFilter) isFirstSeen(kind answerKind) bool {
+func (f *filter) isFirstSeen(kind answerKind) bool {
 	wasSeen := f.isSeen[kind]
 	f.isSeen[kind] = true
 	return !wasSeen
@@ -224,7 +160,7 @@ func applyingEvents(recorded []consent.RecordedEvent) []consent.Event {
 }
 
 // ids returns the events that apply of each id of the person.
-func (h *signalHistory) ids() [][]consent.Event {
+func (h *History) ids() [][]consent.Event {
 	return append([][]consent.Event{h.own}, h.linked...)
 }
 
@@ -235,13 +171,14 @@ func contains(events []consent.Event, e *consent.Event) bool {
 	})
 }
 
-// isTakenBack reports whether an event was recorded under the id, and then retracted or erased.
-func (h *signalHistory) isTakenBack(e *consent.Event) bool {
+// isRetractedOrErased reports whether an event was recorded under the id, and then retracted or
+// erased.
+func (h *History) isRetractedOrErased(e *consent.Event) bool {
 	return contains(h.all, e) && !contains(h.own, e)
 }
 
 // anyID reports whether an event that applies matches, under any id of the person.
-func (h *signalHistory) anyID(matches func(consent.Event) bool) bool {
+func (h *History) anyID(matches func(consent.Event) bool) bool {
 	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
 		return slices.ContainsFunc(events, matches)
 	})
@@ -289,10 +226,10 @@ func mayOverride(e *consent.Event) bool {
 	}
 }
 
-// lastWord returns the latest opt-out of a permission under the id that matches, or nil if there is
-// none, or if an event may have overridden the opt-out that it renews. That event may be about
-// another id of the person, or another permission, because an opt-out also applies to these.
-func (h *signalHistory) lastWord(
+// currentOptOut returns the latest opt-out of a permission under the id that matches, or nil if
+// there is none, or if an event may have overridden the opt-out that it renews. That event may be
+// about another id of the person, or another permission, because an opt-out also applies to these.
+func (h *History) currentOptOut(
 	p *consent.Permission, matches func(*consent.Event) bool,
 ) *consent.Event {
 	optOut := latest(h.own, p, matches)
@@ -314,7 +251,7 @@ func (h *signalHistory) lastWord(
 }
 
 // stringRefusal returns the latest refusal of a permission by a TC string under any id, or nil.
-func (h *signalHistory) stringRefusal(p *consent.Permission) (last *consent.Event) {
+func (h *History) stringRefusal(p *consent.Permission) (last *consent.Event) {
 	for _, events := range h.ids() {
 		refusal := latest(events, p, isStringRefusal)
 		if refusal == nil {
@@ -328,33 +265,33 @@ func (h *signalHistory) stringRefusal(p *consent.Permission) (last *consent.Even
 }
 
 // hasSignalObjection reports whether Global Privacy Control or "do not sell" is recorded for a
-// permission under any id, and hasn't been lifted.
-func (h *signalHistory) hasSignalObjection(p *consent.Permission) bool {
+// permission under any id, and hasn't been revoked.
+func (h *History) hasSignalObjection(p *consent.Permission) bool {
 	if h.lacksLinked {
 		return p.HonoursGPC // it may be among the events that weren't read
 	}
 
-	liftsAll := func(e *consent.Event) bool {
+	revokesAll := func(e *consent.Event) bool {
 		return e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionUnclear
 	}
-	liftedHere := latest(h.own, p, liftsAll)
+	revokedHere := latest(h.own, p, revokesAll)
 
-	// An objection under any id is lifted by a later event under that id, or under the subject's.
+	// An objection under any id is revoked by a later event under that id, or under the subject's.
 	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
 		objection := latest(events, p, isSignalObjection)
 		if objection == nil {
 			return false
 		}
 
-		lifts := func(lift *consent.Event) bool {
-			return lift != nil && lift.OccurredAt > objection.OccurredAt
+		revokes := func(e *consent.Event) bool {
+			return e != nil && e.OccurredAt > objection.OccurredAt
 		}
-		return !lifts(liftedHere) && !lifts(latest(events, p, liftsAll))
+		return !revokes(revokedHere) && !revokes(latest(events, p, revokesAll))
 	})
 }
 
 // lastErasure returns the time of the latest erasure under any id, or zero.
-func (h *signalHistory) lastErasure() (at consent.Time) {
+func (h *History) lastErasure() (at consent.Time) {
 	for _, events := range h.ids() {
 		for i := range events {
 			if events[i].Kind == consent.Erased {
@@ -367,7 +304,7 @@ func (h *signalHistory) lastErasure() (at consent.Time) {
 
 // hasOptOutFromElsewhere reports whether any id has an opt-out of a permission that no TC string
 // made, and that a string in a request wouldn't override. It ignores the erasures until a time.
-func (h *signalHistory) hasOptOutFromElsewhere(p *consent.Permission, erasedAt consent.Time) bool {
+func (h *History) hasOptOutFromElsewhere(p *consent.Permission, erasedAt consent.Time) bool {
 	bars := func(r consent.Record) bool { return r.BarsConsentStrings(p) }
 
 	// Unread events may have such an opt-out.
@@ -375,7 +312,7 @@ func (h *signalHistory) hasOptOutFromElsewhere(p *consent.Permission, erasedAt c
 }
 
 // foldElsewhere returns the records of the field elsewhere for a time.
-func (h *signalHistory) foldElsewhere(erasedAt consent.Time) []consent.Record {
+func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
 	if records, found := h.elsewhere[erasedAt]; found {
 		return records
 	}
@@ -384,9 +321,9 @@ func (h *signalHistory) foldElsewhere(erasedAt consent.Time) []consent.Record {
 	fold := consent.FoldContext{Tenant: h.tenant.Number, Names: h.tenant.Names}
 	for _, events := range h.ids() {
 		kept := slices.DeleteFunc(slices.Clone(events), func(e consent.Event) bool {
-			blocksOrLifts := e.CoversPurpose()
+			blocksOrRevokes := e.CoversPurpose()
 			isIgnored := e.Kind == consent.Erased && e.OccurredAt <= erasedAt
-			return !blocksOrLifts || isFromString(&e) || isIgnored
+			return !blocksOrRevokes || isFromString(&e) || isIgnored
 		})
 		records = append(records, consent.FoldHistory(kept, fold))
 	}

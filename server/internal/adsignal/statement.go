@@ -1,4 +1,26 @@
-package server
+// Package adsignal turns the privacy signals of online advertising into events: TC strings, GPP
+// strings, and Global Privacy Control. It has the rules of RecordSignal, and does no I/O.
+//
+// [Read] returns the [Statement] in a request. The caller loads the person's events, and makes a
+// [History] of them. [Statement.Events] then returns the events to write.
+//
+// Pages send the same signals with every view, tabs stay open for days, and a TC string has a date
+// without a time. So the choice of events follows four rules:
+//
+//   - The last opt-out decides. A replayed opt-out gets a new time if any id has an event since
+//     that may override it, because that may be the same person under an id that only a check
+//     names.
+//   - A consent is recorded once for each string. A replay is never newer than the original.
+//   - A string of a later day may allow what a string refused or an erasure ended. Its event gets
+//     the earliest time at which that is possible. So every later opt-out overrides the event, even
+//     an opt-out that is reported late.
+//   - No string overrides Global Privacy Control or "do not sell".
+//
+// An event that equals a recorded event changes nothing, and isn't added to the history.
+//
+// The history lacks opt-outs that arrive later, and the opt-outs of ids that only a check names. So
+// the events also show consent.Decide that they come from a string.
+package adsignal
 
 import (
 	"cmp"
@@ -19,8 +41,8 @@ import (
 // dayLength is also the time after the date of a TC string within which the person answered.
 const dayLength = consent.Time(24 * time.Hour / time.Millisecond)
 
-// statement is what a person said in one call of RecordSignal.
-type statement struct {
+// Statement is what a person said in one call of RecordSignal.
+type Statement struct {
 	answers []permissionAnswer // in the order of the policy
 	ignored wire.SignalSet
 	now     consent.Time
@@ -52,18 +74,18 @@ const (
 	acceptsInterest // the person was told of a legitimate interest, and didn't object
 )
 
-// readStatement returns what the signals of a request say about the permissions of a policy, which
+// Read returns what the signals of a request say about the permissions of a policy, which
 // may be nil.
 //
-// No fault of one signal keeps an opt-out in another from being recorded. So a fault is an error
+// An invalid signal never keeps an opt-out in another signal from being recorded. So it is an error
 // only if there is nothing else to record.
-func readStatement(
+func Read(
 	r *consentv1.RecordSignalRequest, policy *consent.Policy, now consent.Time,
-) (*statement, error) {
+) (*Statement, error) {
 	sent := cmp.Or(wire.SignalsOf(r.GetSignals()), new(wire.Signals))
 	policy = cmp.Or(policy, new(consent.Policy))
 
-	s := &statement{now: now, answers: make([]permissionAnswer, len(policy.Permissions))}
+	s := &Statement{now: now, answers: make([]permissionAnswer, len(policy.Permissions))}
 	for i := range s.answers {
 		s.answers[i].permission = &policy.Permissions[i]
 	}
@@ -71,14 +93,14 @@ func readStatement(
 		s.occurredAt = min(protoevent.Time(r.GetOccurredAt()), now)
 	}
 
-	hasString, stringFault := s.readTCString(r, sent, policy)
-	hasOptOuts, optOutFault := s.readOptOuts(sent, policy)
+	hasString, stringProblem := s.readTCString(r, sent, policy)
+	hasOptOuts, optOutProblem := s.readOptOuts(sent, policy)
 
 	s.answers = slices.DeleteFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == answersNothing && !a.objects
 	})
 
-	// Accepting a legitimate interest writes an event only if there is a refusal to lift.
+	// Accepting a legitimate interest writes an event only if there is a refusal to revoke.
 	makesEvent := func(a permissionAnswer) bool {
 		return a.inString != acceptsInterest || a.objects
 	}
@@ -86,21 +108,24 @@ func readStatement(
 	case slices.ContainsFunc(s.answers, makesEvent):
 		return s, nil
 	case s.hasWithheld:
-		return nil, optOutFault
-	case hasString && stringFault == nil:
+		return nil, optOutProblem
+	case hasString && stringProblem == nil:
 		return s, nil // the string is fine, and has neither a consent nor a refusal
-	case !hasString && hasOptOuts && optOutFault == nil:
+	case !hasString && hasOptOuts && optOutProblem == nil:
 		return s, nil // the other signals are fine, and have no opt-out
 	default:
-		return nil, cmp.Or(stringFault, optOutFault, errNoSignal(sent))
+		return nil, cmp.Or(stringProblem, optOutProblem, errNoSignal(sent))
 	}
 }
 
+// Ignored returns the signals of the request that the statement has ignored.
+func (s *Statement) Ignored() wire.SignalSet { return s.ignored }
+
 // readTCString reads the answers of the request's TC string. It reports whether there is a string,
 // and why some or all of its answers can't be recorded.
-func (s *statement) readTCString(
+func (s *Statement) readTCString(
 	r *consentv1.RecordSignalRequest, sent *wire.Signals, policy *consent.Policy,
-) (isSent bool, fault error) {
+) (isSent bool, problem error) {
 	field := wire.SignalTCString
 	if sent.TCString == "" {
 		field = wire.SignalGPP
@@ -129,7 +154,7 @@ func (s *statement) readTCString(
 	for i := range s.answers {
 		answer, why := stringAnswerTo(&decoded, policy, s.answers[i].permission, s.now.Std())
 		if why != "" {
-			fault = errProvesNothing(field, why)
+			problem = errProvesNothing(field, why)
 		}
 
 		// A refusal is recorded even if the caller's time doesn't fit the string.
@@ -141,21 +166,21 @@ func (s *statement) readTCString(
 
 	usesTCF := func(p consent.Permission) bool { return p.TCF != 0 }
 	if !slices.ContainsFunc(policy.Permissions, usesTCF) {
-		fault = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: "+
+		problem = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: "+
 			"add tcf with your vendor id, and tcf with the TCF purposes to each purpose")
 	} else {
-		fault = cmp.Or(wrongTime, fault)
+		problem = cmp.Or(wrongTime, problem)
 	}
-	if fault != nil && !isAnswered {
+	if problem != nil && !isAnswered {
 		s.ignored |= field
 	}
-	return true, fault
+	return true, problem
 }
 
 // stringAnswerTo returns the answer of a TC string to a permission, or why the string proves none.
 func stringAnswerTo(
 	decoded *signals.Answers, policy *consent.Policy, p *consent.Permission, now time.Time,
-) (answer stringAnswer, fault string) {
+) (answer stringAnswer, problem string) {
 	if p.TCF == 0 && !p.NeedsDeviceConsent() {
 		return answersNothing, ""
 	}
@@ -175,8 +200,8 @@ func stringAnswerTo(
 }
 
 // checkTime returns an error if the time of the answer doesn't fit the string's. A string may be
-// sent again at any time later, which must not renew the consent.
-func (s *statement) checkTime(r *consentv1.RecordSignalRequest) error {
+// replayed at any later time, which must not renew the consent.
+func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
 	if r.GetOccurredAt() == nil {
 		return nil
 	}
@@ -196,9 +221,9 @@ func (s *statement) checkTime(r *consentv1.RecordSignalRequest) error {
 
 // readOptOuts reads Global Privacy Control and the sections for the US. It reports whether the
 // request has any of them, and why they can't be recorded.
-func (s *statement) readOptOuts(
+func (s *Statement) readOptOuts(
 	sent *wire.Signals, policy *consent.Policy,
-) (isSent bool, fault error) {
+) (isSent bool, problem error) {
 	decoded := signals.Decode(sent)
 	hasSection, unreadable := decoded.USSection()
 
@@ -233,9 +258,9 @@ func (s *statement) readOptOuts(
 	return true, nil
 }
 
-// withholdConsents drops the answers of the TC string that "do not sell" would take back. A section
+// withholdConsents drops the answers of the TC string that "do not sell" would override. A section
 // that can't be read may say just that, and a check with the same signals denies.
-func (s *statement) withholdConsents() {
+func (s *Statement) withholdConsents() {
 	for i := range s.answers {
 		answer := &s.answers[i]
 		allows := answer.inString == consents || answer.inString == acceptsInterest

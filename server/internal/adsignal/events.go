@@ -1,4 +1,4 @@
-package server
+package adsignal
 
 import (
 	"cmp"
@@ -7,37 +7,22 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/signals"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/limits"
 )
 
-// This file chooses the events for a statement. Pages send the same signals with every view, tabs
-// stay open for days, and a TC string has a date without a time. So the choice follows four rules:
-//
-//   - The last opt-out decides. A repeated one gets a new time if any id has an event since that
-//     may override it, because that may be the same person under an id that only a check names.
-//   - A consent is recorded once for each string. A copy is never newer than the original.
-//   - What a string refused or an erasure ended, a string of a later day may allow. It gets the
-//     earliest time at which that is possible, so that every later opt-out is stronger, also one
-//     that is reported late.
-//   - No string overrides Global Privacy Control or "do not sell".
-//
-// An event that equals a recorded event changes nothing, and isn't added to the history.
-//
-// The history lacks opt-outs that arrive later, and the opt-outs of ids that only a check names. So
-// the events also show Decide what they are: see consent/decide_recorded_string.go.
-
-// chooseEvents returns the events that record the statement, each about one permission.
-func (s *statement) chooseEvents(h *signalHistory) (events []consent.Event) {
+// Events returns the events that record the statement, each about one permission.
+func (s *Statement) Events(h *History) (events []consent.Event) {
 	for _, answer := range s.answers {
 		p := answer.permission
 
 		switch {
 		case answer.inString == refuses:
 			events = append(events, s.refusal(p, h))
-		case answer.objects: // the same request takes back what its string allows
+		case answer.objects: // the same request overrides what its string allows
 		case answer.inString != answersNothing:
-			if lift, isLifted := s.lift(p, h); isLifted {
-				events = append(events, lift)
+			if revocation, isRevoked := s.revocation(p, h); isRevoked {
+				events = append(events, revocation)
 			}
 			if answer.inString == consents {
 				events = append(events, s.consent(p, h))
@@ -53,7 +38,7 @@ func (s *statement) chooseEvents(h *signalHistory) (events []consent.Event) {
 }
 
 // stringEvent returns an event about a permission, with the string as its evidence.
-func (s *statement) stringEvent(kind consent.EventKind, p *consent.Permission) consent.Event {
+func (s *Statement) stringEvent(kind consent.EventKind, p *consent.Permission) consent.Event {
 	return consent.Event{
 		Kind: kind, Scope: consent.Scope{Permissions: []string{p.Name}},
 		Evidence: consent.Evidence{
@@ -63,8 +48,8 @@ func (s *statement) stringEvent(kind consent.EventKind, p *consent.Permission) c
 	}
 }
 
-// repeated returns a recorded event as it is sent again for one permission.
-func repeated(recorded *consent.Event, p *consent.Permission) consent.Event {
+// replayOf returns the replay of a recorded event, for one permission.
+func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
 	e := *recorded
 	e.Scope = consent.Scope{Permissions: []string{p.Name}}
 	e.Recorded = consent.Recording{}
@@ -74,7 +59,7 @@ func repeated(recorded *consent.Event, p *consent.Permission) consent.Event {
 // renewing returns an opt-out that follows an equal opt-out, which may be nil. The store keeps only
 // the first and the newest of such a run. An opt-out adds nothing if it isn't later, or if there is
 // no event since for it to follow.
-func (h *signalHistory) renewing(
+func (h *History) renewing(
 	e consent.Event, recorded *consent.Event, p *consent.Permission,
 ) consent.Event {
 	renewBefore := h.renewRefusalsBefore
@@ -87,7 +72,7 @@ func (h *signalHistory) renewing(
 		return e
 	case e.OccurredAt != 0 && e.OccurredAt <= recorded.OccurredAt,
 		renewBefore <= recorded.OccurredAt:
-		return repeated(recorded, p)
+		return replayOf(recorded, p)
 	default:
 		e.Replaces = recorded.OccurredAt
 		return e
@@ -98,7 +83,7 @@ func (h *signalHistory) renewing(
 //
 // Anna rejects all in the morning, accepts at noon, and rejects again in the evening. Both refusals
 // are the same string, and the second one has to end the consent.
-func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Event {
+func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 	e := s.stringEvent(consent.Refused, p)
 
 	// Without the time of the click, the person refused at any time of a day. So the refusal
@@ -114,7 +99,7 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 		isSameString := func(known *consent.Event) bool {
 			return known.Kind == consent.Refused && known.Evidence.Reference == s.tcString.Reference
 		}
-		recorded = h.lastWord(p, isSameString)
+		recorded = h.currentOptOut(p, isSameString)
 		e.OccurredAt = min(s.stringTime+dayLength-1, s.now)
 	}
 
@@ -126,8 +111,8 @@ func (s *statement) refusal(p *consent.Permission, h *signalHistory) consent.Eve
 }
 
 // objection returns an objection of Global Privacy Control or "do not sell" to a permission.
-func (s *statement) objection(
-	kind consent.ObjectionKind, p *consent.Permission, h *signalHistory,
+func (s *Statement) objection(
+	kind consent.ObjectionKind, p *consent.Permission, h *History,
 ) consent.Event {
 	e := consent.Event{
 		Kind: consent.Objected, Objection: kind,
@@ -149,28 +134,28 @@ func (s *statement) objection(
 	isSame := func(known *consent.Event) bool {
 		return isSignalObjection(known) && known.Objection == kind
 	}
-	return h.renewing(e.WithPlausibleTime(), h.lastWord(p, isSame), p)
+	return h.renewing(e.WithPlausibleTime(), h.currentOptOut(p, isSame), p)
 }
 
 // hasTimeOfClick reports whether the caller sent the time at which the person answered. A time at
 // midnight is only a date.
-func (s *statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
+func (s *Statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
 
 // isConsentOfString reports whether a recorded event is a consent by the same string.
-func (s *statement) isConsentOfString(e *consent.Event) bool {
+func (s *Statement) isConsentOfString(e *consent.Event) bool {
 	return e.Kind == consent.Granted && e.Evidence.Reference == s.tcString.Reference
 }
 
 // isClickOfString reports whether a recorded event is a consent by the same string, with the time
 // of its click.
-func (s *statement) isClickOfString(e *consent.Event) bool {
+func (s *Statement) isClickOfString(e *consent.Event) bool {
 	return s.isConsentOfString(e) && !e.Undated && e.Terms.ValidFrom == 0
 }
 
 // consent returns the string's consent to a permission. It ends when the string does.
-func (s *statement) consent(p *consent.Permission, h *signalHistory) consent.Event {
+func (s *Statement) consent(p *consent.Permission, h *History) consent.Event {
 	e := s.datedConsent(p, h)
-	if h.isTakenBack(&e) { // with another end it would be another event, and apply again
+	if h.isRetractedOrErased(&e) { // with another end it would be another event, and apply again
 		return e
 	}
 
@@ -183,10 +168,10 @@ func (s *statement) consent(p *consent.Permission, h *signalHistory) consent.Eve
 
 // datedConsent returns the string's consent to a permission, without its end. The time that it gets
 // decides which opt-outs it overrides.
-func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consent.Event {
-	// The click that made the string is recorded already. A copy keeps its time.
+func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Event {
+	// The click that made the string is recorded already. A replay keeps its time.
 	if click := latest(h.all, p, s.isClickOfString); click != nil {
-		return repeated(click, p)
+		return replayOf(click, p)
 	}
 
 	// The time of the click applies, unless the string would then override Global Privacy Control,
@@ -202,13 +187,13 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 	// consent was retracted or erased.
 	recorded := s.recordedConsent(p, h)
 	at, isAllowed := s.timeWithoutClick(refusal, p, h)
-	if isAllowed && (recorded == nil || !h.isTakenBack(recorded)) {
+	if isAllowed && (recorded == nil || !h.isRetractedOrErased(recorded)) {
 		e.OccurredAt = at
 		e.Terms.ValidFrom = s.stringTime
 		return e
 	}
 	if recorded != nil {
-		return repeated(recorded, p)
+		return replayOf(recorded, p)
 	}
 
 	// The string's day is that of its last change, and the answer may be older.
@@ -220,7 +205,7 @@ func (s *statement) datedConsent(p *consent.Permission, h *signalHistory) consen
 // firstKnownAt returns the first time at which a consent of the string was given or arrived under
 // any id, or consent.MaxTime. The click was no later than that, whatever time a replay has. Anna
 // accepts, her string is recorded, and she withdraws. A second sender must not undo that.
-func (s *statement) firstKnownAt(h *signalHistory) consent.Time {
+func (s *Statement) firstKnownAt(h *History) consent.Time {
 	first := consent.MaxTime
 	for _, events := range append(h.ids(), h.all) {
 		for i := range events {
@@ -237,7 +222,7 @@ func (s *statement) firstKnownAt(h *signalHistory) consent.Time {
 
 // recordedConsent returns the string's recorded consent to a permission, or nil. Of several it
 // prefers a dated consent, which overrides a refusal.
-func (s *statement) recordedConsent(p *consent.Permission, h *signalHistory) *consent.Event {
+func (s *Statement) recordedConsent(p *consent.Permission, h *History) *consent.Event {
 	isDated := func(e *consent.Event) bool { return s.isConsentOfString(e) && !e.Undated }
 	return cmp.Or(latest(h.all, p, isDated), latest(h.all, p, s.isConsentOfString))
 }
@@ -248,13 +233,13 @@ func endOfRefusalDay(refusal *consent.Event) consent.Time {
 }
 
 // isOfLaterDay reports whether the string is of a later day than a string's refusal.
-func (s *statement) isOfLaterDay(refusal *consent.Event) bool {
+func (s *Statement) isOfLaterDay(refusal *consent.Event) bool {
 	return s.stringTime >= endOfRefusalDay(refusal)
 }
 
 // mayBeFromOldTab reports whether the string was recorded before a refusal of its own day, which
 // may be nil. A tab that has been open since then still sends it.
-func (s *statement) mayBeFromOldTab(refusal *consent.Event, h *signalHistory) bool {
+func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 	if refusal == nil || s.isOfLaterDay(refusal) {
 		return false
 	}
@@ -276,8 +261,8 @@ func (s *statement) mayBeFromOldTab(refusal *consent.Event, h *signalHistory) bo
 // Anna rejected all in May, and a string of June accepts. Its date may have changed for any answer
 // in it. But it has a consent where the older one had none, so she consented after the refusal. And
 // a string of a day after her erasure is none of the erased strings.
-func (s *statement) timeWithoutClick(
-	refusal *consent.Event, p *consent.Permission, h *signalHistory,
+func (s *Statement) timeWithoutClick(
+	refusal *consent.Event, p *consent.Permission, h *History,
 ) (at consent.Time, isAllowed bool) {
 	if refusal != nil {
 		at = endOfRefusalDay(refusal)
@@ -305,22 +290,22 @@ func (s *statement) timeWithoutClick(
 	return at, true
 }
 
-// lift returns the event that lifts a string's refusal of a permission for the bases without
-// consent, and whether there is one. For these, a refusal is an objection. Every refusal is
-// lifted, because it also denies other advertising without consent, now or by a later policy.
-func (s *statement) lift(p *consent.Permission, h *signalHistory) (consent.Event, bool) {
+// revocation returns the event that revokes a string's refusal of a permission for the bases
+// without consent, and whether there is one. For these, a refusal is an objection. Every refusal is
+// revoked, because it also denies other advertising without consent, now or by a later policy.
+func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
 	if refusal == nil || h.hasOptOutFromElsewhere(p, 0) {
 		return consent.Event{}, false
 	}
 
-	// A refusal is lifted once. Only the string that lifted it repeats that event.
-	isLift := func(e *consent.Event) bool {
+	// A refusal is revoked once. Only the string that revoked it replays that event.
+	isRevocation := func(e *consent.Event) bool {
 		return e.Kind == consent.ObjectionLifted && isFromString(e) &&
 			e.OccurredAt > refusal.OccurredAt
 	}
-	if recorded := latest(h.own, p, isLift); recorded != nil {
-		return repeated(recorded, p), recorded.Evidence.Reference == s.tcString.Reference
+	if recorded := latest(h.own, p, isRevocation); recorded != nil {
+		return replayOf(recorded, p), recorded.Evidence.Reference == s.tcString.Reference
 	}
 
 	e := s.stringEvent(consent.ObjectionLifted, p)
@@ -337,9 +322,9 @@ func (s *statement) lift(p *consent.Permission, h *signalHistory) (consent.Event
 }
 
 // isNewClickAfter reports whether the person has answered again on the day of a refusal. That is
-// known only of a string with a consent, because no other string leaves a trace by which a copy is
-// found.
-func (s *statement) isNewClickAfter(refusal *consent.Event, h *signalHistory) bool {
+// known only of a string with a consent, because no other string leaves a trace by which a replay
+// is found.
+func (s *Statement) isNewClickAfter(refusal *consent.Event, h *History) bool {
 	hasConsent := slices.ContainsFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == consents && !a.objects
 	})
@@ -347,4 +332,29 @@ func (s *statement) isNewClickAfter(refusal *consent.Event, h *signalHistory) bo
 		return false
 	}
 	return s.occurredAt > refusal.OccurredAt && !s.mayBeFromOldTab(refusal, h)
+}
+
+// Report describes written events with their effects, for a response. An event that only supports
+// the next event has no entry: the revocation of a refusal before a consent, and the objection to
+// profiling.
+func Report(
+	events []consent.Event, effects []consentv1.Effect,
+) (list []*consentv1.RecordedSignal) {
+	for i, effect := range effects {
+		permission := events[i].Scope.Permissions[0]
+		precedesConsent := i+1 < len(events) && events[i+1].Kind == consent.Granted &&
+			events[i+1].Scope.Permissions[0] == permission
+		if precedesConsent || events[i].Objection == consent.ObjectionProfiling {
+			continue
+		}
+
+		// A renewal differs from the recorded opt-out only in its time.
+		if events[i].Replaces != 0 {
+			effect = consentv1.Effect_EFFECT_UNCHANGED
+		}
+		list = append(list, &consentv1.RecordedSignal{
+			Permission: permission, Kind: consentv1.EventKind(events[i].Kind), Effect: effect,
+		})
+	}
+	return list
 }
