@@ -1,28 +1,16 @@
 package server
 
 import (
-	"fmt"
-	"strings"
-	"sync"
-
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
-	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/listlimit"
-	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// The lists of a large request are counted before the request is built. A list far above its limit
-// fails the call then. A list slightly above it is left to the handler, which may refuse one
-// question or row and still answer the others.
-
-// maxUncountedBytes is the size up to which a request is built without counting. So no valid check
-// in gRPC's encoding pays for it, and such a request takes no more memory than a valid batch.
-const maxUncountedBytes = limits.MaxCheckBytes
+// Package decoding counts the lists of a large request against the table in this file, before it
+// builds the request. The handlers enforce the exact limits.
 
 // The slack of lists: see listlimit.Limit. Each is about a megabyte once it is built.
 const (
@@ -140,73 +128,4 @@ func listLimitOf(method string, list protoreflect.FieldDescriptor) listlimit.Lim
 		limit.Each = maxUses
 	}
 	return limit
-}
-
-// refusedRequestError is returned for a request that was refused before it was built.
-type refusedRequestError struct{ error }
-
-func (e *refusedRequestError) Unwrap() error { return e.error }
-
-// requestLimits refuses requests by their encoding. The zero value is ready for use.
-type requestLimits struct {
-	schemas sync.Map // of *listlimit.Schema, by the full name of the method
-}
-
-// counting is the method of listlimit.Schema for an encoding.
-type counting func(*listlimit.Schema, []byte) listlimit.Result
-
-// check returns a *refusedRequestError for a request that is too large to be built.
-func (l *requestLimits) check(method string, request []byte, count counting) error {
-	if len(request) <= maxUncountedBytes {
-		return nil
-	}
-
-	schema, err := l.schemaOf(method)
-	if err != nil {
-		return err
-	}
-	counted := count(schema, request)
-
-	maxBytes, tooLarge := limits.MaxMessageBytes, rpcerror.Public(apierrors.ErrTooLarge)
-	if method == consentv1.PermissionService_Check_FullMethodName {
-		maxBytes, tooLarge = limits.MaxCheckBytes, rpcerror.ErrCheckTooLarge
-	}
-
-	// The size decides the reason, because clients split a request after MESSAGE_TOO_LARGE.
-	longList := counted.Excess
-	sizeFits := counted.MinSize <= maxBytes
-	switch {
-	case longList == nil && sizeFits:
-		return nil
-	case longList == nil:
-		return &refusedRequestError{tooLarge}
-	case sizeFits:
-		return &refusedRequestError{rpcerror.Invalid(longList.Field, "%s", longList.Mistake)}
-	default:
-		text := longList.Field + ": " + longList.Mistake
-		return &refusedRequestError{rpcerror.WithText(apierrors.ErrTooLarge, text)}
-	}
-}
-
-// schemaOf returns the schema of a method's requests.
-func (l *requestLimits) schemaOf(method string) (*listlimit.Schema, error) {
-	if known, ok := l.schemas.Load(method); ok {
-		return known.(*listlimit.Schema), nil //nolint:errcheck // the map has no others
-	}
-
-	name := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
-	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
-	if err != nil {
-		return nil, fmt.Errorf("describing %s: %w", method, err)
-	}
-	request := found.(protoreflect.MethodDescriptor).Input() //nolint:errcheck // it is a method
-	schema, err := listlimit.New(request, func(list protoreflect.FieldDescriptor) listlimit.Limit {
-		return listLimitOf(method, list)
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	l.schemas.Store(method, schema)
-	return schema, nil
 }

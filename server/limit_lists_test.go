@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcmethod"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
@@ -138,10 +139,12 @@ func TestEveryListHasALimit(t *testing.T) {
 }
 
 func TestEveryMethodHasASchema(t *testing.T) {
-	var limits requestLimits
-	for name, service := range newRig(t).server.grpc.GetServiceInfo() {
+	server := newRig(t).server
+	large := []byte("{}" + strings.Repeat(" ", limits.MaxCheckBytes))
+
+	for name, service := range server.grpc.GetServiceInfo() {
 		for _, method := range service.Methods {
-			if _, err := limits.schemaOf("/" + name + "/" + method.Name); err != nil {
+			if err := server.limiter.CheckJSON("/"+name+"/"+method.Name, large); err != nil {
 				t.Error(err)
 			}
 		}
@@ -479,4 +482,30 @@ func pathOf(method string) string {
 		return ""
 	}
 	return path
+}
+
+func TestLargeCheckFailsAlone(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.RequireTenant = true })
+	question := func(id uint64, furtherIDs int) *consentv1.StreamCheckRequest {
+		return ask(id, &consentv1.CheckRequest{
+			Tenant: defaultTenant, Subject: anna, Permissions: []string{"crm_storage"},
+			AlsoKnownAs: make([]string, furtherIDs),
+		})
+	}
+	request := question(1, 200_000)
+	request.Also = append(request.Also, question(2, 0), question(3, 200_000))
+
+	stream := must[consentv1.PermissionService_StreamCheckClient](t)(
+		r.permissions.StreamCheck(background(t)))
+	if err := stream.Send(request); err != nil {
+		t.Fatal(err)
+	}
+	reply := must[*consentv1.StreamCheckResponse](t)(stream.Recv())
+	if len(reply.GetAlso()) != 2 || reply.GetAlso()[0].GetCheck() == nil {
+		t.Fatalf("the valid question has no answer: %v", reply)
+	}
+	for _, large := range []*consentv1.StreamCheckResponse{reply, reply.GetAlso()[1]} {
+		wantStatus(t, status.FromProto(large.GetStatus()), codes.ResourceExhausted,
+			"MESSAGE_TOO_LARGE")
+	}
 }

@@ -11,15 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/proto/wire"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // TestOnlyJobsWaitForSlots calls while all slots of the pacer are taken.
@@ -47,7 +44,7 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 		Permissions: []string{"crm_storage"},
 		Questions:   slices.Repeat([]*consentv1.CheckQuestion{long}, answers.MaxPermissions),
 	}); err != nil {
-		t.Errorf("a small batch of more than %d bytes: %v", maxUnpacedBytes, err)
+		t.Errorf("a small batch with long ids: %v", err)
 	}
 	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
 	if _, err := r.permissions.Check(background(t), check); err != nil {
@@ -55,71 +52,6 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 	}
 	r.write(t,
 		slices.Repeat(withdrawal(consentv1.WaitFor_WAIT_FOR_UNSPECIFIED).GetEvents(), 900)...)
-}
-
-// TestDecodingWaitsForASlot decodes requests while all slots of the pacer are taken.
-func TestDecodingWaitsForASlot(t *testing.T) {
-	const overload = 1000 // waiting jobs
-	batch := &consentv1.BatchCheckRequest{
-		Questions: slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}}, 1000),
-	}
-	chunk := &consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Subjects{
-		Subjects: &consentv1.SubjectList{Ids: slices.Repeat([]string{anna}, 1000)},
-	}}
-	const (
-		batchCheck   = consentv1.PermissionService_BatchCheck_FullMethodName
-		checkSegment = consentv1.PermissionService_CheckSegment_FullMethodName
-		importEvents = consentv1.RecordService_ImportEvents_FullMethodName
-	)
-
-	for _, test := range []struct {
-		name, method string
-		request      proto.Message
-		into         any
-		queue        int
-		waits        bool
-	}{
-		{"a batch", batchCheck, batch, new(wire.BatchQuestions), 0, true},
-		{"a chunk", checkSegment, chunk, new(wire.Chunk), 0, true},
-		{"a batch in an overload", batchCheck, batch, new(wire.BatchQuestions), overload, false},
-		{"a chunk in an overload", checkSegment, chunk, new(wire.Chunk), overload, false},
-		{
-			"an import", importEvents, importRows(1, 1000, subjectGrant),
-			new(consentv1.ImportEventsRequest), 0, false,
-		},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			codec := limitingCodec{wire.NewCodec(), pacer.New()}
-			request, err := codec.Marshal(test.request)
-			if err != nil {
-				t.Fatal(err)
-			}
-			releaseSlots := takeAllSlots(t, codec.pacer)
-			for range test.queue {
-				go func() {
-					job, _ := codec.pacer.Begin(t.Context())
-					job.End()
-				}()
-			}
-			synctest.Wait()
-
-			decoded := make(chan error, 1)
-			r := &receiver{
-				limits: new(requestLimits), method: test.method, ctx: t.Context(), into: test.into,
-			}
-			go func() { decoded <- codec.Unmarshal(request, r) }()
-			synctest.Wait()
-			if waits := len(decoded) == 0; waits != test.waits {
-				t.Errorf("%s waits for a slot: %t", test.name, waits)
-			}
-
-			releaseSlots()
-			if err := <-decoded; err != nil || r.refusal != nil {
-				t.Errorf("%s: %v, %v", test.name, err, r.refusal)
-			}
-			takeAllSlots(t, codec.pacer) // it blocks for ever if the decoder kept its slot
-		})
-	}
 }
 
 func takeAllSlots(t *testing.T, p *pacer.Pacer) (release func()) {

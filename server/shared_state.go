@@ -106,3 +106,17 @@ func untimedServices(o Options) []string {
 	}
 	return untimed
 }
+
+// pacedState is a State with bulk work of its own, such as snapshots. A replica's node is one.
+type pacedState interface {
+	Pacer() *pacer.Pacer
+}
+
+// pacerOf returns the pacer for a server. It is shared with the state, because only the server
+// knows whether there are checks.
+func pacerOf(state State) *pacer.Pacer {
+	if paced, ok := state.(pacedState); ok {
+		return paced.Pacer()
+	}
+	return pacer.New()
+}

@@ -1,4 +1,4 @@
-package server
+package decoding
 
 import (
 	"context"
@@ -7,24 +7,10 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// pacedState is a State with bulk work of its own, such as snapshots. A replica's node is one.
-type pacedState interface {
-	Pacer() *pacer.Pacer
-}
-
-// pacerOf returns the pacer for a server. It is shared with the state, because only the server
-// knows whether there are checks.
-func pacerOf(state State) *pacer.Pacer {
-	if paced, ok := state.(pacedState); ok {
-		return paced.Pacer()
-	}
-	return pacer.New()
-}
-
 // maxUnpacedBytes is the size up to which each request is decoded at once.
 const maxUnpacedBytes = 8 << 10
 
-// mayBeJob reports whether a gRPC request has to give way to checks while it is decoded.
+// mayBeJob reports whether a gRPC request is decoded with lower priority than checks.
 func mayBeJob(method string, size int) bool {
 	if size <= maxUnpacedBytes {
 		return false

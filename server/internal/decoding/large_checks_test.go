@@ -1,4 +1,4 @@
-package server
+package decoding
 
 import (
 	"slices"
@@ -6,35 +6,18 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/limits"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
 
-func TestLargeCheckFailsAlone(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.RequireTenant = true })
-	question := func(id uint64, furtherIDs int) *consentv1.StreamCheckRequest {
-		return ask(id, &consentv1.CheckRequest{
-			Tenant: defaultTenant, Subject: anna, Permissions: []string{"crm_storage"},
-			AlsoKnownAs: make([]string, furtherIDs),
-		})
-	}
-	request := question(1, 200_000)
-	request.Also = append(request.Also, question(2, 0), question(3, 200_000))
-
-	stream := must[consentv1.PermissionService_StreamCheckClient](t)(
-		r.permissions.StreamCheck(background(t)))
-	if err := stream.Send(request); err != nil {
-		t.Fatal(err)
-	}
-	reply := must[*consentv1.StreamCheckResponse](t)(stream.Recv())
-	if len(reply.GetAlso()) != 2 || reply.GetAlso()[0].GetCheck() == nil {
-		t.Fatalf("the valid question has no answer: %v", reply)
-	}
-	for _, large := range []*consentv1.StreamCheckResponse{reply, reply.GetAlso()[1]} {
-		wantStatus(t, status.FromProto(large.GetStatus()), codes.ResourceExhausted,
-			"MESSAGE_TOO_LARGE")
+func must[T any](tb testing.TB) func(T, error) T {
+	tb.Helper()
+	return func(v T, err error) T {
+		tb.Helper()
+		if err != nil {
+			tb.Fatal(err)
+		}
+		return v
 	}
 }
 
@@ -45,9 +28,10 @@ func FuzzBlankLargeChecks(f *testing.F) {
 		return must[[]byte](f)(proto.Marshal(r))
 	}
 	valid := &consentv1.CheckRequest{Tenant: "t", Subject: "s", Permissions: []string{"p"}}
+	asked := encode(&consentv1.StreamCheckRequest{CorrelationId: 1, Check: valid})
 	f.Add([]byte{}, must[[]byte](f)(proto.Marshal(valid)), []byte{})
-	f.Add([]byte{}, []byte{}, encode(ask(1, valid)))
-	f.Add(encode(ask(1, valid)), []byte{0xff}, []byte{3<<3 | 2, 0})
+	f.Add([]byte{}, []byte{}, asked)
+	f.Add(asked, []byte{0xff}, []byte{3<<3 | 2, 0})
 	list := must[[]byte](f)(proto.Marshal(&consentv1.CheckRequest{
 		AlsoKnownAs: []string{string(make([]byte, limits.MaxCheckBytes))},
 	}))

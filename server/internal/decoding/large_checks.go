@@ -1,4 +1,4 @@
-package server
+package decoding
 
 import (
 	"iter"
@@ -64,7 +64,7 @@ func lastContent(message []byte, field protowire.Number) (last []byte, occurrenc
 	return last, occurrences
 }
 
-// contentsOf returns each occurrence of a length-delimited field, up to a fault in the encoding.
+// contentsOf returns each occurrence of a length-delimited field, up to an error in the encoding.
 func contentsOf(message []byte, field protowire.Number) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for rest := message; len(rest) > 0; {

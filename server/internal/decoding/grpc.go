@@ -1,4 +1,4 @@
-package server
+package decoding
 
 import (
 	"context"
@@ -9,9 +9,9 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
 	_ "google.golang.org/grpc/encoding/gzip" // decompresses up to limits.MaxMessageBytes
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/stats"
@@ -23,10 +23,10 @@ import (
 
 // receiver decodes the requests of one call, one at a time.
 type receiver struct {
-	limits *requestLimits
-	method string
-	ctx    context.Context // the call's context
-	decode func(any) error // the library's function, which calls limitingCodec.Unmarshal
+	limiter *Limiter
+	method  string
+	ctx     context.Context // the call's context
+	decode  func(any) error // the library's function, which calls limitingCodec.Unmarshal
 
 	into    any   // the message that is being decoded
 	refusal error // why the codec has refused the message, or nil
@@ -50,14 +50,19 @@ func (r *receiver) receive(into any) error {
 
 // check returns the refusal of an encoded request, or nil. It may overwrite parts of the request.
 func (r *receiver) check(request []byte) error {
-	err := r.limits.check(r.method, request, (*listlimit.Schema).CountBinary)
+	err := r.limiter.check(r.method, request, (*listlimit.Schema).CountBinary)
 	if err == nil || r.method != consentv1.PermissionService_StreamCheck_FullMethodName {
 		return err
 	}
 
 	// A check that is too large must not end a stream that many callers share.
 	blankLargeChecks(request)
-	return r.limits.check(r.method, request, (*listlimit.Schema).CountBinary)
+	return r.limiter.check(r.method, request, (*listlimit.Schema).CountBinary)
+}
+
+// Codec returns the codec for the gRPC server.
+func (l *Limiter) Codec() encoding.CodecV2 {
+	return limitingCodec{wire.NewCodec(), l.options.Pacer}
 }
 
 // limitingCodec is the codec of package wire, extended by receivers.
@@ -88,7 +93,7 @@ func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return c.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(whole)}, r.into)
 }
 
-// unmarshalPaced is Unmarshal for a request that gives way to checks.
+// unmarshalPaced is Unmarshal for a request with lower priority than checks.
 func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
 	r.job = newDecodingJob(r.ctx, c.pacer, r.method)
 	job := &r.job
@@ -107,31 +112,27 @@ func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
 	return wire.UnmarshalPaced(whole, r.into, job)
 }
 
-// limitMethods returns a service whose unary methods refuse requests that are too large.
-func (l *requestLimits) limitMethods(
-	service *grpc.ServiceDesc, checks *checkcount.Counter,
-) *grpc.ServiceDesc {
+// LimitMethods returns a service whose unary methods refuse requests that are too large.
+func (l *Limiter) LimitMethods(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 	limited := *service
 	limited.Methods = slices.Clone(service.Methods)
 	for i, m := range service.Methods {
-		limited.Methods[i].Handler = l.limitUnary("/"+service.ServiceName+"/"+m.MethodName,
-			m.Handler, checks)
+		method := "/" + service.ServiceName + "/" + m.MethodName
+		limited.Methods[i].Handler = l.limitUnary(method, m.Handler)
 	}
 	return &limited
 }
 
 // limitUnary returns a handler that decodes its request through a receiver. It counts a check that
-// can't be decoded, which no interceptor sees.
-func (l *requestLimits) limitUnary(
-	method string, handler grpc.MethodHandler, checks *checkcount.Counter,
-) grpc.MethodHandler {
+// can't be decoded.
+func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
 	// A receiver and its bound method are pooled, because each would be an allocation of a check.
 	type pooled struct {
 		receiver
 		bound func(any) error
 	}
 	pool := sync.Pool{New: func() any {
-		p := &pooled{receiver: receiver{limits: l, method: method}}
+		p := &pooled{receiver: receiver{limiter: l, method: method}}
 		p.bound = p.receive
 		return p
 	}}
@@ -145,18 +146,18 @@ func (l *requestLimits) limitUnary(
 
 		reply, err := handler(service, ctx, p.bound, intercept)
 		if p.failure != nil {
-			checks.Rejected(ctx, method, p.failure)
+			l.options.Checks.Rejected(ctx, method, p.failure)
 		}
 
 		p.ctx, p.decode, p.failure = nil, nil, nil
 		pool.Put(p)
-		return reply, interceptRefusal(ctx, method, err, intercept)
+		return reply, InterceptRefusal(ctx, method, err, intercept)
 	}
 }
 
-// interceptRefusal passes a refused request through the interceptor, which authenticates its
+// InterceptRefusal passes a refused request through the interceptor, which authenticates its
 // caller, counts the call, and makes the status. It returns other errors unchanged.
-func interceptRefusal(
+func InterceptRefusal(
 	ctx context.Context, method string, err error, intercept grpc.UnaryServerInterceptor,
 ) error {
 	refusal, isRefused := errors.AsType[*refusedRequestError](err)
@@ -169,8 +170,8 @@ func interceptRefusal(
 	return err
 }
 
-// limitStreams returns an interceptor whose streams refuse requests that are too large.
-func (l *requestLimits) limitStreams(
+// LimitStreams returns an interceptor whose streams refuse requests that are too large.
+func (l *Limiter) LimitStreams(
 	intercept grpc.StreamServerInterceptor,
 ) grpc.StreamServerInterceptor {
 	return func(
@@ -180,7 +181,7 @@ func (l *requestLimits) limitStreams(
 		limited := &limitedStream{
 			ServerStream: stream,
 			receiver: receiver{
-				limits: l, method: info.FullMethod, ctx: stream.Context(), decode: stream.RecvMsg,
+				limiter: l, method: info.FullMethod, ctx: stream.Context(), decode: stream.RecvMsg,
 			},
 		}
 		return intercept(service, limited, info, handler)
@@ -196,7 +197,9 @@ type limitedStream struct {
 // RecvMsg decodes the next request, unless it is too large.
 func (s *limitedStream) RecvMsg(into any) error { return s.receiver.receive(into) }
 
-// payloadStats shows a stats handler the received messages, instead of their receivers.
+// StatsHandler returns a handler that shows h the received messages, instead of their receivers.
+func StatsHandler(h stats.Handler) stats.Handler { return payloadStats{h} }
+
 type payloadStats struct{ stats.Handler }
 
 // HandleRPC passes an event of a call on.

@@ -1,0 +1,126 @@
+// Package decoding bounds the memory and the CPU time that decoding a request may take. It is the
+// only stage before authentication that reads a request.
+//
+// An empty element of a list takes two bytes to send, and up to a hundred times as much to build.
+// So the lists of a request over 64 KiB are counted in its encoding, before it is built. A list far
+// above its limit fails the call. A list slightly above it is left to the handler, which may refuse
+// one question or row and still answer the others. Trade-off: a second pass over large requests.
+//
+// Large batches, segments and imports are bulk work, so their decoding has lower priority than
+// checks.
+package decoding
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/pacer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/checkcount"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/listlimit"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+)
+
+// maxUncountedBytes is the size up to which a request is built without counting. So no valid check
+// in gRPC's encoding pays for it, and such a request takes no more memory than a valid batch.
+const maxUncountedBytes = limits.MaxCheckBytes
+
+// Options configure a Limiter. All fields are required.
+type Options struct {
+	// LimitOf returns the limit of a list in the requests of a method.
+	LimitOf func(method string, list protoreflect.FieldDescriptor) listlimit.Limit
+	Pacer   *pacer.Pacer
+	// Checks counts the checks that can't be decoded, which no interceptor sees.
+	Checks *checkcount.Counter
+}
+
+// Limiter limits the decoding of one server's requests. It is safe for concurrent use.
+type Limiter struct {
+	options Options
+	schemas sync.Map // of *listlimit.Schema, by the full name of the method
+}
+
+// NewLimiter returns a limiter. A gRPC server needs its Codec, and has to pass all its services
+// through LimitMethods and its stream interceptor through LimitStreams.
+func NewLimiter(o Options) *Limiter { return &Limiter{options: o} }
+
+// CheckJSON returns a refusal for a JSON request that is too large to be built.
+func (l *Limiter) CheckJSON(method string, request []byte) error {
+	return l.check(method, request, (*listlimit.Schema).CountJSON)
+}
+
+// IsRefusal reports whether a request was refused before it was built.
+func IsRefusal(err error) bool {
+	_, isRefused := errors.AsType[*refusedRequestError](err)
+	return isRefused
+}
+
+// refusedRequestError is returned for a request that was refused before it was built.
+type refusedRequestError struct{ error }
+
+func (e *refusedRequestError) Unwrap() error { return e.error }
+
+// counting is the method of listlimit.Schema for an encoding.
+type counting func(*listlimit.Schema, []byte) listlimit.Result
+
+// check returns a *refusedRequestError for a request that is too large to be built.
+func (l *Limiter) check(method string, request []byte, count counting) error {
+	if len(request) <= maxUncountedBytes {
+		return nil
+	}
+
+	schema, err := l.schemaOf(method)
+	if err != nil {
+		return err
+	}
+	counted := count(schema, request)
+
+	maxBytes, tooLarge := limits.MaxMessageBytes, rpcerror.Public(apierrors.ErrTooLarge)
+	if method == consentv1.PermissionService_Check_FullMethodName {
+		maxBytes, tooLarge = limits.MaxCheckBytes, rpcerror.ErrCheckTooLarge
+	}
+
+	// The size decides the reason, because clients split a request after MESSAGE_TOO_LARGE.
+	longList := counted.Excess
+	sizeFits := counted.MinSize <= maxBytes
+	switch {
+	case longList == nil && sizeFits:
+		return nil
+	case longList == nil:
+		return &refusedRequestError{tooLarge}
+	case sizeFits:
+		return &refusedRequestError{rpcerror.Invalid(longList.Field, "%s", longList.Mistake)}
+	default:
+		text := longList.Field + ": " + longList.Mistake
+		return &refusedRequestError{rpcerror.WithText(apierrors.ErrTooLarge, text)}
+	}
+}
+
+// schemaOf returns the schema of a method's requests.
+func (l *Limiter) schemaOf(method string) (*listlimit.Schema, error) {
+	if known, ok := l.schemas.Load(method); ok {
+		return known.(*listlimit.Schema), nil //nolint:errcheck // the map has no others
+	}
+
+	name := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
+	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+	if err != nil {
+		return nil, fmt.Errorf("describing %s: %w", method, err)
+	}
+	request := found.(protoreflect.MethodDescriptor).Input() //nolint:errcheck // it is a method
+	schema, err := listlimit.New(request, func(list protoreflect.FieldDescriptor) listlimit.Limit {
+		return l.options.LimitOf(method, list)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	l.schemas.Store(method, schema)
+	return schema, nil
+}

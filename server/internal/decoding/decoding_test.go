@@ -1,0 +1,132 @@
+package decoding
+
+import (
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/consentd/consentd/internal/pacer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/checkcount"
+	"github.com/consentd/consentd/server/internal/listlimit"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+const anna = "anna@example.org"
+
+// newLimiter returns a limiter for lists of ten elements, with a slack of five.
+func newLimiter() *Limiter {
+	limitOf := func(string, protoreflect.FieldDescriptor) listlimit.Limit {
+		return listlimit.Limit{Each: 10, Slack: 5, Remedy: "send fewer"}
+	}
+	return NewLimiter(Options{LimitOf: limitOf, Pacer: pacer.New(), Checks: checkcount.New()})
+}
+
+func TestOnlyLargeRequestsAreCounted(t *testing.T) {
+	for name, tt := range map[string]struct {
+		ids, idBytes int
+		refused      bool
+	}{
+		"a long list in a small request": {100, 1, false},
+		"a list within its slack":        {12, 10_000, false},
+		"a list beyond its slack":        {100, 1000, true},
+	} {
+		ids := slices.Repeat([]string{strings.Repeat("a", tt.idBytes)}, tt.ids)
+		request := []byte(`{"subjects": ["` + strings.Join(ids, `", "`) + `"]}`)
+
+		err := newLimiter().CheckJSON(consentv1.RecordService_CountRecords_FullMethodName, request)
+		if IsRefusal(err) != tt.refused || (err != nil) != tt.refused {
+			t.Errorf("%s: error %v, want a refusal: %t", name, err, tt.refused)
+		}
+	}
+}
+
+func takeAllSlots(t *testing.T, p *pacer.Pacer) (release func()) {
+	t.Helper()
+	jobs := make([]pacer.Loop, runtime.GOMAXPROCS(0))
+	for i := range jobs {
+		var err error
+		if jobs[i], err = p.Begin(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	return func() {
+		for i := range jobs {
+			jobs[i].End()
+		}
+	}
+}
+
+// TestDecodingWaitsForASlot decodes requests while all slots of the pacer are taken.
+func TestDecodingWaitsForASlot(t *testing.T) {
+	const overload = 1000 // waiting jobs
+	batch := &consentv1.BatchCheckRequest{
+		Questions: slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}}, 1000),
+	}
+	chunk := &consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Subjects{
+		Subjects: &consentv1.SubjectList{Ids: slices.Repeat([]string{anna}, 1000)},
+	}}
+	row := &consentv1.ImportRow{Row: 1, Events: []*consentv1.Event{{Subject: anna}}}
+	rows := &consentv1.ImportEventsRequest{Message: &consentv1.ImportEventsRequest_Rows{
+		Rows: &consentv1.ImportRows{Rows: slices.Repeat([]*consentv1.ImportRow{row}, 1000)},
+	}}
+	const (
+		batchCheck   = consentv1.PermissionService_BatchCheck_FullMethodName
+		checkSegment = consentv1.PermissionService_CheckSegment_FullMethodName
+		importEvents = consentv1.RecordService_ImportEvents_FullMethodName
+	)
+
+	for _, test := range []struct {
+		name, method string
+		request      proto.Message
+		into         any
+		queue        int
+		waits        bool
+	}{
+		{"a batch", batchCheck, batch, new(wire.BatchQuestions), 0, true},
+		{"a chunk", checkSegment, chunk, new(wire.Chunk), 0, true},
+		{"a batch in an overload", batchCheck, batch, new(wire.BatchQuestions), overload, false},
+		{"a chunk in an overload", checkSegment, chunk, new(wire.Chunk), overload, false},
+		{
+			"an import", importEvents, rows,
+			new(consentv1.ImportEventsRequest), 0, false,
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			codec := limitingCodec{wire.NewCodec(), pacer.New()}
+			request, err := codec.Marshal(test.request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			releaseSlots := takeAllSlots(t, codec.pacer)
+			for range test.queue {
+				go func() {
+					job, _ := codec.pacer.Begin(t.Context())
+					job.End()
+				}()
+			}
+			synctest.Wait()
+
+			decoded := make(chan error, 1)
+			r := &receiver{
+				limiter: newLimiter(), method: test.method, ctx: t.Context(), into: test.into,
+			}
+			go func() { decoded <- codec.Unmarshal(request, r) }()
+			synctest.Wait()
+			if waits := len(decoded) == 0; waits != test.waits {
+				t.Errorf("%s waits for a slot: %t", test.name, waits)
+			}
+
+			releaseSlots()
+			if err := <-decoded; err != nil || r.refusal != nil {
+				t.Errorf("%s: %v, %v", test.name, err, r.refusal)
+			}
+			takeAllSlots(t, codec.pacer) // it blocks forever if the decoder kept its slot
+		})
+	}
+}
