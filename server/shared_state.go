@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/propagation"
+	"github.com/consentd/consentd/server/internal/proxy"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/consentd/consentd/server/internal/telemetry"
@@ -24,6 +25,7 @@ type sharedState struct {
 	batchState BatchState
 	// cache is the State of a sidecar. It is nil on a replica.
 	cache CacheState
+	proxy *proxy.Proxy // nil on a replica
 
 	gate     *auth.Gate
 	audit    *auth.AuditLog
@@ -78,6 +80,11 @@ func newSharedState(o Options) *sharedState {
 	if o.Upstream != nil {
 		c.Upstream = checkcount.Forwarding(o.Upstream)
 		c.cache = &recoveringCache{o.State.(CacheState), c} //nolint:errcheck // validated
+		c.proxy = proxy.New(proxy.Options{
+			Upstream: c.Upstream, PlaintextUpstream: o.PlaintextUpstream,
+			Views: c.views, Gate: c.gate, Propagation: c.propagation, Tasks: c.tasks,
+			Pacer: c.pacer, Now: o.Now,
+		})
 	}
 	return c
 }
@@ -100,9 +107,7 @@ func untimedServices(o Options) []string {
 
 	// The replicas log the slow calls that a sidecar proxies.
 	if o.Upstream != nil {
-		for _, service := range proxiedServices {
-			untimed = append(untimed, service.ServiceName)
-		}
+		untimed = append(untimed, proxy.ServiceNames()...)
 	}
 	return untimed
 }

@@ -287,46 +287,6 @@ func TestUnknownTenantIsProxied(t *testing.T) {
 	}
 }
 
-// TestWaitForWrite: the reply to a proxied write waits for the local state, for a limited time.
-func TestWaitForWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newSidecar(t, nothingCached)
-		p.memory.bound = 2 * time.Second
-		slow := &slowState{State: p.memory, takes: 100 * time.Millisecond}
-		c := p.withState(t, &memoryCache{State: slow})
-		at := func(index uint64) string {
-			return consent.Revision{Epoch: memoryEpoch, Index: index}.String()
-		}
-		written := func(index uint64) proto.Message {
-			return &consentv1.WriteEventsResponse{Revision: at(index)}
-		}
-		for name, tt := range map[string]struct {
-			reply proto.Message
-			ctx   time.Duration
-			takes time.Duration
-		}{
-			"soon reached":  {written(1), time.Hour, 100 * time.Millisecond},
-			"never reached": {written(99), time.Hour, 250 * time.Millisecond},
-			"for a caller in a hurry": {
-				written(99), 300 * time.Millisecond, 150 * time.Millisecond,
-			},
-			"a policy": {
-				&consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Revision: at(1)}}, time.Hour,
-				100 * time.Millisecond,
-			},
-			"nothing written": {&consentv1.GetPolicyResponse{}, time.Hour, 0},
-		} {
-			ctx, cancel := context.WithTimeout(t.Context(), tt.ctx)
-			began := time.Now()
-			c.waitForWrite(ctx, tt.reply)
-			if took := time.Since(began); took != tt.takes {
-				t.Errorf("%s: %s, want %s", name, took, tt.takes)
-			}
-			cancel()
-		}
-	})
-}
-
 // slowState takes some time to reach a revision, and never reaches indexes above 10.
 type slowState struct {
 	State
@@ -453,13 +413,6 @@ func (l *cuttingListener) cut() {
 		conn.Close()
 	}
 	l.conns = nil
-}
-
-func TestUnknownServiceIsNotProxied(t *testing.T) {
-	c := newSharedState(Options{State: newMemory()})
-	if _, err := c.proxiedService(&grpc.ServiceDesc{ServiceName: "no.such.Service"}); err == nil {
-		t.Error("a service without a description is proxied")
-	}
 }
 
 // TestCacheMissDoesntBlockStream: on a shared stream, questions with cached records overtake one

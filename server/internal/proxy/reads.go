@@ -1,34 +1,22 @@
-package server
+package proxy
 
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
 	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/transport"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
-
-// A sidecar proxies the requests that it can't answer from its cache, and returns the replica's
-// status unchanged. Reads through a sidecar are monotonic: a proxied request carries the local
-// revision as its minimum, and a reply is held back until the local state has reached the reply's
-// revision. The age of a reply is measured by the local clock from before the request was sent. A
-// reply older than the local staleness bound is STALE.
 
 // readRequest is a request with a consistency.
 type readRequest interface {
@@ -41,43 +29,43 @@ type hasAge interface {
 	GetAge() *durationpb.Duration
 }
 
-// proxyRead sends a request to a replica, and fills in the reply. The reply is at least as new as
+// read sends a request to a replica, and fills in the reply. The reply is at least as new as
 // the local state.
-func (c *sharedState) proxyRead(
+func (p *Proxy) read(
 	ctx context.Context, method string, r readRequest, reply proto.Message,
 ) error {
 	consistency, err := convert.Consistency(r.GetConsistency())
 	if err != nil {
 		return err
 	}
-	view, err := c.views.View(ctx, consistency)
+	view, err := p.views.View(ctx, consistency)
 	if err != nil {
 		return err
 	}
 
 	// A read goes on after a loss of writes. If it asks for a decision, the replica refuses it.
-	return c.proxyReadAt(ctx, c.views.DespiteLoss(view), method, r, reply)
+	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, reply)
 }
 
-// proxyReadAt is proxyRead with a view that meets the request's consistency.
-func (c *sharedState) proxyReadAt(
+// readAt is read with a view that meets the request's consistency.
+func (p *Proxy) readAt(
 	ctx context.Context, view consent.View, method string, r readRequest, reply proto.Message,
 ) error {
 	namesRevision := r.GetConsistency().GetAtLeast() != ""
-	setAtLeast(r, c.views.Token(view.Revision))
+	setAtLeast(r, p.views.Token(view.Revision))
 
-	return c.proxyFresh(ctx, view, namesRevision, reply, func(ctx context.Context) error {
-		return c.invokeUpstream(ctx, method, r, reply)
+	return p.callFresh(ctx, view, namesRevision, reply, func(ctx context.Context) error {
+		return p.invoke(ctx, method, r, reply)
 	})
 }
 
-// proxyFresh calls a replica, and adjusts the reply to the local clock and bound. namesRevision
+// callFresh calls a replica, and adjusts the reply to the local clock and bound. namesRevision
 // reports whether the caller has asked for a minimum revision.
-func (c *sharedState) proxyFresh(
+func (p *Proxy) callFresh(
 	ctx context.Context, view consent.View, namesRevision bool, reply proto.Message,
 	call func(context.Context) error,
 ) error {
-	began := c.Now()
+	began := p.now()
 	if _, fresh := view.Age(began); !fresh {
 		return consent.ErrStale
 	}
@@ -90,19 +78,19 @@ func (c *sharedState) proxyFresh(
 		defer cancel()
 	}
 	if err := call(callCtx); err != nil {
-		return proxiedReadError(ctx, err, namesRevision)
+		return readError(ctx, err, namesRevision)
 	}
 
-	left := view.Bound - c.Now().Sub(began)
-	if err := c.waitForRevision(ctx, reply, left); err != nil {
+	left := view.Bound - p.now().Sub(began)
+	if err := p.waitForRevision(ctx, reply, left); err != nil {
 		return err
 	}
-	return c.adjustAge(reply, view.Bound, began)
+	return p.adjustAge(reply, view.Bound, began)
 }
 
-// proxiedReadError returns the error for the caller of a failed read. The sidecar has added a
+// readError returns the error for the caller of a failed read. The sidecar has added a
 // deadline and a revision to the request, and errors about them would mean nothing to the caller.
-func proxiedReadError(ctx context.Context, err error, namesRevision bool) error {
+func readError(ctx context.Context, err error, namesRevision bool) error {
 	isLate := errors.Is(err, context.DeadlineExceeded) ||
 		status.Code(err) == codes.DeadlineExceeded
 
@@ -124,7 +112,7 @@ func proxiedReadError(ctx context.Context, err error, namesRevision bool) error 
 // later answer from the cache could be older than this reply. If the changes don't arrive within
 // the rest of the bound, the reply is STALE. The local state is stale by then too, because any new
 // proof of freshness arrives after the changes.
-func (c *sharedState) waitForRevision(
+func (p *Proxy) waitForRevision(
 	ctx context.Context, reply proto.Message, left time.Duration,
 ) error {
 	versioned, ok := reply.(interface{ GetRevision() string })
@@ -141,7 +129,7 @@ func (c *sharedState) waitForRevision(
 
 	waitCtx, cancel := context.WithTimeout(ctx, left)
 	defer cancel()
-	_, err = c.views.View(waitCtx, consent.Consistency{AtLeast: revision})
+	_, err = p.views.View(waitCtx, consent.Consistency{AtLeast: revision})
 
 	switch {
 	case ctx.Err() != nil:
@@ -172,7 +160,7 @@ func setAtLeast(r readRequest, revision string) {
 
 // adjustAge replaces a reply's age by its age here and now, and adjusts its answers to that age.
 // For a reply older than the bound, it returns consent.ErrStale.
-func (c *sharedState) adjustAge(reply proto.Message, bound time.Duration, began time.Time) error {
+func (p *Proxy) adjustAge(reply proto.Message, bound time.Duration, began time.Time) error {
 	aged, ok := reply.(hasAge)
 	if !ok {
 		return nil
@@ -184,7 +172,7 @@ func (c *sharedState) adjustAge(reply proto.Message, bound time.Duration, began 
 	view := consent.View{
 		Head: new(consent.Head), FreshAsOf: began.Add(-replyAge.AsDuration()), Bound: bound,
 	}
-	now := c.Now()
+	now := p.now()
 	age, fresh := view.Age(now)
 	if replyAge == nil || !fresh {
 		return consent.ErrStale
@@ -192,14 +180,14 @@ func (c *sharedState) adjustAge(reply proto.Message, bound time.Duration, began 
 
 	replyAge.Seconds = int64(age / time.Second)
 	replyAge.Nanos = int32(age % time.Second)
-	adjustProxiedAnswers(reply, bound, answers.Elapsed(began, now), bound-age)
+	adjustAnswers(reply, bound, answers.Elapsed(began, now), bound-age)
 	return nil
 }
 
-// adjustProxiedAnswers replaces a reply's staleness bound by the local bound. It subtracts the
+// adjustAnswers replaces a reply's staleness bound by the local bound. It subtracts the
 // elapsed time from each cache_for, and limits cache_for to the time that is left of the bound. It
 // also sets the field allowed, which older replicas leave out.
-func adjustProxiedAnswers(reply proto.Message, bound, elapsed, left time.Duration) {
+func adjustAnswers(reply proto.Message, bound, elapsed, left time.Duration) {
 	adjustResults := func(results []*consentv1.CheckResult) {
 		for _, result := range results {
 			if answer := result.GetAnswer(); answer != nil {
@@ -226,56 +214,4 @@ func adjustProxiedAnswers(reply proto.Message, bound, elapsed, left time.Duratio
 			answers.Receive(answer, elapsed, left)
 		}
 	}
-}
-
-// invokeUpstream makes a unary call to a replica, with the right credentials.
-func (c *sharedState) invokeUpstream(
-	ctx context.Context, method string, request, reply proto.Message,
-) error {
-	ctx, err := c.withCredentials(ctx, method)
-	if err != nil {
-		return err
-	}
-
-	return retryRead(ctx, method, func(upstream *peer.Peer) error {
-		return c.Upstream.Invoke(ctx, method, request, reply, proxyCallOptions(upstream)...)
-	})
-}
-
-// maxReadAttempts is how many replicas a read is sent to if connections fail before a reply.
-const maxReadAttempts = 3
-
-// retryRead repeats a read on another replica if its connection fails. Calls that may change
-// something aren't repeated here.
-func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) error {
-	for attempt := 1; ; attempt++ {
-		var upstream peer.Peer
-		err := call(&upstream)
-
-		// The connection has broken during the call. A status of the replica would have a reason.
-		isLost := status.Code(err) == codes.Unavailable && rpcerror.ReasonOf(err) == "" &&
-			transport.WasSent(&upstream)
-		mayRepeat := isLost && auth.IsReadOnly(method) && attempt < maxReadAttempts
-		if !mayRepeat || ctx.Err() != nil {
-			return convertProxyError(ctx, method, err, &upstream)
-		}
-	}
-}
-
-// proxyCallOptions accept replies of any size, and fill in upstream for transport.WasSent.
-func proxyCallOptions(upstream *peer.Peer) []grpc.CallOption {
-	return []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.Peer(upstream)}
-}
-
-// errNotConsidered is returned for the reply of a replica that ignores further ids or signals, and
-// so the opt-outs in them.
-var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
-	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
-
-// hasConsidered returns an error if a replica's reply doesn't consider all of a question.
-func hasConsidered(reply *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals) error {
-	if wire.ConsideredOf(reply).Ignored(alsoKnownAs, sent) != nil {
-		return errNotConsidered
-	}
-	return nil
 }

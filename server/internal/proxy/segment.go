@@ -1,4 +1,4 @@
-package server
+package proxy
 
 import (
 	"context"
@@ -21,12 +21,16 @@ import (
 )
 
 // A sidecar's cache is built for single checks. It takes twice as long for an id as a replica, and
-// seldom has all records of a large chunk. So a sidecar forwards large chunks without a look at its
-// cache. While it waits for a reply, it reads and forwards the next chunks on the same stream.
+// seldom has all records of a large chunk. So a sidecar forwards large chunks without consulting
+// its cache. While it waits for a response, it reads and forwards the next chunks on the same
+// stream. Trade-off: segments load the replicas even if the cache has their records.
 //
-// The pipeline is only a prefetch. Its reply is used if it meets the rules of a proxied read (see
-// proxy_reads.go) at the moment when it is due. In any other case the chunk is answered like a
-// small chunk: from the cache, or else by proxyChunk. So errors and failover have a single path.
+// The pipeline is only a prefetch. Its response is used if it meets the rules of a proxied read at
+// the moment when it is due. In any other case the chunk is answered like a small chunk: from the
+// cache, or else by proxyChunk. So errors and failover have a single path.
+//
+// A stream for each chunk would be simpler. But the responses of several replicas would go back in
+// time, and one job would take several slots of a pacer.
 
 const (
 	// minForwardedIDs is the size from which a round trip takes less time than the cache lookups.
@@ -48,10 +52,35 @@ const duringChecksHeader = "consentd-during-checks"
 // never reaches callers of the API.
 var errUnusableReply = errors.New("the pipeline has no usable reply")
 
+// IsDuringChecks reports whether a segment comes from a sidecar that is answering checks.
+func IsDuringChecks(ctx context.Context) bool {
+	return metadata.ValueFromIncomingContext(ctx, duringChecksHeader) != nil
+}
+
+// SegmentCache answers the chunks of one segment from a sidecar's cache.
+type SegmentCache interface {
+	// DecideLocally answers a chunk with some ids. If that needs a replica, it returns
+	// views.ErrWouldBlock, and a view that meets the segment's consistency.
+	DecideLocally(
+		ctx context.Context, chunk *wire.Chunk, ids convert.IDList,
+	) (*consentv1.CheckSegmentResponse, consent.View, error)
+}
+
+// Segment answers the chunks on a stream in order, each from the cache or by a replica. The request
+// is the stream's first message, which the handler has received and validated.
+func (p *Proxy) Segment(
+	caller grpc.ServerStream, request *consentv1.Segment, cache SegmentCache,
+) error {
+	segment := segmentProxy{Proxy: p, request: request, caller: caller, cache: cache}
+	return segment.run(caller.Context())
+}
+
 // segmentProxy answers the chunks of a segment on a sidecar. It belongs to the handler's goroutine.
 type segmentProxy struct {
-	*segment
-	caller grpc.ServerStream
+	*Proxy
+	request *consentv1.Segment
+	caller  grpc.ServerStream
+	cache   SegmentCache
 
 	// queue has the unanswered chunks, oldest first. The first inFlight of them are forwarded.
 	queue    []*queuedChunk
@@ -167,7 +196,7 @@ func (p *segmentProxy) answer(
 		return p.answerForwarded(ctx, oldest)
 	}
 
-	reply, view, err := p.decideLocally(ctx, &oldest.message, oldest.ids)
+	reply, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
 	if errors.Is(err, views.ErrWouldBlock) {
 		return p.proxyChunk(ctx, view, oldest.message.Message())
 	}
@@ -180,7 +209,7 @@ func (p *segmentProxy) answerForwarded(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
 	// In an outage the cache is usable only until the bound, so most of that time is left to it.
-	age, _ := oldest.view.Age(p.Now())
+	age, _ := oldest.view.Age(p.now())
 	hedgeDelay := min(maxHedgeDelay, (oldest.view.Bound-age)/4)
 	pipelineErr := p.awaitReply(ctx, oldest, hedgeDelay)
 	if pipelineErr == nil {
@@ -188,16 +217,16 @@ func (p *segmentProxy) answerForwarded(
 	}
 	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
 
-	reply, view, err := p.decideLocally(ctx, &oldest.message, oldest.ids)
+	reply, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
 	if !errors.Is(err, views.ErrWouldBlock) {
 		if isLate {
-			p.backoffUntil = p.Now().Add(forwardingBackoff)
+			p.backoffUntil = p.now().Add(forwardingBackoff)
 		}
 		p.cancelPipeline()
 		return reply, err
 	}
 
-	untilStale := oldest.view.Bound - p.Now().Sub(oldest.sentAt)
+	untilStale := oldest.view.Bound - p.now().Sub(oldest.sentAt)
 	if isLate && p.awaitReply(ctx, oldest, untilStale) == nil {
 		return oldest.reply, nil
 	}
@@ -278,7 +307,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 
 // shouldForward reports whether a replica is asked for a chunk before the cache.
 func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
-	return c.err == nil && c.ids.Len() >= minForwardedIDs && !p.Now().Before(p.backoffUntil)
+	return c.err == nil && c.ids.Len() >= minForwardedIDs && !p.now().Before(p.backoffUntil)
 }
 
 // forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has
@@ -289,7 +318,7 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.M
 	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
 		return err
 	}
-	now := p.Now()
+	now := p.now()
 	if _, fresh := view.Age(now); !fresh {
 		return consent.ErrStale
 	}
@@ -300,7 +329,7 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.M
 		}
 		replica := chunkstream.New(ctx)
 		first := p.firstMessage(view)
-		p.tasks.Go(func() { replica.Run(p.Upstream, first) })
+		p.tasks.Go(func() { replica.Run(p.upstream, first) })
 		p.replica = replica
 	}
 
@@ -313,9 +342,9 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.M
 }
 
 // firstMessage returns the first message of a stream whose replies are at least as new as a view.
-func (s *segment) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
-	request := proto.CloneOf(s.request)
-	setAtLeast(request, s.views.Token(view.Revision))
+func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
+	request := proto.CloneOf(p.request)
+	setAtLeast(request, p.views.Token(view.Revision))
 	return &consentv1.CheckSegmentRequest{
 		Message: &consentv1.CheckSegmentRequest_Segment{Segment: request},
 	}
@@ -323,34 +352,34 @@ func (s *segment) firstMessage(view consent.View) *consentv1.CheckSegmentRequest
 
 // proxyChunk sends a chunk to a replica on a stream of its own, and to another replica if the
 // connection fails.
-func (s *segment) proxyChunk(
+func (p *segmentProxy) proxyChunk(
 	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
 ) (*consentv1.CheckSegmentResponse, error) {
-	first := s.firstMessage(view)
+	first := p.firstMessage(view)
 	reply := new(consentv1.CheckSegmentResponse)
 	call := func(ctx context.Context) error {
 		const method = consentv1.PermissionService_CheckSegment_FullMethodName
 		return retryRead(ctx, method, func(upstream *peer.Peer) error {
-			return s.exchangeChunk(ctx, first, chunk, reply, upstream)
+			return p.exchangeChunk(ctx, first, chunk, reply, upstream)
 		})
 	}
 
-	namesRevision := s.request.GetConsistency().GetAtLeast() != ""
-	err := s.proxyFresh(ctx, view, namesRevision, reply, call)
+	namesRevision := p.request.GetConsistency().GetAtLeast() != ""
+	err := p.callFresh(ctx, view, namesRevision, reply, call)
 	return reply, err
 }
 
 // exchangeChunk opens a stream to a replica, sends the first message of a segment and one chunk,
 // and fills in the reply.
-func (c *sharedState) exchangeChunk(
+func (p *Proxy) exchangeChunk(
 	ctx context.Context, first, chunk *consentv1.CheckSegmentRequest,
 	reply *consentv1.CheckSegmentResponse, upstream *peer.Peer,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	client := consentv1.NewPermissionServiceClient(c.Upstream)
-	stream, err := client.CheckSegment(ctx, proxyCallOptions(upstream)...)
+	client := consentv1.NewPermissionServiceClient(p.upstream)
+	stream, err := client.CheckSegment(ctx, callOptions(upstream)...)
 	if err != nil {
 		return err
 	}

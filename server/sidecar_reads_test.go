@@ -173,9 +173,7 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 					asked = request.(*consentv1.WriteEventsRequest).GetWaitFor()
 					return nil
 				}
-				desc := must[*grpc.ServiceDesc](t)(c.proxiedService(
-					&consentv1.RecordService_ServiceDesc,
-				))
+				desc := must[[]*grpc.ServiceDesc](t)(c.proxy.Services())[0] // RecordService
 				c.calls.Resolve(map[string]grpc.ServiceInfo{
 					"consent.v1.RecordService": {Methods: []grpc.MethodInfo{{Name: "WriteEvents"}}},
 				})

@@ -1,25 +1,20 @@
-package server
+package proxy
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/rpcmethod"
-	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -33,15 +28,38 @@ var proxiedServices = []*grpc.ServiceDesc{
 	&consentv1.CallerService_ServiceDesc,
 }
 
+// ServiceNames returns the full names of the services in Services.
+func ServiceNames() []string {
+	names := make([]string, len(proxiedServices))
+	for i, service := range proxiedServices {
+		names[i] = service.ServiceName
+	}
+	return names
+}
+
+// Services returns the descriptions of the services that are proxied as a whole. Their handlers
+// need no implementation of the service.
+func (p *Proxy) Services() ([]*grpc.ServiceDesc, error) {
+	var services []*grpc.ServiceDesc
+	for _, like := range proxiedServices {
+		service, err := p.proxiedService(like)
+		if err != nil {
+			return nil, fmt.Errorf("describing %s: %w", like.ServiceName, err)
+		}
+		services = append(services, service)
+	}
+	return services, nil
+}
+
 // proxiedMethod proxies the calls of one method.
 type proxiedMethod struct {
-	*sharedState
+	*Proxy
 	rpcmethod.Method
 	desc *grpc.StreamDesc
 }
 
 // proxiedService returns a service description with proxied methods.
-func (c *sharedState) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error) {
+func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error) {
 	name := protoreflect.FullName(like.ServiceName)
 	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
 	if err != nil {
@@ -56,19 +74,19 @@ func (c *sharedState) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc,
 			return nil, err
 		}
 
-		proxy := &proxiedMethod{sharedState: c, Method: method}
-		proxy.desc = &grpc.StreamDesc{
+		proxied := &proxiedMethod{Proxy: p, Method: method}
+		proxied.desc = &grpc.StreamDesc{
 			StreamName:    string(methods.Get(i).Name()),
-			Handler:       proxy.handleStream,
+			Handler:       proxied.handleStream,
 			ClientStreams: method.ClientStreams,
 			ServerStreams: method.ServerStreams,
 		}
 
 		if method.ClientStreams || method.ServerStreams {
-			service.Streams = append(service.Streams, *proxy.desc)
+			service.Streams = append(service.Streams, *proxied.desc)
 		} else {
 			service.Methods = append(service.Methods, grpc.MethodDesc{
-				MethodName: proxy.desc.StreamName, Handler: proxy.handle,
+				MethodName: proxied.desc.StreamName, Handler: proxied.handle,
 			})
 		}
 	}
@@ -92,8 +110,8 @@ func (m *proxiedMethod) handle(
 // forwardUnary sends a request to a replica, and returns the reply.
 func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message) (any, error) {
 	reply := m.Output.New().Interface()
-	if read, ok := request.(readRequest); ok {
-		return reply, m.proxyRead(ctx, m.Name, read, reply)
+	if r, isRead := request.(readRequest); isRead {
+		return reply, m.read(ctx, m.Name, r, reply)
 	}
 
 	// A write may have to be in effect everywhere. After this function, the interceptor waits for
@@ -113,7 +131,7 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 		}
 	}
 
-	if err := m.invokeUpstream(ctx, m.Name, request, reply); err != nil {
+	if err := m.invoke(ctx, m.Name, request, reply); err != nil {
 		return reply, err
 	}
 	m.waitForWrite(ctx, reply)
@@ -122,7 +140,7 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 
 // waitForWrite waits until the local state includes a write, for an eighth of the bound at most. A
 // caller then usually reads its own writes, as on the replica. Only at_least guarantees it.
-func (c *sharedState) waitForWrite(ctx context.Context, reply proto.Message) {
+func (p *Proxy) waitForWrite(ctx context.Context, reply proto.Message) {
 	var written string
 	switch reply := reply.(type) {
 	case interface{ GetRevision() string }:
@@ -137,7 +155,7 @@ func (c *sharedState) waitForWrite(ctx context.Context, reply proto.Message) {
 		return
 	}
 
-	_, _ = c.views.ViewSoon(ctx, revision) // the write has succeeded in any case
+	_, _ = p.views.ViewSoon(ctx, revision) // the write has succeeded in any case
 }
 
 // handleStream is the grpc.StreamHandler of a method with a stream in either direction. It
@@ -160,9 +178,9 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	defer cancel(nil)
 
 	var upstream peer.Peer
-	replica, err := m.Upstream.NewStream(ctx, m.desc, m.Name, proxyCallOptions(&upstream)...)
+	replica, err := m.upstream.NewStream(ctx, m.desc, m.Name, callOptions(&upstream)...)
 	if err != nil {
-		return convertProxyError(ctx, m.Name, err, &upstream)
+		return convertError(ctx, m.Name, err, &upstream)
 	}
 
 	// requestsDone is set by the first of two events: the end of the requests is forwarded, or the
@@ -239,7 +257,7 @@ func (m *proxiedMethod) forwardReplies(
 			break
 		}
 		if err != nil {
-			return nil, convertProxyError(ctx, m.Name, err, upstream)
+			return nil, convertError(ctx, m.Name, err, upstream)
 		}
 
 		if err := caller.SendMsg(reply); err != nil {
@@ -248,91 +266,4 @@ func (m *proxiedMethod) forwardReplies(
 		last = reply
 	}
 	return last, nil
-}
-
-// A sidecar asks replicas with two credentials. Its own credential is for checks and the change
-// stream, and comes from its connection. Every other call has the token of the sidecar's caller. So
-// the caller has the same rights as on a replica, and the history names the right caller. Such a
-// call is marked as forwarded: the connection then adds no token of the sidecar, and replicas
-// ignore the sidecar's certificate.
-
-// ownChecks are the calls with the sidecar's own credential. The sidecar has checked the role of
-// its caller.
-var ownChecks = map[string]bool{
-	consentv1.PermissionService_Check_FullMethodName:        true,
-	consentv1.PermissionService_BatchCheck_FullMethodName:   true,
-	consentv1.PermissionService_CheckSegment_FullMethodName: true,
-}
-
-// withCredentials returns the context for a call to a replica.
-func (c *sharedState) withCredentials(ctx context.Context, method string) (context.Context, error) {
-	if ownChecks[method] {
-		return ctx, nil
-	}
-
-	headers, err := c.gate.ForwardedCredentials(ctx, c.PlaintextUpstream)
-	if err != nil {
-		return nil, err
-	}
-	cluster := metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader)
-	headers.Set(apierrors.ClusterHeader, cluster...)
-	return metadata.NewOutgoingContext(ctx, headers), nil
-}
-
-// convertProxyError returns the error for the caller of a proxied call. It is the replica's status
-// if there is one. No message has text from a request.
-func convertProxyError(ctx context.Context, method string, err error, upstream *peer.Peer) error {
-	if err == nil {
-		return nil
-	}
-
-	code := status.Code(err)
-	isRefused := code == codes.Unauthenticated || code == codes.PermissionDenied
-	switch {
-	case isRefused && ownChecks[method]:
-		// The replica has refused the sidecar's own credential. The caller has done nothing wrong.
-		return rpcerror.WithText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
-			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
-			"--upstream-tls-cert")
-	case rpcerror.ReasonOf(err) != "":
-		// Only a status of the replica has a reason.
-		return err
-	case ctx.Err() != nil:
-		return ctx.Err()
-	default:
-		return upstreamConnectionError(method, err, transport.WasSent(upstream))
-	}
-}
-
-// upstreamConnectionError returns the error for a proxied call whose connection has failed. A read
-// can simply be repeated. Any other call may have had an effect, if it was sent.
-func upstreamConnectionError(method string, err error, sent bool) error {
-	cause := apierrors.ConnectionCause(status.Convert(err).Message())
-	isRead := auth.IsReadOnly(method)
-
-	switch {
-	case isRead && sent:
-		return rpcerror.WithText(consent.ErrNotReady,
-			"the replica didn't answer ("+cause+"): try again")
-	case isRead:
-		return rpcerror.WithText(consent.ErrNotReady,
-			"no replica can be reached ("+cause+"): try again in a moment")
-	case sent:
-		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection ended before the "+
-			"replica answered ("+cause+"), so the outcome is unknown: repeat the call, for a "+
-			"write with the same request id")
-	default:
-		return rpcerror.WithText(consent.ErrNotWritten,
-			"no replica can be reached ("+cause+"), so nothing was done: try again")
-	}
-}
-
-// setWaitFor changes a request, which belongs to the handler.
-func setWaitFor(r propagation.Write, value consentv1.WaitFor) {
-	switch r := r.(type) {
-	case *consentv1.WriteEventsRequest:
-		r.WaitFor = value
-	case *consentv1.RecordSignalRequest:
-		r.WaitFor = value
-	}
 }

@@ -1,11 +1,10 @@
-package server
+package proxy
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"net"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -18,29 +17,35 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/chunkstream"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
+// replicaPolicy is the policy version of scripted replies, and tells them from the cache's.
+const replicaPolicy = 42
+
+// The contents of a sidecar's cache.
 const (
-	segmentBound = 2 * time.Second
-	// replicaPolicy is the policy version of scripted replies, and tells them from the cache's.
-	replicaPolicy = 42
+	everythingCached = true
+	nothingCached    = false
 )
 
 // segmentRig runs a segment on a sidecar in a synctest bubble. The test is both the caller and the
 // replicas.
 type segmentRig struct {
-	*sidecar
+	*fakeState
 	grpc.ServerStream
-	t   *testing.T
-	ctx context.Context
+	proxy    *Proxy
+	isCached bool
+	t        *testing.T
+	ctx      context.Context
 
 	requests chan wire.Chunk
 	replies  chan *consentv1.CheckSegmentResponse
@@ -50,30 +55,34 @@ type segmentRig struct {
 	streams []*scriptedStream
 }
 
-func everythingCached(string) bool { return true }
-
-func newSegmentRig(t *testing.T, isCached func(string) bool) *segmentRig {
+func newSegmentRig(t *testing.T, isCached bool) *segmentRig {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &segmentRig{
-		sidecar: newSidecar(t, isCached), t: t, ctx: ctx, requests: make(chan wire.Chunk, 100),
-		replies: make(chan *consentv1.CheckSegmentResponse), result: make(chan error, 1),
+		fakeState: new(fakeState), isCached: isCached, t: t, ctx: ctx,
+		requests: make(chan wire.Chunk, 100),
+		replies:  make(chan *consentv1.CheckSegmentResponse),
+		result:   make(chan error, 1),
 	}
-	r.memory.bound = segmentBound
-	r.upstream.ClientConnInterface = scriptedReplicas{rig: r}
+	r.proxy = newProxy(r.fakeState, scriptedReplicas{rig: r})
 
-	r.requests <- wire.Chunk{Other: &consentv1.CheckSegmentRequest{
-		Message: &consentv1.CheckSegmentRequest_Segment{
-			Segment: &consentv1.Segment{Permission: "crm_storage"},
-		},
-	}}
 	go func() {
 		defer cancel()
-		r.result <- r.service.checkSegment(nil, r)
+		r.result <- r.proxy.Segment(r, &consentv1.Segment{Permission: "crm_storage"}, r)
 	}()
-	t.Cleanup(r.service.tasks.Wait)
+	t.Cleanup(r.proxy.tasks.Wait)
 	synctest.Wait()
 	return r
+}
+
+func (r *segmentRig) DecideLocally(
+	ctx context.Context, _ *wire.Chunk, ids convert.IDList,
+) (*consentv1.CheckSegmentResponse, consent.View, error) {
+	view, _ := r.View(ctx, consent.Consistency{})
+	if !r.isCached {
+		return nil, view, views.ErrWouldBlock
+	}
+	return &consentv1.CheckSegmentResponse{Subjects: uint32(ids.Len())}, view, nil
 }
 
 func (r *segmentRig) Context() context.Context { return r.ctx }
@@ -154,28 +163,6 @@ func (r *segmentRig) stream(number int) *scriptedStream {
 		r.t.Fatalf("the sidecar has opened %d streams, want %d", len(r.streams), number+1)
 	}
 	return r.streams[number]
-}
-
-// revision returns the sidecar's revision, plus an offset.
-func (r *segmentRig) revision(offset uint64) string {
-	r.memory.mu.Lock()
-	defer r.memory.mu.Unlock()
-	return consent.Revision{Epoch: memoryEpoch, Index: r.memory.index + offset}.String()
-}
-
-// advance moves the sidecar to the next revision.
-func (r *segmentRig) advance() {
-	r.memory.mu.Lock()
-	defer r.memory.mu.Unlock()
-	r.memory.advance()
-}
-
-// loseReplicas stops the sidecar's proofs of freshness.
-func (r *segmentRig) loseReplicas() {
-	r.memory.mu.Lock()
-	defer r.memory.mu.Unlock()
-	lostAt := time.Now()
-	r.memory.freshAsOf = func() time.Time { return lostAt }
 }
 
 type scriptedReplicas struct {
@@ -300,7 +287,9 @@ func TestSmallChunksKeepTheirPlace(t *testing.T) {
 		r.want(999, "cache")
 		r.stream(1).answer(r.revision(0))
 		r.want(1001, "replica")
-		wantViolation(t, rpcerror.Status(r.wantEnd()).Err(), "subjects")
+		if err := r.wantEnd(); err == nil || !strings.HasPrefix(err.Error(), "subjects: ") {
+			t.Errorf("an empty chunk ends with %v, want an invalid field", err)
+		}
 	})
 }
 
@@ -320,7 +309,9 @@ func TestPipelineIsBoundedInBytes(t *testing.T) {
 func TestOverloadedSidecarForwardsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, nothingCached)
-		occupy(t, r.service.gate, DefaultInFlight/2)
+		if _, err := r.proxy.gate.AcquireLarge(t.Context(), math.MaxInt32); err != nil {
+			t.Fatal(err)
+		}
 		r.send(1000)
 		if err := r.wantEnd(); !errors.Is(err, consent.ErrOverloaded) || len(r.streams) > 0 {
 			t.Errorf("error %v after %d streams, want an overload and none", err, len(r.streams))
@@ -332,7 +323,7 @@ func TestStaleSidecarForwardsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
 		r.loseReplicas()
-		time.Sleep(segmentBound)
+		time.Sleep(testBound)
 		r.send(1000)
 		if err := r.wantEnd(); !errors.Is(err, consent.ErrStale) || len(r.streams) > 0 {
 			t.Errorf("error %v after %d streams, want STALE and none", err, len(r.streams))
@@ -357,7 +348,7 @@ func TestLaggingReplyIsDropped(t *testing.T) {
 
 		again := r.stream(1)
 		if again.atLeast != r.revision(0) || lagging.ctx.Err() == nil {
-			t.Errorf("the chunk is repeated at %q, want %q and the end of the first stream",
+			t.Errorf("the chunk is retried at %q, want %q and the end of the first stream",
 				again.atLeast, r.revision(0))
 		}
 		again.answer(r.revision(0))
@@ -379,7 +370,7 @@ func TestReplyAheadOfTheSidecarIsHeldBack(t *testing.T) {
 
 // TestRepliesAgeInThePipeline: the caller is slow to take the first reply.
 func TestRepliesAgeInThePipeline(t *testing.T) {
-	for _, pause := range []time.Duration{segmentBound / 4, segmentBound} {
+	for _, pause := range []time.Duration{testBound / 4, testBound} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newSegmentRig(t, nothingCached)
 			r.send(1000, 1001)
@@ -389,13 +380,13 @@ func TestRepliesAgeInThePipeline(t *testing.T) {
 			r.want(1000, "replica")
 
 			wantAge := pause
-			if pause == segmentBound {
+			if pause == testBound {
 				r.stream(1).answer(r.revision(0))
 				wantAge = 0
 			}
 			reply := r.want(1001, "replica")
 			age, cacheFor := reply.GetAge().AsDuration(), reply.GetCacheFor().AsDuration()
-			if age != wantAge || cacheFor > segmentBound-wantAge {
+			if age != wantAge || cacheFor > testBound-wantAge {
 				t.Errorf("after %s: age %s and cache_for %s, want the age %s", pause, age, cacheFor,
 					wantAge)
 			}
@@ -452,13 +443,13 @@ func TestSlowReplicaIsAwaitedUntilTheBound(t *testing.T) {
 		began := time.Now()
 		r.send(1000, 1001)
 
-		time.Sleep(segmentBound / 2)
+		time.Sleep(testBound / 2)
 		r.stream(0).answer(r.revision(0))
 		r.want(1000, "replica")
 
 		err := r.wantEnd()
-		if took := time.Since(began); !errors.Is(err, consent.ErrStale) || took != segmentBound {
-			t.Errorf("error %v after %s, want STALE after %s", err, took, segmentBound)
+		if took := time.Since(began); !errors.Is(err, consent.ErrStale) || took != testBound {
+			t.Errorf("error %v after %s, want STALE after %s", err, took, testBound)
 		}
 	})
 }
@@ -471,108 +462,26 @@ func TestReplicaStatusEndsTheSegment(t *testing.T) {
 		refusal := rpcerror.Status(rpcerror.ErrOverloaded).Err()
 		r.stream(0).fail(refusal)
 		r.stream(1).fail(refusal)
-		wantError(t, r.wantEnd(), status.Code(refusal), "OVERLOADED")
+		if err := r.wantEnd(); !errors.Is(err, refusal) {
+			t.Errorf("error %v, want the replica's status", err)
+		}
 	})
 }
 
-// TestSegmentSurvivesLostConnection cuts a real connection with several chunks in flight. Each
-// chunk has an opt-out at another position, so a reply that belongs to another chunk is noticed.
-func TestSegmentSurvivesLostConnection(t *testing.T) {
-	const chunks, cutAt = 12, 3
-	r := newRig(t)
-	r.write(t, event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
-
-	replica := must[*Server](t)(New(Options{State: r.memory}))
-	listener := &cuttingListener{Listener: must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))}
-	served := make(chan error, 1)
-	go func() { served <- replica.Serve(listener) }()
-	t.Cleanup(func() {
-		if err := errors.Join(replica.Drain(background(t)), <-served); err != nil {
-			t.Error(err)
-		}
-	})
-
-	var records atomic.Int32
-	r.memory.failWith(func(call string) error {
-		if call == "Record" && records.Add(1) == cutAt*minForwardedIDs {
-			listener.cut()
-		}
-		return nil
-	})
-
-	upstream := must[*grpc.ClientConn](t)(grpc.NewClient("passthrough:///"+listener.Addr().String(),
-		grpc.WithTransportCredentials(insecure.NewCredentials())))
-	t.Cleanup(func() { upstream.Close() })
-	_, conn := serve(t, Options{
-		State: &memoryCache{State: r.memory, isCached: nothingCached}, Upstream: upstream,
-	})
-
-	stream := must[consentv1.PermissionService_CheckSegmentClient](t)(
-		consentv1.NewPermissionServiceClient(conn).CheckSegment(background(t)))
-	_ = stream.Send(&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
-		Segment: &consentv1.Segment{
-			Permission: "recommendations/web", Form: consentv1.SegmentForm_SEGMENT_FORM_REASONS,
-		},
-	}})
-	for i := range chunks {
-		ids := make([]string, minForwardedIDs)
-		for n := range ids {
-			ids[n] = fmt.Sprintf("s%d", n)
-		}
-		ids[i] = "bob"
-
-		list := packed(ids...)
-		if i%2 == 1 {
-			list = &consentv1.SubjectList{Ids: ids}
-		}
-		_ = stream.Send(&consentv1.CheckSegmentRequest{
-			Message: &consentv1.CheckSegmentRequest_Subjects{Subjects: list},
-		})
-	}
-
-	for i := range chunks {
-		reply := must[*consentv1.CheckSegmentResponse](t)(stream.Recv())
-		if at := slices.Index(reply.GetAnswers(), byte(consent.ReasonWithdrawn)); at != i {
-			t.Errorf("reply %d has the opt-out at position %d", i, at)
-		}
-	}
-	if records.Load() < chunks*minForwardedIDs {
-		t.Errorf("the replica has read only %d records", records.Load())
-	}
-}
-
-// TestReplicaPacesSegmentForSidecarsChecks follows the header from a sidecar to a replica's pacer.
-func TestReplicaPacesSegmentForSidecarsChecks(t *testing.T) {
+func TestSegmentIsMarkedDuringChecks(t *testing.T) {
 	for _, hasChecks := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newSegmentRig(t, everythingCached)
 			if hasChecks {
-				r.service.pacer.NoteCheck()
+				r.proxy.pacer.NoteCheck()
 			}
 			r.send(minForwardedIDs)
+
 			header, _ := metadata.FromOutgoingContext(r.stream(0).ctx)
-
-			service, _ := newCheck(t, 1)
-			replica := &segmentRig{
-				ctx: metadata.NewIncomingContext(t.Context(), header), t: t,
-				requests: make(chan wire.Chunk, 2),
-				replies:  make(chan *consentv1.CheckSegmentResponse, 1),
+			atReplica := metadata.NewIncomingContext(t.Context(), header)
+			if got := IsDuringChecks(atReplica); got != hasChecks {
+				t.Errorf("the segment is marked: %t, want %t", got, hasChecks)
 			}
-			replica.requests <- wire.Chunk{Other: &consentv1.CheckSegmentRequest{
-				Message: &consentv1.CheckSegmentRequest_Segment{
-					Segment: &consentv1.Segment{Permission: "crm_storage"},
-				},
-			}}
-			replica.requests <- chunkOf(minForwardedIDs, "a")
-			close(replica.requests)
-			if err := service.checkSegment(nil, replica); err != nil {
-				t.Fatal(err)
-			}
-
-			if got := service.pacer.HasChecks(); got != hasChecks {
-				t.Errorf("the replica paces: %t, want %t", got, hasChecks)
-			}
-			synctest.Wait() // for the goroutines of the pacers
 		})
 	}
 }

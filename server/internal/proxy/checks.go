@@ -1,0 +1,107 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// Check has a replica decide a check. The view has to meet the check's consistency. Check returns
+// an error if the replica has ignored a part of the question, as an older version does.
+func (p *Proxy) Check(
+	ctx context.Context, view consent.View, q *wire.Question,
+) (*consentv1.CheckResponse, error) {
+	p.pacer.NoteCheck()
+
+	const method = consentv1.PermissionService_Check_FullMethodName
+	reply := new(consentv1.CheckResponse)
+	if err := p.readAt(ctx, view, method, q.Message(), reply); err != nil {
+		return nil, err
+	}
+	return reply, hasConsidered(reply.GetConsidered(), q.AlsoKnownAs, q.Signals)
+}
+
+// Batch has a replica decide a whole batch. The view has to meet the batch's consistency.
+func (p *Proxy) Batch(
+	ctx context.Context, view consent.View, q *wire.BatchQuestions,
+) (any, error) {
+	const method = consentv1.PermissionService_BatchCheck_FullMethodName
+	reply := new(consentv1.BatchCheckResponse)
+	err := p.readAt(ctx, view, method, q.Message(), reply)
+
+	for i, item := range reply.GetItems() {
+		if i >= len(q.List) {
+			break
+		}
+		correctItem(item, q, &q.List[i])
+	}
+	return reply, err
+}
+
+// correctItem makes the item of an older replica safe to use. The item fails if the replica
+// has ignored a part of the question. A failed item gets a result for each permission, which
+// replicas of the first release leave out.
+func correctItem(
+	item *consentv1.BatchCheckItem, q *wire.BatchQuestions, asked *wire.Question,
+) {
+	if item.GetStatus() == nil {
+		err := hasConsidered(item.GetConsidered(), asked.AlsoKnownAs, asked.Signals)
+		if err == nil {
+			return
+		}
+		item.Status = rpcerror.Status(err).Proto()
+		item.Results = nil
+	}
+	if len(item.GetResults()) > 0 {
+		return
+	}
+
+	for _, name := range convert.Permissions(q, asked) {
+		item.Results = append(item.Results, &consentv1.CheckResult{
+			Permission: name, Result: &consentv1.CheckResult_Status{Status: item.GetStatus()},
+		})
+	}
+}
+
+// Explain has a replica explain a question.
+func (p *Proxy) Explain(
+	ctx context.Context, r *consentv1.ExplainRequest,
+) (*consentv1.ExplainResponse, error) {
+	const method = consentv1.PermissionService_Explain_FullMethodName
+	reply := new(consentv1.ExplainResponse)
+
+	var err error
+	if r.GetAt() != nil {
+		// A past answer has no age, and may take longer than the staleness bound.
+		err = p.invoke(ctx, method, r, reply)
+	} else {
+		err = p.read(ctx, method, r, reply)
+	}
+	if err != nil {
+		return reply, err
+	}
+
+	if !answers.ConsidersAll(r, reply) {
+		return reply, errNotConsidered
+	}
+	return reply, nil
+}
+
+// errNotConsidered is returned for the reply of a replica that ignores further ids or signals, and
+// so the opt-outs in them.
+var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
+	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
+
+// hasConsidered returns an error if a replica's reply doesn't consider all of a question.
+func hasConsidered(reply *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals) error {
+	if wire.ConsideredOf(reply).Ignored(alsoKnownAs, sent) != nil {
+		return errNotConsidered
+	}
+	return nil
+}

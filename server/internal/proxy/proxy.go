@@ -1,0 +1,76 @@
+// Package proxy forwards the calls that a sidecar can't answer from its cache. [Proxy.Services]
+// forwards whole services. The handlers of checks decide for each request, and call [Proxy.Check],
+// [Proxy.Batch], [Proxy.Segment] or [Proxy.Explain]. A replica's status is returned unchanged.
+//
+// # Freshness
+//
+// Reads through a sidecar are monotonic. A proxied request carries the local revision as its
+// minimum, and its response is held back until the local state has reached the response's revision.
+//
+// The age of a response is measured by the local clock, from before the request was sent. A
+// response older than the local staleness bound is STALE. If an older replica has ignored a part of
+// a question, the answer is UPGRADE_REPLICAS.
+//
+// # Credentials
+//
+// A sidecar calls replicas with two credentials. Its own credential comes from its connection, and
+// is for checks, whose callers the sidecar has authorized. Every other call has the token of the
+// sidecar's caller.
+//
+// # Retries
+//
+// A read is retried on another replica if its connection fails. Any other call isn't: it fails with
+// NOT_WRITTEN if it can't have arrived, and otherwise with OUTCOME_UNKNOWN.
+package proxy
+
+import (
+	"time"
+
+	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/consentd/consentd/server/internal/propagation"
+	"github.com/consentd/consentd/server/internal/tasks"
+	"github.com/consentd/consentd/server/internal/views"
+	"google.golang.org/grpc"
+)
+
+// Options configure a Proxy. All fields but PlaintextUpstream are required.
+type Options struct {
+	Upstream grpc.ClientConnInterface // the connection to the replicas
+	// PlaintextUpstream is set if Upstream reaches other machines without TLS.
+	PlaintextUpstream bool
+
+	Views       *views.Loader // of the sidecar's own state
+	Gate        *auth.Gate
+	Propagation *propagation.Waiter
+	Tasks       *tasks.Group
+	Pacer       *pacer.Pacer
+	Now         func() time.Time
+}
+
+// Proxy forwards the calls of a sidecar to the replicas. It is safe for concurrent use.
+type Proxy struct {
+	upstream    grpc.ClientConnInterface
+	isPlaintext bool
+
+	views       *views.Loader
+	gate        *auth.Gate
+	propagation *propagation.Waiter
+	tasks       *tasks.Group
+	pacer       *pacer.Pacer
+	now         func() time.Time
+}
+
+// New returns a proxy. It doesn't own the connection.
+func New(o Options) *Proxy {
+	return &Proxy{
+		upstream:    o.Upstream,
+		isPlaintext: o.PlaintextUpstream,
+		views:       o.Views,
+		gate:        o.Gate,
+		propagation: o.Propagation,
+		tasks:       o.Tasks,
+		pacer:       o.Pacer,
+		now:         o.Now,
+	}
+}

@@ -1,0 +1,140 @@
+package proxy
+
+import (
+	"context"
+	"math"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/consentd/consentd/server/internal/propagation"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+// ownChecks are the calls with the sidecar's own credential. The sidecar has checked the role of
+// its caller.
+var ownChecks = map[string]bool{
+	consentv1.PermissionService_Check_FullMethodName:        true,
+	consentv1.PermissionService_BatchCheck_FullMethodName:   true,
+	consentv1.PermissionService_CheckSegment_FullMethodName: true,
+}
+
+// withCredentials returns the context for a call to a replica.
+func (p *Proxy) withCredentials(ctx context.Context, method string) (context.Context, error) {
+	if ownChecks[method] {
+		return ctx, nil
+	}
+
+	headers, err := p.gate.ForwardedCredentials(ctx, p.isPlaintext)
+	if err != nil {
+		return nil, err
+	}
+	cluster := metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader)
+	headers.Set(apierrors.ClusterHeader, cluster...)
+	return metadata.NewOutgoingContext(ctx, headers), nil
+}
+
+// convertError returns the error for the caller of a proxied call. It is the replica's status
+// if there is one. No message has text from a request.
+func convertError(ctx context.Context, method string, err error, upstream *peer.Peer) error {
+	if err == nil {
+		return nil
+	}
+
+	code := status.Code(err)
+	isRefused := code == codes.Unauthenticated || code == codes.PermissionDenied
+	switch {
+	case isRefused && ownChecks[method]:
+		// The replica has refused the sidecar's own credential. The caller has done nothing wrong.
+		return rpcerror.WithText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
+			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
+			"--upstream-tls-cert")
+	case rpcerror.ReasonOf(err) != "":
+		// Only a status of the replica has a reason.
+		return err
+	case ctx.Err() != nil:
+		return ctx.Err()
+	default:
+		return upstreamConnectionError(method, err, transport.WasSent(upstream))
+	}
+}
+
+// upstreamConnectionError returns the error for a proxied call whose connection has failed. A read
+// can simply be retried. Any other call may have had an effect, if it was sent.
+func upstreamConnectionError(method string, err error, sent bool) error {
+	cause := apierrors.ConnectionCause(status.Convert(err).Message())
+	isRead := auth.IsReadOnly(method)
+
+	switch {
+	case isRead && sent:
+		return rpcerror.WithText(consent.ErrNotReady,
+			"the replica didn't answer ("+cause+"): try again")
+	case isRead:
+		return rpcerror.WithText(consent.ErrNotReady,
+			"no replica can be reached ("+cause+"): try again in a moment")
+	case sent:
+		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection ended before the "+
+			"replica answered ("+cause+"), so the outcome is unknown: repeat the call, for a "+
+			"write with the same request id")
+	default:
+		return rpcerror.WithText(consent.ErrNotWritten,
+			"no replica can be reached ("+cause+"), so nothing was done: try again")
+	}
+}
+
+// setWaitFor changes a request, which belongs to the handler.
+func setWaitFor(r propagation.Write, value consentv1.WaitFor) {
+	switch r := r.(type) {
+	case *consentv1.WriteEventsRequest:
+		r.WaitFor = value
+	case *consentv1.RecordSignalRequest:
+		r.WaitFor = value
+	}
+}
+
+// invoke makes a unary call to a replica, with the right credentials.
+func (p *Proxy) invoke(
+	ctx context.Context, method string, request, reply proto.Message,
+) error {
+	ctx, err := p.withCredentials(ctx, method)
+	if err != nil {
+		return err
+	}
+
+	return retryRead(ctx, method, func(upstream *peer.Peer) error {
+		return p.upstream.Invoke(ctx, method, request, reply, callOptions(upstream)...)
+	})
+}
+
+// maxReadAttempts is how many replicas a read is sent to if connections fail before a reply.
+const maxReadAttempts = 3
+
+// retryRead retries a read on another replica if its connection fails. Calls that may change
+// something aren't retried here.
+func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) error {
+	for attempt := 1; ; attempt++ {
+		var upstream peer.Peer
+		err := call(&upstream)
+
+		// The connection has broken during the call. A status of the replica would have a reason.
+		isLost := status.Code(err) == codes.Unavailable && rpcerror.ReasonOf(err) == "" &&
+			transport.WasSent(&upstream)
+		mayRetry := isLost && auth.IsReadOnly(method) && attempt < maxReadAttempts
+		if !mayRetry || ctx.Err() != nil {
+			return convertError(ctx, method, err, &upstream)
+		}
+	}
+}
+
+// callOptions accept replies of any size, and fill in upstream for transport.WasSent.
+func callOptions(upstream *peer.Peer) []grpc.CallOption {
+	return []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.Peer(upstream)}
+}

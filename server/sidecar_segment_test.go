@@ -1,0 +1,135 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+)
+
+// TestSegmentSurvivesLostConnection cuts a real connection with several chunks in flight. Each
+// chunk has an opt-out at another position, so a reply that belongs to another chunk is noticed.
+func TestSegmentSurvivesLostConnection(t *testing.T) {
+	const chunks, cutAt = 12, 3
+	const minForwardedIDs = 1000
+	r := newRig(t)
+	r.write(t, event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+
+	replica := must[*Server](t)(New(Options{State: r.memory}))
+	listener := &cuttingListener{Listener: must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))}
+	served := make(chan error, 1)
+	go func() { served <- replica.Serve(listener) }()
+	t.Cleanup(func() {
+		if err := errors.Join(replica.Drain(background(t)), <-served); err != nil {
+			t.Error(err)
+		}
+	})
+
+	var records atomic.Int32
+	r.memory.failWith(func(call string) error {
+		if call == "Record" && records.Add(1) == cutAt*minForwardedIDs {
+			listener.cut()
+		}
+		return nil
+	})
+
+	upstream := must[*grpc.ClientConn](t)(grpc.NewClient("passthrough:///"+listener.Addr().String(),
+		grpc.WithTransportCredentials(insecure.NewCredentials())))
+	t.Cleanup(func() { upstream.Close() })
+	_, conn := serve(t, Options{
+		State: &memoryCache{State: r.memory, isCached: nothingCached}, Upstream: upstream,
+	})
+
+	stream := must[consentv1.PermissionService_CheckSegmentClient](t)(
+		consentv1.NewPermissionServiceClient(conn).CheckSegment(background(t)))
+	_ = stream.Send(&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
+		Segment: &consentv1.Segment{
+			Permission: "recommendations/web", Form: consentv1.SegmentForm_SEGMENT_FORM_REASONS,
+		},
+	}})
+	for i := range chunks {
+		ids := make([]string, minForwardedIDs)
+		for n := range ids {
+			ids[n] = fmt.Sprintf("s%d", n)
+		}
+		ids[i] = "bob"
+
+		list := packed(ids...)
+		if i%2 == 1 {
+			list = &consentv1.SubjectList{Ids: ids}
+		}
+		_ = stream.Send(&consentv1.CheckSegmentRequest{
+			Message: &consentv1.CheckSegmentRequest_Subjects{Subjects: list},
+		})
+	}
+
+	for i := range chunks {
+		reply := must[*consentv1.CheckSegmentResponse](t)(stream.Recv())
+		if at := slices.Index(reply.GetAnswers(), byte(consent.ReasonWithdrawn)); at != i {
+			t.Errorf("reply %d has the opt-out at position %d", i, at)
+		}
+	}
+	if records.Load() < chunks*minForwardedIDs {
+		t.Errorf("the replica has read only %d records", records.Load())
+	}
+}
+
+// oneChunkStream is the stream of a segment with a single chunk.
+type oneChunkStream struct {
+	grpc.ServerStream
+	ctx      context.Context
+	received int
+}
+
+func (s *oneChunkStream) Context() context.Context { return s.ctx }
+
+func (s *oneChunkStream) SendMsg(any) error { return nil }
+
+func (s *oneChunkStream) RecvMsg(into any) error {
+	s.received++
+	switch chunk := into.(*wire.Chunk); s.received {
+	case 1:
+		chunk.Other = &consentv1.CheckSegmentRequest{
+			Message: &consentv1.CheckSegmentRequest_Segment{
+				Segment: &consentv1.Segment{Permission: "crm_storage"},
+			},
+		}
+	case 2:
+		chunk.Packed, chunk.Lengths = "a", []uint32{1}
+	default:
+		return io.EOF
+	}
+	return nil
+}
+
+// TestReplicaPacesSegmentForSidecarsChecks sends the header of a sidecar that is answering checks.
+func TestReplicaPacesSegmentForSidecarsChecks(t *testing.T) {
+	for hasChecks, header := range map[bool]metadata.MD{
+		false: {}, true: {"consentd-during-checks": {"1"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			service, _ := newCheck(t, 1)
+			stream := &oneChunkStream{ctx: metadata.NewIncomingContext(t.Context(), header)}
+			if err := service.checkSegment(nil, stream); err != nil {
+				t.Fatal(err)
+			}
+
+			if got := service.pacer.HasChecks(); got != hasChecks {
+				t.Errorf("the replica paces: %t, want %t", got, hasChecks)
+			}
+			synctest.Wait() // for the goroutine of the pacer
+		})
+	}
+}
