@@ -27,7 +27,8 @@ func (s *permissionService) supposedRecord(
 
 	for i := range supposed {
 		named := list[i].GetRetraction()
-		if err := s.resolveRetraction(ctx, tenant.Name, subject, named, &supposed[i]); err != nil {
+		err := s.histories.resolveRetraction(ctx, tenant.Name, subject, named, &supposed[i])
+		if err != nil {
 			return nil, rpcerror.PrefixField(fmt.Sprintf("suppose[%d]", i), err)
 		}
 	}
@@ -72,7 +73,7 @@ func (s *permissionService) foldSupposed(
 		}
 
 		if !hasRecorded {
-			recorded, err := s.eventsToFold(ctx, tenant, subject)
+			recorded, err := s.histories.eventsToFold(ctx, tenant, subject)
 			if err != nil {
 				return nil, err
 			}

@@ -237,7 +237,8 @@ func TestSegmentAllocations(t *testing.T) {
 	}
 	o := Options{State: fixedState{view}}
 	o.setDefaults()
-	s, err := newSharedState(o).newSegment(
+	service := &permissionService{sharedState: newSharedState(o)}
+	s, err := service.newSegment(
 		&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
 			Segment: &consentv1.Segment{Permission: "recommendations/web"},
 		}})

@@ -127,7 +127,7 @@ func (s *checkStream) answerAsync(question wire.StreamQuestion) {
 func (s *checkStream) prefetch() {
 	questions := s.questions.List
 	hasOneID := len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0
-	if s.service.cache == nil || hasOneID {
+	if !s.service.isSidecar() || hasOneID {
 		return
 	}
 
@@ -150,7 +150,7 @@ func (s *checkStream) prefetch() {
 	}
 
 	defer clear(subjects)
-	s.service.cache.Foresee(tenant, subjects)
+	s.service.reader.cache.Foresee(tenant, subjects)
 }
 
 // tryAnswer adds the answer to a question. It returns false if the question may block and has
@@ -224,7 +224,7 @@ func (s *checkStream) admit(question *wire.StreamQuestion) (held auth.Reservatio
 	if question.None {
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")
 	}
-	if question.Beyond && s.service.cache != nil {
+	if question.Beyond && s.service.isSidecar() {
 		return held, rpcerror.Invalid("check", "the message has fields that this sidecar doesn't "+
 			"know: upgrade the sidecar, or call a replica directly")
 	}

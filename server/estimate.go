@@ -50,18 +50,6 @@ func sampleEndOf(ctx context.Context, allowsEstimate bool) sampleEnd {
 
 func (e sampleEnd) isReached() bool { return !e.at.IsZero() && !time.Now().Before(e.at) }
 
-// sampleRecords calls f for a tenant's records until the end of the sample.
-func (c *sharedState) sampleRecords(
-	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
-) (comparison.Fraction, error) {
-	sampler, can := c.Records.(RecordSampler)
-	if !can {
-		return 1, c.Records.EachRecord(ctx, t, f)
-	}
-	fraction, err := sampler.SampleRecords(ctx, t, end.isReached, f)
-	return comparison.Fraction(fraction), err
-}
-
 // protoEstimate returns the label for the counts of a sample, or nil if they are exact.
 func protoEstimate(sampled int64, fraction comparison.Fraction) *consentv1.Estimate {
 	if !fraction.IsPartial() {

@@ -42,7 +42,7 @@ func newInterceptor(c *sharedState) *interceptor {
 		propagation:   c.propagation,
 		statuses:      c.statuses,
 		tasks:         c.tasks,
-		isSidecar:     c.Upstream != nil,
+		isSidecar:     c.isSidecar(),
 		measureUnary:  interceptors.UnaryServerInterceptor(c.calls),
 		recoverUnary:  recovery.UnaryServerInterceptor(onPanic),
 		measureStream: interceptors.StreamServerInterceptor(c.calls),

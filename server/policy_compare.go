@@ -176,3 +176,15 @@ func protoFlips(compared *comparison.Comparison) (flips []*consentv1.Flip) {
 	})
 	return flips
 }
+
+// sampleRecords calls f for a tenant's records until the end of the sample.
+func (s *policyService) sampleRecords(
+	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
+) (comparison.Fraction, error) {
+	sampler, can := s.Records.(RecordSampler)
+	if !can {
+		return 1, s.Records.EachRecord(ctx, t, f)
+	}
+	fraction, err := sampler.SampleRecords(ctx, t, end.isReached, f)
+	return comparison.Fraction(fraction), err
+}

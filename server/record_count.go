@@ -49,9 +49,9 @@ func (s *recordService) CountRecords(
 }
 
 // hasRecords reports whether anything is recorded for a tenant. It stops at the first record.
-func (c *sharedState) hasRecords(ctx context.Context, t *consent.Tenant) (bool, error) {
+func (s *recordService) hasRecords(ctx context.Context, t *consent.Tenant) (bool, error) {
 	found := errors.New("found a record")
-	err := c.Records.EachRecord(ctx, t, func(consent.Record) error { return found })
+	err := s.Records.EachRecord(ctx, t, func(consent.Record) error { return found })
 	if errors.Is(err, found) {
 		return true, nil
 	}

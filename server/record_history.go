@@ -68,45 +68,6 @@ func (s *recordService) ListEvents(
 	return reply, nil
 }
 
-// eachEvent calls visit for every event of a subject, starting with the given page.
-func (c *sharedState) eachEvent(
-	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
-	visit func(*consent.RecordedEvent),
-) error {
-	page.Limit = convert.MaxPageSize
-	for {
-		events, more, err := c.Records.History(ctx, t, subject, page)
-		if err != nil {
-			return err
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-
-		for i := range events {
-			visit(&events[i])
-		}
-		if !more || len(events) == 0 {
-			return nil
-		}
-
-		last := &events[len(events)-1]
-		page.AfterTime = last.Event.OccurredAt
-		page.AfterIndex = last.Index
-		page.AfterOrdinal = last.Ordinal
-	}
-}
-
-// eventsToFold returns a subject's whole history, in the form that a fold takes.
-func (c *sharedState) eventsToFold(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (events []consent.Event, err error) {
-	err = c.eachEvent(ctx, t, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
-		events = append(events, e.ToFold())
-	})
-	return events, err
-}
-
 // pageRetractions connects the events of a page with their retractions, which may be on other
 // pages. Both maps are nil for a subject without retractions.
 type pageRetractions struct {
@@ -118,13 +79,13 @@ type pageRetractions struct {
 
 // retractionsOf returns the references for the events of a page. Few subjects have
 // retractions, so the whole history is read only for a page with a retraction.
-func (c *sharedState) retractionsOf(
+func (s *recordService) retractionsOf(
 	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	events []consent.RecordedEvent,
 ) (pageRetractions, error) {
 	var history []consent.Event
 	onlyRetractions := consent.HistoryPage{Kind: consent.Retracted}
-	err := c.eachEvent(ctx, t, subject, onlyRetractions, func(e *consent.RecordedEvent) {
+	err := s.histories.eachEvent(ctx, t, subject, onlyRetractions, func(e *consent.RecordedEvent) {
 		history = append(history, e.Event)
 	})
 	if err != nil || len(history) == 0 {
@@ -154,7 +115,7 @@ func (c *sharedState) retractionsOf(
 	}
 
 	everything := consent.HistoryPage{IncludeRetained: page.IncludeRetained}
-	err = c.eachEvent(ctx, t, subject, everything, func(e *consent.RecordedEvent) {
+	err = s.histories.eachEvent(ctx, t, subject, everything, func(e *consent.RecordedEvent) {
 		if _, isNamed := found.named[e.Event.ID()]; isNamed {
 			found.named[e.Event.ID()] = e
 		}

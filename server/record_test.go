@@ -111,7 +111,7 @@ func TestEachEvent(t *testing.T) {
 	r := newRig(t)
 	r.memory.use(t, anna, "recommendations/web", 2*convert.MaxPageSize+1)
 	var got []uint32
-	err := r.server.shared.eachEvent(t.Context(), r.memory.tenants[defaultTenant], anna,
+	err := r.server.shared.histories.eachEvent(t.Context(), r.memory.tenants[defaultTenant], anna,
 		consent.HistoryPage{}, func(e *consent.RecordedEvent) { got = append(got, e.Ordinal) })
 	if err != nil {
 		t.Fatal(err)

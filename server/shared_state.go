@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/consentd/consentd/consent"
@@ -17,69 +18,61 @@ import (
 	"github.com/consentd/consentd/server/internal/views"
 )
 
-// sharedState is the state that all services share.
+// sharedState has the options and the components that the handlers of all services share.
 type sharedState struct {
 	Options
 
-	// batchState is the State if it reads several records at once, and otherwise nil.
-	batchState BatchState
-	// cache is the State of a sidecar. It is nil on a replica.
-	cache CacheState
-	proxy *proxy.Proxy // nil on a replica
+	// The stages of a call.
+	gate        *auth.Gate
+	audit       *auth.AuditLog
+	views       *views.Loader
+	proxy       *proxy.Proxy // nil on a replica
+	propagation *propagation.Waiter
+	statuses    *statusMapper
 
-	gate     *auth.Gate
-	audit    *auth.AuditLog
-	statuses *statusMapper
+	reader    *recordReader
+	histories historyReader
+	tasks     *tasks.Group
+	pacer     *pacer.Pacer
 
+	// The metrics.
+	calls        *telemetry.Calls
 	checkCounter *checkcount.Counter
 	decisions    *telemetry.Decisions
 	comparisons  *telemetry.Comparisons
 	ignored      *telemetry.IgnoredSignals
-	calls        *telemetry.Calls
 	load         *telemetry.LoadMonitor
-	pacer        *pacer.Pacer
-
-	blocks  sync.Pool // holds *block
-	batches sync.Pool // holds *batch
-	persons sync.Pool // holds *person
-
-	views       *views.Loader
-	propagation *propagation.Waiter
-	tasks       *tasks.Group
 }
 
+// newSharedState connects the components for valid options with their defaults.
 func newSharedState(o Options) *sharedState {
-	batchState, _ := o.State.(BatchState)
-	loader := views.NewLoader(views.Options{State: o.State, Bounds: o.Records, Now: o.Now})
-
 	c := &sharedState{
-		Options:    o,
-		batchState: batchState,
-		gate: auth.NewGate(auth.Options{
-			Callers: o.Callers, RequireTenant: o.RequireTenant, Capacity: o.MaxInFlight,
-			Logger: o.Logger, Now: o.Now,
-		}),
+		Options:      o,
 		audit:        auth.NewAuditLog(o.Logger),
+		views:        views.NewLoader(views.Options{State: o.State, Bounds: o.Records, Now: o.Now}),
 		statuses:     &statusMapper{state: o.State, ready: o.Ready, log: o.Logger},
+		tasks:        tasks.NewGroup(o.Logger),
+		pacer:        pacerOf(o.State),
+		calls:        telemetry.NewCalls(o.Logger, untimedServices(o)...),
 		checkCounter: checkcount.New(),
 		decisions:    new(telemetry.Decisions),
 		comparisons:  new(telemetry.Comparisons),
 		ignored:      telemetry.NewIgnoredSignals(o.Logger),
-		calls:        telemetry.NewCalls(o.Logger, untimedServices(o)...),
-		pacer:        pacerOf(o.State),
-		blocks:       sync.Pool{New: func() any { return new(block) }},
-		persons:      sync.Pool{New: func() any { return new(person) }},
-		views:        loader,
-		tasks:        tasks.NewGroup(o.Logger),
-		propagation: propagation.NewWaiter(propagation.Options{
-			State: o.State, Views: loader, IsSidecar: o.Records == nil,
-		}),
 	}
+
+	c.gate = auth.NewGate(auth.Options{
+		Callers: o.Callers, RequireTenant: o.RequireTenant, Capacity: o.MaxInFlight,
+		Logger: o.Logger, Now: o.Now,
+	})
+	c.propagation = propagation.NewWaiter(propagation.Options{
+		State: o.State, Views: c.views, IsSidecar: o.Records == nil,
+	})
+	c.reader = newRecordReader(o, c.views, c.tasks)
+	c.histories = historyReader{records: o.Records, views: c.views}
 	c.load = telemetry.NewLoadMonitor(c.calls, c.decisions, c.gate)
 
 	if o.Upstream != nil {
 		c.Upstream = checkcount.Forwarding(o.Upstream)
-		c.cache = &recoveringCache{o.State.(CacheState), c} //nolint:errcheck // validated
 		c.proxy = proxy.New(proxy.Options{
 			Upstream: c.Upstream, PlaintextUpstream: o.PlaintextUpstream,
 			Views: c.views, Gate: c.gate, Propagation: c.propagation, Tasks: c.tasks,
@@ -87,17 +80,6 @@ func newSharedState(o Options) *sharedState {
 		})
 	}
 	return c
-}
-
-// ownRecord returns the records of a linked subject as LinkedRecords does.
-func (c *sharedState) ownRecord(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (own, served consent.Record, err error) {
-	linked, ok := c.Records.(LinkedRecords)
-	if !ok {
-		return nil, nil, rpcerror.ErrUnimplemented
-	}
-	return linked.OwnRecord(ctx, t, subject)
 }
 
 // untimedServices returns the services whose slow calls aren't logged.
@@ -124,4 +106,55 @@ func pacerOf(state State) *pacer.Pacer {
 		return paced.Pacer()
 	}
 	return pacer.New()
+}
+
+// isSidecar reports whether the server answers from a cache, and proxies the other calls.
+func (c *sharedState) isSidecar() bool { return c.proxy != nil }
+
+// needsReplica reports whether a sidecar has to proxy a request, given the error of its view.
+// A sidecar may follow only some tenants, and doesn't know the fields of later versions.
+func (c *sharedState) needsReplica(err error, unknownFields bool) bool {
+	return c.isSidecar() &&
+		(errors.Is(err, consent.ErrUnknownTenant) || (err == nil && unknownFields))
+}
+
+// ownRecord returns the records of a linked subject as LinkedRecords does.
+func (c *sharedState) ownRecord(
+	ctx context.Context, t *consent.Tenant, subject string,
+) (own, served consent.Record, err error) {
+	linked, ok := c.Records.(LinkedRecords)
+	if !ok {
+		return nil, nil, rpcerror.ErrUnimplemented
+	}
+	return linked.OwnRecord(ctx, t, subject)
+}
+
+// logReads logs that a call reads the records of subjects. After an error, it must not answer.
+func (c *sharedState) logReads(ctx context.Context, t *consent.Tenant, subjects ...string) error {
+	caller := consent.CallerOf(ctx)
+	pseudonyms, ok := c.Records.(Pseudonyms)
+	if caller == "" || !ok {
+		return nil // a line needs an authenticated caller, and must not contain an id
+	}
+
+	for _, subject := range subjects {
+		if err := c.audit.Read(caller, t.Name, pseudonyms.Pseudonym(t, subject)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// permissionService implements PermissionService: checks, segments, comparisons and explanations.
+type permissionService struct {
+	consentv1.UnimplementedPermissionServiceServer
+	*sharedState
+
+	batches sync.Pool // holds *batch
+}
+
+// recordService implements RecordService: writes, imports, and reads of records and histories.
+type recordService struct {
+	consentv1.UnimplementedRecordServiceServer
+	*sharedState
 }

@@ -13,13 +13,13 @@ import (
 // resolveRetractions finds the event that each retraction of a write names. Callers name an event
 // by revision and position. A restore changes both, so the history stores the event's ID. The error
 // lists all violations.
-func (c *sharedState) resolveRetractions(
+func (h historyReader) resolveRetractions(
 	ctx context.Context, tenant string, list []*consentv1.Event, events []consent.SubjectEvent,
 ) error {
 	var bad rpcerror.InvalidError
 	for i := range events {
 		e := &events[i]
-		err := c.resolveRetraction(ctx, tenant, e.Subject, list[i].GetRetraction(), &e.Event)
+		err := h.resolveRetraction(ctx, tenant, e.Subject, list[i].GetRetraction(), &e.Event)
 		if err != nil && !bad.Add(fmt.Sprintf("events[%d]", i), err) {
 			return err
 		}
@@ -32,7 +32,7 @@ func (c *sharedState) resolveRetractions(
 
 // resolveRetraction sets the ID of the retracted event in a retraction. Events of other kinds stay
 // unchanged.
-func (c *sharedState) resolveRetraction(
+func (h historyReader) resolveRetraction(
 	ctx context.Context, tenant, subject string, named *consentv1.Retraction, event *consent.Event,
 ) error {
 	if event.Kind != consent.Retracted {
@@ -47,7 +47,7 @@ func (c *sharedState) resolveRetraction(
 		return rpcerror.Invalid("retraction.revision", "missing: copy it from the person's history")
 	}
 
-	candidates, err := c.eventsOfRevision(ctx, tenant, subject, revision)
+	candidates, err := h.eventsOfRevision(ctx, tenant, subject, revision)
 	if err != nil {
 		return err
 	}
@@ -62,30 +62,6 @@ func (c *sharedState) resolveRetraction(
 		event.OccurredAt = max(event.OccurredAt, retracted.OccurredAt)
 	}
 	return nil
-}
-
-// eventsOfRevision returns the events of a subject that were recorded at a revision. It waits until
-// the local state has that revision.
-func (c *sharedState) eventsOfRevision(
-	ctx context.Context, tenant, subject string, revision consent.Revision,
-) ([]consent.RecordedEvent, error) {
-	view, err := c.views.View(ctx, consent.Consistency{AtLeast: revision})
-	if err != nil {
-		return nil, err
-	}
-	t := view.Tenants[tenant]
-	if t == nil {
-		return nil, consent.ErrUnknownTenant
-	}
-
-	var events []consent.RecordedEvent
-	page := consent.HistoryPage{IncludeRetained: true}
-	err = c.eachEvent(ctx, t, subject, page, func(e *consent.RecordedEvent) {
-		if e.Index == revision.Index {
-			events = append(events, *e)
-		}
-	})
-	return events, err
 }
 
 // findRetracted returns the event that a retraction names, from the events of one revision. The

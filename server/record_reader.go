@@ -3,12 +3,40 @@ package server
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/consentd/consentd/server/internal/views"
 )
+
+// recordReader reads the records that checks are decided from, into pooled memory. It is safe for
+// concurrent use.
+type recordReader struct {
+	state      State
+	batchState BatchState // the state if it reads several records at once, and otherwise nil
+	cache      CacheState // the state of a sidecar; nil on a replica
+	views      *views.Loader
+
+	persons sync.Pool // holds *person
+	blocks  sync.Pool // holds *block
+}
+
+func newRecordReader(o Options, loader *views.Loader, group *tasks.Group) *recordReader {
+	r := &recordReader{
+		state:   o.State,
+		views:   loader,
+		persons: sync.Pool{New: func() any { return new(person) }},
+		blocks:  sync.Pool{New: func() any { return new(block) }},
+	}
+	r.batchState, _ = o.State.(BatchState)
+	if cache, ok := o.State.(CacheState); ok && o.Upstream != nil {
+		r.cache = &recoveringCache{cache, group}
+	}
+	return r
+}
 
 // person is a pooled answers.Person with memory for its records.
 type person struct {
@@ -16,19 +44,19 @@ type person struct {
 	buffers [1 + answers.MaxFurtherIDs]consent.Buffer
 }
 
-func (c *sharedState) getPerson() *person {
-	return c.persons.Get().(*person) //nolint:errcheck // the pool holds nothing else
+func (r *recordReader) getPerson() *person {
+	return r.persons.Get().(*person) //nolint:errcheck // the pool holds nothing else
 }
 
-func (c *sharedState) putPerson(p *person) {
+func (r *recordReader) putPerson(p *person) {
 	p.Person = answers.Person{}
-	c.persons.Put(p)
+	r.persons.Put(p)
 }
 
 // readPerson reads the records of a subject and its further ids, all of one state. It returns a
 // view that is as new as the given view or newer, and its tenant. On a sidecar the records are
 // exactly of that view.
-func (c *sharedState) readPerson(
+func (r *recordReader) readPerson(
 	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
 	further []string, p *person, mode views.Mode,
 ) (consent.View, *consent.Tenant, error) {
@@ -36,17 +64,17 @@ func (c *sharedState) readPerson(
 		if field, fault := p.SetIDs(tenant.KeepsCase(), subject, further); fault != "" {
 			return view, tenant, rpcerror.Invalid(field, "it %s", fault)
 		}
-		if c.cache == nil {
-			return view, tenant, c.readReplica(ctx, view, tenant, p, mode)
+		if r.cache == nil {
+			return view, tenant, r.readReplica(ctx, view, tenant, p, mode)
 		}
 
 		var exact consent.View
 		var err error
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
 		if mode == views.Blocking {
-			exact, err = answers.LookAll(ctx, c.cache, tenant, ids, records)
+			exact, err = answers.LookAll(ctx, r.cache, tenant, ids, records)
 		} else {
-			exact, err = c.heldRecords(tenant, ids, records)
+			exact, err = r.heldRecords(tenant, ids, records)
 		}
 		if err != nil {
 			return view, tenant, err
@@ -69,12 +97,12 @@ func (c *sharedState) readPerson(
 //
 // The records are read one by one, so a write may come in between. They are of one state if none
 // has changed after the view. Otherwise they are read again, after a view with that change.
-func (c *sharedState) readReplica(
+func (r *recordReader) readReplica(
 	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode views.Mode,
 ) (err error) {
 	for {
 		for i, id := range p.IDs[:p.N] {
-			p.Records[i], err = c.State.Record(ctx, t, id, &p.buffers[i])
+			p.Records[i], err = r.state.Record(ctx, t, id, &p.buffers[i])
 			if err != nil {
 				return err
 			}
@@ -91,9 +119,9 @@ func (c *sharedState) readReplica(
 		at := view.Revision
 		at.Index = lastChange
 		if mode == views.Blocking {
-			view, err = c.views.View(ctx, consent.Consistency{AtLeast: at})
+			view, err = r.views.View(ctx, consent.Consistency{AtLeast: at})
 		} else {
-			view, err = c.views.LocalView(ctx, consent.Consistency{AtLeast: at})
+			view, err = r.views.LocalView(ctx, consent.Consistency{AtLeast: at})
 		}
 		if errors.Is(err, consent.ErrEpoch) { // a backup was restored meanwhile
 			return consent.ErrNotReady
@@ -106,10 +134,10 @@ func (c *sharedState) readReplica(
 
 // heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
 // record isn't cached, or the tenant has changed, it returns views.ErrWouldBlock.
-func (c *sharedState) heldRecords(
+func (r *recordReader) heldRecords(
 	t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
-	exact, cached := answers.HeldAll(c.cache, t, ids, records)
+	exact, cached := answers.HeldAll(r.cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
 		return consent.View{}, views.ErrWouldBlock
 	}
@@ -120,12 +148,61 @@ func (c *sharedState) heldRecords(
 // answers.LookAll calls it in other goroutines.
 type recoveringCache struct {
 	CacheState
-	shared *sharedState
+	tasks *tasks.Group
 }
 
 func (c *recoveringCache) Look(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (v consent.View, r consent.Record, err error) {
-	defer c.shared.tasks.Recover(ctx, &err)
+	defer c.tasks.Recover(ctx, &err)
 	return c.CacheState.Look(ctx, t, subject)
+}
+
+// block is a set of subjects for one combined read of their records.
+type block struct {
+	consent.Block
+	subjects [consent.BlockSize]string // normalized
+	indexes  [consent.BlockSize]int    // each subject's position in its batch or chunk
+	used     int
+}
+
+func (r *recordReader) getBlock() *block {
+	return r.blocks.Get().(*block) //nolint:errcheck // the pool holds nothing else
+}
+
+func (r *recordReader) putBlock(b *block) {
+	b.empty()
+	r.blocks.Put(b)
+}
+
+func (b *block) empty() {
+	clear(b.subjects[:b.used])
+	clear(b.Records[:b.used])
+	b.used = 0
+}
+
+func (b *block) add(subject string, index int) {
+	b.subjects[b.used] = subject
+	b.indexes[b.used] = index
+	b.used++
+}
+
+// readBlock reads the records of a block's subjects. On a sidecar it returns views.ErrWouldBlock if
+// a record isn't cached.
+func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *block) (err error) {
+	if r.batchState != nil {
+		return r.batchState.Records(ctx, t, b.subjects[:b.used], &b.Block)
+	}
+
+	for i, subject := range b.subjects[:b.used] {
+		if r.cache != nil {
+			_, err = r.heldRecords(t, b.subjects[i:i+1], b.Records[i:i+1])
+		} else {
+			b.Records[i], err = r.state.Record(ctx, t, subject, &b.Buffers[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }

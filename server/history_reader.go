@@ -1,0 +1,78 @@
+package server
+
+import (
+	"context"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/views"
+)
+
+// historyReader reads whole histories from a Records, page by page.
+type historyReader struct {
+	records Records
+	views   *views.Loader
+}
+
+// eachEvent calls visit for every event of a subject, starting with the given page.
+func (h historyReader) eachEvent(
+	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
+	visit func(*consent.RecordedEvent),
+) error {
+	page.Limit = convert.MaxPageSize
+	for {
+		events, more, err := h.records.History(ctx, t, subject, page)
+		if err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		for i := range events {
+			visit(&events[i])
+		}
+		if !more || len(events) == 0 {
+			return nil
+		}
+
+		last := &events[len(events)-1]
+		page.AfterTime = last.Event.OccurredAt
+		page.AfterIndex = last.Index
+		page.AfterOrdinal = last.Ordinal
+	}
+}
+
+// eventsToFold returns a subject's whole history, in the form that a fold takes.
+func (h historyReader) eventsToFold(
+	ctx context.Context, t *consent.Tenant, subject string,
+) (events []consent.Event, err error) {
+	err = h.eachEvent(ctx, t, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
+		events = append(events, e.ToFold())
+	})
+	return events, err
+}
+
+// eventsOfRevision returns the events of a subject that were recorded at a revision. It waits until
+// the local state has that revision.
+func (h historyReader) eventsOfRevision(
+	ctx context.Context, tenant, subject string, revision consent.Revision,
+) ([]consent.RecordedEvent, error) {
+	view, err := h.views.View(ctx, consent.Consistency{AtLeast: revision})
+	if err != nil {
+		return nil, err
+	}
+	t := view.Tenants[tenant]
+	if t == nil {
+		return nil, consent.ErrUnknownTenant
+	}
+
+	var events []consent.RecordedEvent
+	page := consent.HistoryPage{IncludeRetained: true}
+	err = h.eachEvent(ctx, t, subject, page, func(e *consent.RecordedEvent) {
+		if e.Index == revision.Index {
+			events = append(events, *e)
+		}
+	})
+	return events, err
+}

@@ -1,0 +1,113 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/consentd/consentd/server/callers"
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/stats"
+)
+
+// DefaultInFlight is the default of Options.MaxInFlight.
+const DefaultInFlight = 8192
+
+// Options configure a server. State is required. Services without a backend aren't registered.
+type Options struct {
+	State     State
+	Records   Records
+	Policies  Policies
+	Cluster   Cluster
+	Discovery Discovery
+	Watching  Watching // needs Policies
+
+	// Upstream makes the server a sidecar: it connects to replicas, which answer the calls that
+	// State can't. State has to be a CacheState then, and Records, Policies and Cluster have to be
+	// nil.
+	Upstream grpc.ClientConnInterface
+	// PlaintextUpstream is set if Upstream reaches other machines without TLS. Tokens of callers
+	// aren't passed on then.
+	PlaintextUpstream bool
+
+	// Ready returns nil while calls can be answered. Health follows it. Default: always ready.
+	Ready      func() error
+	Logger     *slog.Logger          // nil disables logging
+	Registerer prometheus.Registerer // nil disables metrics
+	Now        func() time.Time      // needs a monotonic reading. Default: time.Now
+
+	// MaxInFlight is the capacity for running calls, beyond which calls are refused. Large calls
+	// get half of it. Default: DefaultInFlight.
+	MaxInFlight int64
+
+	// ClusterID returns the id by which clients know the cluster. A sidecar asks Upstream instead.
+	ClusterID func() string
+	NodeID    string // lets clients notice a copy of the replica; empty for a sidecar
+	Release   string // version of the program, which past answers name
+
+	// RequireTenant refuses calls without a tenant, instead of using the tenant "default". It has
+	// no effect on sidecars in front of a replica, which have their own option.
+	RequireTenant bool
+
+	// Callers are the callers that are admitted, each to the calls of its roles. nil admits every
+	// caller to everything.
+	Callers *callers.File
+
+	// TransportCredentials secure the connections; nil for none. They come from NewTLS.
+	TransportCredentials credentials.TransportCredentials
+
+	HTTP *HTTPOptions // adds the API as HTTP/JSON on a separate listener; nil for none
+
+	// StatsHandler observes all calls, for example for tracing. nil for none.
+	StatsHandler stats.Handler
+
+	// MaxConnectionAge is the age, give or take a tenth, at which a connection stops taking new
+	// calls. Its client then reconnects, and a load balancer may choose another replica. Running
+	// calls and streams continue. 0 means no limit.
+	MaxConnectionAge time.Duration
+}
+
+// HTTPOptions configure the HTTP/JSON API. Listener is required.
+type HTTPOptions struct {
+	// Listener may accept connections of type *tls.Conn, as TLS.Listener does. Their protocols have
+	// to be h2 and http/1.1. A certificate that they have verified identifies its caller.
+	Listener net.Listener
+	// AllowOrigins lists the sites whose pages may use the API, as https://shop.example.
+	AllowOrigins []string
+}
+
+func (o *Options) validate() error {
+	_, isCache := o.State.(CacheState)
+	switch {
+	case o.State == nil:
+		return errors.New("server: Options.State is missing")
+	case o.Watching != nil && o.Policies == nil:
+		return errors.New("server: Options.Policies is missing: sidecars need it")
+	case o.Upstream == nil:
+		// The remaining rules are for sidecars.
+		return nil
+	case !isCache:
+		return errors.New("server: Options.Upstream requires a Near in Options.State")
+	case o.Records != nil || o.Policies != nil || o.Cluster != nil:
+		return errors.New("server: Options.Upstream replaces Records, Policies and Cluster: omit " +
+			"them")
+	}
+	return nil
+}
+
+func (o *Options) setDefaults() {
+	if o.Ready == nil {
+		o.Ready = func() error { return nil }
+	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	if o.MaxInFlight <= 0 {
+		o.MaxInFlight = DefaultInFlight
+	}
+}
