@@ -45,14 +45,14 @@ func (s *permissionService) Compare(
 		return nil, err
 	}
 
-	reply := new(consentv1.CompareResponse)
+	response := new(consentv1.CompareResponse)
 	for i, difference := range differences {
 		if difference != nil {
 			difference.Index = uint32(i) //nolint:gosec // below maxOwnDecisions
-			reply.Differences = append(reply.Differences, difference)
+			response.Differences = append(response.Differences, difference)
 		}
 	}
-	return reply, nil
+	return response, nil
 }
 
 // checkOwnDecisions validates the number of an application's decisions, and their values.
@@ -113,12 +113,12 @@ func (s *permissionService) compare(
 		Signals:      wire.SignalsOf(own.GetSignals()),
 		Consistency:  r.GetConsistency(),
 	}
-	reply, err := s.check(ctx, q, newReply(q), mode)
+	response, err := s.check(ctx, q, newResponse(q), mode)
 	if errors.Is(err, views.ErrWouldBlock) {
 		return nil, err
 	}
 
-	decision, reason, failure := onlyResult(reply)
+	decision, reason, failure := onlyResult(response)
 	if err != nil {
 		failure = s.statuses.ofItem(ctx, err)
 	}
@@ -136,16 +136,16 @@ func (s *permissionService) compare(
 	return &consentv1.Difference{Reason: reason}, nil
 }
 
-// onlyResult returns the result in the reply of check to a question with one permission.
+// onlyResult returns the result in the response of check to a question with one permission.
 func onlyResult(
-	reply any,
+	response any,
 ) (decision consentv1.Decision, reason consentv1.Reason, failure *statuspb.Status) {
-	switch reply := reply.(type) {
+	switch response := response.(type) {
 	case *wire.Reply:
-		result := &reply.Results[0]
+		result := &response.Results[0]
 		return result.Decision, result.Reason, result.Status
 	case *consentv1.CheckResponse: // the check was proxied
-		for _, result := range reply.GetResults() {
+		for _, result := range response.GetResults() {
 			decision = result.GetAnswer().GetDecision()
 			reason = result.GetAnswer().GetReason()
 			failure = result.GetStatus()

@@ -26,13 +26,13 @@ type GroupRecords interface {
 // linkedID is an id that the subject of a question is linked with.
 type linkedID struct {
 	pseudonym consent.Pseudonym
-	record    consent.Record // with the blocking events of the question's further ids
+	record    consent.Record // with the blocking events of the question's aliases
 }
 
 // readLinkedIDs gives an explainer the linked ids of its subject, if the question asks for them.
-// The time is as for LinkedRecords, and further has the records of the further ids at that time.
+// The time is as for LinkedRecords, and aliases has the records of the aliases at that time.
 func (s *permissionService) readLinkedIDs(
-	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, further []consent.Record,
+	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, aliases []consent.Record,
 	x *explainer,
 ) error {
 	groups, ok := s.Records.(GroupRecords)
@@ -49,7 +49,7 @@ func (s *permissionService) readLinkedIDs(
 		return err
 	}
 	for pseudonym, record := range records {
-		x.linked = append(x.linked, linkedID{pseudonym, answers.Join(x.tenant, record, further...)})
+		x.linked = append(x.linked, linkedID{pseudonym, answers.Join(x.tenant, record, aliases...)})
 	}
 	slices.SortFunc(x.linked, func(a, b linkedID) int {
 		return slices.Compare(a.pseudonym[:], b.pseudonym[:])

@@ -78,21 +78,21 @@ func (s *permissionService) explainPast(
 		}
 		return s.readPast(ctx, past, q, x)
 	}
-	reply, _, err := s.explainAll(ctx, r, view, then, read)
+	response, _, err := s.explainAll(ctx, r, view, then, read)
 	if err != nil {
 		return nil, err
 	}
 
-	for answer := range answers.Explained(reply) {
+	for answer := range answers.Explained(response) {
 		withoutOutlook(answer)
 	}
-	reply.At = r.GetAt()
-	reply.Release = s.Release
-	reply.ByNewestPolicy = past.byNewestPolicy
+	response.At = r.GetAt()
+	response.Release = s.Release
+	response.ByNewestPolicy = past.byNewestPolicy
 	if tenantErr == nil {
-		reply.PolicyVersion = policyVersion(then)
+		response.PolicyVersion = policyVersion(then)
 	}
-	return reply, nil
+	return response, nil
 }
 
 // pastTimeOf validates a question about the past, and returns its time.
@@ -122,9 +122,9 @@ func (s *permissionService) readPast(
 	ctx context.Context, question pastQuestion, r *consentv1.ExplainRequest, x *explainer,
 ) error {
 	p := x.person
-	field, fault := p.SetIDs(x.tenant.KeepsCase(), r.GetSubject(), r.GetAlsoKnownAs())
-	if fault != "" {
-		return rpcerror.Invalid(field, "it %s", fault)
+	field, problem := p.SetIDs(x.tenant.KeepsCase(), r.GetSubject(), r.GetAlsoKnownAs())
+	if problem != "" {
+		return rpcerror.Invalid(field, "it %s", problem)
 	}
 
 	var then, today [1 + answers.MaxFurtherIDs]consent.PersonRecord
@@ -163,12 +163,12 @@ func (s *permissionService) readPast(
 		return nil
 	}
 
-	x.setEvents(x.further, then[:p.N], nil)
+	x.setEvents(x.aliases, then[:p.N], nil)
 	appliedThen := x.others
 	if question.byNewestPolicy {
 		appliedThen = nil // no check was answered, so no event has applied
 	}
-	x.hindsight.setEvents(x.further, today[:p.N], appliedThen)
+	x.hindsight.setEvents(x.aliases, today[:p.N], appliedThen)
 	x.hindsight.history = nil // the hindsight names only events of other ids
 	return nil
 }

@@ -22,7 +22,7 @@ const maxAsyncQuestions = 1024
 
 // streamCheck answers the checks of many callers on one stream. A question with local data is
 // answered by the goroutine that reads the stream: it takes about a microsecond, less than a
-// handover to another goroutine. A question that may block gets its own goroutine, so that later
+// switch to another goroutine. A question that may block gets its own goroutine, so that later
 // questions can overtake it. A message costs several times as much as a check, so questions that
 // arrive in one message are answered in one message.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
@@ -173,8 +173,8 @@ func (s *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
 
 // answerBlocking returns the answer to one question. It may block.
 func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
-	reply, err := s.check(question, newReply(&question.Check), views.Blocking)
-	if proxied, ok := reply.(*consentv1.CheckResponse); ok && err == nil {
+	response, err := s.check(question, newResponse(&question.Check), views.Blocking)
+	if proxied, ok := response.(*consentv1.CheckResponse); ok && err == nil {
 		return &consentv1.StreamCheckResponse{
 			CorrelationId: question.ID,
 			Result:        &consentv1.StreamCheckResponse_Check{Check: proxied},
@@ -182,7 +182,7 @@ func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
 	}
 
 	answer := wire.Answer{ID: question.ID}
-	if own, ok := reply.(*wire.Reply); ok {
+	if own, ok := response.(*wire.Reply); ok {
 		answer.Check = *own
 	}
 	s.setError(&answer, err)
@@ -205,7 +205,7 @@ func (s *checkStream) send(message any) error {
 
 // check decides a question. A panic becomes the error of this question only.
 func (s *checkStream) check(
-	question *wire.StreamQuestion, reply *wire.Reply, mode views.Mode,
+	question *wire.StreamQuestion, response *wire.Reply, mode views.Mode,
 ) (answer any, err error) {
 	ctx := s.stream.Context()
 	defer s.service.tasks.Recover(ctx, &err)
@@ -216,7 +216,7 @@ func (s *checkStream) check(
 	}
 	defer held.Release()
 
-	return s.service.check(ctx, &question.Check, reply, mode)
+	return s.service.check(ctx, &question.Check, response, mode)
 }
 
 // admit validates a question, and acquires capacity for it.

@@ -25,25 +25,26 @@ type clusterService struct {
 func (s *clusterService) GetClusterStatus(
 	ctx context.Context, _ *consentv1.GetClusterStatusRequest,
 ) (*consentv1.GetClusterStatusResponse, error) {
-	reply, err := s.Cluster.Status(ctx)
+	response, err := s.Cluster.Status(ctx)
 	if err != nil {
 		return nil, rpcerror.Public(err)
 	}
 
-	// The cluster knows nothing of callers and checks, so the server adds their figures.
+	// The cluster knows nothing of callers and checks, so the server adds their load.
 	if s.Callers != nil {
 		for _, caller := range s.Callers.List().All() {
 			if !caller.Expires.IsZero() {
-				reply.ExpiringCallers = append(reply.ExpiringCallers, &consentv1.ExpiringCaller{
+				expiring := &consentv1.ExpiringCaller{
 					Name: caller.Name, Expires: timestamppb.New(caller.Expires),
-				})
+				}
+				response.ExpiringCallers = append(response.ExpiringCallers, expiring)
 			}
 		}
 	}
 	load, byCaller := s.load.Recent(s.Now())
-	reply.CallerLoads = byCaller
-	reply.CheckP99 = load.GetCheckP99()
-	return reply, nil
+	response.CallerLoads = byCaller
+	response.CheckP99 = load.GetCheckP99()
+	return response, nil
 }
 
 // JoinCluster returns once the replica has joined, or when the caller's deadline ends.
@@ -64,17 +65,17 @@ func (s *clusterService) JoinCluster(
 	}
 
 	// Joining may last until the deadline, and must not hold up Drain.
-	reply := &consentv1.JoinClusterResponse{}
+	response := &consentv1.JoinClusterResponse{}
 	err := s.tasks.UntilDrained(func() error {
 		return s.tasks.Try(ctx, func() (err error) {
-			reply.ClusterId, err = s.Cluster.Join(ctx, r.GetPeers())
+			response.ClusterId, err = s.Cluster.Join(ctx, r.GetPeers())
 			return err
 		})
 	})
 	if err != nil {
 		return nil, rpcerror.Public(err)
 	}
-	return reply, nil
+	return response, nil
 }
 
 // GoneMemberRemover is a Cluster that can remove a replica with the last copy of acknowledged
@@ -88,9 +89,9 @@ type GoneMemberRemover interface {
 func (s *clusterService) RemoveMember(
 	ctx context.Context, r *consentv1.RemoveMemberRequest,
 ) (*consentv1.RemoveMemberResponse, error) {
-	reply := &consentv1.RemoveMemberResponse{}
+	response := &consentv1.RemoveMemberResponse{}
 	if !r.GetGoneForGood() {
-		return reply, changeMember(ctx, r.GetId(), s.Cluster.RemoveMember)
+		return response, changeMember(ctx, r.GetId(), s.Cluster.RemoveMember)
 	}
 
 	remover, ok := s.Cluster.(GoneMemberRemover)
@@ -98,10 +99,10 @@ func (s *clusterService) RemoveMember(
 		return nil, rpcerror.ErrUnimplemented
 	}
 	removeGone := func(ctx context.Context, id string) (err error) {
-		reply.Lost, err = remover.RemoveGoneMember(ctx, id)
+		response.Lost, err = remover.RemoveGoneMember(ctx, id)
 		return err
 	}
-	return reply, changeMember(ctx, r.GetId(), removeGone)
+	return response, changeMember(ctx, r.GetId(), removeGone)
 }
 
 func (s *clusterService) PromoteMember(
@@ -164,8 +165,8 @@ func (s *clusterService) SetMaxStaleness(
 			"missing or invalid: set a duration, such as 30s")
 	}
 
-	reply, err := setter.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
-	return reply, rpcerror.Public(err)
+	response, err := setter.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
+	return response, rpcerror.Public(err)
 }
 
 // TenantRemover is a Cluster that can remove tenants.
@@ -193,6 +194,6 @@ func (s *clusterService) RemoveTenant(
 		return nil, err
 	}
 
-	reply, err := remover.RemoveTenant(ctx, r)
-	return reply, rpcerror.Public(err)
+	response, err := remover.RemoveTenant(ctx, r)
+	return response, rpcerror.Public(err)
 }

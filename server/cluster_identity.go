@@ -36,13 +36,13 @@ func newClusterIdentity(o Options) *clusterIdentity {
 type namedCluster struct{ id, bound string }
 
 // A sidecar's health check waits upstreamIDWait for a replica to name its cluster. The call goes on
-// until upstreamIDTimeout, so that the next health check has the reply of a distant replica.
+// until upstreamIDTimeout, so that the next health check has the response of a distant replica.
 const (
 	upstreamIDWait    = 100 * time.Millisecond
 	upstreamIDTimeout = 2 * time.Second
 )
 
-// setHeaders adds the cluster's id and staleness bound to the reply to a health check. A sidecar
+// setHeaders adds the cluster's id and staleness bound to the response to a health check. A sidecar
 // sends the last values from its replicas, because it also answers while they hang.
 func (c *clusterIdentity) setHeaders(ctx context.Context) {
 	switch {

@@ -39,7 +39,7 @@ type UndoSampler interface {
 type sampleEnd struct{ at time.Time }
 
 // sampleEndOf returns the end for a sample in a call. It leaves a quarter of the remaining time for
-// the last step of the sample, and for the reply.
+// the last step of the sample, and for the response.
 func sampleEndOf(ctx context.Context, allowsEstimate bool) sampleEnd {
 	deadline, isLimited := ctx.Deadline()
 	if !allowsEstimate || !isLimited {
@@ -68,4 +68,22 @@ func acceptedCounts(
 		return &consentv1.PutPolicyResponse{}
 	}
 	return counts
+}
+
+// maxSpareTime limits optional work in a call without a deadline.
+const maxSpareTime = 10 * time.Second
+
+// withSpareTime returns a context for an optional part of a response. It has half
+// of the time that is left, or maxSpareTime if there is no deadline.
+func withSpareTime(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, spareTime(ctx))
+}
+
+// spareTime returns the time that a call can spend on optional work.
+func spareTime(ctx context.Context) time.Duration {
+	deadline, limited := ctx.Deadline()
+	if !limited {
+		return maxSpareTime
+	}
+	return time.Until(deadline) / 2
 }

@@ -157,9 +157,10 @@ func (s *importSession) correctClockSkew(
 		}
 
 		if rejected {
-			keepDenials(rows[r:r+1], s.statuses.ofItem(ctx, rpcerror.Invalid("events.occurred_at",
+			invalid := rpcerror.Invalid("events.occurred_at",
 				"the consent is dated less than ten seconds after an opt-out, and clocks may "+
-					"differ. If the person did consent again, use 'consentd record grant'")))
+					"differ. If the person did consent again, use 'consentd record grant'")
+			keepBlockingEvents(rows[r:r+1], s.statuses.ofItem(ctx, invalid))
 		}
 	}
 	return nil

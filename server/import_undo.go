@@ -21,7 +21,7 @@ type ImportUndoer interface {
 	// BeginImport returns the number of a new import, or the given number if that import can go on.
 	// 0 means that the import can't be undone.
 	BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error)
-	// UndoImport takes back what an import recorded of a page of up to limit subjects, and calls
+	// UndoImport reverts what an import recorded of a page of up to limit subjects, and calls
 	// visit for each of them. It returns the token of the next page, or "" after the last one.
 	UndoImport(
 		ctx context.Context, tenant string, number uint64, page string, limit int,
@@ -55,7 +55,7 @@ func (s *recordService) beginImport(
 	return undoer.BeginImport(ctx, tenant, number)
 }
 
-// UndoImport takes back a page of an import, and counts the answers that this changes.
+// UndoImport reverts a page of an import, and counts the answers that this changes.
 func (s *recordService) UndoImport(
 	ctx context.Context, r *consentv1.UndoImportRequest,
 ) (*consentv1.UndoImportResponse, error) {
@@ -93,7 +93,7 @@ func (s *recordService) UndoImport(
 			slog.String("tenant", name))
 	}
 
-	reply := &consentv1.UndoImportResponse{
+	response := &consentv1.UndoImportResponse{
 		Subjects: uint64(len(undone)), NextPageToken: next, Revision: s.views.Token(revision),
 	}
 	view, err := s.views.View(ctx, consent.Consistency{})
@@ -104,18 +104,18 @@ func (s *recordService) UndoImport(
 	now := s.views.ClusterTime(view)
 	for _, subject := range undone {
 		if subject.HasLater && subject.Row != 0 {
-			reply.LaterRows = append(reply.LaterRows, subject.Row)
+			response.LaterRows = append(response.LaterRows, subject.Row)
 		}
 		if tenant != nil && tenant.Policy != nil {
-			countUndoneAnswers(reply, subject, tenant.Policy, now)
+			countUndoneAnswers(response, subject, tenant.Policy, now)
 		}
 	}
-	return reply, nil
+	return response, nil
 }
 
-// countUndoneAnswers adds to a reply the answers of one subject that an undo has changed.
+// countUndoneAnswers adds to a response the answers of one subject that an undo has changed.
 func countUndoneAnswers(
-	reply *consentv1.UndoImportResponse, subject consent.UndoneSubject, policy *consent.Policy,
+	response *consentv1.UndoImportResponse, subject consent.UndoneSubject, policy *consent.Policy,
 	now consent.Time,
 ) {
 	if subject.Before.EqualFacts(subject.After) {
@@ -128,9 +128,9 @@ func countUndoneAnswers(
 		after := consent.Decide(p, subject.After, consent.Question{}, now)
 		switch {
 		case !before.Allowed && after.Allowed:
-			reply.NowAllowed++
+			response.NowAllowed++
 		case before.Allowed && !after.Allowed:
-			reply.NowDenied++
+			response.NowDenied++
 		}
 	}
 }
@@ -178,17 +178,17 @@ func (s *recordService) ListImports(
 		return s.previewUndo(ctx, lister, name, r)
 	}
 
-	reply, err := listImports(ctx, lister, name, newest, limit, maxCounted)
+	response, err := listImports(ctx, lister, name, newest, limit, maxCounted)
 	if err != nil {
 		return nil, err
 	}
-	if imports := reply.GetImports(); len(imports) == limit {
-		reply.NextPageToken = convert.ImportPages.Token(imports[limit-1].GetNumber() - 1)
+	if imports := response.GetImports(); len(imports) == limit {
+		response.NextPageToken = convert.ImportPages.Token(imports[limit-1].GetNumber() - 1)
 	}
-	return reply, nil
+	return response, nil
 }
 
-// listImports returns a reply with the result of ImportLister.Imports.
+// listImports returns a response with the result of ImportLister.Imports.
 func listImports(
 	ctx context.Context, lister ImportLister, tenant string, newest uint64, limit, most int,
 ) (*consentv1.ListImportsResponse, error) {
@@ -198,11 +198,11 @@ func listImports(
 		return nil, err
 	}
 
-	reply := &consentv1.ListImportsResponse{}
+	response := &consentv1.ListImportsResponse{}
 	for _, listed := range imports {
-		reply.Imports = append(reply.Imports, protoListedImport(listed, most))
+		response.Imports = append(response.Imports, protoListedImport(listed, most))
 	}
-	return reply, nil
+	return response, nil
 }
 
 // protoListedImport returns an import as a message that reports up to most subjects.
@@ -223,13 +223,13 @@ func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedI
 func (s *recordService) previewUndo(
 	ctx context.Context, lister ImportLister, tenant string, r *consentv1.ListImportsRequest,
 ) (*consentv1.ListImportsResponse, error) {
-	// A sampler counts the subjects on its way, so they needn't all be read twice.
+	// A sampler counts the subjects while it samples, so they needn't all be read twice.
 	sampler, canSample := lister.(UndoSampler)
 	most := math.MaxInt - 1
 	if canSample {
 		most = maxCounted
 	}
-	reply, err := listImports(ctx, lister, tenant, r.GetNumber(), 1, most)
+	response, err := listImports(ctx, lister, tenant, r.GetNumber(), 1, most)
 	if err != nil {
 		return nil, err
 	}
@@ -250,8 +250,8 @@ func (s *recordService) previewUndo(
 
 	if !canSample {
 		err := lister.PreviewUndo(ctx, tenant, r.GetNumber(), compare)
-		reply.Flips = protoFlips(compared)
-		return reply, err
+		response.Flips = protoFlips(compared)
+		return response, err
 	}
 
 	end := sampleEndOf(ctx, r.GetAllowEstimate())
@@ -261,14 +261,14 @@ func (s *recordService) previewUndo(
 	}
 	fraction := comparison.Fraction(share)
 	compared.Scale(fraction)
-	reply.Flips = protoFlips(compared)
-	reply.Estimate = protoEstimate(int64(sampled), fraction)
+	response.Flips = protoFlips(compared)
+	response.Estimate = protoEstimate(int64(sampled), fraction)
 
-	for _, listed := range reply.GetImports() {
+	for _, listed := range response.GetImports() {
 		if listed.GetMoreSubjects() {
 			listed.Subjects = uint64(fraction.Scale(int64(sampled))) //nolint:gosec // a count
 			listed.MoreSubjects = false
 		}
 	}
-	return reply, nil
+	return response, nil
 }

@@ -31,7 +31,7 @@ var (
 	permissionsLimit = listlimit.Limit{
 		Each: answers.MaxPermissions, Slack: itemSlack, Remedy: "send several questions",
 	}
-	furtherIDsLimit = listlimit.Limit{
+	aliasesLimit = listlimit.Limit{
 		Each: answers.MaxFurtherIDs, Slack: itemSlack, Remedy: "send only ids of this person",
 	}
 	scopeLimit = listlimit.Limit{
@@ -47,7 +47,7 @@ var (
 // listLimits has the limit of each list in a request of package consent.v1.
 var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckRequest.permissions":   permissionsLimit,
-	"consent.v1.CheckRequest.also_known_as": furtherIDsLimit,
+	"consent.v1.CheckRequest.also_known_as": aliasesLimit,
 	"consent.v1.Signals.gpp_sid":            unusualLimit,
 	"consent.v1.Signals.vendors": {
 		Each: maxVendors, Total: maxBatchVendors, Slack: itemSlack,
@@ -60,7 +60,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	},
 	"consent.v1.BatchCheckRequest.permissions": permissionsLimit,
 	"consent.v1.CheckQuestion.permissions":     withTotal(permissionsLimit, maxBatchAnswers),
-	"consent.v1.CheckQuestion.also_known_as":   furtherIDsLimit,
+	"consent.v1.CheckQuestion.also_known_as":   aliasesLimit,
 
 	"consent.v1.StreamCheckRequest.also": {
 		Each: limits.MaxStreamQuestions - 1, Total: limits.MaxStreamQuestions - 1, Slack: callSlack,
@@ -70,7 +70,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.SubjectList.lengths": chunkLimit,
 
 	"consent.v1.ExplainRequest.permissions":   permissionsLimit,
-	"consent.v1.ExplainRequest.also_known_as": furtherIDsLimit,
+	"consent.v1.ExplainRequest.also_known_as": aliasesLimit,
 	"consent.v1.ExplainRequest.suppose": {
 		Each: maxSupposed, Slack: callSlack, Remedy: "suppose fewer events",
 	},
@@ -82,13 +82,13 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CompareRequest.decisions": {
 		Each: maxOwnDecisions, Slack: callSlack, Remedy: "send several calls",
 	},
-	"consent.v1.OwnDecision.also_known_as": furtherIDsLimit,
+	"consent.v1.OwnDecision.also_known_as": aliasesLimit,
 
 	"consent.v1.WriteEventsRequest.events": {
 		Each: maxEvents, Slack: callSlack, Remedy: "send several calls, or import the events",
 	},
 	"consent.v1.WriteEventsRequest.compared": unusualLimit,
-	"consent.v1.Event.linked":                furtherIDsLimit,
+	"consent.v1.Event.linked":                aliasesLimit,
 	"consent.v1.Event.dormant":               unusualLimit,
 	"consent.v1.Scope.permissions":           scopeLimit,
 	"consent.v1.Scope.purposes":              scopeLimit,

@@ -53,8 +53,8 @@ type Options struct {
 	// no effect on sidecars in front of a replica, which have their own option.
 	RequireTenant bool
 
-	// Callers are the callers that are admitted, each to the calls of its roles. nil admits every
-	// caller to everything.
+	// Callers enables authentication: each caller in the file may make the calls of its roles. With
+	// nil, every client may make every call.
 	Callers *callers.File
 
 	// TransportCredentials secure the connections; nil for none. They come from NewTLS.

@@ -15,11 +15,9 @@ import (
 )
 
 const (
-	// maxComparison limits the time for a comparison in a call without a deadline.
-	maxComparison = 10 * time.Second
 	// ctxCheckInterval is the number of records between two checks of the context.
 	ctxCheckInterval = 256
-	// maxRefusedNames is the largest number of names in a reply that people have opted out of.
+	// maxRefusedNames is the largest number of names in a response that people have opted out of.
 	maxRefusedNames = 5
 )
 
@@ -35,29 +33,29 @@ func (s *policyService) countAffected(
 	ctx, cancel := context.WithTimeout(ctx, spare+spare/4)
 	defer cancel()
 
-	reply := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
-	if err := s.comparePolicies(ctx, reply, before, to, consent.Question{}, end); err != nil {
+	response := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
+	if err := s.comparePolicies(ctx, response, before, to, consent.Question{}, end); err != nil {
 		s.Logger.LogAttrs(ctx, slog.LevelWarn, "failed to count the people whom a policy allows",
 			slog.String("tenant", tenant), slog.Any("error", err))
-		reply.Reset()
+		response.Reset()
 	}
-	return reply
+	return response
 }
 
-// comparePolicies sets the fields of a reply that say whose decisions a policy changes. The
+// comparePolicies sets the fields of a response that say whose decisions a policy changes. The
 // version before may be empty. It reads the tenant's records until the end of the sample, and
 // blocks no writes.
 func (s *policyService) comparePolicies(
-	ctx context.Context, reply *consentv1.PutPolicyResponse, before consent.PolicyVersion,
+	ctx context.Context, response *consentv1.PutPolicyResponse, before consent.PolicyVersion,
 	to *consent.Policy, question consent.Question, end sampleEnd,
 ) error {
 	view, err := s.views.View(ctx, consent.Consistency{})
 	if err != nil {
 		return err
 	}
-	tenant := view.Tenants[reply.GetPolicy().GetTenant()]
+	tenant := view.Tenants[response.GetPolicy().GetTenant()]
 	if tenant == nil { // a new tenant has no records
-		reply.Opened = &consentv1.PeopleCount{}
+		response.Opened = &consentv1.PeopleCount{}
 		return nil
 	}
 	from, to, err := bindPolicies(tenant, before, to)
@@ -78,7 +76,7 @@ func (s *policyService) comparePolicies(
 			return ctx.Err()
 		}
 		if needsSaleDay && record.LacksSaleDay() {
-			reply.WithoutSaleDay++
+			response.WithoutSaleDay++
 		}
 
 		nowAllowed := compared.Add(record, record, question, now)
@@ -93,19 +91,19 @@ func (s *policyService) comparePolicies(
 		return err
 	}
 
-	reply.Estimate = protoEstimate(compared.Compared, fraction)
+	response.Estimate = protoEstimate(compared.Compared, fraction)
 	compared.Scale(fraction)
 
-	reply.WithoutSaleDay = fraction.Scale(reply.WithoutSaleDay)
-	reply.Subjects = compared.Compared
-	reply.Opened = &consentv1.PeopleCount{
+	response.WithoutSaleDay = fraction.Scale(response.WithoutSaleDay)
+	response.Subjects = compared.Compared
+	response.Opened = &consentv1.PeopleCount{
 		People:       compared.Opened.Number,
 		Refused:      compared.Opened.Refused,
 		RefusedNames: mostFrequentNames(optOuts, tenant.Names),
 	}
-	reply.Flips = protoFlips(compared)
+	response.Flips = protoFlips(compared)
 	for _, permission := range slices.Sorted(maps.Keys(compared.Retitled)) {
-		reply.Retitled = append(reply.Retitled,
+		response.Retitled = append(response.Retitled,
 			&consentv1.Retitled{Permission: permission, People: compared.Retitled[permission]})
 	}
 	return nil

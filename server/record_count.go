@@ -25,7 +25,7 @@ func (s *recordService) CountRecords(
 		return nil, err
 	}
 
-	reply := new(consentv1.CountRecordsResponse)
+	response := new(consentv1.CountRecordsResponse)
 	buffer := new(consent.Buffer)
 	for _, id := range r.GetSubjects() {
 		subject, isUsable := consent.NormalizeSubject(id, tenant.KeepsCase())
@@ -37,15 +37,15 @@ func (s *recordService) CountRecords(
 			return nil, err
 		}
 		if len(record) > 0 {
-			reply.WithRecord++
+			response.WithRecord++
 		}
 	}
 
-	reply.TenantHasRecords = reply.GetWithRecord() > 0
-	if !reply.GetTenantHasRecords() {
-		reply.TenantHasRecords, err = s.hasRecords(ctx, tenant)
+	response.TenantHasRecords = response.GetWithRecord() > 0
+	if !response.GetTenantHasRecords() {
+		response.TenantHasRecords, err = s.hasRecords(ctx, tenant)
 	}
-	return reply, err
+	return response, err
 }
 
 // hasRecords reports whether anything is recorded for a tenant. It stops at the first record.

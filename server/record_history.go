@@ -54,18 +54,18 @@ func (s *recordService) ListEvents(
 		return nil, err
 	}
 
-	reply := &consentv1.ListEventsResponse{Revision: s.views.Token(view.Revision)}
+	response := &consentv1.ListEventsResponse{Revision: s.views.Token(view.Revision)}
 	for i := range events {
 		message := retractions.protoRecordedEvent(&events[i], view.Revision.Epoch)
-		reply.Events = append(reply.Events, message)
+		response.Events = append(response.Events, message)
 	}
 	if more && len(events) > 0 {
 		last := &events[len(events)-1]
-		reply.NextPageToken = convert.HistoryPages.Token(convert.HistoryPosition{
+		response.NextPageToken = convert.HistoryPages.Token(convert.HistoryPosition{
 			OccurredAt: last.Event.OccurredAt, Index: last.Index, Ordinal: last.Ordinal,
 		})
 	}
-	return reply, nil
+	return response, nil
 }
 
 // pageRetractions connects the events of a page with their retractions, which may be on other
@@ -169,7 +169,7 @@ func (r *pageRetractions) protoRecordedEvent(
 	return message
 }
 
-// linkName returns a text for the link of some ids. It survives a restore, reveals nothing of the
+// linkName returns a name for the link of some ids. It survives a restore, reveals nothing of the
 // ids, and tells all links of a tenant apart.
 func linkName(ids []consent.Pseudonym) string {
 	hash := sha256.New()

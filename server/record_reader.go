@@ -53,16 +53,16 @@ func (r *recordReader) putPerson(p *person) {
 	r.persons.Put(p)
 }
 
-// readPerson reads the records of a subject and its further ids, all of one state. It returns a
+// readPerson reads the records of a subject and its aliases, all of one state. It returns a
 // view that is as new as the given view or newer, and its tenant. On a sidecar the records are
 // exactly of that view.
 func (r *recordReader) readPerson(
 	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
-	further []string, p *person, mode views.Mode,
+	aliases []string, p *person, mode views.Mode,
 ) (consent.View, *consent.Tenant, error) {
 	for {
-		if field, fault := p.SetIDs(tenant.KeepsCase(), subject, further); fault != "" {
-			return view, tenant, rpcerror.Invalid(field, "it %s", fault)
+		if field, problem := p.SetIDs(tenant.KeepsCase(), subject, aliases); problem != "" {
+			return view, tenant, rpcerror.Invalid(field, "it %s", problem)
 		}
 		if r.cache == nil {
 			return view, tenant, r.readReplica(ctx, view, tenant, p, mode)

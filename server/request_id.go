@@ -10,8 +10,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// areSafeToRepeat reports whether it does no harm to execute a write twice.
-func areSafeToRepeat(events []consent.SubjectEvent) bool {
+// areIdempotent reports whether a write of some events may be executed twice.
+func areIdempotent(events []consent.SubjectEvent) bool {
 	return !slices.ContainsFunc(events, func(e consent.SubjectEvent) bool {
 		return !e.Event.IsSafeToRepeat()
 	})

@@ -22,7 +22,7 @@ type statusMapper struct {
 	log   *slog.Logger
 }
 
-// callError returns the error that ends a failed call. Its status fits into the reply's headers.
+// callError returns the error that ends a failed call. Its status fits into the response's headers.
 func (m *statusMapper) callError(ctx context.Context, method string, err error) error {
 	return rpcerror.FitHeaders(m.toStatus(ctx, method, err)).Err()
 }

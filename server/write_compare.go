@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
@@ -12,21 +11,6 @@ import (
 
 // maxCompared is the largest number of answers in a comparison.
 const maxCompared = 10_000
-
-// withSpareTime returns a context for a part of a reply that the caller can do without. It has half
-// of the time that is left, or maxComparison if there is no deadline.
-func withSpareTime(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, spareTime(ctx))
-}
-
-// spareTime returns the time that a call can spend on work that it can do without.
-func spareTime(ctx context.Context) time.Duration {
-	deadline, limited := ctx.Deadline()
-	if !limited {
-		return maxComparison
-	}
-	return time.Until(deadline) / 2
-}
 
 // compare returns the answers before and after a write that isn't executed yet. It returns nil
 // instead of an error, because a comparison must never prevent the write.
@@ -75,8 +59,8 @@ func comparedIDs(
 
 	spellings = map[string]string{}
 	for i, id := range ids {
-		normalized, fault := consent.CheckableSubject(id, tenant.KeepsCase())
-		if fault != "" {
+		normalized, problem := consent.CheckableSubject(id, tenant.KeepsCase())
+		if problem != "" {
 			return nil, nil, false
 		}
 
@@ -93,7 +77,7 @@ func comparedIDs(
 func protoComparison(
 	preview *consent.WriteResult, policy *consent.Policy, spellings map[string]string,
 ) *consentv1.Comparison {
-	reply := &consentv1.Comparison{}
+	response := &consentv1.Comparison{}
 	compared := comparison.New(policy, policy)
 	total := 0
 	for _, change := range preview.Records {
@@ -102,7 +86,7 @@ func protoComparison(
 		// An id that is only linked has no Subject. It is listed only if an answer changes.
 		answers := comparedAnswers(change, policy, preview.Stamp)
 		if change.Subject != "" || len(answers) > 0 {
-			reply.Subjects = append(reply.Subjects, &consentv1.ComparedSubject{
+			response.Subjects = append(response.Subjects, &consentv1.ComparedSubject{
 				Subject: spellings[change.Subject],
 				IsNew:   len(change.Before) == 0,
 				Linked:  change.Before.LinkedAt() != 0,
@@ -116,10 +100,10 @@ func protoComparison(
 		}
 	}
 
-	reply.Opened = &consentv1.PeopleCount{
+	response.Opened = &consentv1.PeopleCount{
 		People: compared.Opened.Number, Refused: compared.Opened.Refused,
 	}
-	return reply
+	return response
 }
 
 // comparedAnswers returns the answers for a record before and after a write, to the usual question

@@ -9,7 +9,7 @@ import (
 )
 
 // isUnclearConfirmation reports whether an event is a confirmation with neither a time nor a
-// reference. It may be an old confirmation that is sent again.
+// reference. It may be the replay of an old confirmation.
 func isUnclearConfirmation(e *consent.Event) bool {
 	if e.Kind != consent.Confirmed || e.Evidence.Reference != "" {
 		return false

@@ -63,7 +63,7 @@ func (t *writeTenant) loadNewest(ctx context.Context) error {
 }
 
 // convertFor converts a part of a request for the tenant of a write. After an unknown permission it
-// repeats the conversion with the newest state, whose policy may declare the permission.
+// retries the conversion with the newest state, whose policy may declare the permission.
 func convertFor[Q, A any](
 	ctx context.Context, t *writeTenant, part Q,
 	converter func(Q, *consent.Tenant, consent.Time) (A, error),
@@ -84,8 +84,8 @@ func convertFor[Q, A any](
 // an unknown tenant.
 type tenantAfterWrite func() *consent.Tenant
 
-// afterWrite returns the tenantAfterWrite of a revision. Only its first call waits, so a reply that
-// needs no tenant doesn't wait at all.
+// afterWrite returns the tenantAfterWrite of a revision. Only its first call waits, so a response
+// that needs no tenant doesn't wait at all.
 func (t *writeTenant) afterWrite(ctx context.Context, written consent.Revision) tenantAfterWrite {
 	return sync.OnceValue(func() *consent.Tenant {
 		view, err := t.shared.views.ViewSoon(ctx, written)

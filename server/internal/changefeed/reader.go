@@ -326,9 +326,9 @@ func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 		return err
 	}
 
-	reply := &consentv1.WatchFilled{Id: fills.GetId()}
+	response := &consentv1.WatchFilled{Id: fills.GetId()}
 	for _, request := range fills.GetRequests() {
-		reply.Responses = append(reply.Responses, r.fillAtOnce(request, view.Revision))
+		response.Responses = append(response.Responses, r.fillAtOnce(request, view.Revision))
 	}
 
 	r.mu.Lock()
@@ -340,12 +340,14 @@ func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 	// A write may have arrived after the view was loaded. A record from after that write would be
 	// useless to the near cache until the next round of changes.
 	isAhead := func(f *consentv1.FillResponse) bool { return f.GetPosition() > r.position.Index }
-	if slices.ContainsFunc(reply.GetResponses(), isAhead) {
+	if slices.ContainsFunc(response.GetResponses(), isAhead) {
 		if err := r.sendNext(); err != nil {
 			return err
 		}
 	}
-	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Filled{Filled: reply}})
+	return r.send(&consentv1.WatchResponse{
+		Message: &consentv1.WatchResponse_Filled{Filled: response},
+	})
 }
 
 // fillAtOnce returns a record for the change stream. It returns an empty response if the near cache

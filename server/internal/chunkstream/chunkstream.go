@@ -4,7 +4,7 @@
 // A gRPC stream blocks while it connects, sends and receives. A sidecar can't wait there: it reads
 // its caller's next chunks meanwhile, and answers from its cache if the replica is late. So this
 // stream has queues in both directions. It doesn't report why it has failed, because the sidecar
-// then repeats the chunk in a call of its own.
+// then retries the chunk in a call of its own.
 package chunkstream
 
 import (

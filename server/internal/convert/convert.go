@@ -31,7 +31,7 @@ func TenantName(name string) (string, error) {
 		return DefaultTenant, nil
 	}
 
-	// The message of ValidName repeats the name, which may be a person's id in the wrong field.
+	// The message of ValidName quotes the name, which may be a person's id in the wrong field.
 	if consent.ValidName(name) != nil {
 		return "", rpcerror.Invalid("tenant",
 			"invalid name: use 1 to 64 characters of a to z, 0 to 9, _ - and .")
@@ -100,9 +100,9 @@ func Subject(id string, t *consent.Tenant) (string, error) {
 // CheckableSubject normalizes the id of a question. Unlike Subject, it also refuses an id
 // that comes from an unset variable.
 func CheckableSubject(id string, keepCase bool) (string, error) {
-	normalized, fault := consent.CheckableSubject(id, keepCase)
-	if fault != "" {
-		return "", rpcerror.Invalid("subject", "it %s", fault)
+	normalized, problem := consent.CheckableSubject(id, keepCase)
+	if problem != "" {
+		return "", rpcerror.Invalid("subject", "it %s", problem)
 	}
 	return normalized, nil
 }

@@ -261,7 +261,7 @@ func checkEnumRanges(e *consentv1.Event) error {
 	return nil
 }
 
-// checkNames refuses invalid names. consent.ValidateEvent would repeat them in its message, and
+// checkNames refuses invalid names. consent.ValidateEvent would quote them in its message, and
 // they may be a subject's id in the wrong field.
 func checkNames(s *consent.Scope) error {
 	lists := [...]struct {

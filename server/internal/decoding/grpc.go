@@ -144,14 +144,14 @@ func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.Met
 		p := pool.Get().(*pooled) //nolint:errcheck // from New
 		p.ctx, p.decode = ctx, decode
 
-		reply, err := handler(service, ctx, p.bound, intercept)
+		response, err := handler(service, ctx, p.bound, intercept)
 		if p.failure != nil {
 			l.options.Checks.Rejected(ctx, method, p.failure)
 		}
 
 		p.ctx, p.decode, p.failure = nil, nil, nil
 		pool.Put(p)
-		return reply, InterceptRefusal(ctx, method, err, intercept)
+		return response, InterceptRefusal(ctx, method, err, intercept)
 	}
 }
 

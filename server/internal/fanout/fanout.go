@@ -31,7 +31,7 @@ const (
 	// MaxDirect is the largest number of followers that are woken for every entry.
 	MaxDirect = 16
 
-	// intervalPerFollower limits the rounds to about 13,000 messages a second for all followers.
+	// intervalPerFollower limits the rounds to about 13,000 messages per second for all followers.
 	intervalPerFollower = 75 * time.Microsecond
 
 	// maxInterval is half of the 150 ms within which a withdrawal should reach every follower. The

@@ -35,8 +35,9 @@ const (
 	// HandshakeTimeout is the time for a new connection to send its handshake or its headers.
 	HandshakeTimeout = 5 * time.Second
 
-	// DrainGrace is the time for the last replies to reach their callers, and for callers to learn
-	// that no new calls are taken. The gRPC library alone waits 6 s for an unresponsive client.
+	// DrainGrace is the time for the last responses to reach their callers, and for callers to
+	// learn that no new calls are taken. The gRPC library alone waits 6 s for an unresponsive
+	// client.
 	DrainGrace = time.Second
 )
 

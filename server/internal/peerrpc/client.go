@@ -80,15 +80,16 @@ func NewClient(o ClientOptions) *Client {
 
 // Term returns a replica's current Raft term, read from its stable store after the call.
 func (c *Client) Term(ctx context.Context, of Peer) (uint64, error) {
-	reply, err := callPeer(ctx, c, of, peerv1.PeerServiceClient.Term, &peerv1.TermRequest{})
-	return reply.GetTerm(), err
+	response, err := callPeer(ctx, c, of, peerv1.PeerServiceClient.Term, &peerv1.TermRequest{})
+	return response.GetTerm(), err
 }
 
 // Cover returns the leader's ReadIndex: an index that includes every write acknowledged before the
 // call.
 func (c *Client) Cover(ctx context.Context, leader Peer) (uint64, error) {
-	reply, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Cover, &peerv1.CoverRequest{})
-	return reply.GetIndex(), err
+	request := &peerv1.CoverRequest{}
+	response, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Cover, request)
+	return response.GetIndex(), err
 }
 
 // Propose returns the outcomes of commands, from the leader. consent.ErrUnreached means that the
@@ -102,10 +103,10 @@ func (c *Client) Propose(
 	request := &peerv1.ProposeRequest{
 		Commands: commands, Callers: consent.CallersOf(ctx), Traced: recorder != nil,
 	}
-	reply, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Propose, request)
+	response, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Propose, request)
 
-	recordLeaderSteps(recorder, reply.GetSteps(), began)
-	return reply.GetOutcomes(), err
+	recordLeaderSteps(recorder, response.GetSteps(), began)
+	return response.GetOutcomes(), err
 }
 
 // recordLeaderSteps adds the leader's steps to the trace of a call that has just ended. The
@@ -212,30 +213,30 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 }
 
 // peerMethod is a method of a service between replicas.
-type peerMethod[Stub, Request, Reply any] func(
+type peerMethod[Stub, Request, Response any] func(
 	stub Stub, ctx context.Context, request Request, o ...grpc.CallOption,
-) (Reply, error)
+) (Response, error)
 
 // callPeer calls a replica. If the call never had a connection, the error is ErrUnreached.
-func callPeer[Request, Reply any](
+func callPeer[Request, Response any](
 	ctx context.Context, c *Client, to Peer,
-	call peerMethod[peerv1.PeerServiceClient, Request, Reply], request Request,
-) (reply Reply, err error) {
+	call peerMethod[peerv1.PeerServiceClient, Request, Response], request Request,
+) (response Response, err error) {
 	conn, err := c.conn(to)
 	if err != nil {
-		return reply, err
+		return response, err
 	}
 
 	var remote peer.Peer
-	reply, err = call(peerv1.NewPeerServiceClient(conn), ctx, request, grpc.Peer(&remote))
+	response, err = call(peerv1.NewPeerServiceClient(conn), ctx, request, grpc.Peer(&remote))
 	switch {
 	case err == nil:
-		return reply, nil
+		return response, nil
 	case !transport.WasSent(&remote):
-		return reply, fmt.Errorf("%s at %s: %w (%w)", to.ID, to.Address, consent.ErrUnreached,
+		return response, fmt.Errorf("%s at %s: %w (%w)", to.ID, to.Address, consent.ErrUnreached,
 			fromPeerStatus(err))
 	default:
-		return reply, fmt.Errorf("%s at %s: %w", to.ID, to.Address, fromPeerStatus(err))
+		return response, fmt.Errorf("%s at %s: %w", to.ID, to.Address, fromPeerStatus(err))
 	}
 }
 

@@ -39,8 +39,8 @@ type discoveryService struct {
 func (s *discoveryService) Introduce(
 	ctx context.Context, _ *peerv1.IntroduceRequest,
 ) (*peerv1.IntroduceResponse, error) {
-	reply, err := s.discovery.Introduce(ctx)
-	return reply, rpcerror.Public(err)
+	response, err := s.discovery.Introduce(ctx)
+	return response, rpcerror.Public(err)
 }
 
 func (s *discoveryService) Promise(
@@ -70,8 +70,8 @@ func (s *discoveryService) Enrol(
 		return nil, err
 	}
 
-	reply, err := s.discovery.Enrol(ctx, r)
-	return reply, rpcerror.Public(err)
+	response, err := s.discovery.Enrol(ctx, r)
+	return response, rpcerror.Public(err)
 }
 
 // checkKeyCheck validates the value by which replicas compare their pseudonym keys.
@@ -106,23 +106,23 @@ func (c *Client) Enrol(
 
 // callDiscovery calls a replica's API on a new connection. Before there is a cluster, another
 // replica may soon have the same address.
-func callDiscovery[Request, Reply any](
+func callDiscovery[Request, Response any](
 	ctx context.Context, c *Client, address string,
-	call peerMethod[peerv1.DiscoveryServiceClient, Request, Reply], request Request,
-) (reply Reply, err error) {
+	call peerMethod[peerv1.DiscoveryServiceClient, Request, Response], request Request,
+) (response Response, err error) {
 	conn, err := newConn(func(ctx context.Context) (net.Conn, error) {
 		return c.options.Discovery.Dial(ctx, address)
 	})
 	if err != nil {
-		return reply, fmt.Errorf("%s: %w", address, err)
+		return response, fmt.Errorf("%s: %w", address, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 
-	reply, err = call(peerv1.NewDiscoveryServiceClient(conn), ctx, request)
+	response, err = call(peerv1.NewDiscoveryServiceClient(conn), ctx, request)
 	if err != nil {
-		return reply, fmt.Errorf("%s: %w", address, fromDiscoveryStatus(err))
+		return response, fmt.Errorf("%s: %w", address, fromDiscoveryStatus(err))
 	}
-	return reply, nil
+	return response, nil
 }
 
 // fromDiscoveryStatus is fromPeerStatus with a short message for a failed connection, because the

@@ -131,20 +131,20 @@ func peerInterceptor(metrics *telemetry.Calls, log *slog.Logger) grpc.UnaryServe
 	) (any, error) {
 		return reported(ctx, request, info, func(
 			ctx context.Context, request any,
-		) (reply any, err error) {
+		) (response any, err error) {
 			defer func() {
 				if value := recover(); value != nil {
 					tasks.LogPanic(ctx, log, "replica's call panicked", value,
 						slog.String("method", info.FullMethod))
-					reply, err = nil, toPeerStatus(apierrors.ErrInternal).Err()
+					response, err = nil, toPeerStatus(apierrors.ErrInternal).Err()
 				}
 			}()
 
-			reply, err = handler(ctx, request)
+			response, err = handler(ctx, request)
 			if err != nil {
 				return nil, toPeerStatus(err).Err()
 			}
-			return reply, nil
+			return response, nil
 		})
 	}
 }
@@ -186,15 +186,15 @@ func (s *peerService) Propose(
 	began := time.Now()
 	outcomes, err := s.backend.Propose(steps.With(ctx, recorder), r.GetCommands())
 
-	reply := &peerv1.ProposeResponse{Outcomes: outcomes}
+	response := &peerv1.ProposeResponse{Outcomes: outcomes}
 	for _, step := range recorder.List() {
-		reply.Steps = append(reply.Steps, &peerv1.WriteStep{
+		response.Steps = append(response.Steps, &peerv1.WriteStep{
 			Name:    step.Name,
 			BeganUs: step.Began.Sub(began).Microseconds(),
 			TookUs:  step.Ended.Sub(step.Began).Microseconds(),
 		})
 	}
-	return reply, err
+	return response, err
 }
 
 func (s *peerService) Report(

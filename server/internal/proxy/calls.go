@@ -107,11 +107,11 @@ func (m *proxiedMethod) handle(
 	return interceptor(ctx, request, &grpc.UnaryServerInfo{FullMethod: m.Name}, forward)
 }
 
-// forwardUnary sends a request to a replica, and returns the reply.
+// forwardUnary sends a request to a replica, and returns the response.
 func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message) (any, error) {
-	reply := m.Output.New().Interface()
+	response := m.Output.New().Interface()
 	if r, isRead := request.(readRequest); isRead {
-		return reply, m.read(ctx, m.Name, r, reply)
+		return response, m.read(ctx, m.Name, r, response)
 	}
 
 	// A write may have to be in effect everywhere. After this function, the interceptor waits for
@@ -131,25 +131,25 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 		}
 	}
 
-	if err := m.invoke(ctx, m.Name, request, reply); err != nil {
-		return reply, err
+	if err := m.invoke(ctx, m.Name, request, response); err != nil {
+		return response, err
 	}
-	m.waitForWrite(ctx, reply)
-	return reply, nil
+	m.waitForWrite(ctx, response)
+	return response, nil
 }
 
 // waitForWrite waits until the local state includes a write, for an eighth of the bound at most. A
 // caller then usually reads its own writes, as on the replica. Only at_least guarantees it.
-func (p *Proxy) waitForWrite(ctx context.Context, reply proto.Message) {
+func (p *Proxy) waitForWrite(ctx context.Context, response proto.Message) {
 	var written string
-	switch reply := reply.(type) {
+	switch response := response.(type) {
 	case interface{ GetRevision() string }:
-		written = reply.GetRevision()
+		written = response.GetRevision()
 	case *consentv1.PutPolicyResponse:
-		written = reply.GetPolicy().GetRevision()
+		written = response.GetPolicy().GetRevision()
 	}
 
-	// A reply without a revision has nothing to wait for.
+	// A response without a revision has nothing to wait for.
 	revision, err := consent.ParseRevision(written)
 	if err != nil {
 		return
@@ -159,7 +159,7 @@ func (p *Proxy) waitForWrite(ctx context.Context, reply proto.Message) {
 }
 
 // handleStream is the grpc.StreamHandler of a method with a stream in either direction. It
-// forwards requests in a goroutine, and replies itself.
+// forwards requests in a goroutine, and responses itself.
 func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	// A change stream needs no capacity, because it is long-lived and mostly idle.
 	if m.Name != consentv1.WatchService_Watch_FullMethodName {
@@ -189,7 +189,7 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	var requestsDone atomic.Bool
 
 	// The goroutine may stay blocked on the caller's next message until the call ends. io.EOF means
-	// that the replica's stream has ended, and forwardReplies then receives the cause.
+	// that the replica's stream has ended, and forwardResponses then receives the cause.
 	m.tasks.Go(func() {
 		err := m.forwardRequests(caller, replica, &requestsDone)
 		if rpcerror.IgnoreEOF(err) != nil {
@@ -204,7 +204,7 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	})
 	defer ignoreDraining()
 
-	last, err := m.forwardReplies(ctx, caller, replica, &upstream)
+	last, err := m.forwardResponses(ctx, caller, replica, &upstream)
 	if err != nil {
 		// If the call was cancelled, the cause says more than the error that followed from it.
 		return cmp.Or(context.Cause(ctx), err)
@@ -245,14 +245,14 @@ func (m *proxiedMethod) endRequests(replica grpc.ClientStream, done *atomic.Bool
 	return replica.CloseSend()
 }
 
-// forwardReplies forwards the replica's messages, and returns the last message, if there is any.
-func (m *proxiedMethod) forwardReplies(
+// forwardResponses forwards the replica's messages, and returns the last message, if there is any.
+func (m *proxiedMethod) forwardResponses(
 	ctx context.Context, caller grpc.ServerStream, replica grpc.ClientStream, upstream *peer.Peer,
 ) (last proto.Message, err error) {
-	// A method without a stream of replies has a single reply.
+	// A method without a stream of responses has a single response.
 	for last == nil || m.ServerStreams {
-		reply := m.Output.New().Interface()
-		err := replica.RecvMsg(reply)
+		response := m.Output.New().Interface()
+		err := replica.RecvMsg(response)
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -260,10 +260,10 @@ func (m *proxiedMethod) forwardReplies(
 			return nil, convertError(ctx, m.Name, err, upstream)
 		}
 
-		if err := caller.SendMsg(reply); err != nil {
+		if err := caller.SendMsg(response); err != nil {
 			return nil, err
 		}
-		last = reply
+		last = response
 	}
 	return last, nil
 }

@@ -20,11 +20,11 @@ func (p *Proxy) Check(
 	p.pacer.NoteCheck()
 
 	const method = consentv1.PermissionService_Check_FullMethodName
-	reply := new(consentv1.CheckResponse)
-	if err := p.readAt(ctx, view, method, q.Message(), reply); err != nil {
+	response := new(consentv1.CheckResponse)
+	if err := p.readAt(ctx, view, method, q.Message(), response); err != nil {
 		return nil, err
 	}
-	return reply, hasConsidered(reply.GetConsidered(), q.AlsoKnownAs, q.Signals)
+	return response, hasConsidered(response.GetConsidered(), q.AlsoKnownAs, q.Signals)
 }
 
 // Batch has a replica decide a whole batch. The view has to meet the batch's consistency.
@@ -32,16 +32,16 @@ func (p *Proxy) Batch(
 	ctx context.Context, view consent.View, q *wire.BatchQuestions,
 ) (any, error) {
 	const method = consentv1.PermissionService_BatchCheck_FullMethodName
-	reply := new(consentv1.BatchCheckResponse)
-	err := p.readAt(ctx, view, method, q.Message(), reply)
+	response := new(consentv1.BatchCheckResponse)
+	err := p.readAt(ctx, view, method, q.Message(), response)
 
-	for i, item := range reply.GetItems() {
+	for i, item := range response.GetItems() {
 		if i >= len(q.List) {
 			break
 		}
 		correctItem(item, q, &q.List[i])
 	}
-	return reply, err
+	return response, err
 }
 
 // correctItem makes the item of an older replica safe to use. The item fails if the replica
@@ -74,33 +74,33 @@ func (p *Proxy) Explain(
 	ctx context.Context, r *consentv1.ExplainRequest,
 ) (*consentv1.ExplainResponse, error) {
 	const method = consentv1.PermissionService_Explain_FullMethodName
-	reply := new(consentv1.ExplainResponse)
+	response := new(consentv1.ExplainResponse)
 
 	var err error
 	if r.GetAt() != nil {
 		// A past answer has no age, and may take longer than the staleness bound.
-		err = p.invoke(ctx, method, r, reply)
+		err = p.invoke(ctx, method, r, response)
 	} else {
-		err = p.read(ctx, method, r, reply)
+		err = p.read(ctx, method, r, response)
 	}
 	if err != nil {
-		return reply, err
+		return response, err
 	}
 
-	if !answers.ConsidersAll(r, reply) {
-		return reply, errNotConsidered
+	if !answers.ConsidersAll(r, response) {
+		return response, errNotConsidered
 	}
-	return reply, nil
+	return response, nil
 }
 
-// errNotConsidered is returned for the reply of a replica that ignores further ids or signals, and
+// errNotConsidered is returned for the response of a replica that ignores aliases or signals, and
 // so the opt-outs in them.
 var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
 	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
 
-// hasConsidered returns an error if a replica's reply doesn't consider all of a question.
-func hasConsidered(reply *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals) error {
-	if wire.ConsideredOf(reply).Ignored(alsoKnownAs, sent) != nil {
+// hasConsidered returns an error if a replica's response doesn't consider all of a question.
+func hasConsidered(response *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals) error {
+	if wire.ConsideredOf(response).Ignored(alsoKnownAs, sent) != nil {
 		return errNotConsidered
 	}
 	return nil

@@ -24,15 +24,15 @@ type readRequest interface {
 	GetConsistency() *consentv1.Consistency
 }
 
-// hasAge is a reply with the age of its state.
+// hasAge is a response with the age of its state.
 type hasAge interface {
 	GetAge() *durationpb.Duration
 }
 
-// read sends a request to a replica, and fills in the reply. The reply is at least as new as
+// read sends a request to a replica, and fills in the response. The response is at least as new as
 // the local state.
 func (p *Proxy) read(
-	ctx context.Context, method string, r readRequest, reply proto.Message,
+	ctx context.Context, method string, r readRequest, response proto.Message,
 ) error {
 	consistency, err := convert.Consistency(r.GetConsistency())
 	if err != nil {
@@ -44,25 +44,25 @@ func (p *Proxy) read(
 	}
 
 	// A read goes on after a loss of writes. If it asks for a decision, the replica refuses it.
-	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, reply)
+	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, response)
 }
 
 // readAt is read with a view that meets the request's consistency.
 func (p *Proxy) readAt(
-	ctx context.Context, view consent.View, method string, r readRequest, reply proto.Message,
+	ctx context.Context, view consent.View, method string, r readRequest, response proto.Message,
 ) error {
 	namesRevision := r.GetConsistency().GetAtLeast() != ""
 	setAtLeast(r, p.views.Token(view.Revision))
 
-	return p.callFresh(ctx, view, namesRevision, reply, func(ctx context.Context) error {
-		return p.invoke(ctx, method, r, reply)
+	return p.callFresh(ctx, view, namesRevision, response, func(ctx context.Context) error {
+		return p.invoke(ctx, method, r, response)
 	})
 }
 
-// callFresh calls a replica, and adjusts the reply to the local clock and bound. namesRevision
+// callFresh calls a replica, and adjusts the response to the local clock and bound. namesRevision
 // reports whether the caller has asked for a minimum revision.
 func (p *Proxy) callFresh(
-	ctx context.Context, view consent.View, namesRevision bool, reply proto.Message,
+	ctx context.Context, view consent.View, namesRevision bool, response proto.Message,
 	call func(context.Context) error,
 ) error {
 	began := p.now()
@@ -70,9 +70,9 @@ func (p *Proxy) callFresh(
 		return consent.ErrStale
 	}
 
-	// A reply with an age would be stale if it came later than the bound.
+	// A response with an age would be stale if it came later than the bound.
 	callCtx := ctx
-	if _, ok := reply.(hasAge); ok {
+	if _, ok := response.(hasAge); ok {
 		var cancel context.CancelFunc
 		callCtx, cancel = context.WithTimeout(ctx, view.Bound)
 		defer cancel()
@@ -82,10 +82,10 @@ func (p *Proxy) callFresh(
 	}
 
 	left := view.Bound - p.now().Sub(began)
-	if err := p.waitForRevision(ctx, reply, left); err != nil {
+	if err := p.waitForRevision(ctx, response, left); err != nil {
 		return err
 	}
-	return p.adjustAge(reply, view.Bound, began)
+	return p.adjustAge(response, view.Bound, began)
 }
 
 // readError returns the error for the caller of a failed read. The sidecar has added a
@@ -108,14 +108,14 @@ func readError(ctx context.Context, err error, namesRevision bool) error {
 	}
 }
 
-// waitForRevision returns nil once the local state includes the revision of a reply. Otherwise a
-// later answer from the cache could be older than this reply. If the changes don't arrive within
-// the rest of the bound, the reply is STALE. The local state is stale by then too, because any new
-// proof of freshness arrives after the changes.
+// waitForRevision returns nil once the local state includes the revision of a response. Otherwise a
+// later answer from the cache could be older than this response. If the changes don't arrive within
+// the rest of the bound, the response is STALE. The local state is stale by then too, because any
+// new proof of freshness arrives after the changes.
 func (p *Proxy) waitForRevision(
-	ctx context.Context, reply proto.Message, left time.Duration,
+	ctx context.Context, response proto.Message, left time.Duration,
 ) error {
-	versioned, ok := reply.(interface{ GetRevision() string })
+	versioned, ok := response.(interface{ GetRevision() string })
 	if !ok {
 		return nil
 	}
@@ -158,36 +158,36 @@ func setAtLeast(r readRequest, revision string) {
 	message.Set(field, protoreflect.ValueOfMessage(consistency))
 }
 
-// adjustAge replaces a reply's age by its age here and now, and adjusts its answers to that age.
-// For a reply older than the bound, it returns consent.ErrStale.
-func (p *Proxy) adjustAge(reply proto.Message, bound time.Duration, began time.Time) error {
-	aged, ok := reply.(hasAge)
+// adjustAge replaces a response's age by its age here and now, and adjusts its answers to that age.
+// For a response older than the bound, it returns consent.ErrStale.
+func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began time.Time) error {
+	aged, ok := response.(hasAge)
 	if !ok {
 		return nil
 	}
 
 	// The replica has measured the age at some time during the call. To be safe, the age is counted
 	// back from the beginning of the call.
-	replyAge := aged.GetAge()
+	reportedAge := aged.GetAge()
 	view := consent.View{
-		Head: new(consent.Head), FreshAsOf: began.Add(-replyAge.AsDuration()), Bound: bound,
+		Head: new(consent.Head), FreshAsOf: began.Add(-reportedAge.AsDuration()), Bound: bound,
 	}
 	now := p.now()
 	age, fresh := view.Age(now)
-	if replyAge == nil || !fresh {
+	if reportedAge == nil || !fresh {
 		return consent.ErrStale
 	}
 
-	replyAge.Seconds = int64(age / time.Second)
-	replyAge.Nanos = int32(age % time.Second)
-	adjustAnswers(reply, bound, answers.Elapsed(began, now), bound-age)
+	reportedAge.Seconds = int64(age / time.Second)
+	reportedAge.Nanos = int32(age % time.Second)
+	adjustAnswers(response, bound, answers.Elapsed(began, now), bound-age)
 	return nil
 }
 
-// adjustAnswers replaces a reply's staleness bound by the local bound. It subtracts the
+// adjustAnswers replaces a response's staleness bound by the local bound. It subtracts the
 // elapsed time from each cache_for, and limits cache_for to the time that is left of the bound. It
 // also sets the field allowed, which older replicas leave out.
-func adjustAnswers(reply proto.Message, bound, elapsed, left time.Duration) {
+func adjustAnswers(response proto.Message, bound, elapsed, left time.Duration) {
 	adjustResults := func(results []*consentv1.CheckResult) {
 		for _, result := range results {
 			if answer := result.GetAnswer(); answer != nil {
@@ -196,21 +196,21 @@ func adjustAnswers(reply proto.Message, bound, elapsed, left time.Duration) {
 		}
 	}
 
-	switch reply := reply.(type) {
+	switch response := response.(type) {
 	case *consentv1.CheckResponse:
-		reply.StalenessBoundMs = wire.ToMillis(bound)
-		adjustResults(reply.GetResults())
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		adjustResults(response.GetResults())
 	case *consentv1.BatchCheckResponse:
-		reply.StalenessBoundMs = wire.ToMillis(bound)
-		for _, item := range reply.GetItems() {
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		for _, item := range response.GetItems() {
 			adjustResults(item.GetResults())
 		}
 	case *consentv1.CheckSegmentResponse:
-		reply.StalenessBoundMs = wire.ToMillis(bound)
-		reply.CacheFor = answers.ReceiveCacheFor(reply.CacheFor, elapsed, left)
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		response.CacheFor = answers.ReceiveCacheFor(response.CacheFor, elapsed, left)
 	case *consentv1.ExplainResponse:
-		reply.StalenessBoundMs = wire.ToMillis(bound)
-		for answer := range answers.Explained(reply) {
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		for answer := range answers.Explained(response) {
 			answers.Receive(answer, elapsed, left)
 		}
 	}

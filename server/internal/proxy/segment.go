@@ -38,7 +38,8 @@ const (
 	// maxPipelineBytes is the size of the ids in flight at which a sidecar stops reading ahead.
 	maxPipelineBytes = 2 << 20
 
-	// maxHedgeDelay is the time after which the cache is tried for a chunk whose reply is missing.
+	// maxHedgeDelay is the time after which the cache is tried for a chunk whose response is
+	// missing.
 	maxHedgeDelay = 100 * time.Millisecond
 	// forwardingBackoff is the time for which the cache comes first once it has beaten a replica.
 	forwardingBackoff = time.Second
@@ -48,9 +49,9 @@ const (
 // the sidecar's machine, so it paces the segment as if it had these checks itself.
 const duringChecksHeader = "consentd-during-checks"
 
-// errUnusableReply is returned if the pipeline has failed, or has a reply that can't be used. It
-// never reaches callers of the API.
-var errUnusableReply = errors.New("the pipeline has no usable reply")
+// errUnusableResponse is returned if the pipeline has failed, or has a response that can't be used.
+// It never reaches callers of the API.
+var errUnusableResponse = errors.New("the pipeline has no usable reply")
 
 // IsDuringChecks reports whether a segment comes from a sidecar that is answering checks.
 func IsDuringChecks(ctx context.Context) bool {
@@ -101,9 +102,9 @@ type queuedChunk struct {
 	err     error
 
 	// These fields are set when the chunk is forwarded.
-	view   consent.View // the reply has to be at least as new
-	sentAt time.Time
-	reply  *consentv1.CheckSegmentResponse // nil until it has arrived
+	view     consent.View // the response has to be at least as new
+	sentAt   time.Time
+	response *consentv1.CheckSegmentResponse // nil until it has arrived
 }
 
 // run answers the caller's chunks in order.
@@ -119,13 +120,13 @@ func (p *segmentProxy) run(ctx context.Context) error {
 			return rpcerror.IgnoreEOF(oldest.err)
 		}
 
-		reply, err := p.answer(ctx, oldest)
+		response, err := p.answer(ctx, oldest)
 		if err != nil {
 			return err
 		}
 		p.dequeue()
 
-		if err := p.caller.SendMsg(reply); err != nil {
+		if err := p.caller.SendMsg(response); err != nil {
 			return err
 		}
 	}
@@ -167,7 +168,7 @@ func (p *segmentProxy) dequeue() {
 	}
 }
 
-// cancelPipeline drops the replies to the chunks in flight. The chunks stay in the queue.
+// cancelPipeline drops the responses to the chunks in flight. The chunks stay in the queue.
 func (p *segmentProxy) cancelPipeline() {
 	if p.replica != nil {
 		p.replica.Cancel()
@@ -176,8 +177,8 @@ func (p *segmentProxy) cancelPipeline() {
 	p.inFlight = 0
 }
 
-// answer returns the reply to the oldest chunk. As on a replica, a segment holds capacity for one
-// chunk at a time.
+// answer returns the response to the oldest chunk. As on a replica, a segment holds capacity for
+// one chunk at a time.
 func (p *segmentProxy) answer(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
@@ -196,62 +197,62 @@ func (p *segmentProxy) answer(
 		return p.answerForwarded(ctx, oldest)
 	}
 
-	reply, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
+	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
 	if errors.Is(err, views.ErrWouldBlock) {
 		return p.proxyChunk(ctx, view, oldest.message.Message())
 	}
-	return reply, err
+	return response, err
 }
 
-// answerForwarded is answer for a chunk in flight. Any reply that isn't from the pipeline cancels
-// the pipeline, whose further replies could be older.
+// answerForwarded is answer for a chunk in flight. Any response that isn't from the pipeline
+// cancels the pipeline, whose further responses could be older.
 func (p *segmentProxy) answerForwarded(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
 	// In an outage the cache is usable only until the bound, so most of that time is left to it.
 	age, _ := oldest.view.Age(p.now())
 	hedgeDelay := min(maxHedgeDelay, (oldest.view.Bound-age)/4)
-	pipelineErr := p.awaitReply(ctx, oldest, hedgeDelay)
+	pipelineErr := p.awaitResponse(ctx, oldest, hedgeDelay)
 	if pipelineErr == nil {
-		return oldest.reply, nil
+		return oldest.response, nil
 	}
 	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
 
-	reply, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
+	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
 	if !errors.Is(err, views.ErrWouldBlock) {
 		if isLate {
 			p.backoffUntil = p.now().Add(forwardingBackoff)
 		}
 		p.cancelPipeline()
-		return reply, err
+		return response, err
 	}
 
 	untilStale := oldest.view.Bound - p.now().Sub(oldest.sentAt)
-	if isLate && p.awaitReply(ctx, oldest, untilStale) == nil {
-		return oldest.reply, nil
+	if isLate && p.awaitResponse(ctx, oldest, untilStale) == nil {
+		return oldest.response, nil
 	}
 
 	p.cancelPipeline()
 	return p.proxyChunk(ctx, view, oldest.message.Message())
 }
 
-// awaitReply returns nil once the reply of the oldest chunk may be sent to the caller. It returns
-// context.DeadlineExceeded after the timeout, and may then be called again.
-func (p *segmentProxy) awaitReply(
+// awaitResponse returns nil once the response of the oldest chunk may be sent to the caller. It
+// returns context.DeadlineExceeded after the timeout, and may then be called again.
+func (p *segmentProxy) awaitResponse(
 	ctx context.Context, oldest *queuedChunk, timeout time.Duration,
 ) error {
 	waitCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	for oldest.reply == nil {
+	for oldest.response == nil {
 		p.fillPipeline(ctx)
 
 		select {
-		case reply, isOpen := <-p.replica.Replies():
+		case response, isOpen := <-p.replica.Replies():
 			if !isOpen {
-				return errUnusableReply
+				return errUnusableResponse
 			}
-			oldest.reply = reply
+			oldest.response = response
 		case next := <-p.reading:
 			p.reading = nil
 			p.queue = append(p.queue, next)
@@ -262,16 +263,16 @@ func (p *segmentProxy) awaitReply(
 
 	// The stream's minimum revision is that of its first chunk. A replica that lags behind this
 	// sidecar may answer a later chunk without an opt-out that the sidecar has already served.
-	revision, err := consent.ParseRevision(oldest.reply.GetRevision())
+	revision, err := consent.ParseRevision(oldest.response.GetRevision())
 	required := oldest.view.Revision
 	if err != nil || revision.Epoch != required.Epoch || revision.Index < required.Index {
-		return errUnusableReply
+		return errUnusableResponse
 	}
 
-	if err := p.waitForRevision(waitCtx, oldest.reply, oldest.view.Bound); err != nil {
+	if err := p.waitForRevision(waitCtx, oldest.response, oldest.view.Bound); err != nil {
 		return err
 	}
-	return p.adjustAge(oldest.reply, oldest.view.Bound, oldest.sentAt)
+	return p.adjustAge(oldest.response, oldest.view.Bound, oldest.sentAt)
 }
 
 // fillPipeline forwards the queued chunks, and starts to read the next message if there is room.
@@ -335,13 +336,13 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.M
 
 	c.view = view
 	c.sentAt = now
-	c.reply = nil
+	c.response = nil
 	p.replica.Send(&c.message)
 	p.inFlight++
 	return nil
 }
 
-// firstMessage returns the first message of a stream whose replies are at least as new as a view.
+// firstMessage returns the first message of a stream whose responses are at least as new as a view.
 func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
 	request := proto.CloneOf(p.request)
 	setAtLeast(request, p.views.Token(view.Revision))
@@ -356,24 +357,24 @@ func (p *segmentProxy) proxyChunk(
 	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
 ) (*consentv1.CheckSegmentResponse, error) {
 	first := p.firstMessage(view)
-	reply := new(consentv1.CheckSegmentResponse)
+	response := new(consentv1.CheckSegmentResponse)
 	call := func(ctx context.Context) error {
 		const method = consentv1.PermissionService_CheckSegment_FullMethodName
 		return retryRead(ctx, method, func(upstream *peer.Peer) error {
-			return p.exchangeChunk(ctx, first, chunk, reply, upstream)
+			return p.exchangeChunk(ctx, first, chunk, response, upstream)
 		})
 	}
 
 	namesRevision := p.request.GetConsistency().GetAtLeast() != ""
-	err := p.callFresh(ctx, view, namesRevision, reply, call)
-	return reply, err
+	err := p.callFresh(ctx, view, namesRevision, response, call)
+	return response, err
 }
 
 // exchangeChunk opens a stream to a replica, sends the first message of a segment and one chunk,
-// and fills in the reply.
+// and fills in the response.
 func (p *Proxy) exchangeChunk(
 	ctx context.Context, first, chunk *consentv1.CheckSegmentRequest,
-	reply *consentv1.CheckSegmentResponse, upstream *peer.Peer,
+	response *consentv1.CheckSegmentResponse, upstream *peer.Peer,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -398,7 +399,7 @@ func (p *Proxy) exchangeChunk(
 		return err
 	}
 
-	if err := stream.RecvMsg(reply); err != nil {
+	if err := stream.RecvMsg(response); err != nil {
 		return err
 	}
 

@@ -102,7 +102,7 @@ func setWaitFor(r propagation.Write, value consentv1.WaitFor) {
 
 // invoke makes a unary call to a replica, with the right credentials.
 func (p *Proxy) invoke(
-	ctx context.Context, method string, request, reply proto.Message,
+	ctx context.Context, method string, request, response proto.Message,
 ) error {
 	ctx, err := p.withCredentials(ctx, method)
 	if err != nil {
@@ -110,11 +110,11 @@ func (p *Proxy) invoke(
 	}
 
 	return retryRead(ctx, method, func(upstream *peer.Peer) error {
-		return p.upstream.Invoke(ctx, method, request, reply, callOptions(upstream)...)
+		return p.upstream.Invoke(ctx, method, request, response, callOptions(upstream)...)
 	})
 }
 
-// maxReadAttempts is how many replicas a read is sent to if connections fail before a reply.
+// maxReadAttempts is how many replicas a read is sent to if connections fail before a response.
 const maxReadAttempts = 3
 
 // retryRead retries a read on another replica if its connection fails. Calls that may change
@@ -134,7 +134,7 @@ func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) 
 	}
 }
 
-// callOptions accept replies of any size, and fill in upstream for transport.WasSent.
+// callOptions accept responses of any size, and fill in upstream for transport.WasSent.
 func callOptions(upstream *peer.Peer) []grpc.CallOption {
 	return []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.Peer(upstream)}
 }

@@ -142,7 +142,7 @@ func HeaderBytes(s *statuspb.Status) int {
 // Truncate shortens a message to the limit for a status.
 func Truncate(text string) string { return truncateTo(MaxMessageBytes, text) }
 
-// truncateTo shortens a text to a number of bytes, between two characters.
+// truncateTo shortens a string to a number of bytes, between two characters.
 func truncateTo(limit int, text string) string {
 	if len(text) <= limit {
 		return text

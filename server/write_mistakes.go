@@ -12,11 +12,11 @@ import (
 )
 
 // A blocking event is never refused, so a mistake in it looks like success: an old time, after
-// which the person consented again, or a misspelt id. The reply to a write names both, and the
+// which the person consented again, or a misspelt id. The response to a write names both, and the
 // events that got another time in place of a refusal. They are looked up beside the write, which
 // neither waits for them nor fails with them.
 
-// maxReported is the largest number of entries in each such list of a reply.
+// maxReported is the largest number of entries in each such list of a response.
 const maxReported = 100
 
 // laterConsents returns the consents that override opt-outs of the write. Anna unsubscribed in May
@@ -99,7 +99,7 @@ func (s *recordService) hasApplied(ctx context.Context, written consent.Revision
 }
 
 // lacksEventAtItsTime reports whether a subject's history certainly has no event of an event's kind
-// and time. The duplicate of an undated event has the time of its first list, so it isn't looked
+// and time. The replay of an undated event has the time of its first list, so it isn't looked
 // up.
 func (s *recordService) lacksEventAtItsTime(
 	ctx context.Context, tenant *consent.Tenant, sent *consent.SubjectEvent,
@@ -116,8 +116,8 @@ func (s *recordService) lacksEventAtItsTime(
 	return err == nil && (len(next) == 0 || next[0].Event.OccurredAt != sent.Event.OccurredAt)
 }
 
-// firstDenial is the first event of a subject in a write, if that is a blocking event.
-type firstDenial struct {
+// firstBlocking is the first event of a subject in a write, if that is a blocking event.
+type firstBlocking struct {
 	event   int // the event's index in the write
 	subject string
 	// changed is the Raft index at which the subject's record last changed before the write. It is
@@ -125,11 +125,12 @@ type firstDenial struct {
 	changed uint64
 }
 
-// firstDenials returns the blocking events whose subjects may be unknown. A subject isn't unknown
-// once an earlier event of the write has named it. The function has to be called before the write.
-func (t *writeTenant) firstDenials(
+// firstBlockingEvents returns the blocking events whose subjects may be unknown. A subject isn't
+// unknown once an earlier event of the write has named it. The function has to be called before the
+// write.
+func (t *writeTenant) firstBlockingEvents(
 	ctx context.Context, events []consent.SubjectEvent,
-) (list []firstDenial) {
+) (list []firstBlocking) {
 	isBlocking := func(e consent.SubjectEvent) bool { return e.Event.IsDenial() }
 	if !slices.ContainsFunc(events, isBlocking) {
 		return nil
@@ -140,7 +141,7 @@ func (t *writeTenant) firstDenials(
 	for i := range events {
 		event := &events[i]
 		if !named[event.Subject] && isBlocking(*event) {
-			list = append(list, firstDenial{
+			list = append(list, firstBlocking{
 				event: i, subject: event.Subject, changed: t.lastChange(ctx, event.Subject, buf),
 			})
 		}
@@ -169,10 +170,10 @@ func (t *writeTenant) lastChange(ctx context.Context, subject string, buf *conse
 // unknownSubjects returns the indexes of the blocking events whose subjects had no events before
 // the write, which has the Raft index writeIndex.
 func (s *recordService) unknownSubjects(
-	ctx context.Context, denials []firstDenial, writeIndex uint64, tenantAfter tenantAfterWrite,
+	ctx context.Context, blocking []firstBlocking, writeIndex uint64, tenantAfter tenantAfterWrite,
 ) (list []uint32) {
-	for _, denial := range denials {
-		hadOlderRecord := denial.changed != 0 && denial.changed < writeIndex
+	for _, first := range blocking {
+		hadOlderRecord := first.changed != 0 && first.changed < writeIndex
 		if hadOlderRecord {
 			continue
 		}
@@ -180,11 +181,11 @@ func (s *recordService) unknownSubjects(
 			break
 		}
 
-		// Without a record, the local state may have lagged behind. And if the write is a repeat,
+		// Without a record, the local state may have lagged behind. And if the write is a retry,
 		// the record may come from the first attempt. So only the history has the answer.
 		tenant := tenantAfter()
-		if tenant == nil || s.lacksEventsBefore(ctx, tenant, denial.subject, writeIndex) {
-			list = append(list, uint32(denial.event))
+		if tenant == nil || s.lacksEventsBefore(ctx, tenant, first.subject, writeIndex) {
+			list = append(list, uint32(first.event))
 		}
 	}
 	return list
