@@ -18,14 +18,16 @@ type IDList struct {
 // IDs returns the ids of a list, or an error if its form is invalid or it has more ids than limit.
 func IDs(list *consentv1.SubjectList, limit int) (IDList, error) {
 	ids := IDList{ids: list.GetIds(), packed: string(list.GetPacked()), lengths: list.GetLengths()}
-	return ids, ids.validate(limit)
+	err := ids.validate(limit)
+	return ids, err
 }
 
 // ChunkIDs returns the ids in a chunk of a segment, or an error if its form is invalid.
 func ChunkIDs(message *wire.Chunk) (IDList, error) {
 	if message.Other == nil {
 		ids := IDList{packed: message.Packed, lengths: message.Lengths}
-		return ids, ids.validate(limits.MaxChunkIDs)
+		err := ids.validate(limits.MaxChunkIDs)
+		return ids, err
 	}
 
 	subjects := message.Other.GetSubjects()
