@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
+	"github.com/consentd/consentd/server/internal/telemetry"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/recovery"
 	"google.golang.org/grpc"
@@ -21,6 +22,7 @@ import (
 type interceptor struct {
 	gate        *auth.Gate
 	audit       *auth.AuditLog
+	calls       *telemetry.Calls
 	checks      *checkcount.Counter
 	identity    *clusterIdentity
 	propagation *propagation.Waiter
@@ -28,8 +30,8 @@ type interceptor struct {
 	tasks       *tasks.Group
 	isSidecar   bool
 
-	measureUnary, recoverUnary   grpc.UnaryServerInterceptor
-	measureStream, recoverStream grpc.StreamServerInterceptor
+	recoverUnary  grpc.UnaryServerInterceptor
+	recoverStream grpc.StreamServerInterceptor
 }
 
 func newInterceptor(c *sharedState) *interceptor {
@@ -37,15 +39,14 @@ func newInterceptor(c *sharedState) *interceptor {
 	return &interceptor{
 		gate:          c.gate,
 		audit:         c.audit,
+		calls:         c.calls,
 		checks:        c.checkCounter,
 		identity:      newClusterIdentity(c.Options),
 		propagation:   c.propagation,
 		statuses:      c.statuses,
 		tasks:         c.tasks,
 		isSidecar:     c.isSidecar(),
-		measureUnary:  interceptors.UnaryServerInterceptor(c.calls),
 		recoverUnary:  recovery.UnaryServerInterceptor(onPanic),
-		measureStream: interceptors.StreamServerInterceptor(c.calls),
 		recoverStream: recovery.StreamServerInterceptor(onPanic),
 	}
 }
@@ -54,10 +55,13 @@ func newInterceptor(c *sharedState) *interceptor {
 func (i *interceptor) unary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
+	// The compiler inlines measure, so run stays on the stack. With measure in a field, it
+	// wouldn't.
+	measure := interceptors.UnaryServerInterceptor(i.calls)
 	run := func(ctx context.Context, request any) (any, error) {
 		return i.runUnary(ctx, request, info, handler)
 	}
-	response, err := i.measureUnary(ctx, request, info, run)
+	response, err := measure(ctx, request, info, run)
 	i.checks.Unary(ctx, info.FullMethod, request, response, err)
 	if err != nil {
 		return nil, err
@@ -137,7 +141,7 @@ func (i *interceptor) stream(
 		}
 		return nil
 	}
-	return i.measureStream(service, stream, info, run)
+	return interceptors.StreamServerInterceptor(i.calls)(service, stream, info, run)
 }
 
 // runStream runs a stream's handler, while the caller may use it.

@@ -15,6 +15,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -533,5 +534,24 @@ func TestRequireTenantOfNearCaches(t *testing.T) {
 	}
 	if _, err := stream.Recv(); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestInterceptorAllocations passes a check through all stages, with a handler that does nothing.
+func TestInterceptorAllocations(t *testing.T) {
+	service, question := newCheck(t, 1)
+	service.calls.Resolve(nil)
+	intercept := newInterceptor(service.sharedState)
+
+	info := &grpc.UnaryServerInfo{FullMethod: consentv1.PermissionService_Check_FullMethodName}
+	response := newResponse(question)
+	handler := func(context.Context, any) (any, error) { return response, nil }
+	got := testing.AllocsPerRun(100, func() {
+		if _, err := intercept.unary(t.Context(), question, info, handler); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if got > 0 {
+		t.Errorf("the interceptor allocates %v times, want none", got)
 	}
 }
