@@ -9,6 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"golang.org/x/sync/errgroup"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 )
@@ -26,32 +27,32 @@ func (s *permissionService) Compare(
 		return nil, err
 	}
 
-	held, err := s.admission.acquireLarge(s.callerLoad(ctx), len(own))
+	held, err := s.gate.AcquireLarge(ctx, len(own))
 	if err != nil {
 		return nil, err
 	}
-	defer held.release()
+	defer held.Release()
 
 	// An error of the view fails the whole call, instead of each question.
-	_, _, err = s.viewTenant(ctx, r.GetTenant(), r.GetConsistency(), blocking)
+	_, _, err = s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
 	if err != nil && !s.needsReplica(err, false) {
 		return nil, err
 	}
 
-	s.comparisons.unanswered.Add(uint64(r.GetUnanswered()))
+	s.comparisons.AddUnanswered(uint64(r.GetUnanswered()))
 	differences, err := s.compareAll(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 
-	reply := new(consentv1.CompareResponse)
+	response := new(consentv1.CompareResponse)
 	for i, difference := range differences {
 		if difference != nil {
 			difference.Index = uint32(i) //nolint:gosec // below maxOwnDecisions
-			reply.Differences = append(reply.Differences, difference)
+			response.Differences = append(response.Differences, difference)
 		}
 	}
-	return reply, nil
+	return response, nil
 }
 
 // checkOwnDecisions validates the number of an application's decisions, and their values.
@@ -83,11 +84,11 @@ func (s *permissionService) compareAll(
 		loop.Pace()
 
 		var err error
-		differences[i], err = s.compare(ctx, r, own, nonBlocking)
-		if errors.Is(err, errWouldBlock) {
+		differences[i], err = s.compare(ctx, r, own, views.NonBlocking)
+		if errors.Is(err, views.ErrWouldBlock) {
 			waiting.Go(func() (err error) {
-				defer s.recoverTo(ctx, &err)
-				differences[i], err = s.compare(ctx, r, own, blocking)
+				defer s.tasks.Recover(ctx, &err)
+				differences[i], err = s.compare(ctx, r, own, views.Blocking)
 				return err
 			})
 		}
@@ -98,9 +99,9 @@ func (s *permissionService) compareAll(
 }
 
 // compare decides and counts one question. It returns nil if the application has decided alike. The
-// only error is errWouldBlock.
+// only error is views.ErrWouldBlock.
 func (s *permissionService) compare(
-	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision, mode blockingMode,
+	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision, mode views.Mode,
 ) (*consentv1.Difference, error) {
 	q := &wire.Question{
 		Tenant:       r.GetTenant(),
@@ -112,39 +113,39 @@ func (s *permissionService) compare(
 		Signals:      wire.SignalsOf(own.GetSignals()),
 		Consistency:  r.GetConsistency(),
 	}
-	reply, err := s.check(ctx, q, newReply(q), mode)
-	if errors.Is(err, errWouldBlock) {
+	response, err := s.check(ctx, q, newResponse(q), mode)
+	if errors.Is(err, views.ErrWouldBlock) {
 		return nil, err
 	}
 
-	decision, reason, failure := onlyResult(reply)
+	decision, reason, failure := onlyResult(response)
 	if err != nil {
-		failure = s.itemStatus(ctx, err)
+		failure = s.statuses.ofItem(ctx, err)
 	}
 	if failure != nil {
-		s.comparisons.unanswered.Add(1)
+		s.comparisons.AddUnanswered(1)
 		return &consentv1.Difference{Status: failure}, nil
 	}
 
 	isAllowed := own.GetDecision() == consentv1.Decision_DECISION_ALLOW
-	counts := s.comparisons.byOwn[isAllowed].forPermission(own.GetPermission())
-	counts.add(consent.Reason(reason), 1) //nolint:gosec // a newer replica may have other reasons
+	counted := consent.Reason(reason) //nolint:gosec // a newer replica may have other reasons
+	s.comparisons.Add(isAllowed, own.GetPermission(), counted)
 	if decision == own.GetDecision() {
 		return nil, nil //nolint:nilnil // no difference
 	}
 	return &consentv1.Difference{Reason: reason}, nil
 }
 
-// onlyResult returns the result in the reply of check to a question with one permission.
+// onlyResult returns the result in the response of check to a question with one permission.
 func onlyResult(
-	reply any,
+	response any,
 ) (decision consentv1.Decision, reason consentv1.Reason, failure *statuspb.Status) {
-	switch reply := reply.(type) {
+	switch response := response.(type) {
 	case *wire.Reply:
-		result := &reply.Results[0]
+		result := &response.Results[0]
 		return result.Decision, result.Reason, result.Status
 	case *consentv1.CheckResponse: // the check was proxied
-		for _, result := range reply.GetResults() {
+		for _, result := range response.GetResults() {
 			decision = result.GetAnswer().GetDecision()
 			reason = result.GetAnswer().GetReason()
 			failure = result.GetStatus()

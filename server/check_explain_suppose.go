@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -26,7 +27,8 @@ func (s *permissionService) supposedRecord(
 
 	for i := range supposed {
 		named := list[i].GetRetraction()
-		if err := s.resolveRetraction(ctx, tenant.Name, subject, named, &supposed[i]); err != nil {
+		err := s.histories.resolveRetraction(ctx, tenant.Name, subject, named, &supposed[i])
+		if err != nil {
 			return nil, rpcerror.PrefixField(fmt.Sprintf("suppose[%d]", i), err)
 		}
 	}
@@ -71,7 +73,7 @@ func (s *permissionService) foldSupposed(
 		}
 
 		if !hasRecorded {
-			recorded, err := s.eventsToFold(ctx, tenant, subject)
+			recorded, err := s.histories.eventsToFold(ctx, tenant, subject)
 			if err != nil {
 				return nil, err
 			}
@@ -99,7 +101,7 @@ func supposedEvents(
 	events := make([]consent.Event, 0, len(list))
 	for i, sent := range list {
 		field := fmt.Sprintf("suppose[%d]", i)
-		event, err := eventOf(sent)
+		event, err := convert.Event(sent)
 		if err != nil {
 			return nil, rpcerror.PrefixField(field, err)
 		}
@@ -123,7 +125,7 @@ func supposedEvents(
 			return nil, rpcerror.Invalid(field+".subject",
 				"differs from the subject field of the question: omit it")
 		}
-		if err := fitPolicy(&event, tenant); err != nil {
+		if err := convert.FitPolicy(&event, tenant); err != nil {
 			return nil, rpcerror.PrefixField(field, err)
 		}
 

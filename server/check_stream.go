@@ -8,8 +8,10 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 )
 
@@ -18,35 +20,29 @@ import (
 // capacity would block the questions that can be answered immediately.
 const maxAsyncQuestions = 1024
 
-// maxQuestionsPerMessage bounds the delay of the first answer by the last question.
-const maxQuestionsPerMessage = 64
-
 // streamCheck answers the checks of many callers on one stream. A question with local data is
 // answered by the goroutine that reads the stream: it takes about a microsecond, less than a
-// handover to another goroutine. A question that may block gets its own goroutine, so that later
+// switch to another goroutine. A question that may block gets its own goroutine, so that later
 // questions can overtake it. A message costs several times as much as a check, so questions that
 // arrive in one message are answered in one message.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
-	caller, _ := stream.Context().Value(callerKey{}).(*callers.Caller)
 	checks := checkStream{
 		service: s,
 		stream:  stream,
 		slots:   make(chan struct{}, maxAsyncQuestions),
-		caller:  caller,
-		load:    s.callerLoad(stream.Context()),
+		call:    s.gate.StreamCheckCall(stream.Context()),
 	}
 
 	err := checks.run()
 	checks.async.Wait()
-	return errors.Join(ignoreEOF(err), checks.sendErr)
+	return errors.Join(rpcerror.IgnoreEOF(err), checks.sendErr)
 }
 
 // checkStream is the state of one call of StreamCheck.
 type checkStream struct {
 	service *permissionService
 	stream  grpc.ServerStream
-	caller  *callers.Caller
-	load    *callerLoad // nil if callers aren't known
+	call    auth.Call
 
 	// Each question that may block holds an element of slots, and has a goroutine in async.
 	slots chan struct{}
@@ -57,7 +53,7 @@ type checkStream struct {
 	questions wire.Questions
 	answers   wire.Answers
 	deferred  []int // indexes of the questions that may block
-	subjects  [maxQuestionsPerMessage]string
+	subjects  [limits.MaxStreamQuestions]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
 	sendErr error      // the first error in sending the answer to a deferred question
@@ -70,9 +66,9 @@ func (s *checkStream) run() error {
 			return err
 		}
 
-		if n := len(s.questions.List); n > maxQuestionsPerMessage {
+		if n := len(s.questions.List); n > limits.MaxStreamQuestions {
 			return rpcerror.Invalid("also",
-				"%d questions in a message: send at most %d", n, maxQuestionsPerMessage)
+				"%d questions in a message: send at most %d", n, limits.MaxStreamQuestions)
 		}
 		if s.questions.Deep {
 			return rpcerror.Invalid("also.also",
@@ -131,12 +127,12 @@ func (s *checkStream) answerAsync(question wire.StreamQuestion) {
 func (s *checkStream) prefetch() {
 	questions := s.questions.List
 	hasOneID := len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0
-	if s.service.cache == nil || hasOneID {
+	if !s.service.isSidecar() || hasOneID {
 		return
 	}
 
 	ctx := s.stream.Context()
-	_, tenant, err := s.service.viewTenant(ctx, questions[0].Check.Tenant, nil, nonBlocking)
+	_, tenant, err := s.service.views.Tenant(ctx, questions[0].Check.Tenant, nil, views.NonBlocking)
 	if err != nil {
 		return
 	}
@@ -154,15 +150,15 @@ func (s *checkStream) prefetch() {
 	}
 
 	defer clear(subjects)
-	s.service.cache.Foresee(tenant, subjects)
+	s.service.reader.cache.Foresee(tenant, subjects)
 }
 
 // tryAnswer adds the answer to a question. It returns false if the question may block and has
 // acquired a slot.
 func (s *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
 	answer := s.answers.Add(question.ID, resultCount(&question.Check))
-	_, err := s.check(question, &answer.Check, nonBlocking)
-	if errors.Is(err, errWouldBlock) {
+	_, err := s.check(question, &answer.Check, views.NonBlocking)
+	if errors.Is(err, views.ErrWouldBlock) {
 		select {
 		case s.slots <- struct{}{}:
 			s.answers.Drop()
@@ -177,8 +173,8 @@ func (s *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
 
 // answerBlocking returns the answer to one question. It may block.
 func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
-	reply, err := s.check(question, newReply(&question.Check), blocking)
-	if proxied, ok := reply.(*consentv1.CheckResponse); ok && err == nil {
+	response, err := s.check(question, newResponse(&question.Check), views.Blocking)
+	if proxied, ok := response.(*consentv1.CheckResponse); ok && err == nil {
 		return &consentv1.StreamCheckResponse{
 			CorrelationId: question.ID,
 			Result:        &consentv1.StreamCheckResponse_Check{Check: proxied},
@@ -186,7 +182,7 @@ func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
 	}
 
 	answer := wire.Answer{ID: question.ID}
-	if own, ok := reply.(*wire.Reply); ok {
+	if own, ok := response.(*wire.Reply); ok {
 		answer.Check = *own
 	}
 	s.setError(&answer, err)
@@ -196,7 +192,8 @@ func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
 // setError replaces the answer by the status of err, unless err is nil.
 func (s *checkStream) setError(answer *wire.Answer, err error) {
 	if err != nil {
-		*answer = wire.Answer{ID: answer.ID, Status: s.service.itemStatus(s.stream.Context(), err)}
+		failure := s.service.statuses.ofItem(s.stream.Context(), err)
+		*answer = wire.Answer{ID: answer.ID, Status: failure}
 	}
 }
 
@@ -208,44 +205,28 @@ func (s *checkStream) send(message any) error {
 
 // check decides a question. A panic becomes the error of this question only.
 func (s *checkStream) check(
-	question *wire.StreamQuestion, reply *wire.Reply, mode blockingMode,
+	question *wire.StreamQuestion, response *wire.Reply, mode views.Mode,
 ) (answer any, err error) {
 	ctx := s.stream.Context()
-	defer s.service.recoverTo(ctx, &err)
+	defer s.service.tasks.Recover(ctx, &err)
 
 	held, err := s.admit(question)
 	if err != nil {
 		return nil, err
 	}
-	defer held.release()
+	defer held.Release()
 
-	return s.service.check(ctx, &question.Check, reply, mode)
+	return s.service.check(ctx, &question.Check, response, mode)
 }
 
 // admit validates a question, and acquires capacity for it.
-func (s *checkStream) admit(question *wire.StreamQuestion) (held reservation, err error) {
+func (s *checkStream) admit(question *wire.StreamQuestion) (held auth.Reservation, err error) {
 	if question.None {
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")
 	}
-	if question.Beyond && s.service.cache != nil {
+	if question.Beyond && s.service.isSidecar() {
 		return held, rpcerror.Invalid("check", "the message has fields that this sidecar doesn't "+
 			"know: upgrade the sidecar, or call a replica directly")
 	}
-
-	const method = consentv1.PermissionService_StreamCheck_FullMethodName
-	err = s.service.checkRequest(s.stream.Context(), method, s.caller, &question.Check)
-	if err != nil {
-		return held, err
-	}
-
-	if err := checkSize(question.Check.Size()); err != nil {
-		return held, err
-	}
-
-	hasRateLimit := s.load != nil && s.load.maxChecks.Load() > 0
-	if hasRateLimit && s.load.delay(s.service.Now(), 1) > 0 {
-		s.load.refused.Inc()
-		return held, errCallerOverloaded
-	}
-	return s.service.admission.acquire(s.load)
+	return s.call.AdmitQuestion(s.stream.Context(), &question.Check)
 }

@@ -3,22 +3,18 @@ package server
 import (
 	"context"
 	"fmt"
-	"net"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-const (
-	maxNameBytes = 255 // limits the name of a replica or a cluster
-	maxPeers     = 64  // limits the addresses in a request to join
-)
+// maxPeers limits the addresses in a request to join.
+const maxPeers = 64
 
 // clusterService implements ClusterService, for operators.
 type clusterService struct {
@@ -29,25 +25,26 @@ type clusterService struct {
 func (s *clusterService) GetClusterStatus(
 	ctx context.Context, _ *consentv1.GetClusterStatusRequest,
 ) (*consentv1.GetClusterStatusResponse, error) {
-	reply, err := s.Cluster.Status(ctx)
+	response, err := s.Cluster.Status(ctx)
 	if err != nil {
 		return nil, rpcerror.Public(err)
 	}
 
-	// The cluster knows nothing of callers and checks, so the server adds their figures.
-	if s.authorizer != nil {
-		for _, caller := range s.authorizer.file.List().All() {
+	// The cluster knows nothing of callers and checks, so the server adds their load.
+	if s.Callers != nil {
+		for _, caller := range s.Callers.List().All() {
 			if !caller.Expires.IsZero() {
-				reply.ExpiringCallers = append(reply.ExpiringCallers, &consentv1.ExpiringCaller{
+				expiring := &consentv1.ExpiringCaller{
 					Name: caller.Name, Expires: timestamppb.New(caller.Expires),
-				})
+				}
+				response.ExpiringCallers = append(response.ExpiringCallers, expiring)
 			}
 		}
 	}
-	load, byCaller := s.load.recent(s.Now())
-	reply.CallerLoads = byCaller
-	reply.CheckP99 = load.GetCheckP99()
-	return reply, nil
+	load, byCaller := s.load.Recent(s.Now())
+	response.CallerLoads = byCaller
+	response.CheckP99 = load.GetCheckP99()
+	return response, nil
 }
 
 // JoinCluster returns once the replica has joined, or when the caller's deadline ends.
@@ -59,26 +56,26 @@ func (s *clusterService) JoinCluster(
 	}
 	for i, address := range r.GetPeers() {
 		// A replica may listen on a unix socket, which has no port.
-		if strings.HasPrefix(address, unixScheme+"/") {
+		if strings.HasPrefix(address, transport.UnixScheme+"/") {
 			continue
 		}
-		if err := checkHostPort(fmt.Sprintf("peers[%d]", i), address); err != nil {
+		if err := convert.CheckHostPort(fmt.Sprintf("peers[%d]", i), address); err != nil {
 			return nil, err
 		}
 	}
 
 	// Joining may last until the deadline, and must not hold up Drain.
-	reply := &consentv1.JoinClusterResponse{}
-	err := s.untilDrained(func() error {
-		return s.recoverErr(ctx, func() (err error) {
-			reply.ClusterId, err = s.Cluster.Join(ctx, r.GetPeers())
+	response := &consentv1.JoinClusterResponse{}
+	err := s.tasks.UntilDrained(func() error {
+		return s.tasks.Try(ctx, func() (err error) {
+			response.ClusterId, err = s.Cluster.Join(ctx, r.GetPeers())
 			return err
 		})
 	})
 	if err != nil {
 		return nil, rpcerror.Public(err)
 	}
-	return reply, nil
+	return response, nil
 }
 
 // GoneMemberRemover is a Cluster that can remove a replica with the last copy of acknowledged
@@ -92,9 +89,9 @@ type GoneMemberRemover interface {
 func (s *clusterService) RemoveMember(
 	ctx context.Context, r *consentv1.RemoveMemberRequest,
 ) (*consentv1.RemoveMemberResponse, error) {
-	reply := &consentv1.RemoveMemberResponse{}
+	response := &consentv1.RemoveMemberResponse{}
 	if !r.GetGoneForGood() {
-		return reply, changeMember(ctx, r.GetId(), s.Cluster.RemoveMember)
+		return response, changeMember(ctx, r.GetId(), s.Cluster.RemoveMember)
 	}
 
 	remover, ok := s.Cluster.(GoneMemberRemover)
@@ -102,10 +99,10 @@ func (s *clusterService) RemoveMember(
 		return nil, rpcerror.ErrUnimplemented
 	}
 	removeGone := func(ctx context.Context, id string) (err error) {
-		reply.Lost, err = remover.RemoveGoneMember(ctx, id)
+		response.Lost, err = remover.RemoveGoneMember(ctx, id)
 		return err
 	}
-	return reply, changeMember(ctx, r.GetId(), removeGone)
+	return response, changeMember(ctx, r.GetId(), removeGone)
 }
 
 func (s *clusterService) PromoteMember(
@@ -122,7 +119,7 @@ func (s *clusterService) DemoteMember(
 
 // changeMember validates a member's id, and calls a method with it.
 func changeMember(ctx context.Context, id string, call func(context.Context, string) error) error {
-	if err := checkName("id", id); err != nil {
+	if err := convert.CheckName("id", id); err != nil {
 		return err
 	}
 	return rpcerror.Public(call(ctx, id))
@@ -133,7 +130,7 @@ func (s *clusterService) TransferLeadership(
 ) (*consentv1.TransferLeadershipResponse, error) {
 	// An empty id leaves the choice to the cluster.
 	if r.GetId() != "" {
-		if err := checkName("id", r.GetId()); err != nil {
+		if err := convert.CheckName("id", r.GetId()); err != nil {
 			return nil, err
 		}
 	}
@@ -147,35 +144,6 @@ func (s *clusterService) TakeSnapshot(
 ) (*consentv1.TakeSnapshotResponse, error) {
 	index, err := s.Cluster.TakeSnapshot(ctx)
 	return &consentv1.TakeSnapshotResponse{Index: index}, rpcerror.Public(err)
-}
-
-// checkName validates the name of a replica or a cluster in a field of a request.
-func checkName(field, name string) error {
-	hasValidSize := name != "" && len(name) <= maxNameBytes
-	if !hasValidSize || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
-		return rpcerror.Invalid(field, "invalid name of %d bytes: use 1 to %d bytes of UTF-8 "+
-			"without control characters", len(name), maxNameBytes)
-	}
-	return nil
-}
-
-// checkHostPort validates the address of a replica in a field of a request.
-func checkHostPort(field, address string) error {
-	if !isHostPort(address) || len(address) > maxNameBytes {
-		return rpcerror.Invalid(field, "invalid address: use host:port")
-	}
-	return nil
-}
-
-// isHostPort reports whether an address has a host and the number of a port.
-func isHostPort(address string) bool {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil || host == "" {
-		return false
-	}
-
-	_, err = strconv.ParseUint(port, 10, 16)
-	return err == nil
 }
 
 // boundSetter is a Cluster whose staleness bound can be changed.
@@ -197,8 +165,8 @@ func (s *clusterService) SetMaxStaleness(
 			"missing or invalid: set a duration, such as 30s")
 	}
 
-	reply, err := setter.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
-	return reply, rpcerror.Public(err)
+	response, err := setter.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
+	return response, rpcerror.Public(err)
 }
 
 // TenantRemover is a Cluster that can remove tenants.
@@ -220,16 +188,17 @@ func (s *clusterService) RemoveTenant(
 		return nil, err
 	}
 
-	reply, err := remover.RemoveTenant(ctx, r)
-	return reply, rpcerror.Public(err)
+	response, err := remover.RemoveTenant(ctx, r)
+	return response, rpcerror.Public(err)
 }
 
 // checkRemovedTenant refuses an invalid name, and a missing one. Other calls take "" for the default
 // tenant, but here a forgotten field would erase that tenant.
 func checkRemovedTenant(name string) error {
 	if name == "" {
-		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s", defaultTenant)
+		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",
+			convert.DefaultTenant)
 	}
-	_, err := tenantName(name)
+	_, err := convert.TenantName(name)
 	return err
 }

@@ -79,7 +79,7 @@ func TestBackupRoundTrip(t *testing.T) {
 		t.Errorf("%d bytes were restored", len(*r.replica.restored.Load()))
 	}
 	testwait.For(t, "all places to be free", func() bool {
-		return r.server.shared.admission.running.Load() == 0
+		return isIdle(r.server.shared.gate)
 	})
 }
 
@@ -149,7 +149,7 @@ func TestInterruptedBackup(t *testing.T) {
 		stream := must[consentv1.ClusterService_BackUpClient](t)(r.cluster.BackUp(background(t),
 			&consentv1.BackUpRequest{}))
 		must[*consentv1.BackUpResponse](t)(stream.Recv())
-		r.server.shared.endStreams()
+		r.server.shared.tasks.Drain()
 		var err error
 		for err == nil {
 			_, err = stream.Recv()
@@ -166,9 +166,9 @@ func TestDrainEndsIncompleteRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	testwait.For(t, "the restore to begin", func() bool {
-		return r.server.shared.admission.running.Load() > 0
+		return !isIdle(r.server.shared.gate)
 	})
-	r.server.shared.endStreams()
+	r.server.shared.tasks.Drain()
 	_, err := stream.CloseAndRecv()
 	wantError(t, err, codes.Unavailable, "NOT_READY")
 	if r.replica.restored.Load() != nil {
@@ -195,7 +195,7 @@ func TestDrainFinishesRestore(t *testing.T) {
 		defer cancel()
 		drained <- r.server.Drain(ctx)
 	}()
-	<-r.server.shared.draining.Done()
+	<-r.server.shared.tasks.Draining().Done()
 	close(release)
 	if err := errors.Join(<-done, <-drained); err != nil {
 		t.Error(err)
@@ -214,14 +214,14 @@ func TestRestoreCancelled(t *testing.T) {
 		t.Fatal(err)
 	}
 	testwait.For(t, "the restore to begin", func() bool {
-		return r.server.shared.admission.running.Load() > 0
+		return !isIdle(r.server.shared.gate)
 	})
 	cancel()
 	if err := stream.RecvMsg(new(consentv1.RestoreResponse)); status.Code(err) != codes.Canceled {
 		t.Errorf("error %v", err)
 	}
 	testwait.For(t, "the restore to end", func() bool {
-		return r.server.shared.admission.running.Load() == 0
+		return isIdle(r.server.shared.gate)
 	})
 	if r.replica.restored.Load() != nil {
 		t.Error("half a backup was restored")

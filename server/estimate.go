@@ -39,7 +39,7 @@ type UndoSampler interface {
 type sampleEnd struct{ at time.Time }
 
 // sampleEndOf returns the end for a sample in a call. It leaves a quarter of the remaining time for
-// the last step of the sample, and for the reply.
+// the last step of the sample, and for the response.
 func sampleEndOf(ctx context.Context, allowsEstimate bool) sampleEnd {
 	deadline, isLimited := ctx.Deadline()
 	if !allowsEstimate || !isLimited {
@@ -49,18 +49,6 @@ func sampleEndOf(ctx context.Context, allowsEstimate bool) sampleEnd {
 }
 
 func (e sampleEnd) isReached() bool { return !e.at.IsZero() && !time.Now().Before(e.at) }
-
-// sampleRecords calls f for a tenant's records until the end of the sample.
-func (c *sharedState) sampleRecords(
-	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
-) (comparison.Fraction, error) {
-	sampler, can := c.Records.(RecordSampler)
-	if !can {
-		return 1, c.Records.EachRecord(ctx, t, f)
-	}
-	fraction, err := sampler.SampleRecords(ctx, t, end.isReached, f)
-	return comparison.Fraction(fraction), err
-}
 
 // protoEstimate returns the label for the counts of a sample, or nil if they are exact.
 func protoEstimate(sampled int64, fraction comparison.Fraction) *consentv1.Estimate {
@@ -80,4 +68,22 @@ func acceptedCounts(
 		return &consentv1.PutPolicyResponse{}
 	}
 	return counts
+}
+
+// maxSpareTime limits optional work in a call without a deadline.
+const maxSpareTime = 10 * time.Second
+
+// withSpareTime returns a context for an optional part of a response. It has half
+// of the time that is left, or maxSpareTime if there is no deadline.
+func withSpareTime(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, spareTime(ctx))
+}
+
+// spareTime returns the time that a call can spend on optional work.
+func spareTime(ctx context.Context) time.Duration {
+	deadline, limited := ctx.Deadline()
+	if !limited {
+		return maxSpareTime
+	}
+	return time.Until(deadline) / 2
 }

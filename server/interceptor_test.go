@@ -15,10 +15,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -538,61 +537,21 @@ func TestRequireTenantOfNearCaches(t *testing.T) {
 	}
 }
 
-// TestRequireTenantOfEveryRequest finds the tenant in each request of the API, including methods
-// that are added later.
-func TestRequireTenantOfEveryRequest(t *testing.T) {
-	c := &sharedState{Options: Options{RequireTenant: true}}
-	found := 0
-	each := func(method protoreflect.MethodDescriptor) {
-		of, err := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())
-		if err != nil {
+// TestInterceptorAllocations passes a check through all stages, with a handler that does nothing.
+func TestInterceptorAllocations(t *testing.T) {
+	service, question := newCheck(t, 1)
+	service.calls.Resolve(nil)
+	intercept := newInterceptor(service.sharedState)
+
+	info := &grpc.UnaryServerInfo{FullMethod: consentv1.PermissionService_Check_FullMethodName}
+	response := newResponse(question)
+	handler := func(context.Context, any) (any, error) { return response, nil }
+	got := testing.AllocsPerRun(100, func() {
+		if _, err := intercept.unary(t.Context(), question, info, handler); err != nil {
 			t.Fatal(err)
 		}
-		request := of.New()
-		// its questions are checked one by one
-		if method.Name() == "StreamCheck" || !addTenant(request) {
-			return
-		}
-		found++
-		if c.checkRequest(t.Context(), "", nil, request.Interface()) == nil {
-			t.Errorf("%s without a tenant isn't refused", method.Name())
-		}
-	}
-	protoregistry.GlobalFiles.RangeFilesByPackage("consent.v1", func(
-		f protoreflect.FileDescriptor,
-	) bool {
-		for i := range f.Services().Len() {
-			for j := range f.Services().Get(i).Methods().Len() {
-				each(f.Services().Get(i).Methods().Get(j))
-			}
-		}
-		return true
 	})
-	if found < 15 {
-		t.Errorf("%d requests have a tenant, which can't be all", found)
+	if got > 0 {
+		t.Errorf("the interceptor allocates %v times, want none", got)
 	}
-}
-
-// addTenant fills in the part of a request that has a tenant, without its name. It returns false if
-// no part has one.
-func addTenant(m protoreflect.Message) bool {
-	fields := m.Descriptor().Fields()
-	if fields.ByName("tenant") != nil {
-		return true
-	}
-	if list := fields.ByName("tenants"); list != nil {
-		m.Mutable(list).List().Append(protoreflect.ValueOfString(""))
-		return true
-	}
-	for i := range fields.Len() {
-		field := fields.Get(i)
-		if field.Message() == nil || field.IsList() || field.ContainingOneof() == nil {
-			continue
-		}
-		if part := m.NewField(field); addTenant(part.Message()) {
-			m.Set(field, part)
-			return true
-		}
-	}
-	return false
 }

@@ -59,7 +59,8 @@ func wantCounted(t *testing.T, server *Server, registry *prometheus.Registry, wa
 		return sum
 	}
 	testwait.For(t, "the checks to be counted", func() bool {
-		return server.metrics.running() == 0 && total(checksCounted(t, registry)) >= total(want)
+		return server.shared.calls.Running() == 0 &&
+			total(checksCounted(t, registry)) >= total(want)
 	})
 	if diff := cmp.Diff(want, checksCounted(t, registry)); diff != "" {
 		t.Errorf("counted checks (-want +got):\n%s", diff)
@@ -199,7 +200,7 @@ func TestRefusedChecksAreCounted(t *testing.T) {
 		})
 		t.Run("no capacity/"+name, func(t *testing.T) {
 			r := newRig(t)
-			r.server.shared.admission.running.Store(DefaultInFlight)
+			occupy(t, r.server.shared.gate, DefaultInFlight)
 			call.send(background(t), r, "crm_storage", "a", "b")
 			wantCounted(t, r.server, r.registry, counted{call.label + " failed OVERLOADED": 2})
 		})
@@ -212,7 +213,7 @@ func TestRefusedChecksAreCounted(t *testing.T) {
 		r := newRig(t, func(o *Options) {
 			o.Callers, o.Now = callers.Fixed(list), func() time.Time { return now }
 		})
-		r.server.shared.authorizer.loads.of(list.All()[0]).delay(now, 100)
+		r.exhaustRate(t, "sidecar")
 		checkCalls["BatchCheck"].send(as(background(t), "sidecar"), r, "crm_storage", "a", "b")
 		wantCounted(t, r.server, r.registry, counted{"batch failed OVERLOADED": 2})
 	})

@@ -12,14 +12,13 @@ import (
 	"github.com/consentd/consentd/internal/comparison"
 	"github.com/consentd/consentd/internal/retention"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
 )
 
 const (
-	// maxComparison limits the time for a comparison in a call without a deadline.
-	maxComparison = 10 * time.Second
 	// ctxCheckInterval is the number of records between two checks of the context.
 	ctxCheckInterval = 256
-	// maxRefusedNames is the largest number of names in a reply that people have opted out of.
+	// maxRefusedNames is the largest number of names in a response that people have opted out of.
 	maxRefusedNames = 5
 )
 
@@ -35,29 +34,29 @@ func (s *policyService) countAffected(
 	ctx, cancel := context.WithTimeout(ctx, spare+spare/4)
 	defer cancel()
 
-	reply := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
-	if err := s.comparePolicies(ctx, reply, before, to, consent.Question{}, end); err != nil {
+	response := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
+	if err := s.comparePolicies(ctx, response, before, to, consent.Question{}, end); err != nil {
 		s.Logger.LogAttrs(ctx, slog.LevelWarn, "failed to count the people whom a policy allows",
 			slog.String("tenant", tenant), slog.Any("error", err))
-		reply.Reset()
+		response.Reset()
 	}
-	return reply
+	return response
 }
 
-// comparePolicies sets the fields of a reply that say whose decisions a policy changes. The
+// comparePolicies sets the fields of a response that say whose decisions a policy changes. The
 // version before may be empty. It reads the tenant's records until the end of the sample, and
 // blocks no writes.
 func (s *policyService) comparePolicies(
-	ctx context.Context, reply *consentv1.PutPolicyResponse, before consent.PolicyVersion,
+	ctx context.Context, response *consentv1.PutPolicyResponse, before consent.PolicyVersion,
 	to *consent.Policy, question consent.Question, end sampleEnd,
 ) error {
-	view, err := s.view(ctx, consent.Consistency{})
+	view, err := s.views.View(ctx, consent.Consistency{})
 	if err != nil {
 		return err
 	}
-	tenant := view.Tenants[reply.GetPolicy().GetTenant()]
+	tenant := view.Tenants[response.GetPolicy().GetTenant()]
 	if tenant == nil { // a new tenant has no records
-		reply.Opened = &consentv1.PeopleCount{}
+		response.Opened = &consentv1.PeopleCount{}
 		return nil
 	}
 	from, to, err := bindPolicies(tenant, before, to)
@@ -83,7 +82,7 @@ func (s *policyService) comparePolicies(
 			return ctx.Err()
 		}
 		if needsSaleDay && record.LacksSaleDay() {
-			reply.WithoutSaleDay++
+			response.WithoutSaleDay++
 		}
 		if deletions != nil {
 			deletions.Add(record)
@@ -101,22 +100,22 @@ func (s *policyService) comparePolicies(
 		return err
 	}
 
-	reply.Estimate = protoEstimate(compared.Compared, fraction)
+	response.Estimate = protoEstimate(compared.Compared, fraction)
 	compared.Scale(fraction)
 
-	reply.WithoutSaleDay = fraction.Scale(reply.WithoutSaleDay)
+	response.WithoutSaleDay = fraction.Scale(response.WithoutSaleDay)
 	if deletions != nil {
-		reply.Retention = protoRetention(deletions.Counts(), fraction)
+		response.Retention = protoRetention(deletions.Counts(), fraction)
 	}
-	reply.Subjects = compared.Compared
-	reply.Opened = &consentv1.PeopleCount{
+	response.Subjects = compared.Compared
+	response.Opened = &consentv1.PeopleCount{
 		People:       compared.Opened.Number,
 		Refused:      compared.Opened.Refused,
 		RefusedNames: mostFrequentNames(optOuts, tenant.Names),
 	}
-	reply.Flips = protoFlips(compared)
+	response.Flips = protoFlips(compared)
 	for _, permission := range slices.Sorted(maps.Keys(compared.Retitled)) {
-		reply.Retitled = append(reply.Retitled,
+		response.Retitled = append(response.Retitled,
 			&consentv1.Retitled{Permission: permission, People: compared.Retitled[permission]})
 	}
 	return nil
@@ -169,10 +168,10 @@ func protoFlips(compared *comparison.Comparison) (flips []*consentv1.Flip) {
 
 		// A policy that lacks the permission gives no reason, and no decision.
 		if change.From != 0 {
-			flip.FromDecision = decisionOf(change.From.Allows())
+			flip.FromDecision = convert.Decision(change.From.Allows())
 		}
 		if change.To != 0 {
-			flip.ToDecision = decisionOf(change.To.Allows())
+			flip.ToDecision = convert.Decision(change.To.Allows())
 		}
 		flips = append(flips, flip)
 	}
@@ -186,4 +185,16 @@ func protoFlips(compared *comparison.Comparison) (flips []*consentv1.Flip) {
 		)
 	})
 	return flips
+}
+
+// sampleRecords calls f for a tenant's records until the end of the sample.
+func (s *policyService) sampleRecords(
+	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
+) (comparison.Fraction, error) {
+	sampler, can := s.Records.(RecordSampler)
+	if !can {
+		return 1, s.Records.EachRecord(ctx, t, f)
+	}
+	fraction, err := sampler.SampleRecords(ctx, t, end.isReached, f)
+	return comparison.Fraction(fraction), err
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
 // maxCountedIDs is the largest number of ids in a call of CountRecords.
@@ -19,12 +20,12 @@ func (s *recordService) CountRecords(
 	if n := len(r.GetSubjects()); n == 0 || n > maxCountedIDs {
 		return nil, rpcerror.Invalid("subjects", "send 1 to %d, not %d", maxCountedIDs, n)
 	}
-	_, tenant, err := s.viewTenant(ctx, r.GetTenant(), nil, blocking)
+	_, tenant, err := s.views.Tenant(ctx, r.GetTenant(), nil, views.Blocking)
 	if err != nil {
 		return nil, err
 	}
 
-	reply := new(consentv1.CountRecordsResponse)
+	response := new(consentv1.CountRecordsResponse)
 	buffer := new(consent.Buffer)
 	for _, id := range r.GetSubjects() {
 		subject, isUsable := consent.NormalizeSubject(id, tenant.KeepsCase())
@@ -36,21 +37,21 @@ func (s *recordService) CountRecords(
 			return nil, err
 		}
 		if len(record) > 0 {
-			reply.WithRecord++
+			response.WithRecord++
 		}
 	}
 
-	reply.TenantHasRecords = reply.GetWithRecord() > 0
-	if !reply.GetTenantHasRecords() {
-		reply.TenantHasRecords, err = s.hasRecords(ctx, tenant)
+	response.TenantHasRecords = response.GetWithRecord() > 0
+	if !response.GetTenantHasRecords() {
+		response.TenantHasRecords, err = s.hasRecords(ctx, tenant)
 	}
-	return reply, err
+	return response, err
 }
 
 // hasRecords reports whether anything is recorded for a tenant. It stops at the first record.
-func (c *sharedState) hasRecords(ctx context.Context, t *consent.Tenant) (bool, error) {
+func (s *recordService) hasRecords(ctx context.Context, t *consent.Tenant) (bool, error) {
 	found := errors.New("found a record")
-	err := c.Records.EachRecord(ctx, t, func(consent.Record) error { return found })
+	err := s.Records.EachRecord(ctx, t, func(consent.Record) error { return found })
 	if errors.Is(err, found) {
 		return true, nil
 	}

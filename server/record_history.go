@@ -9,29 +9,31 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
 // ListEvents returns a page of a subject's history.
 func (s *recordService) ListEvents(
 	ctx context.Context, r *consentv1.ListEventsRequest,
 ) (*consentv1.ListEventsResponse, error) {
-	limit, err := pageSize(r.GetPageSize())
+	limit, err := convert.PageSize(r.GetPageSize())
 	if err != nil {
 		return nil, err
 	}
-	var after historyPosition
-	if err := parsePageToken(r.GetPageToken(), historyPages, &after); err != nil {
+	var after convert.HistoryPosition
+	if err := convert.HistoryPages.Parse(r.GetPageToken(), &after); err != nil {
 		return nil, err
 	}
 
-	view, tenant, err := s.viewTenant(ctx, r.GetTenant(), r.GetConsistency(), blocking)
+	view, tenant, err := s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
 	if err != nil {
 		return nil, err
 	}
-	if _, fresh := s.despiteLoss(view).Age(s.Now()); !fresh {
+	if _, fresh := s.views.DespiteLoss(view).Age(s.Now()); !fresh {
 		return nil, consent.ErrStale
 	}
-	subject, err := normalizeSubject(r.GetSubject(), tenant)
+	subject, err := convert.Subject(r.GetSubject(), tenant)
 	if err != nil {
 		return nil, err
 	}
@@ -52,56 +54,18 @@ func (s *recordService) ListEvents(
 		return nil, err
 	}
 
-	reply := &consentv1.ListEventsResponse{Revision: s.token(view.Revision)}
+	response := &consentv1.ListEventsResponse{Revision: s.views.Token(view.Revision)}
 	for i := range events {
 		message := retractions.protoRecordedEvent(&events[i], view.Revision.Epoch)
-		reply.Events = append(reply.Events, message)
+		response.Events = append(response.Events, message)
 	}
 	if more && len(events) > 0 {
 		last := &events[len(events)-1]
-		reply.NextPageToken = pageToken(historyPages,
-			historyPosition{last.Event.OccurredAt, last.Index, last.Ordinal})
+		response.NextPageToken = convert.HistoryPages.Token(convert.HistoryPosition{
+			OccurredAt: last.Event.OccurredAt, Index: last.Index, Ordinal: last.Ordinal,
+		})
 	}
-	return reply, nil
-}
-
-// eachEvent calls visit for every event of a subject, starting with the given page.
-func (c *sharedState) eachEvent(
-	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
-	visit func(*consent.RecordedEvent),
-) error {
-	page.Limit = maxPage
-	for {
-		events, more, err := c.Records.History(ctx, t, subject, page)
-		if err != nil {
-			return err
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-
-		for i := range events {
-			visit(&events[i])
-		}
-		if !more || len(events) == 0 {
-			return nil
-		}
-
-		last := &events[len(events)-1]
-		page.AfterTime = last.Event.OccurredAt
-		page.AfterIndex = last.Index
-		page.AfterOrdinal = last.Ordinal
-	}
-}
-
-// eventsToFold returns a subject's whole history, in the form that a fold takes.
-func (c *sharedState) eventsToFold(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (events []consent.Event, err error) {
-	err = c.eachEvent(ctx, t, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
-		events = append(events, e.ToFold())
-	})
-	return events, err
+	return response, nil
 }
 
 // pageRetractions connects the events of a page with their retractions, which may be on other
@@ -115,13 +79,13 @@ type pageRetractions struct {
 
 // retractionsOf returns the references for the events of a page. Few subjects have
 // retractions, so the whole history is read only for a page with a retraction.
-func (c *sharedState) retractionsOf(
+func (s *recordService) retractionsOf(
 	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	events []consent.RecordedEvent,
 ) (pageRetractions, error) {
 	var history []consent.Event
 	onlyRetractions := consent.HistoryPage{Kind: consent.Retracted}
-	err := c.eachEvent(ctx, t, subject, onlyRetractions, func(e *consent.RecordedEvent) {
+	err := s.histories.eachEvent(ctx, t, subject, onlyRetractions, func(e *consent.RecordedEvent) {
 		history = append(history, e.Event)
 	})
 	if err != nil || len(history) == 0 {
@@ -151,7 +115,7 @@ func (c *sharedState) retractionsOf(
 	}
 
 	everything := consent.HistoryPage{IncludeRetained: page.IncludeRetained}
-	err = c.eachEvent(ctx, t, subject, everything, func(e *consent.RecordedEvent) {
+	err = s.histories.eachEvent(ctx, t, subject, everything, func(e *consent.RecordedEvent) {
 		if _, isNamed := found.named[e.Event.ID()]; isNamed {
 			found.named[e.Event.ID()] = e
 		}
@@ -167,7 +131,7 @@ func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Eve
 	}
 
 	if retraction := r.retractionOf[e.ID()]; retraction != nil {
-		message.RetractedAt = timestamp(retraction.OccurredAt)
+		message.RetractedAt = protoevent.Timestamp(retraction.OccurredAt)
 		message.RetractedBy = retraction.Retraction.Author
 	}
 	if named := r.named[e.Retraction.Of]; named != nil && e.Kind == consent.Retracted {
@@ -183,10 +147,10 @@ func (r *pageRetractions) protoRecordedEvent(
 ) *consentv1.RecordedEvent {
 	message := &consentv1.RecordedEvent{
 		Event:         protoevent.Message(&e.Event),
-		Stamp:         timestamp(e.Stamp),
+		Stamp:         protoevent.Timestamp(e.Stamp),
 		Revision:      consent.Revision{Epoch: epoch, Index: e.Index}.String(),
 		Position:      &e.Ordinal,
-		RetainedUntil: timestamp(e.RetainedUntil),
+		RetainedUntil: protoevent.Timestamp(e.RetainedUntil),
 		Caller:        e.Caller,
 		ImportNumber:  e.Import,
 	}
@@ -205,7 +169,7 @@ func (r *pageRetractions) protoRecordedEvent(
 	return message
 }
 
-// linkName returns a text for the link of some ids. It survives a restore, reveals nothing of the
+// linkName returns a name for the link of some ids. It survives a restore, reveals nothing of the
 // ids, and tells all links of a tenant apart.
 func linkName(ids []consent.Pseudonym) string {
 	hash := sha256.New()

@@ -2,10 +2,10 @@ package server
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/protoevent"
 	"github.com/consentd/consentd/internal/retention"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -30,8 +30,8 @@ func (s *clusterService) PurgeTenant(
 		return nil, err
 	}
 
-	reply, err := purger.PurgeTenant(ctx, r)
-	return reply, rpcerror.Public(err)
+	response, err := purger.PurgeTenant(ctx, r)
+	return response, rpcerror.Public(err)
 }
 
 // policyChecker is a Policies that knows which records retention has deleted. A replica's node is
@@ -56,34 +56,6 @@ func protoRetention(
 		DeletedSubjects: fraction.Scale(counts.Deleted),
 		HeldSubjects:    fraction.Scale(counts.Held),
 		UntimedConsents: fraction.Scale(counts.Untimed),
-		HeldUntil:       timestamp(counts.HoldsUntil),
+		HeldUntil:       protoevent.Timestamp(counts.HoldsUntil),
 	}
-}
-
-// checkOwnTimes refuses consents without a time of their own to permissions with forget_after.
-// Beside a blocking event they pass, so that it isn't lost. The store then leaves them out.
-func checkOwnTimes(events []consent.SubjectEvent, t *consent.Tenant) error {
-	if t == nil {
-		return nil
-	}
-
-	var bad rpcerror.InvalidError
-	for i := range events {
-		event := &events[i].Event
-		if event.IsDenial() {
-			return nil
-		}
-
-		if permission := retention.NeedsOwnTime(event, t.Policy); permission != "" {
-			bad.Add(fmt.Sprintf("events[%d]", i), rpcerror.Invalid("occurred_at",
-				"%s has forget_after, so a replay of this event couldn't be recognized. Set the "+
-					"time at which the person answered (--at), and neither stamped nor undated",
-				permission))
-		}
-	}
-
-	if bad.HasViolations() {
-		return &bad
-	}
-	return nil
 }

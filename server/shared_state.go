@@ -2,166 +2,120 @@ package server
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
-	"io"
 	"sync"
-	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/checkcount"
+	"github.com/consentd/consentd/server/internal/propagation"
+	"github.com/consentd/consentd/server/internal/proxy"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/tasks"
+	"github.com/consentd/consentd/server/internal/telemetry"
+	"github.com/consentd/consentd/server/internal/views"
 )
 
-// sharedState is the state that all services share.
+// sharedState has the options and the components that the handlers of all services share.
 type sharedState struct {
 	Options
 
-	// batchState is the State if it reads several records at once, and otherwise nil.
-	batchState BatchState
-	// cache is the State of a sidecar. It is nil on a replica.
-	cache CacheState
+	// The stages of a call.
+	gate        *auth.Gate
+	audit       *auth.AuditLog
+	views       *views.Loader
+	proxy       *proxy.Proxy // nil on a replica
+	propagation *propagation.Waiter
+	statuses    *statusMapper
 
-	authorizer *authorizer // nil admits everybody
-	reads      *readLog
+	reader    *recordReader
+	histories historyReader
+	tasks     *tasks.Group
+	pacer     *pacer.Pacer
 
+	// The metrics.
+	calls        *telemetry.Calls
 	checkCounter *checkcount.Counter
-	decisions    *decisionCounts
-	comparisons  *comparisonCounts
-	ignored      ignoredCounts
-	load         *loadMonitor
-	watchMetrics *watchMetrics
-	admission    admission
-	pacer        *pacer.Pacer
-
-	blocks  sync.Pool // holds *block
-	batches sync.Pool // holds *batch
-	persons sync.Pool // holds *person
-
-	lastToken atomic.Pointer[revisionToken]
-	cluster   atomic.Pointer[namedCluster] // see nameCluster
-	// instance is a random text that tells this process from other processes with its NodeID.
-	instance string
-
-	// acknowledging counts the committed writes that wait until they are in effect everywhere.
-	acknowledging atomic.Int64
-	// revisionTimes has the times at which this process reached recent revisions.
-	revisionTimes revisionTimes
-
-	// draining ends when open streams have to end. Calling endStreams ends it.
-	draining   context.Context
-	endStreams context.CancelFunc
-	// streams has the goroutines of streams, for which Drain waits.
-	streams sync.WaitGroup
+	decisions    *telemetry.Decisions
+	comparisons  *telemetry.Comparisons
+	ignored      *telemetry.IgnoredSignals
+	load         *telemetry.LoadMonitor
 }
 
+// newSharedState connects the components for valid options with their defaults.
 func newSharedState(o Options) *sharedState {
-	batchState, _ := o.State.(BatchState)
-	draining, endStreams := context.WithCancel(context.Background())
-
 	c := &sharedState{
 		Options:      o,
-		instance:     rand.Text(),
-		batchState:   batchState,
-		authorizer:   newAuthorizer(o.Callers, o.Logger, o.Now),
-		reads:        newReadLog(o.Logger),
-		checkCounter: checkcount.New(),
-		decisions:    new(decisionCounts),
-		comparisons:  &comparisonCounts{byOwn: map[bool]*decisionCounts{false: {}, true: {}}},
-		watchMetrics: newWatchMetrics(),
-		admission:    admission{capacity: o.MaxInFlight},
+		audit:        auth.NewAuditLog(o.Logger),
+		views:        views.NewLoader(views.Options{State: o.State, Bounds: o.Records, Now: o.Now}),
+		statuses:     &statusMapper{state: o.State, ready: o.Ready, log: o.Logger},
+		tasks:        tasks.NewGroup(o.Logger),
 		pacer:        pacerOf(o.State),
-		blocks:       sync.Pool{New: func() any { return new(block) }},
-		persons:      sync.Pool{New: func() any { return new(person) }},
-		draining:     draining,
-		endStreams:   endStreams,
+		calls:        telemetry.NewCalls(o.Logger, untimedServices(o)...),
+		checkCounter: checkcount.New(),
+		decisions:    new(telemetry.Decisions),
+		comparisons:  new(telemetry.Comparisons),
+		ignored:      telemetry.NewIgnoredSignals(o.Logger),
 	}
+
+	c.gate = auth.NewGate(auth.Options{
+		Callers: o.Callers, RequireTenant: o.RequireTenant, Capacity: o.MaxInFlight,
+		Logger: o.Logger, Now: o.Now,
+	})
+	c.propagation = propagation.NewWaiter(propagation.Options{
+		State: o.State, Views: c.views, IsSidecar: o.Records == nil,
+	})
+	c.reader = newRecordReader(o, c.views, c.tasks)
+	c.histories = historyReader{records: o.Records, views: c.views}
+	c.load = telemetry.NewLoadMonitor(c.calls, c.decisions, c.gate)
+
 	if o.Upstream != nil {
 		c.Upstream = checkcount.Forwarding(o.Upstream)
-		c.cache = &recoveringCache{o.State.(CacheState), c} //nolint:errcheck // validated
+		c.proxy = proxy.New(proxy.Options{
+			Upstream: c.Upstream, PlaintextUpstream: o.PlaintextUpstream,
+			Views: c.views, Gate: c.gate, Propagation: c.propagation, Tasks: c.tasks,
+			Pacer: c.pacer, Now: o.Now,
+		})
 	}
 	return c
 }
 
-// clusterTime returns the time for validating events and request ids. It is the local clock's,
-// unless that is outside the interval of the cluster's clocks.
-func (c *sharedState) clusterTime(view consent.View) consent.Time {
-	now := c.Now()
-	return view.Interval(now).Clamp(consent.TimeOf(now))
-}
+// untimedServices returns the services whose slow calls aren't logged.
+func untimedServices(o Options) []string {
+	// Membership changes take long by nature.
+	untimed := []string{consentv1.ClusterService_ServiceDesc.ServiceName}
 
-// revisionToken is a revision with the text that replies carry.
-type revisionToken struct {
-	revision consent.Revision
-	text     string
-}
-
-// token returns the text of a revision. The last text is cached, because most calls between two
-// writes have the same revision.
-func (c *sharedState) token(r consent.Revision) string {
-	if t := c.lastToken.Load(); t != nil && t.revision == r {
-		return t.text
+	// The replicas log the slow calls that a sidecar proxies.
+	if o.Upstream != nil {
+		untimed = append(untimed, proxy.ServiceNames()...)
 	}
-
-	t := &revisionToken{r, r.String()}
-	c.lastToken.Store(t)
-	return t.text
+	return untimed
 }
 
-// untilDrained runs a stream's handler until it returns or the server drains. A handler may be
-// blocked in Recv then. gRPC ends the stream, and with it the Recv, once this function has
-// returned; Drain waits for the handler.
-func (c *sharedState) untilDrained(handle func() error) error {
-	return c.whileAllowed(new(callerStream), handle)
+// pacedState is a State with bulk work of its own, such as snapshots. A replica's node is one.
+type pacedState interface {
+	Pacer() *pacer.Pacer
 }
 
-// whileAllowed is untilDrained for a stream whose caller may lose the right to it meanwhile.
-func (c *sharedState) whileAllowed(stream *callerStream, handle func() error) error {
-	done := make(chan error, 1)
-	c.streams.Go(func() { done <- handle() })
-
-	for {
-		// The channel is taken before the caller is checked, so that no change of the callers file
-		// is missed.
-		var changed <-chan struct{}
-		if stream.caller != nil {
-			changed = c.authorizer.file.Changed()
-		}
-		if err := stream.recheck(); err != nil {
-			return err
-		}
-
-		select {
-		case err := <-done:
-			return err
-		case <-c.draining.Done():
-			return rpcerror.ErrDraining
-		case <-changed:
-		}
+// pacerOf returns the pacer for a server. It is shared with the state, because only the server
+// knows whether there are checks.
+func pacerOf(state State) *pacer.Pacer {
+	if paced, ok := state.(pacedState); ok {
+		return paced.Pacer()
 	}
+	return pacer.New()
 }
 
-// recoverErr runs f, and turns a panic into an error. Goroutines that a handler starts need it,
-// because the recovery interceptor doesn't cover them.
-func (c *sharedState) recoverErr(ctx context.Context, f func() error) (err error) {
-	defer c.recoverTo(ctx, &err)
-	return f()
-}
+// isSidecar reports whether the server answers from a cache, and proxies the other calls.
+func (c *sharedState) isSidecar() bool { return c.proxy != nil }
 
-// recoverTo turns a panic of the function that defers it into that function's error.
-func (c *sharedState) recoverTo(ctx context.Context, err *error) {
-	if value := recover(); value != nil {
-		*err = c.handlePanic(ctx, value)
-	}
-}
-
-// ignoreEOF returns nil for io.EOF, with which a caller ends its messages.
-func ignoreEOF(err error) error {
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return err
+// needsReplica reports whether a sidecar has to proxy a request, given the error of its view.
+// A sidecar may follow only some tenants, and doesn't know the fields of later versions.
+func (c *sharedState) needsReplica(err error, unknownFields bool) bool {
+	return c.isSidecar() &&
+		(errors.Is(err, consent.ErrUnknownTenant) || (err == nil && unknownFields))
 }
 
 // ownRecord returns the records of a linked subject as LinkedRecords does.
@@ -173,4 +127,34 @@ func (c *sharedState) ownRecord(
 		return nil, nil, rpcerror.ErrUnimplemented
 	}
 	return linked.OwnRecord(ctx, t, subject)
+}
+
+// logReads logs that a call reads the records of subjects. After an error, it must not answer.
+func (c *sharedState) logReads(ctx context.Context, t *consent.Tenant, subjects ...string) error {
+	caller := consent.CallerOf(ctx)
+	pseudonyms, ok := c.Records.(Pseudonyms)
+	if caller == "" || !ok {
+		return nil // a line needs an authenticated caller, and must not contain an id
+	}
+
+	for _, subject := range subjects {
+		if err := c.audit.Read(caller, t.Name, pseudonyms.Pseudonym(t, subject)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// permissionService implements PermissionService: checks, segments, comparisons and explanations.
+type permissionService struct {
+	consentv1.UnimplementedPermissionServiceServer
+	*sharedState
+
+	batches sync.Pool // holds *batch
+}
+
+// recordService implements RecordService: writes, imports, and reads of records and histories.
+type recordService struct {
+	consentv1.UnimplementedRecordServiceServer
+	*sharedState
 }

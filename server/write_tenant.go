@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/server/internal/convert"
 )
 
 // writeTenant is the tenant of a write in the local state. That state may lag a little behind,
@@ -22,7 +23,7 @@ type writeTenant struct {
 
 // writeTenantOf returns the tenant of a write.
 func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeTenant, error) {
-	name, err := tenantName(tenant)
+	name, err := convert.TenantName(tenant)
 	if err != nil {
 		return nil, err
 	}
@@ -45,14 +46,14 @@ func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeT
 
 // load takes the tenant from a state that meets the consistency.
 func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
-	view, err := t.shared.view(ctx, c)
+	view, err := t.shared.views.View(ctx, c)
 	if err != nil {
 		return err
 	}
 
 	t.tenant = view.Tenants[t.name]
 	t.newest = c.Full
-	t.now = t.shared.clusterTime(view)
+	t.now = t.shared.views.ClusterTime(view)
 	return nil
 }
 
@@ -62,12 +63,12 @@ func (t *writeTenant) loadNewest(ctx context.Context) error {
 }
 
 // convertFor converts a part of a request for the tenant of a write. After an unknown permission it
-// repeats the conversion with the newest state, whose policy may declare the permission.
+// retries the conversion with the newest state, whose policy may declare the permission.
 func convertFor[Q, A any](
 	ctx context.Context, t *writeTenant, part Q,
-	convert func(Q, *consent.Tenant, consent.Time) (A, error),
+	converter func(Q, *consent.Tenant, consent.Time) (A, error),
 ) (A, error) {
-	converted, err := convert(part, t.tenant, t.now)
+	converted, err := converter(part, t.tenant, t.now)
 	if t.newest || !errors.Is(err, apierrors.ErrUnknownPermission) {
 		return converted, err
 	}
@@ -75,7 +76,7 @@ func convertFor[Q, A any](
 	if err := t.loadNewest(ctx); err != nil {
 		return converted, err
 	}
-	return convert(part, t.tenant, t.now)
+	return converter(part, t.tenant, t.now)
 }
 
 // tenantAfterWrite returns the tenant in the state that includes a write. If the local state
@@ -83,11 +84,11 @@ func convertFor[Q, A any](
 // an unknown tenant.
 type tenantAfterWrite func() *consent.Tenant
 
-// afterWrite returns the tenantAfterWrite of a revision. Only its first call waits, so a reply that
-// needs no tenant doesn't wait at all.
+// afterWrite returns the tenantAfterWrite of a revision. Only its first call waits, so a response
+// that needs no tenant doesn't wait at all.
 func (t *writeTenant) afterWrite(ctx context.Context, written consent.Revision) tenantAfterWrite {
 	return sync.OnceValue(func() *consent.Tenant {
-		view, err := t.shared.viewSoon(ctx, written)
+		view, err := t.shared.views.ViewSoon(ctx, written)
 		if err != nil {
 			return t.tenant
 		}

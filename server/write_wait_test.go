@@ -32,11 +32,10 @@ func newWriteCall(t *testing.T, bound time.Duration) *writeCall {
 	o := Options{State: memory, Records: memory}
 	o.setDefaults()
 	c := newSharedState(o)
-	m := newCallMetrics(c.Logger)
-	m.resolve(map[string]grpc.ServiceInfo{
+	c.calls.Resolve(map[string]grpc.ServiceInfo{
 		"consent.v1.RecordService": {Methods: []grpc.MethodInfo{{Name: "WriteEvents"}}},
 	})
-	return &writeCall{c, memory, c.unaryInterceptor(m), func() {}}
+	return &writeCall{c, memory, newInterceptor(c).unary, func() {}}
 }
 
 // write returns the time until the write was acknowledged.
@@ -162,7 +161,7 @@ func TestWaitForRefuses(t *testing.T) {
 func TestWaitIsNoLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriteCall(t, 2*time.Second)
-		w.shared.admission.capacity = 1
+		occupy(t, w.shared.gate, DefaultInFlight-1)
 		var calls sync.WaitGroup
 		defer calls.Wait()
 		for range 10 {
@@ -175,9 +174,10 @@ func TestWaitIsNoLoad(t *testing.T) {
 			})
 			synctest.Wait()
 		}
-		if n := len(w.memory.writeSizes()); n != 10 || w.shared.admission.running.Load() != 0 {
-			t.Errorf("%d were written, %d places are taken", n, w.shared.admission.running.Load())
+		if n := len(w.memory.writeSizes()); n != 10 {
+			t.Errorf("%d of 10 were written", n)
 		}
+		occupy(t, w.shared.gate, 1) // it fails if a waiting write holds the last place
 	})
 }
 
@@ -240,7 +240,7 @@ func TestRepeatWaitsForRemainder(t *testing.T) {
 				w := newWriteCall(t, bound)
 				request := withdrawal(consentv1.WaitFor_WAIT_FOR_COMMITTED)
 				request.RequestId = uuid.Must(uuid.NewV7()).String()
-				w.shared.recordRevision()
+				w.shared.propagation.NoteRevision()
 				time.Sleep(time.Second)
 				if _, err := w.write(t.Context(), request); err != nil {
 					t.Fatal(err)
@@ -249,14 +249,11 @@ func TestRepeatWaitsForRemainder(t *testing.T) {
 				for end := time.Now().Add(tt.passes); time.Now().Before(end); time.Sleep(
 					readyInterval,
 				) {
-					w.shared.recordRevision()
+					w.shared.propagation.NoteRevision()
 				}
 				request.WaitFor = consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 				if took, err := w.write(t.Context(), request); err != nil || took != tt.took {
 					t.Errorf("acknowledged after %s (%v), want %s", took, err, tt.took)
-				}
-				if n := len(w.shared.revisionTimes.list); n > revisionTimeParts+2 {
-					t.Errorf("%d revisions are remembered", n)
 				}
 			})
 		})

@@ -17,8 +17,8 @@ var (
 	goFile   = regexp.MustCompile(`[\w/]+\.go\b`)
 )
 
-// TestContributingNamesCode: the functions and files that CONTRIBUTING.md names exist, and each
-// function of the walk is in the file that its link leads to.
+// TestContributingNamesCode: the functions and files that CONTRIBUTING.md and ARCHITECTURE.md name
+// exist, and each linked function is in the file that its link leads to.
 func TestContributingNamesCode(t *testing.T) {
 	declared, packages := map[string]string{}, map[string]bool{} // declared has the files
 	for path, file := range goFiles(t) {
@@ -40,10 +40,15 @@ func TestContributingNamesCode(t *testing.T) {
 			}
 		}
 	}
-	page, err := os.ReadFile("CONTRIBUTING.md")
-	if err != nil {
-		t.Fatal(err)
+	var page []byte
+	for _, name := range []string{"CONTRIBUTING.md", "ARCHITECTURE.md"} {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		page = append(page, text...)
 	}
+
 	found := 0
 	for _, span := range codeSpan.FindAllSubmatch(page, -1) {
 		name, file := string(span[1]), string(span[2])
@@ -51,19 +56,19 @@ func TestContributingNamesCode(t *testing.T) {
 		switch {
 		case strings.HasSuffix(name, ".go"):
 			if strings.Contains(name, "/") && !isFile(name) {
-				t.Errorf("CONTRIBUTING.md names the file %s, which doesn't exist", name)
+				t.Errorf("a page names the file %s, which doesn't exist", name)
 			}
 		case file == "" && (!qualified || !packages[pkg]):
 		case declared[name] == "":
-			t.Errorf("CONTRIBUTING.md names %s, which doesn't exist", name)
+			t.Errorf("a page names %s, which doesn't exist", name)
 		case file != "" && declared[name] != file:
-			t.Errorf("CONTRIBUTING.md looks for %s in %s, but it is in %s", name, file, declared[name])
+			t.Errorf("a page looks for %s in %s, but it is in %s", name, file, declared[name])
 		case file != "":
 			found++
 		}
 	}
 	if found < 10 {
-		t.Errorf("CONTRIBUTING.md links only %d functions: the walk through the code is gone", found)
+		t.Errorf("ARCHITECTURE.md links only %d functions: its paths are gone", found)
 	}
 }
 

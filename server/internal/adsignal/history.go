@@ -1,0 +1,351 @@
+package adsignal
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/signals"
+)
+
+// History has the recorded events of a person. The record isn't enough, because it doesn't say
+// where an opt-out came from. All lists begin with the oldest, and may lack the events that a
+// filter leaves out.
+type History struct {
+	// all has the events of the id, including retracted and erased events.
+	all []consent.Event
+	// own has the events of the id that apply.
+	own []consent.Event
+	// linked has the events that apply of each linked id.
+	linked [][]consent.Event
+	// lacksLinked is set if the linked ids have too many events to read.
+	lacksLinked bool
+	// A recorded refusal or objection is renewed if it is older than its time here.
+	renewRefusalsBefore, renewObjectionsBefore consent.Time
+
+	tenant *consent.Tenant
+	// elsewhere has a record for each id, with the blocking events that no TC string made, by the
+	// time until which erasures are left out. They are folded at the first use.
+	elsewhere map[consent.Time][]consent.Record
+}
+
+// NewHistory returns the history that a statement's events depend on. The person's events may be
+// all of them, or those that the statement's filter has selected.
+func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents) *History {
+	own := person.IDs[0]
+	h := &History{tenant: t, own: applyingEvents(own), lacksLinked: person.LacksLinked}
+	for i := range own {
+		h.all = append(h.all, own[i].ToFold())
+	}
+	for _, events := range person.IDs[1:] {
+		h.linked = append(h.linked, applyingEvents(events))
+	}
+
+	h.setRenewalTimes(sent, person.Overrides)
+	return h
+}
+
+// Contains reports whether an equal event is recorded under the id, even if it was retracted or
+// erased.
+func (h *History) Contains(e *consent.Event) bool { return contains(h.all, e) }
+
+// setRenewalTimes finds the last events that a replayed opt-out has to follow. All permissions of
+// the statement get the same time, so that a concurrent consent doesn't override only some of them.
+func (h *History) setRenewalTimes(sent *Statement, overrides consent.Overrides) {
+	refusals := h.lastReassignment()
+	objections := refusals
+	for _, answer := range sent.answers {
+		p := answer.permission
+		if answer.inString == refuses {
+			refusals = max(refusals, overrides.Last(h.tenant, consent.Refused, p))
+		}
+		if answer.objects {
+			objections = max(objections, overrides.Last(h.tenant, consent.Objected, p))
+		}
+	}
+	h.renewRefusalsBefore, h.renewObjectionsBefore = refusals, objections
+}
+
+// lastReassignment returns the time of the latest event that may reassign the id to another person,
+// or zero. An invalidation and an unlink do that together, and take earlier opt-outs off the
+// record.
+func (h *History) lastReassignment() consent.Time {
+	var invalidatedAt, unlinkedAt consent.Time
+	for i := range h.own {
+		switch e := &h.own[i]; e.Kind {
+		case consent.Invalidated:
+			invalidatedAt = max(invalidatedAt, e.OccurredAt)
+		case consent.Unlinked:
+			unlinkedAt = max(unlinkedAt, e.OccurredAt)
+		}
+	}
+
+	if invalidatedAt == 0 {
+		return 0
+	}
+	return max(invalidatedAt, unlinkedAt)
+}
+
+// filter chooses the events of one id that the choice of a statement's events depends on. A
+// regular visitor has thousands of answers, and only the latest of each kind matters.
+type filter struct {
+	reference string // of the statement's TC string
+	isSeen    map[answerKind]bool
+}
+
+// answerKind is a kind of consent, or of a signal's event, about one permission.
+type answerKind struct {
+	kind                               consent.EventKind
+	objection                          consent.ObjectionKind
+	isFromString, isUndated, isRenewal bool
+	permission                         string
+}
+
+// NewFilter returns a filter for the events that the statement depends on. It has to get one id's
+// events from the newest to the oldest.
+func (s *Statement) NewFilter() func(*consent.Event) bool {
+	f := filter{reference: s.tcString.Reference, isSeen: map[answerKind]bool{}}
+	return f.wants
+}
+
+func (f *filter) wants(e *consent.Event) bool {
+	isSignal := isFromString(e) || isSignalObjection(e)
+	isAnswer := e.Kind == consent.Granted || (isSignal && len(e.Scope.Permissions) > 0)
+	switch {
+	case f.reference != "" && e.Evidence.Reference == f.reference:
+		// The string itself may have been sent at any time.
+		return true
+	case e.Kind == consent.Unlinked:
+		return f.isFirstSeen(answerKind{kind: e.Kind})
+	case !isAnswer || (e.Kind == consent.Granted && e.IsDenial()):
+		return e.CoversPurpose() || mayOverride(e)
+	}
+
+	isLatest := false
+	for _, name := range e.Scope.Permissions {
+		kind := answerKind{e.Kind, e.Objection, isFromString(e), e.Undated, e.Replaces != 0, name}
+		if f.isFirstSeen(kind) {
+			isLatest = true
+		}
+	}
+	return isLatest || len(e.Scope.Purposes) > 0 || len(e.Scope.Channels) > 0
+}
+
+// isFirstSeen reports whether the filter meets a kind for the first time, and remembers it.
+func (f *filter) isFirstSeen(kind answerKind) bool {
+	wasSeen := f.isSeen[kind]
+	f.isSeen[kind] = true
+	return !wasSeen
+}
+
+// applyingEvents returns the events of one id that are neither retracted nor erased.
+func applyingEvents(recorded []consent.RecordedEvent) []consent.Event {
+	var events []consent.Event
+	for i := range recorded {
+		if recorded[i].RetainedUntil == 0 {
+			events = append(events, recorded[i].ToFold())
+		}
+	}
+
+	var applying []consent.Event
+	retractedBy := consent.Retractions(events)
+	for i := range events {
+		if len(retractedBy) == 0 || retractedBy[i] < 0 {
+			applying = append(applying, events[i])
+		}
+	}
+	return applying
+}
+
+// ids returns the events that apply of each id of the person.
+func (h *History) ids() [][]consent.Event {
+	return append([][]consent.Event{h.own}, h.linked...)
+}
+
+// contains reports whether a list has an equal event.
+func contains(events []consent.Event, e *consent.Event) bool {
+	return slices.ContainsFunc(events, func(known consent.Event) bool {
+		return known.OccurredAt == e.OccurredAt && known.ID() == e.ID()
+	})
+}
+
+// isRetractedOrErased reports whether an event was recorded under the id, and then retracted or
+// erased.
+func (h *History) isRetractedOrErased(e *consent.Event) bool {
+	return contains(h.all, e) && !contains(h.own, e)
+}
+
+// anyID reports whether an event that applies matches, under any id of the person.
+func (h *History) anyID(matches func(consent.Event) bool) bool {
+	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
+		return slices.ContainsFunc(events, matches)
+	})
+}
+
+// latest returns the latest event about a permission that matches, or nil.
+func latest(
+	events []consent.Event, p *consent.Permission, matches func(*consent.Event) bool,
+) *consent.Event {
+	for i := len(events) - 1; i >= 0; i-- {
+		if e := &events[i]; matches(e) && e.Covers(p.Name) {
+			return e
+		}
+	}
+	return nil
+}
+
+func isFromString(e *consent.Event) bool {
+	return e.Evidence.Method == consent.MethodBanner &&
+		strings.HasPrefix(e.Evidence.Source, signals.SourceTCF)
+}
+
+func isStringRefusal(e *consent.Event) bool { return e.Kind == consent.Refused && isFromString(e) }
+
+// isStringConsent reports whether an event is a string's consent that may override an opt-out.
+func isStringConsent(e *consent.Event) bool {
+	return e.Kind == consent.Granted && !e.Undated && isFromString(e)
+}
+
+func isSignalObjection(e *consent.Event) bool {
+	source := e.Evidence.Source
+	return e.Kind == consent.Objected &&
+		(source == signals.SourceGPC || strings.HasPrefix(source, signals.SourceGPP))
+}
+
+// mayOverride reports whether an event may allow again what an earlier opt-out denies.
+func mayOverride(e *consent.Event) bool {
+	switch e.Kind {
+	case consent.Granted:
+		return !e.Undated
+	case consent.ObjectionLifted, consent.GroundsRecorded:
+		return true
+	default:
+		return false
+	}
+}
+
+// currentOptOut returns the latest opt-out of a permission under the id that matches, or nil if
+// there is none, or if an event may have overridden the opt-out that it renews. That event may be
+// about another id of the person, or another permission, because an opt-out also applies to these.
+func (h *History) currentOptOut(
+	p *consent.Permission, matches func(*consent.Event) bool,
+) *consent.Event {
+	optOut := latest(h.own, p, matches)
+	if optOut == nil {
+		return nil
+	}
+
+	// A renewal that has ended the consent of an id that was linked later isn't renewed itself: the
+	// store would remove it, and past answers need it.
+	isFirst := func(e *consent.Event) bool { return matches(e) && e.Replaces == 0 }
+	first := cmp.Or(latest(h.own, p, isFirst), optOut)
+	overrides := func(e consent.Event) bool {
+		return mayOverride(&e) && e.OccurredAt > first.OccurredAt
+	}
+	if h.anyID(overrides) {
+		return nil
+	}
+	return optOut
+}
+
+// stringRefusal returns the latest refusal of a permission by a TC string under any id, or nil.
+func (h *History) stringRefusal(p *consent.Permission) (last *consent.Event) {
+	for _, events := range h.ids() {
+		refusal := latest(events, p, isStringRefusal)
+		if refusal == nil {
+			continue
+		}
+		if last == nil || refusal.OccurredAt > last.OccurredAt {
+			last = refusal
+		}
+	}
+	return last
+}
+
+// hasSignalObjection reports whether Global Privacy Control or "do not sell" is recorded for a
+// permission under any id, and hasn't been revoked.
+func (h *History) hasSignalObjection(p *consent.Permission) bool {
+	if h.lacksLinked {
+		return p.HonoursGPC // it may be among the events that weren't read
+	}
+
+	revokesAll := func(e *consent.Event) bool {
+		return e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionUnclear
+	}
+	revokedHere := latest(h.own, p, revokesAll)
+
+	// An objection under any id is revoked by a later event under that id, or under the subject's.
+	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
+		objection := latest(events, p, isSignalObjection)
+		if objection == nil {
+			return false
+		}
+
+		revokes := func(e *consent.Event) bool {
+			return e != nil && e.OccurredAt > objection.OccurredAt
+		}
+		return !revokes(revokedHere) && !revokes(latest(events, p, revokesAll))
+	})
+}
+
+// lastErasure returns the time of the latest erasure under any id, or zero.
+func (h *History) lastErasure() (at consent.Time) {
+	for _, events := range h.ids() {
+		for i := range events {
+			if events[i].Kind == consent.Erased {
+				at = max(at, events[i].OccurredAt)
+			}
+		}
+	}
+	return at
+}
+
+// hasOptOutFromElsewhere reports whether any id has an opt-out of a permission that no TC string
+// made, and that a string in a request wouldn't override. It ignores the erasures until a time.
+func (h *History) hasOptOutFromElsewhere(p *consent.Permission, erasedAt consent.Time) bool {
+	bars := func(r consent.Record) bool { return r.BarsConsentStrings(p) }
+
+	// Unread events may have such an opt-out.
+	return h.lacksLinked || slices.ContainsFunc(h.foldElsewhere(erasedAt), bars)
+}
+
+// foldElsewhere returns the records of the field elsewhere for a time.
+func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
+	if records, found := h.elsewhere[erasedAt]; found {
+		return records
+	}
+
+	var records []consent.Record
+	fold := consent.FoldContext{Tenant: h.tenant.Number, Names: h.tenant.Names}
+	for _, events := range h.ids() {
+		kept := slices.DeleteFunc(slices.Clone(events), func(e consent.Event) bool {
+			blocksOrRevokes := e.CoversPurpose()
+			isIgnored := e.Kind == consent.Erased && e.OccurredAt <= erasedAt
+			return !blocksOrRevokes || isFromString(&e) || isIgnored
+		})
+		records = append(records, consent.FoldHistory(kept, fold))
+	}
+
+	if h.elsewhere == nil {
+		h.elsewhere = map[consent.Time][]consent.Record{}
+	}
+	h.elsewhere[erasedAt] = records
+	return records
+}
+
+// otherDay follows the source of a refusal whose time isn't on the day of its string, and precedes
+// that day. For example, some dialogs write the local day, which begins earlier in the east.
+const otherDay = " of "
+
+// dayAfter returns the start of the day after that of a refusal's string.
+func dayAfter(refusal *consent.Event) consent.Time {
+	_, text, _ := strings.Cut(refusal.Evidence.Source, otherDay)
+	if date, err := time.Parse(time.DateOnly, text); err == nil {
+		return consent.TimeOf(date) + dayLength
+	}
+	return startOfDay(refusal.OccurredAt) + dayLength
+}
+
+func startOfDay(t consent.Time) consent.Time { return t - t%dayLength }

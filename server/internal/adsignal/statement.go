@@ -1,0 +1,286 @@
+// Package adsignal turns the privacy signals of online advertising into events: TC strings, GPP
+// strings, and Global Privacy Control. It has the rules of RecordSignal, and does no I/O.
+//
+// [Read] returns the [Statement] in a request. The caller loads the person's events, and makes a
+// [History] of them. [Statement.Events] then returns the events to write.
+//
+// Pages send the same signals with every view, tabs stay open for days, and a TC string has a date
+// without a time. So the choice of events follows four rules:
+//
+//   - The last opt-out decides. A replayed opt-out gets a new time if any id has an event since
+//     that may override it, because that may be the same person under an id that only a check
+//     names.
+//   - A consent is recorded once for each string. A replay is never newer than the original.
+//   - A string of a later day may allow what a string refused or an erasure ended. Its event gets
+//     the earliest time at which that is possible. So every later opt-out overrides the event, even
+//     an opt-out that is reported late.
+//   - No string overrides Global Privacy Control or "do not sell".
+//
+// An event that equals a recorded event changes nothing, and isn't added to the history.
+//
+// The history lacks opt-outs that arrive later, and the opt-outs of ids that only a check names. So
+// the events also show consent.Decide that they come from a string.
+package adsignal
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/signals"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// dayLength is also the time after the date of a TC string within which the person answered.
+const dayLength = consent.Time(24 * time.Hour / time.Millisecond)
+
+// Statement is what a person said in one call of RecordSignal.
+type Statement struct {
+	answers []permissionAnswer // in the order of the policy
+	ignored wire.SignalSet
+	now     consent.Time
+	// occurredAt is the time that the caller sent, and not after now; 0 for none.
+	occurredAt consent.Time
+
+	tcString signals.Evidence // zero without a TC string that can be read
+	// stringTime is the earliest time at which the string may have been made.
+	stringTime consent.Time
+
+	objectionSource string // empty without an objection
+	hasWithheld     bool   // see withholdConsents
+}
+
+// permissionAnswer is what a statement says about one permission.
+type permissionAnswer struct {
+	permission *consent.Permission
+	inString   stringAnswer
+	objects    bool
+}
+
+// stringAnswer is the answer of a TC string to a permission.
+type stringAnswer uint8
+
+const (
+	answersNothing stringAnswer = iota
+	refuses
+	consents
+	acceptsInterest // the person was told of a legitimate interest, and didn't object
+)
+
+// Read returns what the signals of a request say about the permissions of a policy, which
+// may be nil.
+//
+// An invalid signal never keeps an opt-out in another signal from being recorded. So it is an error
+// only if there is nothing else to record.
+func Read(
+	r *consentv1.RecordSignalRequest, policy *consent.Policy, now consent.Time,
+) (*Statement, error) {
+	sent := cmp.Or(wire.SignalsOf(r.GetSignals()), new(wire.Signals))
+	policy = cmp.Or(policy, new(consent.Policy))
+
+	s := &Statement{now: now, answers: make([]permissionAnswer, len(policy.Permissions))}
+	for i := range s.answers {
+		s.answers[i].permission = &policy.Permissions[i]
+	}
+	if r.GetOccurredAt() != nil {
+		s.occurredAt = min(protoevent.Time(r.GetOccurredAt()), now)
+	}
+
+	hasString, stringProblem := s.readTCString(r, sent, policy)
+	hasOptOuts, optOutProblem := s.readOptOuts(sent, policy)
+
+	s.answers = slices.DeleteFunc(s.answers, func(a permissionAnswer) bool {
+		return a.inString == answersNothing && !a.objects
+	})
+
+	// Accepting a legitimate interest writes an event only if there is a refusal to revoke.
+	makesEvent := func(a permissionAnswer) bool {
+		return a.inString != acceptsInterest || a.objects
+	}
+	switch {
+	case slices.ContainsFunc(s.answers, makesEvent):
+		return s, nil
+	case s.hasWithheld:
+		return nil, optOutProblem
+	case hasString && stringProblem == nil:
+		return s, nil // the string is fine, and has neither a consent nor a refusal
+	case !hasString && hasOptOuts && optOutProblem == nil:
+		return s, nil // the other signals are fine, and have no opt-out
+	default:
+		return nil, cmp.Or(stringProblem, optOutProblem, errNoSignal(sent))
+	}
+}
+
+// Ignored returns the signals of the request that the statement has ignored.
+func (s *Statement) Ignored() wire.SignalSet { return s.ignored }
+
+// readTCString reads the answers of the request's TC string. It reports whether there is a string,
+// and why some or all of its answers can't be recorded.
+func (s *Statement) readTCString(
+	r *consentv1.RecordSignalRequest, sent *wire.Signals, policy *consent.Policy,
+) (isSent bool, problem error) {
+	field := wire.SignalTCString
+	if sent.TCString == "" {
+		field = wire.SignalGPP
+	}
+
+	evidence, err := signals.EvidenceOf(sent)
+	if errors.Is(err, signals.ErrNoTCString) {
+		return false, nil
+	}
+	if err != nil {
+		s.ignored |= field
+		return true, errProvesNothing(field, err.Error())
+	}
+
+	s.tcString = evidence
+	s.stringTime = consent.TimeOf(evidence.At)
+	// A string is in the future if the page's clock is ahead, or if it has the day of a zone in the
+	// east.
+	if s.stringTime > s.now {
+		s.stringTime = min(s.stringTime-dayLength, s.now)
+	}
+	wrongTime := s.checkTime(r)
+
+	decoded := signals.DecodeTC(sent)
+	isAnswered := false
+	for i := range s.answers {
+		answer, why := stringAnswerTo(&decoded, policy, s.answers[i].permission, s.now.Std())
+		if why != "" {
+			problem = errProvesNothing(field, why)
+		}
+
+		// A refusal is recorded even if the caller's time doesn't fit the string.
+		if answer == refuses || wrongTime == nil {
+			s.answers[i].inString = answer
+			isAnswered = isAnswered || answer == refuses || answer == consents
+		}
+	}
+
+	usesTCF := func(p consent.Permission) bool { return p.TCF != 0 }
+	if !slices.ContainsFunc(policy.Permissions, usesTCF) {
+		problem = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: "+
+			"add tcf with your vendor id, and tcf with the TCF purposes to each purpose")
+	} else {
+		problem = cmp.Or(wrongTime, problem)
+	}
+	if problem != nil && !isAnswered {
+		s.ignored |= field
+	}
+	return true, problem
+}
+
+// stringAnswerTo returns the answer of a TC string to a permission, or why the string proves none.
+func stringAnswerTo(
+	decoded *signals.Answers, policy *consent.Policy, p *consent.Permission, now time.Time,
+) (answer stringAnswer, problem string) {
+	if p.TCF == 0 && !p.NeedsDeviceConsent() {
+		return answersNothing, ""
+	}
+
+	switch signal := decoded.Answered(policy, p, now); {
+	case signal.Kind == consent.SignalRefused:
+		return refuses, ""
+	case signal.Kind == consent.SignalGiven:
+		return consents, ""
+	case signal.Kind == consent.SignalInvalid && p.TCF != 0:
+		return answersNothing, signal.Why
+	case p.HasBasis(consent.BasisLegitimateInterest) && decoded.AcceptsInterest(policy, p, now):
+		return acceptsInterest, ""
+	default:
+		return answersNothing, ""
+	}
+}
+
+// checkTime returns an error if the time of the answer doesn't fit the string's. A string may be
+// replayed at any later time, which must not renew the consent.
+func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
+	if r.GetOccurredAt() == nil {
+		return nil
+	}
+
+	switch at := protoevent.Time(r.GetOccurredAt()); {
+	case at > s.now+limits.ClockSkew:
+		return rpcerror.Invalid("occurred_at",
+			"%s is in the future: send the time of the person's answer", at)
+	case at < s.stringTime-limits.ClockSkew || at > s.stringTime+dayLength+limits.ClockSkew:
+		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s "+
+			"(UTC): send the time of the person's answer, or omit it",
+			at, s.tcString.At.Format(time.DateOnly))
+	default:
+		return nil
+	}
+}
+
+// readOptOuts reads Global Privacy Control and the sections for the US. It reports whether the
+// request has any of them, and why they can't be recorded.
+func (s *Statement) readOptOuts(
+	sent *wire.Signals, policy *consent.Policy,
+) (isSent bool, problem error) {
+	decoded := signals.Decode(sent)
+	hasSection, unreadable := decoded.USSection()
+
+	var fields wire.SignalSet
+	if sent.GPC {
+		fields |= wire.SignalGPC
+	}
+	if hasSection || unreadable != nil {
+		fields |= wire.SignalGPP
+	}
+	if fields == 0 {
+		return false, nil
+	}
+
+	honoursGPC := func(p consent.Permission) bool { return p.HonoursGPC }
+	if !slices.ContainsFunc(policy.Permissions, honoursGPC) {
+		s.ignored |= fields
+		return true, rpcerror.Invalid("signals", "no permission of the tenant's policy takes "+
+			"Global Privacy Control or \"do not sell\" for an objection: add gpc: objection to "+
+			"the purposes that advertise or make profiles")
+	}
+
+	s.objectionSource = decoded.ObjectionSource()
+	for i := range s.answers {
+		s.answers[i].objects = s.objectionSource != "" && s.answers[i].permission.HonoursGPC
+	}
+	if unreadable != nil {
+		s.ignored |= wire.SignalGPP
+		s.withholdConsents()
+		return true, errProvesNothing(wire.SignalGPP, unreadable.Error())
+	}
+	return true, nil
+}
+
+// withholdConsents drops the answers of the TC string that "do not sell" would override. A section
+// that can't be read may say just that, and a check with the same signals denies.
+func (s *Statement) withholdConsents() {
+	for i := range s.answers {
+		answer := &s.answers[i]
+		allows := answer.inString == consents || answer.inString == acceptsInterest
+		if allows && answer.permission.HonoursGPC {
+			answer.inString = answersNothing
+			s.hasWithheld = true
+		}
+	}
+}
+
+func errProvesNothing(field wire.SignalSet, cause string) error {
+	return rpcerror.Invalid("signals."+field.String(), "nothing was written, because %s",
+		strings.TrimPrefix(cause, "tcf: "))
+}
+
+func errNoSignal(sent *wire.Signals) error {
+	if sent.GPP != "" {
+		return rpcerror.Invalid("signals.gpp", "no section for the EU or the US applies: "+
+			"correct gpp_sid, or send the string with each check instead")
+	}
+	return rpcerror.Invalid("signals.tc_string", "no consent string and no objection: "+
+		"send the tc_string of the consent dialog, gpp or gpc")
+}

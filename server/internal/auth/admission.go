@@ -1,0 +1,225 @@
+package auth
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+const (
+	questionsPerUnit = 256 // so many questions of a batch weigh as much as one call
+	backupWeight     = 40  // a backup weighs as much as a batch of 10,000 questions
+)
+
+// admission limits the load of running calls. A call beyond the capacity is refused at once,
+// because a queue would only delay all calls. Large calls may use half of the capacity, so they are
+// shed before single checks.
+type admission struct {
+	capacity int64
+	running  atomic.Int64 // the total weight of the running calls
+}
+
+// Reservation is the capacity that a call holds. The zero value is none.
+type Reservation struct {
+	admission *admission
+	caller    *callerLoad // nil without authentication
+	weight    int64
+}
+
+// Release frees the capacity. It has to be called once.
+func (r Reservation) Release() {
+	if r.admission != nil {
+		r.admission.running.Add(-r.weight)
+	}
+	if r.caller != nil {
+		r.caller.running.Add(-r.weight)
+	}
+}
+
+// acquire admits a call, or returns rpcerror.ErrOverloaded or errCallerOverloaded.
+func (a *admission) acquire(caller *callerLoad) (Reservation, error) {
+	return a.reserve(caller, 1, a.capacity)
+}
+
+// acquireAlways admits a call even beyond the capacity. The call still leaves less for others.
+func (a *admission) acquireAlways() Reservation {
+	a.running.Add(1)
+	return Reservation{admission: a, weight: 1}
+}
+
+// acquireLarge admits a call with so many questions, within the half for large calls.
+func (a *admission) acquireLarge(caller *callerLoad, questions int) (Reservation, error) {
+	half := max(a.capacity/2, 1)
+	weight := min(1+int64(questions)/questionsPerUnit, half)
+	return a.reserve(caller, weight, half)
+}
+
+// acquireBackup admits a backup, within the whole capacity.
+func (a *admission) acquireBackup() (Reservation, error) {
+	half := max(a.capacity/2, 1)
+	return a.reserve(nil, min(backupWeight, half), a.capacity)
+}
+
+// reserve admits a call if its weight fits into the capacity. It also refuses a caller whose calls
+// hold more than is free. So a single caller can use half of the capacity, several callers get
+// equal shares, and a further caller always finds room.
+func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reservation, error) {
+	// The weight is added first, and taken back after a refusal. That needs no lock.
+	held := Reservation{admission: a, caller: caller, weight: weight}
+	heldByAll := a.running.Add(weight) - weight
+	var heldByCaller int64
+	if caller != nil {
+		heldByCaller = caller.running.Add(weight) - weight
+	}
+
+	free := capacity - heldByAll
+	switch {
+	case weight > free:
+		held.Release()
+		return Reservation{}, rpcerror.ErrOverloaded
+	case heldByCaller > free:
+		held.Release()
+		caller.refused.Inc()
+		return Reservation{}, errCallerOverloaded
+	default:
+		return held, nil
+	}
+}
+
+// errCallerOverloaded is returned for a caller above its concurrency limit or rate limit.
+var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller has too many "+
+	"calls in progress, or exceeds its max_checks_per_second: wait, then try again")
+
+// callerLoad is the load of one caller on this server. Callers have limits, and connections and
+// tenants don't: an application may open any number of connections, and many share a tenant. So
+// without authentication, there is only the limit of all calls.
+type callerLoad struct {
+	requests, refused prometheus.Counter
+
+	running   atomic.Int64 // the total weight of the caller's running calls
+	maxChecks atomic.Int64 // checks per second; 0 for no limit
+
+	// checkedFor is the time up to which the caller has used up its rate, in nanoseconds since
+	// 1970. Each check moves it forward.
+	checkedFor atomic.Int64
+}
+
+// callerLoads has the loads of all callers by name. They outlast changes of the callers file. A
+// lookup takes no lock, because each check needs a lookup.
+type callerLoads struct {
+	requests, refused *prometheus.CounterVec
+
+	byName sync.Map // of *callerLoad
+}
+
+func newCallerLoads() *callerLoads {
+	return &callerLoads{
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "consentd_caller_requests_total",
+			Help: "Total number of requests, by caller. Each check in a stream, batch or segment " +
+				"is a request, and so is each event and imported row.",
+		}, []string{"caller"}),
+		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "consentd_caller_overloads_total",
+			Help: "Total number of calls and checks refused because their caller would have " +
+				"crowded out others, by caller.",
+		}, []string{"caller"}),
+	}
+}
+
+// of returns the load of a caller, with its current rate limit. It returns nil for nil.
+func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
+	if caller == nil {
+		return nil
+	}
+
+	found, isKnown := l.byName.Load(caller.Name)
+	if !isKnown {
+		found, _ = l.byName.LoadOrStore(caller.Name, &callerLoad{
+			requests: l.requests.WithLabelValues(caller.Name),
+			refused:  l.refused.WithLabelValues(caller.Name),
+		})
+	}
+	load := found.(*callerLoad) //nolint:errcheck // the map has no others
+
+	// The callers file may have changed the rate. Checks at the former rate are forgotten then.
+	if load.maxChecks.Load() != caller.MaxChecksPerSecond {
+		load.maxChecks.Store(caller.MaxChecksPerSecond)
+		load.checkedFor.Store(0)
+	}
+	return load
+}
+
+// checksBurst is the time for which a caller may exceed its rate. A call with more checks is
+// answered as a whole, and the next calls have to wait for its share of the rate.
+const checksBurst = time.Second
+
+// delay counts checks, and returns 0 if they are within the caller's rate. Otherwise it counts none
+// and returns the time until they are.
+func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
+	rate := l.maxChecks.Load()
+	if rate == 0 {
+		return 0
+	}
+
+	cost := int64(float64(checks) / float64(rate) * float64(time.Second))
+	for {
+		usedUntil := l.checkedFor.Load()
+		if ahead := time.Duration(usedUntil - now.UnixNano()); ahead > checksBurst {
+			return ahead - checksBurst
+		}
+
+		// The cost is added from now at the earliest, so an idle caller saves nothing up.
+		if l.checkedFor.CompareAndSwap(usedUntil, max(usedUntil, now.UnixNano())+cost) {
+			return 0
+		}
+	}
+}
+
+// areAllBlocking reports whether a write has nothing but blocking events.
+func areAllBlocking(events []*consentv1.Event) bool {
+	return !slices.ContainsFunc(events, func(e *consentv1.Event) bool {
+		return !isBlocking(e.GetKind())
+	})
+}
+
+// isBlocking reports whether events of a kind are blocking events.
+func isBlocking(kind consentv1.EventKind) bool {
+	// A consent.EventKind is a byte, so a larger number would turn into another kind.
+	return kind > 0 && kind <= math.MaxUint8 && consent.EventKind(kind).IsDenial()
+}
+
+// requestsIn returns the number of requests in a message, and whether they are checks. Each
+// question, id, event and row is a request.
+func requestsIn(message any) (requests int, areChecks bool) {
+	switch message := message.(type) {
+	case *wire.Question:
+		return 1, true
+	case *wire.Questions:
+		return len(message.List), true
+	case *wire.BatchQuestions:
+		return len(message.List), true
+	case *consentv1.CompareRequest:
+		return len(message.GetDecisions()), true
+	case *wire.Chunk:
+		subjects := message.Other.GetSubjects()
+		return len(message.Lengths) + len(subjects.GetIds()) + len(subjects.GetLengths()), true
+	case *consentv1.WriteEventsRequest:
+		return len(message.GetEvents()), false
+	case *consentv1.ImportEventsRequest:
+		return len(message.GetRows().GetRows()), false
+	case *consentv1.WatchRequest:
+		return max(1, len(message.GetFills().GetRequests())), false
+	default:
+		return 1, false
+	}
+}

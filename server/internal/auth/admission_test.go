@@ -1,0 +1,102 @@
+package auth
+
+import (
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/callers"
+)
+
+// TestCallersShareCapacity: each of several busy callers gets an equal share, and another one finds
+// room.
+func TestCallersShareCapacity(t *testing.T) {
+	for busy, least := range map[int]int64{1: 500, 2: 333, 9: 100} {
+		loads, admitted := newCallerLoads(), admission{capacity: 1000}
+		for range 1000 {
+			for i := range busy {
+				by := loads.of(&callers.Caller{Name: strings.Repeat("x", i+1)})
+				_, _ = admitted.acquire(by) // until it is refused
+			}
+		}
+		for name, load := range loads.byName.Range {
+			if n := load.(*callerLoad).running.Load(); n < least || n > least+1 {
+				t.Errorf("of %d callers, %s holds %d of 1000", busy, name, n)
+			}
+		}
+		held, err := admitted.acquire(loads.of(&callers.Caller{Name: "shop"}))
+		if err != nil {
+			t.Errorf("beside %d callers, another one gets %v", busy, err)
+		}
+		held.Release()
+	}
+}
+
+// TestCallersAreCountedWithoutCopies counts the memory for the loads of many callers, which is that
+// for a few times the number. Each check looks its caller up without an allocation.
+func TestCallersAreCountedWithoutCopies(t *testing.T) {
+	bytesFor := func(n int) uint64 {
+		loads := newCallerLoads()
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for i := range n {
+			loads.of(&callers.Caller{Name: strconv.Itoa(i)})
+		}
+		runtime.ReadMemStats(&after)
+		return after.TotalAlloc - before.TotalAlloc
+	}
+	if few, many := bytesFor(500), bytesFor(5000); many > 20*few {
+		t.Errorf("%d bytes for 500 callers, %d for 5000", few, many)
+	}
+	loads, caller := newCallerLoads(), &callers.Caller{Name: "shop"}
+	if n := testing.AllocsPerRun(100, func() { loads.of(caller) }); n > 0 {
+		t.Errorf("%.0f allocations to look a caller up", n)
+	}
+}
+
+// TestCheckRate: a caller with a limit has single checks refused, and its jobs take longer.
+func TestCheckRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gate := newGate(Options{})
+		loads := gate.loads
+		limited := &callers.Caller{Name: "job", MaxChecksPerSecond: 100}
+		load, began := loads.of(limited), time.Now()
+		answered := 0
+		for time.Since(began) < 10*time.Second {
+			if load.delay(time.Now(), 1) == 0 {
+				answered++
+			}
+			time.Sleep(time.Millisecond)
+		}
+		if answered < 1000 || answered > 1101 {
+			t.Errorf("%d checks in ten seconds, want 100 a second", answered)
+		}
+		time.Sleep(time.Minute)
+		began = time.Now()
+		const segment = consentv1.PermissionService_CheckSegment_FullMethodName
+		job := Stream{call: gate.newCall(segment, limited), ctx: t.Context()}
+		for range 10 {
+			if err := job.countRequests(&wire.Chunk{Lengths: make([]uint32, 1000)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took := time.Since(began); took < 85*time.Second || took > 95*time.Second {
+			t.Errorf("a segment of 10,000 people took %s, want 89 s", took)
+		}
+		for load.delay(time.Now(), 100_000) == 0 { // until it may make none for long
+		}
+		limited.MaxChecksPerSecond = 200
+		if wait := loads.of(limited).delay(time.Now(), 1); wait > 0 {
+			t.Errorf("a raised limit applies only in %s", wait)
+		}
+		limited.MaxChecksPerSecond = 0
+		if wait := loads.of(limited).delay(time.Now(), 1); wait != 0 {
+			t.Errorf("without the limit, a check waits for %s", wait)
+		}
+	})
+}

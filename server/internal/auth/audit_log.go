@@ -1,0 +1,153 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+const (
+	readPeriod = time.Minute
+	// maxLoggedPeople is the number of people in a readPeriod whom the log names for a caller.
+	// Callers that read more work through lists.
+	maxLoggedPeople = 100
+)
+
+// AuditLog logs who changes the cluster or a policy, and who reads whose record. It is safe for
+// concurrent use.
+//
+// It names a person once in a caller's readPeriod, and only counts the reads beyond
+// maxLoggedPeople, because lists have millions. Trade-off: among many reads, a single read can't be
+// found. If the log accepts no more lines, the reads that need a line are refused. The log's level
+// has no effect on the lines about reads.
+type AuditLog struct {
+	log     *slog.Logger
+	mutex   sync.Mutex
+	callers map[string]*callerReads
+}
+
+// callerReads are the reads of a caller in a readPeriod.
+type callerReads struct {
+	logged  map[consent.Pseudonym]struct{}
+	further int         // the number of reads of people who aren't in the log
+	end     *time.Timer // ends the period
+	// ended is set if the period is over, but the log had no room for the number of further reads.
+	ended bool
+}
+
+// NewAuditLog returns an audit log that writes to a logger. Close it after use.
+func NewAuditLog(log *slog.Logger) *AuditLog {
+	return &AuditLog{log: log, callers: map[string]*callerReads{}}
+}
+
+// Operation logs a successful call with its caller, if it has changed the cluster or a policy. The
+// request is nil for a stream.
+func (l *AuditLog) Operation(ctx context.Context, method string, request any) {
+	if !methodAccess[method].logged {
+		return
+	}
+	if dryRun, ok := request.(interface{ GetValidateOnly() bool }); ok && dryRun.GetValidateOnly() {
+		return
+	}
+
+	attributes := []slog.Attr{
+		slog.String("method", method), slog.String("caller", consent.CallerOf(ctx)),
+	}
+	if member, ok := request.(interface{ GetId() string }); ok && member.GetId() != "" {
+		attributes = append(attributes, slog.String("replica", member.GetId()))
+	}
+	if tenant, hasTenant := tenantOf(request); hasTenant {
+		tenant = cmp.Or(tenant, convert.DefaultTenant)
+		attributes = append(attributes, slog.String("tenant", tenant))
+	}
+	l.log.LogAttrs(ctx, slog.LevelInfo, "administrative call", attributes...)
+}
+
+// Read logs a read, unless the log has it already. After an error, the record must not be read.
+func (l *AuditLog) Read(caller, tenant string, subject consent.Pseudonym) error {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+
+	reads, err := l.periodOf(caller)
+	if err != nil {
+		return err
+	}
+	if _, known := reads.logged[subject]; known {
+		return nil
+	}
+	if len(reads.logged) == maxLoggedPeople {
+		reads.further++
+		return nil
+	}
+
+	err = logs.Always(l.log, "read a person's record",
+		"caller", caller, "tenant", tenant, "pseudonym", subject.String())
+	if err != nil {
+		return rpcerror.ErrUnlogged
+	}
+	reads.logged[subject] = struct{}{}
+	return nil
+}
+
+// periodOf returns the reads of a caller's current period, and begins a period if there is none. It
+// fails while the end of the last period can't be logged. The mutex has to be held.
+func (l *AuditLog) periodOf(caller string) (*callerReads, error) {
+	if reads := l.callers[caller]; reads != nil {
+		if !reads.ended {
+			return reads, nil
+		}
+		if err := l.finish(caller); err != nil {
+			return nil, err
+		}
+	}
+
+	reads := &callerReads{logged: map[consent.Pseudonym]struct{}{}}
+	reads.end = time.AfterFunc(readPeriod, func() {
+		l.mutex.Lock()
+		defer l.mutex.Unlock()
+		_ = l.finish(caller) // after an error, finish sets the timer again
+	})
+	l.callers[caller] = reads
+	return reads, nil
+}
+
+// finish ends a caller's period, and logs how many reads the log lacks. If that fails, the period
+// ends later, and the caller can read nothing before. The mutex has to be held.
+func (l *AuditLog) finish(caller string) error {
+	reads := l.callers[caller]
+	if reads == nil {
+		return nil
+	}
+
+	if reads.further > 0 {
+		err := logs.Always(l.log, "read the records of further people",
+			"caller", caller, "reads", reads.further)
+		if err != nil {
+			reads.ended = true
+			reads.end.Reset(readPeriod)
+			return rpcerror.ErrUnlogged
+		}
+	}
+
+	reads.end.Stop()
+	delete(l.callers, caller)
+	return nil
+}
+
+// Close ends all periods.
+func (l *AuditLog) Close() {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	for caller, reads := range l.callers {
+		_ = l.finish(caller) // the process ends, so there is no later attempt
+		reads.end.Stop()
+	}
+	clear(l.callers)
+}

@@ -1,0 +1,168 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+// Requests are checked before their handler runs: for a tenant if Options.RequireTenant is set, and
+// for the tenants and events that their caller may send. So the checks also cover proxied calls,
+// and methods of later versions.
+
+// authorizeMessage refuses a message that the caller may not send, and a message without a required
+// tenant.
+func (c *Call) authorizeMessage(ctx context.Context, message any) error {
+	if c.gate.requireTenant && omitsTenant(message) {
+		return rpcerror.Invalid("tenant", "missing, and this server requires one: set --tenant, "+
+			"or client.WithTenant in Go")
+	}
+	if c.caller == nil {
+		return nil
+	}
+
+	if c.caller.Tenants != nil {
+		if err := checkTenantAccess(c.caller, message); err != nil {
+			c.gate.refuse(ctx, c.caller, methodAccess[c.method].roles, c.method, err)
+			return err
+		}
+	}
+
+	if needs, err := checkMessage(c.caller, message); err != nil {
+		c.gate.refuse(ctx, c.caller, needs, c.method, err)
+		return err
+	}
+	return nil
+}
+
+// omitsTenant reports whether a message is about a tenant, but leaves out its name.
+func omitsTenant(message any) bool {
+	// A change stream names a list of tenants. An empty list omits no name: it means all tenants.
+	if watch, ok := message.(*consentv1.WatchRequest); ok {
+		return slices.Contains(watch.GetStart().GetTenants(), "")
+	}
+
+	tenant, hasTenant := tenantOf(message)
+	return hasTenant && tenant == ""
+}
+
+// checkMessage refuses a message that would write more than the caller's roles allow. With an
+// error, it returns the roles of which one would be enough.
+func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err error) {
+	switch message := message.(type) {
+	case *consentv1.WriteEventsRequest:
+		// The comparison has answers, which not every writer may see. It is left out instead of
+		// refused, because nothing optional may prevent a write.
+		message.Compare = message.GetCompare() && caller.Roles&(callers.Check|callers.Read) != 0
+		return checkEvents(caller, message.GetEvents())
+	case *consentv1.ImportEventsRequest:
+		for _, row := range message.GetRows().GetRows() {
+			if needs, err := checkEvents(caller, row.GetEvents()); err != nil {
+				return needs, err
+			}
+		}
+	case *consentv1.PutPolicyRequest:
+		if !message.GetValidateOnly() && caller.Roles&callers.Policy == 0 {
+			refusal := missingRoleError(caller, "storing a policy", callers.Policy)
+			return callers.Policy, rpcerror.Public(refusal)
+		}
+	}
+	return 0, nil
+}
+
+// checkEvents refuses events that the caller's roles don't cover. With an error, it returns the
+// roles of which one would be enough.
+func checkEvents(
+	caller *callers.Caller, events []*consentv1.Event,
+) (needs callers.Roles, err error) {
+	for _, event := range events {
+		needs = rolesToWrite(event.GetKind())
+		if caller.Roles&needs == 0 {
+			return needs, rpcerror.Public(missingRoleError(caller, "an event of this kind", needs))
+		}
+	}
+	return 0, nil
+}
+
+// rolesToWrite returns the roles that may each write a kind of event.
+func rolesToWrite(kind consentv1.EventKind) callers.Roles {
+	switch {
+	case kind == consentv1.EventKind_EVENT_KIND_ERASED:
+		return callers.Erase
+	case isBlocking(kind):
+		// The kind alone decides. An invalid consent blocks too, but still needs the role record:
+		// nobody should have to tell it from a valid consent.
+		return callers.Record | callers.Refuse
+	default:
+		return callers.Record
+	}
+}
+
+// checkTenantAccess refuses a message about a tenant that the caller may not name. The caller is
+// limited to some tenants.
+func checkTenantAccess(caller *callers.Caller, message any) error {
+	if watch, ok := message.(*consentv1.WatchRequest); ok {
+		return checkWatchedTenants(caller, watch.GetStart())
+	}
+
+	tenant, hasTenant := tenantOf(message)
+	if !hasTenant {
+		return nil
+	}
+	return checkMayName(caller, tenant)
+}
+
+// checkWatchedTenants is checkTenantAccess for a change stream. Only its first message has a start.
+func checkWatchedTenants(caller *callers.Caller, start *consentv1.WatchStart) error {
+	followsAll := start != nil && len(start.GetTenants()) == 0
+	if followsAll {
+		return rpcerror.Public(fmt.Errorf("%w: caller %s has access only to the tenants %q: "+
+			"request only these, for a sidecar with --tenants",
+			errPermission, caller.Name, caller.Tenants))
+	}
+
+	for _, tenant := range start.GetTenants() {
+		if err := checkMayName(caller, tenant); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkMayName refuses a tenant that isn't among the caller's. "" is the default tenant.
+func checkMayName(caller *callers.Caller, tenant string) error {
+	tenant = cmp.Or(tenant, convert.DefaultTenant)
+	if caller.MayName(tenant) {
+		return nil
+	}
+	return rpcerror.Public(fmt.Errorf("%w: caller %s has access only to the tenants %q, not to %q",
+		errPermission, caller.Name, caller.Tenants, tenant))
+}
+
+// tenantOf returns the tenant in a message, and whether the message is about a tenant. The first
+// message of a stream names the tenant for all later messages.
+func tenantOf(message any) (tenant string, hasTenant bool) {
+	switch m := message.(type) {
+	case *wire.Question:
+		return m.Tenant, true
+	case *wire.BatchQuestions:
+		return m.Tenant, true
+	case *wire.Chunk:
+		return tenantOf(m.Other)
+	case *consentv1.CheckSegmentRequest:
+		return m.GetSegment().GetTenant(), m.GetSegment() != nil
+	case *consentv1.ImportEventsRequest:
+		return m.GetImport().GetTenant(), m.GetImport() != nil
+	case interface{ GetTenant() string }:
+		return m.GetTenant(), true
+	default:
+		return "", false
+	}
+}

@@ -1,0 +1,219 @@
+package changefeed
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/fanout"
+)
+
+// resetPartBytes is the size of the policies from which a reset continues in another message.
+const resetPartBytes = 256 << 10
+
+// errRestoredMeanwhile ends a change stream because the state it describes was replaced.
+var errRestoredMeanwhile = fmt.Errorf("a backup was restored meanwhile: %w", consent.ErrNotReady)
+
+// newestState returns the newest position and all tenants.
+func (r *reader) newestState() (consent.Changes, error) {
+	newest, err := r.service.log.Changes(consent.Revision{}, 0, nil)
+	if err != nil {
+		return newest, err
+	}
+
+	// A replica has no epoch until it has the state of a cluster.
+	if newest.To.Epoch == 0 {
+		return newest, consent.ErrNotReady
+	}
+	return newest, nil
+}
+
+// reset makes the near cache start again from the newest state.
+func (r *reader) reset(reason consentv1.WatchResetReason) error {
+	newest, err := r.newestState()
+	if err != nil {
+		return err
+	}
+
+	label := strings.ToLower(strings.TrimPrefix(reason.String(), "WATCH_RESET_REASON_"))
+	r.service.metrics.resets.WithLabelValues(label).Inc()
+
+	clear(r.tenantNumbers)
+	r.position = newest.To
+	return r.sendReset(reason, r.filterTenants(&newest))
+}
+
+// sendReset sends a reset with the policies of some tenants, in parts if they are large.
+func (r *reader) sendReset(
+	reason consentv1.WatchResetReason, tenants []*consent.Tenant,
+) error {
+	var part []*consentv1.WatchTenant
+	partBytes := 0
+	sendPart := func(more bool) error {
+		return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Reset_{
+			Reset_: &consentv1.WatchReset{
+				Epoch: r.position.Epoch, Position: r.position.Index, Reason: reason,
+				Tenants: part, More: more,
+			},
+		}})
+	}
+
+	for _, tenant := range tenants {
+		if partBytes >= resetPartBytes {
+			if err := sendPart(true); err != nil {
+				return err
+			}
+			part = nil
+			partBytes = 0
+		}
+
+		message, err := r.tenantMessage(tenant)
+		if err != nil {
+			return err
+		}
+		part = append(part, message)
+		partBytes += len(message.GetPolicyDocument())
+	}
+	return sendPart(false)
+}
+
+// filterTenants returns the tenants that the near cache follows, and stores their numbers.
+func (r *reader) filterTenants(changes *consent.Changes) []*consent.Tenant {
+	r.numbersAt = changes.To.Index
+	if r.tenants == nil {
+		return changes.Tenants
+	}
+
+	wanted := slices.DeleteFunc(changes.Tenants, func(t *consent.Tenant) bool {
+		return !r.tenants[t.Name]
+	})
+	for _, t := range wanted {
+		r.tenantNumbers[t.Number] = true
+	}
+	return wanted
+}
+
+// sendChanges sends a batch of changes, even an empty one: the near cache needs the position.
+func (r *reader) sendChanges(changes *consent.Changes) error {
+	// The near cache may come from a replica that was ahead of this one. It may then follow tenants
+	// that didn't exist here when the stream began, so their numbers are looked up now.
+	if r.numbersAt < r.position.Index {
+		newest, err := r.newestState()
+		if err != nil {
+			return err
+		}
+		if newest.To.Epoch != changes.To.Epoch {
+			// A backup was restored just now, and tenants have other numbers.
+			return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH)
+		}
+		r.filterTenants(&newest)
+	}
+
+	message := &consentv1.WatchChanges{Position: changes.To.Index}
+	for _, t := range r.filterTenants(changes) {
+		tenant, err := r.tenantMessage(t)
+		if err != nil {
+			return err
+		}
+		message.Tenants = append(message.Tenants, tenant)
+	}
+	message.Buckets = r.packSubjects(changes.Subjects)
+
+	r.position = changes.To
+	return r.send(&consentv1.WatchResponse{
+		Message: &consentv1.WatchResponse_Changes{Changes: message},
+	})
+}
+
+// packSubjects returns the buckets of the changed subjects that the near cache follows, in the
+// encoding of WatchChanges. Other streams may share the result.
+func (r *reader) packSubjects(subjects []consent.ChangedSubject) []byte {
+	r.bucketBuf = r.bucketBuf[:0]
+	for _, subject := range subjects {
+		if r.tenants == nil || r.tenantNumbers[subject.Tenant] {
+			r.bucketBuf = append(r.bucketBuf, subject.Bucket)
+		}
+	}
+
+	packed := r.service.packer.Pack(r.bucketBuf)
+	r.service.metrics.changes.Add(float64(packed.Count))
+
+	// The memory is reused, unless a huge entry has enlarged it.
+	if cap(r.bucketBuf) > fanout.MaxBatch {
+		r.bucketBuf = nil
+	}
+	return packed.Bytes
+}
+
+// tenantMessage returns the data of a tenant that decisions need. Without a policy in the message,
+// the near cache answers nothing for the tenant.
+func (r *reader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, error) {
+	message := &consentv1.WatchTenant{Name: tenant.Name, Number: tenant.Number}
+	if tenant.Policy == nil {
+		return message, nil
+	}
+	policy, err := r.policyAtPosition(tenant)
+	if err != nil {
+		return nil, err
+	}
+
+	// An older near cache gets the policy by the rules that it knows, if that is possible.
+	readable := consent.DowngradedPolicy{Document: policy.Document}
+	if policy.Rules > r.rules {
+		readable = tenant.Policy.Downgrade(policy.Document, r.rules)
+	}
+	if len(readable.Document) == 0 {
+		return message, nil
+	}
+	message.PolicyVersion = policy.Version
+	message.PolicyDocument = readable.Document
+	message.PolicyRules = uint32(min(policy.Rules, r.rules))
+
+	for i := range tenant.Policy.Permissions {
+		permission := &tenant.Policy.Permissions[i]
+
+		// If the downgraded policy has to deny a permission, the near cache must find no consent to
+		// it. So it gets the number of the purpose, under which no consent is recorded.
+		id := permission.ID
+		if readable.Denies(permission.Name) {
+			id = permission.PurposeID
+		}
+		message.Permissions = append(message.Permissions, &consentv1.WatchPermission{
+			Name:      permission.Name,
+			Id:        uint32(id),
+			PurposeId: uint32(permission.PurposeID),
+			ChannelId: uint32(permission.ChannelID),
+		})
+	}
+
+	for channel, names := range tenant.Policy.SameAddress() {
+		same := &consentv1.WatchSameAddress{ChannelId: uint32(channel)}
+		for _, name := range names {
+			same.Ids = append(same.Ids, uint32(name.ID))
+			same.PurposeIds = append(same.PurposeIds, uint32(name.PurposeID))
+		}
+		message.SameAddress = append(message.SameAddress, same)
+	}
+	return message, nil
+}
+
+// policyAtPosition returns the version of the policy that a tenant has at the stream's position,
+// never a newer version.
+func (r *reader) policyAtPosition(tenant *consent.Tenant) (consent.PolicyVersion, error) {
+	policy, err := r.service.policies.Policy(r.ctx, tenant.Name, tenant.Policy.Version)
+	switch {
+	case errors.Is(err, consent.ErrUnknownTenant), errors.Is(err, consent.ErrUnknownVersion):
+		// A version exists as long as its epoch.
+		return policy, errRestoredMeanwhile
+	case err != nil:
+		return policy, err
+	case policy.Revision.Epoch != r.position.Epoch:
+		// In another epoch, the same number may belong to another document.
+		return policy, errRestoredMeanwhile
+	default:
+		return policy, nil
+	}
+}

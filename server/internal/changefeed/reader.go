@@ -1,0 +1,381 @@
+package changefeed
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/protoevent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/fanout"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+const (
+	maxPings       = 16   // unanswered pings on a stream
+	maxFilledWords = 4096 // size of the largest record that a change stream returns: 32 KiB
+
+	// sendTimeoutBounds is the timeout for sending a message, in staleness bounds. After one bound
+	// without a message, a near cache already answers STALE.
+	sendTimeoutBounds = 2
+)
+
+// reader is the server's side of one near cache's change stream.
+//
+// When a pong arrives, the near cache has to be at least as new as the pong claims. So the proof of
+// freshness and the head are loaded first (State.View, in that order). Then all changes up to that
+// head are sent, and then the pong. The age in a pong ends when the ping arrived, which was after
+// the near cache noted its time.
+type reader struct {
+	service *Service
+	stream  watchStream
+	ctx     context.Context
+	tenants map[string]bool // the tenants that the near cache follows; nil for all
+	rules   consent.Rules   // the newest rules that the near cache knows
+
+	// mu is held while a goroutine sends. It protects the fields of this paragraph.
+	mu            sync.Mutex
+	position      consent.Revision         // the near cache has all changes up to here
+	tenantNumbers map[uint32]bool          // the numbers of the followed tenants that exist
+	numbersAt     uint64                   // the index up to which tenantNumbers is complete
+	caughtUp      bool                     // the near cache has reached the newest state once
+	sequence      uint64                   // the number of the last message
+	subjectBuf    []consent.ChangedSubject // reused memory
+	bucketBuf     []uint32                 // reused memory
+
+	// follower decides when changes are sent. Only sendLoop uses it.
+	follower *fanout.Follower
+
+	pings      chan ping // has room for all unanswered pings, so sending never blocks
+	unanswered atomic.Int64
+
+	sendTimer    *time.Timer
+	sendTimedOut chan struct{} // receives an element when a message couldn't be sent in time
+}
+
+// ping is a received ping, with the view that the pong is based on.
+type ping struct {
+	id         uint64
+	receivedAt time.Time
+	view       *consent.View // nil until it is loaded
+	err        error         // from loading the view
+}
+
+// follows reports whether the near cache follows a tenant.
+func (r *reader) follows(tenant string) bool { return r.tenants == nil || r.tenants[tenant] }
+
+// receiveLoop receives pings and requests for records until the near cache disconnects.
+func (r *reader) receiveLoop() error {
+	for {
+		message, err := r.stream.Recv()
+		if err != nil {
+			return err
+		}
+
+		switch {
+		case message.GetFills() != nil:
+			err = r.sendRecords(message.GetFills())
+		case message.GetPing() != nil:
+			err = r.queuePing(message.GetPing())
+		default:
+			err = rpcerror.Invalid("ping",
+				"missing: every message after the first must be a ping or fills")
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// queuePing passes a ping to sendLoop.
+func (r *reader) queuePing(request *consentv1.WatchPing) error {
+	if r.unanswered.Add(1) > maxPings {
+		return rpcerror.Invalid("ping", "more than %d pings without an answer: wait for the pongs",
+			maxPings)
+	}
+
+	p := ping{id: request.GetId(), receivedAt: r.service.now()}
+	if !request.GetFull() {
+		r.pings <- p
+		return nil
+	}
+
+	// A full ping needs a proof of freshness that begins after its arrival. Other messages must not
+	// wait for that proof.
+	r.service.tasks.Go(func() {
+		p.err = r.service.tasks.Try(r.ctx, func() error {
+			view, err := r.service.state.View(r.ctx, consent.Consistency{Full: true})
+			p.view = &view
+			return err
+		})
+		r.pings <- p
+	})
+	return nil
+}
+
+// sendLoop brings the near cache to the current position, and then sends changes and pongs.
+func (r *reader) sendLoop() error {
+	r.follower = r.service.followers.Join()
+	defer r.follower.Leave()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if err := r.catchUp(); err != nil {
+		return err
+	}
+
+	for {
+		p, isPing, err := r.waitForWork()
+		if err != nil {
+			return err
+		}
+
+		if isPing {
+			err = r.sendPong(p)
+		} else {
+			err = r.sendNext()
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// catchUp brings the near cache to the current position, and tells it so.
+func (r *reader) catchUp() error {
+	newest, err := r.newestState()
+	if err != nil {
+		return err
+	}
+
+	// A near cache with a position of another epoch gets its reset from sendUpTo.
+	switch r.position.Epoch {
+	case 0:
+		// The near cache has no position yet.
+		if err := r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_START); err != nil {
+			return err
+		}
+	case newest.To.Epoch:
+		// The near cache continues. Its changes are filtered by the numbers of its tenants.
+		r.filterTenants(&newest)
+	}
+	if err := r.sendUpTo(newest.To); err != nil {
+		return err
+	}
+
+	r.caughtUp = true
+	caughtUp := &consentv1.WatchCaughtUp{AcceptsFills: true}
+	return r.send(&consentv1.WatchResponse{
+		Message: &consentv1.WatchResponse_CaughtUp{CaughtUp: caughtUp},
+	})
+}
+
+// waitForWork waits until changes are due or a ping arrives, and returns an error if the stream
+// ends first. It releases the lock meanwhile, so that sendRecords can send.
+func (r *reader) waitForWork() (p ping, isPing bool, err error) {
+	due, cancel := r.follower.Beyond(r.position.Index)
+	r.mu.Unlock()
+
+	select {
+	case <-due:
+	case <-r.follower.Flush():
+	case p = <-r.pings:
+		isPing = true
+	case <-r.ctx.Done():
+		err = r.ctx.Err()
+	}
+
+	cancel()
+	r.mu.Lock()
+	return p, isPing, err
+}
+
+// sendUpTo sends the changes up to a revision that the local state has reached.
+func (r *reader) sendUpTo(to consent.Revision) error {
+	// If the epochs differ, a restore has ended one of them, and any newer state will do.
+	if r.position.Epoch != to.Epoch {
+		if err := r.sendNext(); err != nil {
+			return err
+		}
+	}
+
+	for r.position.Epoch == to.Epoch && r.position.Index < to.Index {
+		if err := r.sendNext(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendNext sends the next batch of changes, if there are any.
+func (r *reader) sendNext() error {
+	changes, err := r.service.log.Changes(r.position, fanout.MaxBatch, r.subjectBuf)
+	switch {
+	case errors.Is(err, consent.ErrEpoch):
+		// A backup was restored.
+		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH)
+	case errors.Is(err, consent.ErrOverrun) && r.caughtUp:
+		// The near cache was up to date, and has fallen behind the change log since.
+		return apierrors.ErrSlowReader
+	case errors.Is(err, consent.ErrPositionGone):
+		// The near cache has come with a position before the start of the change log.
+		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE)
+	case err != nil:
+		return err
+	case changes.To == r.position:
+		return nil
+	}
+
+	// The memory is reused, unless a huge entry has enlarged it.
+	r.subjectBuf = changes.Subjects
+	if cap(r.subjectBuf) > fanout.MaxBatch {
+		r.subjectBuf = nil
+	}
+	return r.sendChanges(&changes)
+}
+
+// sendPong sends a pong after all changes that it covers.
+func (r *reader) sendPong(p ping) error {
+	// Only a full ping comes with its view. The other pings are periodic.
+	if p.view == nil {
+		r.follower.NotePing(p.receivedAt)
+
+		view, err := r.service.state.View(r.ctx, consent.Consistency{})
+		p.view = &view
+		p.err = err
+	}
+
+	// Without a view, the pong has no age, and proves nothing.
+	pong := &consentv1.WatchPong{Id: p.id, Bound: durationpb.New(r.service.log.ClusterBound())}
+	if p.err == nil && p.view.Head != nil {
+		if err := r.sendProvenChanges(p.view); err != nil {
+			return err
+		}
+		r.setProof(pong, p.view, p.receivedAt)
+	}
+
+	pong.Position = r.position.Index
+	r.unanswered.Add(-1)
+	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Pong{Pong: pong}})
+}
+
+// sendProvenChanges sends the changes that a view's proof of freshness covers. They have to arrive
+// before the pong. Otherwise the near cache would take its state for fresh, although it lacks
+// Anna's opt-out.
+func (r *reader) sendProvenChanges(view *consent.View) error {
+	return r.sendUpTo(view.Revision)
+}
+
+// setProof adds the bounds, the age and the cluster's time of a view to a pong.
+func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedAt time.Time) {
+	// The bound may change, so the pong has the bound of the state that it proves.
+	if view.MaxStaleness > 0 {
+		pong.Bound = durationpb.New(view.MaxStaleness)
+	}
+	if view.EverywhereWithin > view.MaxStaleness {
+		pong.EverywhereWithin = durationpb.New(view.EverywhereWithin)
+	}
+
+	// A proof that began after the ping has a negative age, but makes the pong no fresher.
+	age, _ := view.Age(pingedAt)
+	r.setAge(pong, view, max(age, 0))
+
+	times := view.Interval(r.service.now())
+	pong.EarliestTime = protoevent.Timestamp(times.Earliest)
+	pong.LatestTime = protoevent.Timestamp(times.Latest)
+}
+
+// setAge sets the age of the view that a pong proves.
+func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
+	// After a loss of writes, the age is in a field that only near caches read that know of such
+	// losses. For older near caches, the pong proves nothing.
+	if loss := views.LostWrites(r.service.state); loss != nil {
+		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
+		return
+	}
+
+	// The same holds during a migration.
+	if cause := views.Migrating(r.service.state); cause != nil {
+		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
+		return
+	}
+
+	// A view without a bound was proven before the loss or the migration ended.
+	if view.Bound > 0 {
+		pong.Age = durationpb.New(age)
+	}
+}
+
+// sendRecords answers a request for records, after all changes up to their positions.
+func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
+	if n := len(fills.GetRequests()); n > limits.MaxFills {
+		return rpcerror.Invalid("fills",
+			"%d records requested: request at most %d", n, limits.MaxFills)
+	}
+	view, err := r.service.state.View(r.ctx, consent.Consistency{})
+	if err != nil {
+		return err
+	}
+
+	response := &consentv1.WatchFilled{Id: fills.GetId()}
+	for _, request := range fills.GetRequests() {
+		response.Responses = append(response.Responses, r.fillAtOnce(request, view.Revision))
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.sendUpTo(view.Revision); err != nil {
+		return err
+	}
+
+	// A write may have arrived after the view was loaded. A record from after that write would be
+	// useless to the near cache until the next round of changes.
+	isAhead := func(f *consentv1.FillResponse) bool { return f.GetPosition() > r.position.Index }
+	if slices.ContainsFunc(response.GetResponses(), isAhead) {
+		if err := r.sendNext(); err != nil {
+			return err
+		}
+	}
+	return r.send(&consentv1.WatchResponse{
+		Message: &consentv1.WatchResponse_Filled{Filled: response},
+	})
+}
+
+// fillAtOnce returns a record for the change stream. It returns an empty response if the near cache
+// has to call Fill instead. Pongs must not wait for a large record, or for a position that this
+// replica hasn't reached.
+func (r *reader) fillAtOnce(
+	request *consentv1.FillRequest, reached consent.Revision,
+) *consentv1.FillResponse {
+	hasPosition := reached.Epoch == request.GetEpoch() && reached.Index >= request.GetPosition()
+
+	// The caller's access was checked only for the tenants that the stream follows.
+	if !hasPosition || !r.follows(request.GetTenant()) {
+		return new(consentv1.FillResponse)
+	}
+
+	filled, err := r.service.Fill(r.ctx, request)
+	if err != nil || len(filled.GetRecord()) > maxFilledWords {
+		return new(consentv1.FillResponse)
+	}
+	return filled
+}
+
+// send sends the next message. If that takes too long, the stream ends.
+func (r *reader) send(m *consentv1.WatchResponse) error {
+	r.sequence++
+	m.Sequence = r.sequence
+
+	r.sendTimer.Reset(sendTimeoutBounds * r.service.log.ClusterBound())
+	defer r.sendTimer.Stop()
+	return r.stream.Send(m)
+}

@@ -1,0 +1,213 @@
+package decoding
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/consentd/consentd/internal/pacer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/listlimit"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	_ "google.golang.org/grpc/encoding/gzip" // decompresses up to limits.MaxMessageBytes
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/stats"
+)
+
+// Only the codec sees a gRPC request before it is built. But the codec doesn't know the method, and
+// the library answers each of its errors with INTERNAL at once. So the server decodes into a
+// receiver, which tells the codec the method, and takes its refusal back to the call.
+
+// receiver decodes the requests of one call, one at a time.
+type receiver struct {
+	limiter *Limiter
+	method  string
+	ctx     context.Context // the call's context
+	decode  func(any) error // the library's function, which calls limitingCodec.Unmarshal
+
+	into    any   // the message that is being decoded
+	refusal error // why the codec has refused the message, or nil
+	failure error // why the library couldn't read or decode the message, or nil
+
+	job decodingJob // paces the current request; it is kept here to save an allocation
+}
+
+// receive decodes the next request, unless it is too large.
+func (r *receiver) receive(into any) error {
+	r.into = into
+	r.refusal = nil
+	r.failure = r.decode(r)
+	r.into = nil
+
+	if r.failure != nil {
+		return r.failure
+	}
+	return r.refusal
+}
+
+// check returns the refusal of an encoded request, or nil. It may overwrite parts of the request.
+func (r *receiver) check(request []byte) error {
+	err := r.limiter.check(r.method, request, (*listlimit.Schema).CountBinary)
+	if err == nil || r.method != consentv1.PermissionService_StreamCheck_FullMethodName {
+		return err
+	}
+
+	// A check that is too large must not end a stream that many callers share.
+	blankLargeChecks(request)
+	return r.limiter.check(r.method, request, (*listlimit.Schema).CountBinary)
+}
+
+// Codec returns the codec for the gRPC server.
+func (l *Limiter) Codec() encoding.CodecV2 {
+	return limitingCodec{wire.NewCodec(), l.options.Pacer}
+}
+
+// limitingCodec is the codec of package wire, extended by receivers.
+type limitingCodec struct {
+	wire.Codec
+	pacer *pacer.Pacer
+}
+
+// Unmarshal decodes a message, or stores the reason for refusing it in its receiver.
+func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	r, ok := v.(*receiver)
+	if !ok {
+		return c.Codec.Unmarshal(data, v)
+	}
+	if mayBeJob(r.method, data.Len()) {
+		return c.unmarshalPaced(data, r)
+	}
+	if data.Len() <= maxUncountedBytes {
+		return c.Codec.Unmarshal(data, r.into)
+	}
+
+	// The copy isn't pooled, because the library's pool has no buffers between 32 KiB and 1 MiB.
+	whole := data.Materialize()
+	r.refusal = r.check(whole)
+	if r.refusal != nil {
+		return nil //nolint:nilerr // receive returns it
+	}
+	return c.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(whole)}, r.into)
+}
+
+// unmarshalPaced is Unmarshal for a request with lower priority than checks.
+func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
+	r.job = newDecodingJob(r.ctx, c.pacer, r.method)
+	job := &r.job
+	defer job.loop.End()
+
+	whole := make([]byte, 0, data.Len())
+	for _, piece := range data {
+		whole = append(whole, piece.ReadOnlyData()...)
+		job.loop.Pace()
+	}
+
+	r.refusal = r.check(whole)
+	if r.refusal != nil {
+		return nil // receive returns the refusal
+	}
+	return wire.UnmarshalPaced(whole, r.into, job)
+}
+
+// LimitMethods returns a service whose unary methods refuse requests that are too large.
+func (l *Limiter) LimitMethods(service *grpc.ServiceDesc) *grpc.ServiceDesc {
+	limited := *service
+	limited.Methods = slices.Clone(service.Methods)
+	for i, m := range service.Methods {
+		method := "/" + service.ServiceName + "/" + m.MethodName
+		limited.Methods[i].Handler = l.limitUnary(method, m.Handler)
+	}
+	return &limited
+}
+
+// limitUnary returns a handler that decodes its request through a receiver. It counts a check that
+// can't be decoded.
+func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
+	// A receiver and its bound method are pooled, because each would be an allocation of a check.
+	type pooled struct {
+		receiver
+		bound func(any) error
+	}
+	pool := sync.Pool{New: func() any {
+		p := &pooled{receiver: receiver{limiter: l, method: method}}
+		p.bound = p.receive
+		return p
+	}}
+
+	return func(
+		service any, ctx context.Context, decode func(any) error,
+		intercept grpc.UnaryServerInterceptor,
+	) (any, error) {
+		p := pool.Get().(*pooled) //nolint:errcheck // from New
+		p.ctx, p.decode = ctx, decode
+
+		response, err := handler(service, ctx, p.bound, intercept)
+		if p.failure != nil {
+			l.options.Checks.Rejected(ctx, method, p.failure)
+		}
+
+		p.ctx, p.decode, p.failure = nil, nil, nil
+		pool.Put(p)
+		return response, InterceptRefusal(ctx, method, err, intercept)
+	}
+}
+
+// InterceptRefusal passes a refused request through the interceptor, which authenticates its
+// caller, counts the call, and makes the status. It returns other errors unchanged.
+func InterceptRefusal(
+	ctx context.Context, method string, err error, intercept grpc.UnaryServerInterceptor,
+) error {
+	refusal, isRefused := errors.AsType[*refusedRequestError](err)
+	if !isRefused {
+		return err
+	}
+
+	refuse := func(context.Context, any) (any, error) { return nil, refusal.error }
+	_, err = intercept(ctx, nil, &grpc.UnaryServerInfo{FullMethod: method}, refuse)
+	return err
+}
+
+// LimitStreams returns an interceptor whose streams refuse requests that are too large.
+func (l *Limiter) LimitStreams(
+	intercept grpc.StreamServerInterceptor,
+) grpc.StreamServerInterceptor {
+	return func(
+		service any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
+		handler grpc.StreamHandler,
+	) error {
+		limited := &limitedStream{
+			ServerStream: stream,
+			receiver: receiver{
+				limiter: l, method: info.FullMethod, ctx: stream.Context(), decode: stream.RecvMsg,
+			},
+		}
+		return intercept(service, limited, info, handler)
+	}
+}
+
+// limitedStream is a stream that decodes its requests through a receiver.
+type limitedStream struct {
+	grpc.ServerStream
+	receiver receiver
+}
+
+// RecvMsg decodes the next request, unless it is too large.
+func (s *limitedStream) RecvMsg(into any) error { return s.receiver.receive(into) }
+
+// StatsHandler returns a handler that shows h the received messages, instead of their receivers.
+func StatsHandler(h stats.Handler) stats.Handler { return payloadStats{h} }
+
+type payloadStats struct{ stats.Handler }
+
+// HandleRPC passes an event of a call on.
+func (h payloadStats) HandleRPC(ctx context.Context, event stats.RPCStats) {
+	if received, ok := event.(*stats.InPayload); ok {
+		if r, ok := received.Payload.(*receiver); ok {
+			received.Payload = r.into
+		}
+	}
+	h.Handler.HandleRPC(ctx, event)
+}

@@ -1,0 +1,180 @@
+package ops
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/internal/logs"
+)
+
+// defaultChange is how long a change of the settings lasts, unless the request names a duration.
+const defaultChange = time.Hour
+
+// liveSettings are the settings that operators change without a restart, as during an incident.
+// They revert to their initial values by themselves, because nobody remembers to restore them.
+type liveSettings struct {
+	log              *slog.Logger
+	level            *slog.LevelVar
+	initialLevel     slog.Level
+	initialProfiling bool
+
+	mu        sync.Mutex
+	profiling bool
+	resets    map[string]*time.Timer // by the names of the changed settings
+}
+
+func newLiveSettings(log *slog.Logger, level *slog.LevelVar, profiling bool) *liveSettings {
+	return &liveSettings{
+		log:              log,
+		level:            level,
+		initialLevel:     level.Level(),
+		initialProfiling: profiling,
+		profiling:        profiling,
+		resets:           map[string]*time.Timer{},
+	}
+}
+
+// The names of the settings in a request.
+const (
+	levelSetting     = "log-level"
+	profilingSetting = "pprof"
+)
+
+// ServeHTTP answers with the settings. A PUT changes them first.
+func (s *liveSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodPut {
+		if err := s.change(r); err != nil {
+			http.Error(w, err.Error()+"\nUse for example PUT /debug/settings?log-level=debug&"+
+				"pprof=true&for=10m", http.StatusBadRequest)
+			return
+		}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fmt.Fprintf(w, "log-level=%s pprof=%t\n", s.level.Level(), s.profiling)
+}
+
+// change applies the values of a request, and keeps the other settings.
+func (s *liveSettings) change(r *http.Request) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	query := r.URL.Query()
+	wanted := settingsChange{level: s.level.Level(), profiling: s.profiling, lasts: defaultChange}
+	if err := wanted.read(query); err != nil {
+		return err
+	}
+
+	for _, name := range []string{levelSetting, profilingSetting} {
+		if query.Has(name) {
+			s.resetAfter(wanted.lasts, name)
+		}
+	}
+	s.set(wanted.level, wanted.profiling, "changed settings",
+		"for", wanted.lasts, "remote", r.RemoteAddr)
+	return nil
+}
+
+// settingsChange has the settings that a request asks for, and how long they last.
+type settingsChange struct {
+	level     slog.Level
+	profiling bool
+	lasts     time.Duration
+}
+
+// read overwrites the fields for which a query has a parameter.
+func (c *settingsChange) read(query url.Values) error {
+	if !query.Has(levelSetting) && !query.Has(profilingSetting) {
+		return errors.New("nothing to change")
+	}
+
+	for name := range query {
+		value := query.Get(name)
+		if err := c.readParameter(name, value); err != nil {
+			return fmt.Errorf("%s=%s: %w", name, value, err)
+		}
+	}
+	return nil
+}
+
+func (c *settingsChange) readParameter(name, value string) (err error) {
+	switch name {
+	case levelSetting:
+		if c.level.UnmarshalText([]byte(value)) != nil {
+			return errors.New("use debug, info, warn or error")
+		}
+		return nil
+	case profilingSetting:
+		c.profiling, err = strconv.ParseBool(value)
+		return err
+	case "for":
+		c.lasts, err = time.ParseDuration(value)
+		if err != nil || c.lasts <= 0 {
+			return errors.New("it must be a time such as 10m")
+		}
+		return nil
+	default:
+		return errors.New("there is no such setting")
+	}
+}
+
+// resetAfter restores a setting after a time, unless a later request changes it. It needs the lock.
+func (s *liveSettings) resetAfter(lasts time.Duration, name string) {
+	if earlier := s.resets[name]; earlier != nil {
+		earlier.Stop()
+	}
+
+	var reset *time.Timer
+	reset = time.AfterFunc(lasts, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		// A later change may have replaced this timer while it waited for the lock.
+		if s.resets[name] == reset {
+			s.restore(name)
+		}
+	})
+	s.resets[name] = reset
+}
+
+// restore gives one setting its initial value. It needs the lock.
+func (s *liveSettings) restore(name string) {
+	level := s.level.Level()
+	profiling := s.profiling
+	if name == levelSetting {
+		level = s.initialLevel
+	} else {
+		profiling = s.initialProfiling
+	}
+	s.set(level, profiling, "restored a setting of the start", "setting", name)
+}
+
+// set applies the settings, and logs them whatever the log's level is. It needs the lock.
+func (s *liveSettings) set(level slog.Level, profiling bool, message string, args ...any) {
+	s.level.Set(level)
+	s.profiling = profiling
+	_ = logs.Always(s.log, message, append(args, "log_level", level, "pprof", profiling)...)
+}
+
+// profiles serves profiles while they are on.
+func (s *liveSettings) profiles(serve http.HandlerFunc) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.mu.Lock()
+		on := s.profiling
+		s.mu.Unlock()
+
+		if !on {
+			http.Error(w, "profiles are off: turn them on with --pprof, or for an hour with PUT "+
+				"/debug/settings?pprof=true", http.StatusNotFound)
+			return
+		}
+		serve(w, r)
+	})
+}

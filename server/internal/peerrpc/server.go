@@ -1,0 +1,216 @@
+// Package peerrpc has both ends of the gRPC calls between replicas, apart from Raft's own messages.
+//
+// Members of a cluster call each other's peer port, whose connections package cluster has
+// authenticated: see [Server]. Replicas without a common cluster know only each other's API
+// addresses, so discovery is a service of the API's server: see [NewDiscoveryService]. A [Client]
+// makes both kinds of calls.
+//
+// An error keeps its sentinel and its message across a call. consent.ErrUnreached means that the
+// call can't have arrived, so a proposal is safe to retry. After any other error it may have.
+package peerrpc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/steps"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/tasks"
+	"github.com/consentd/consentd/server/internal/telemetry"
+	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
+)
+
+// maxPeerCalls is the number of concurrent calls on a connection. Further calls wait at the
+// forwarding replica. An overloaded leader refuses calls itself.
+const maxPeerCalls = 8192
+
+// peerMetrics is the prefix of the metrics of calls between replicas. It separates their errors
+// from the errors of API callers.
+const peerMetrics = "consentd_peers_"
+
+// Backend answers the calls of other replicas. server.PeerBackend describes the methods.
+type Backend interface {
+	Term(ctx context.Context) (uint64, error)
+	Cover(ctx context.Context) (uint64, error)
+	Propose(ctx context.Context, commands [][]byte) (outcomes [][]byte, err error)
+	Report(ctx context.Context) (*peerv1.ReportResponse, error)
+	ChangeMembership(ctx context.Context, change *peerv1.ChangeMembershipRequest) error
+}
+
+// ServerOptions configure a Server. Backend is required.
+type ServerOptions struct {
+	Backend    Backend
+	Logger     *slog.Logger          // nil disables logging
+	Registerer prometheus.Registerer // nil disables metrics
+}
+
+// Server answers the calls of other replicas.
+type Server struct {
+	grpc *grpc.Server
+}
+
+// NewServer returns a server that doesn't listen yet, or an error if a metric can't be registered.
+func NewServer(o ServerOptions) (*Server, error) {
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+
+	// The calling replica logs slow calls, so these metrics need no log.
+	metrics := telemetry.NewCalls(slog.New(slog.DiscardHandler))
+	s := &Server{grpc: grpc.NewServer(
+		grpc.MaxRecvMsgSize(maxPeerBytes),
+		grpc.MaxHeaderListSize(limits.MaxHeaderBytes),
+		grpc.MaxConcurrentStreams(maxPeerCalls),
+		grpc.StaticStreamWindowSize(peerWindow),
+		grpc.StaticConnWindowSize(peerWindow),
+		grpc.ConnectionTimeout(limits.HandshakeTimeout),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: peerPing / 2, PermitWithoutStream: true,
+		}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: peerPing, Timeout: peerPingTimeout}),
+		grpc.UnaryInterceptor(peerInterceptor(metrics, o.Logger)),
+		grpc.WaitForHandlers(true),
+	)}
+
+	peerv1.RegisterPeerServiceServer(s.grpc, &peerService{backend: o.Backend})
+	metrics.Resolve(s.grpc.GetServiceInfo())
+	if o.Registerer == nil {
+		return s, nil
+	}
+
+	named := prometheus.WrapRegistererWithPrefix(peerMetrics, o.Registerer)
+	for _, collector := range metrics.Collectors() {
+		if err := named.Register(collector); err != nil {
+			return nil, fmt.Errorf("server: registering metrics of the peers: %w", err)
+		}
+	}
+	return s, nil
+}
+
+// Serve answers calls on a listener until Stop, and then returns nil. It closes the listener. It
+// may be called once.
+func (s *Server) Serve(l net.Listener) error {
+	if err := s.grpc.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
+		return err
+	}
+	return nil
+}
+
+// Stop refuses new calls, and returns once the running ones have ended. If the context ends first,
+// it cancels them and returns the context's error.
+func (s *Server) Stop(ctx context.Context) error {
+	cancelForcedStop := context.AfterFunc(ctx, s.grpc.Stop)
+	s.grpc.GracefulStop()
+	if cancelForcedStop() {
+		return nil
+	}
+
+	// The forced stop has begun in another goroutine. A second Stop waits until it is complete.
+	s.grpc.Stop()
+	return ctx.Err()
+}
+
+// peerInterceptor adds metrics, and turns errors and panics of handlers into statuses. Errors
+// aren't logged here, because the calling replica gets the full message. During an election many
+// calls fail, which is normal.
+func peerInterceptor(metrics *telemetry.Calls, log *slog.Logger) grpc.UnaryServerInterceptor {
+	reported := interceptors.UnaryServerInterceptor(metrics)
+	return func(
+		ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
+	) (any, error) {
+		return reported(ctx, request, info, func(
+			ctx context.Context, request any,
+		) (response any, err error) {
+			defer func() {
+				if value := recover(); value != nil {
+					tasks.LogPanic(ctx, log, "replica's call panicked", value,
+						slog.String("method", info.FullMethod))
+					response, err = nil, toPeerStatus(apierrors.ErrInternal).Err()
+				}
+			}()
+
+			response, err = handler(ctx, request)
+			if err != nil {
+				return nil, toPeerStatus(err).Err()
+			}
+			return response, nil
+		})
+	}
+}
+
+// peerService implements PeerService by a Backend.
+type peerService struct {
+	peerv1.UnimplementedPeerServiceServer
+	backend Backend
+}
+
+func (s *peerService) Term(
+	ctx context.Context, _ *peerv1.TermRequest,
+) (*peerv1.TermResponse, error) {
+	term, err := s.backend.Term(ctx)
+	return &peerv1.TermResponse{Term: term}, err
+}
+
+func (s *peerService) Cover(
+	ctx context.Context, _ *peerv1.CoverRequest,
+) (*peerv1.CoverResponse, error) {
+	index, err := s.backend.Cover(ctx)
+	return &peerv1.CoverResponse{Index: index}, err
+}
+
+func (s *peerService) Propose(
+	ctx context.Context, r *peerv1.ProposeRequest,
+) (*peerv1.ProposeResponse, error) {
+	if callers := r.GetCallers(); len(callers) > 0 {
+		ctx = consent.WithCallers(ctx, callers)
+	}
+
+	if !r.GetTraced() {
+		outcomes, err := s.backend.Propose(ctx, r.GetCommands())
+		return &peerv1.ProposeResponse{Outcomes: outcomes}, err
+	}
+
+	// The steps of a traced write go back with times since its arrival, because clocks may differ.
+	recorder := new(steps.Recorder)
+	began := time.Now()
+	outcomes, err := s.backend.Propose(steps.With(ctx, recorder), r.GetCommands())
+
+	response := &peerv1.ProposeResponse{Outcomes: outcomes}
+	for _, step := range recorder.List() {
+		response.Steps = append(response.Steps, &peerv1.WriteStep{
+			Name:    step.Name,
+			BeganUs: step.Began.Sub(began).Microseconds(),
+			TookUs:  step.Ended.Sub(step.Began).Microseconds(),
+		})
+	}
+	return response, err
+}
+
+func (s *peerService) Report(
+	ctx context.Context, _ *peerv1.ReportRequest,
+) (*peerv1.ReportResponse, error) {
+	return s.backend.Report(ctx)
+}
+
+func (s *peerService) ChangeMembership(
+	ctx context.Context, r *peerv1.ChangeMembershipRequest,
+) (*peerv1.ChangeMembershipResponse, error) {
+	return &peerv1.ChangeMembershipResponse{}, s.backend.ChangeMembership(ctx, r)
+}
+
+// toPeerStatus returns the status for an error between replicas. It contains the full message,
+// because replicas know subjects only by their pseudonyms. fromPeerStatus is the inverse.
+func toPeerStatus(err error) *status.Status {
+	return rpcerror.NewStatus(rpcerror.Lookup(err).Reason, rpcerror.Truncate(err.Error()))
+}

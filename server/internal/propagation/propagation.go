@@ -1,0 +1,212 @@
+// Package propagation delays the acknowledgement of a write until the write is in effect everywhere
+// (WAIT_FOR_EVERYWHERE).
+//
+// No decision rests on a proof of freshness older than the staleness bound, and every proof that
+// begins after the commit includes the write. So one bound after the commit, no replica or sidecar
+// answers without the write. The wait needs no list of these processes, and no message to them.
+// Trade-off: it always takes the whole bound.
+package propagation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/pause"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
+)
+
+// clockDriftParts divides the staleness bound to give a margin: clocks may drift by 1 %.
+const clockDriftParts = 100
+
+// Write is a request whose caller chooses when it is acknowledged.
+type Write interface {
+	GetWaitFor() consentv1.WaitFor
+	GetValidateOnly() bool
+}
+
+// Awaited returns a request as a Write, if it has to be in effect everywhere before it is
+// acknowledged. It tests for concrete types, because every call passes here, and a test for the
+// interface would take longer.
+func Awaited(request any) (write Write, isAwaited bool) {
+	switch r := request.(type) {
+	case *consentv1.WriteEventsRequest:
+		return r, waitsEverywhere(r)
+	case *consentv1.RecordSignalRequest:
+		return r, waitsEverywhere(r)
+	default:
+		return nil, false
+	}
+}
+
+// waitsEverywhere reports whether a write is acknowledged only when it is in effect everywhere.
+// Validation alone waits for nothing.
+func waitsEverywhere(r Write) bool {
+	return r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE && !r.GetValidateOnly()
+}
+
+// Options configure a Waiter.
+type Options struct {
+	State     views.State
+	Views     *views.Loader // of the same state
+	IsSidecar bool
+}
+
+// Waiter delays the acknowledgements of writes. It is safe for concurrent use.
+type Waiter struct {
+	state     views.State
+	views     *views.Loader
+	isSidecar bool
+
+	waiting atomic.Int64
+	reached revisionTimes
+}
+
+// NewWaiter returns a waiter. Its NoteRevision has to be called periodically.
+func NewWaiter(o Options) *Waiter {
+	return &Waiter{state: o.State, views: o.Views, isSidecar: o.IsSidecar}
+}
+
+// Waiting returns the number of committed writes that aren't acknowledged yet.
+func (w *Waiter) Waiting() int64 { return w.waiting.Load() }
+
+// Check refuses a write before it is executed if the caller's deadline is too short for its
+// acknowledgement.
+func (w *Waiter) Check(ctx context.Context, r Write) error {
+	if _, known := consentv1.WaitFor_name[int32(r.GetWaitFor())]; !known {
+		return rpcerror.Invalid("wait_for",
+			"unknown value %d: use COMMITTED or EVERYWHERE", r.GetWaitFor())
+	}
+	if !waitsEverywhere(r) {
+		return nil
+	}
+
+	takes, err := w.propagationTime()
+	if err != nil {
+		return err
+	}
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= takes {
+		return &rpcerror.ShortDeadlineError{Left: time.Until(deadline), Takes: takes}
+	}
+	return nil
+}
+
+// propagationTime returns the time from the commit of a write until it is in effect everywhere. It
+// takes the bound of the
+// cluster, because the local bound may be lower than that of another process.
+func (w *Waiter) propagationTime() (time.Duration, error) {
+	bound := w.views.EverywhereWithin()
+	if bound <= 0 {
+		return 0, consent.ErrNotReady
+	}
+	return bound + bound/clockDriftParts, nil
+}
+
+// Wait returns once a successful write is in effect everywhere, or with the context's error.
+// It takes the write's response.
+func (w *Waiter) Wait(ctx context.Context, response any) error {
+	signal, isSignal := response.(*consentv1.RecordSignalResponse)
+	if isSignal && len(signal.GetRecorded()) == 0 {
+		return nil // the signals have no event to wait for
+	}
+
+	w.waiting.Add(1)
+	defer w.waiting.Add(-1)
+
+	committed := time.Now()
+	var revision consent.Revision
+	if written, ok := response.(interface{ GetRevision() string }); ok {
+		revision, _ = consent.ParseRevision(written.GetRevision())
+	}
+
+	takes, err := w.propagationTimeAfter(ctx, revision)
+	if err != nil { // the write has succeeded, so its outcome can't be reported as a failure
+		return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, err)
+	}
+
+	if revision != (consent.Revision{}) {
+		// A retried write, for example after the first replica stopped responding, has been
+		// committed for a while. The caller has waited for that time already.
+		takes -= w.reached.since(revision, committed)
+	}
+	return pause.For(ctx, takes-time.Since(committed))
+}
+
+// propagationTimeAfter returns the propagationTime for a write with a revision.
+//
+// The bound may have been raised just before the write. A replica knows that once it has applied
+// the write, and a sidecar from a proof that was requested after the write.
+func (w *Waiter) propagationTimeAfter(
+	ctx context.Context, revision consent.Revision,
+) (time.Duration, error) {
+	_, err := w.state.View(ctx, consent.Consistency{AtLeast: revision, Full: w.isSidecar})
+
+	// ErrEpoch means that a backup was restored since the write, which changes no bound.
+	if err != nil && !errors.Is(err, consent.ErrEpoch) {
+		return 0, err
+	}
+	return w.propagationTime()
+}
+
+// NoteRevision stores the time at which the local state has reached its revision.
+func (w *Waiter) NoteRevision() {
+	view, err := w.state.View(context.Background(), consent.Consistency{})
+	if err != nil || view.Head == nil {
+		return
+	}
+	if takes, err := w.propagationTime(); err == nil {
+		w.reached.add(revisionTime{view.Revision, time.Now()}, takes)
+	}
+}
+
+// revisionTime is a time at which the state had reached a revision.
+type revisionTime struct {
+	revision consent.Revision
+	at       time.Time // with a monotonic reading
+}
+
+// revisionTimes has the times of recent revisions, oldest first. Every write in a state was
+// committed before the time of its revision.
+type revisionTimes struct {
+	mu   sync.Mutex
+	list []revisionTime
+}
+
+// revisionTimeParts is the resolution of revisionTimes: its period is divided into so many
+// intervals, each with at most one element.
+const revisionTimeParts = 32
+
+// add appends an element, unless the last element is recent. It removes the elements that are older
+// than the period, except for the newest of them.
+func (s *revisionTimes) add(seen revisionTime, period time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if n := len(s.list); n > 0 && seen.at.Sub(s.list[n-1].at) < period/revisionTimeParts {
+		return
+	}
+
+	for len(s.list) > 1 && seen.at.Sub(s.list[1].at) >= period {
+		s.list = s.list[1:]
+	}
+	s.list = append(s.list, seen)
+}
+
+// since returns the time since the first element whose state includes a revision, or 0 for none.
+func (s *revisionTimes) since(r consent.Revision, now time.Time) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, seen := range s.list {
+		if seen.revision.Epoch == r.Epoch && seen.revision.Index >= r.Index {
+			return now.Sub(seen.at)
+		}
+	}
+	return 0
+}

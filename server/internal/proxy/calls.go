@@ -1,0 +1,269 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/propagation"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+)
+
+// proxiedServices are proxied as a whole. They are registered from their descriptors under their
+// own names, so that reflection, health and metrics are the same as on a replica.
+var proxiedServices = []*grpc.ServiceDesc{
+	&consentv1.RecordService_ServiceDesc, &consentv1.PolicyService_ServiceDesc,
+	&consentv1.ClusterService_ServiceDesc, &consentv1.WatchService_ServiceDesc,
+	&consentv1.CallerService_ServiceDesc,
+}
+
+// ServiceNames returns the full names of the services in Services.
+func ServiceNames() []string {
+	names := make([]string, len(proxiedServices))
+	for i, service := range proxiedServices {
+		names[i] = service.ServiceName
+	}
+	return names
+}
+
+// Services returns the descriptions of the services that are proxied as a whole. Their handlers
+// need no implementation of the service.
+func (p *Proxy) Services() ([]*grpc.ServiceDesc, error) {
+	var services []*grpc.ServiceDesc
+	for _, like := range proxiedServices {
+		service, err := p.proxiedService(like)
+		if err != nil {
+			return nil, fmt.Errorf("describing %s: %w", like.ServiceName, err)
+		}
+		services = append(services, service)
+	}
+	return services, nil
+}
+
+// proxiedMethod proxies the calls of one method.
+type proxiedMethod struct {
+	*Proxy
+	rpcmethod.Method
+	desc *grpc.StreamDesc
+}
+
+// proxiedService returns a service description with proxied methods.
+func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error) {
+	name := protoreflect.FullName(like.ServiceName)
+	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
+	if err != nil {
+		return nil, err
+	}
+	methods := found.(protoreflect.ServiceDescriptor).Methods() //nolint:errcheck // it is a service
+
+	service := &grpc.ServiceDesc{ServiceName: like.ServiceName, Metadata: like.Metadata}
+	for i := range methods.Len() {
+		method, err := rpcmethod.Of(methods.Get(i))
+		if err != nil {
+			return nil, err
+		}
+
+		proxied := &proxiedMethod{Proxy: p, Method: method}
+		proxied.desc = &grpc.StreamDesc{
+			StreamName:    string(methods.Get(i).Name()),
+			Handler:       proxied.handleStream,
+			ClientStreams: method.ClientStreams,
+			ServerStreams: method.ServerStreams,
+		}
+
+		if method.ClientStreams || method.ServerStreams {
+			service.Streams = append(service.Streams, *proxied.desc)
+		} else {
+			service.Methods = append(service.Methods, grpc.MethodDesc{
+				MethodName: proxied.desc.StreamName, Handler: proxied.handle,
+			})
+		}
+	}
+	return service, nil
+}
+
+// handle is the grpc.MethodHandler of a unary method.
+func (m *proxiedMethod) handle(
+	_ any, ctx context.Context, decode func(any) error, //nolint:revive // the library's order
+	interceptor grpc.UnaryServerInterceptor,
+) (any, error) {
+	request := m.Input.New().Interface()
+	if err := decode(request); err != nil {
+		return nil, err
+	}
+
+	forward := func(ctx context.Context, _ any) (any, error) { return m.forwardUnary(ctx, request) }
+	return interceptor(ctx, request, &grpc.UnaryServerInfo{FullMethod: m.Name}, forward)
+}
+
+// forwardUnary sends a request to a replica, and returns the response.
+func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message) (any, error) {
+	response := m.Output.New().Interface()
+	if r, isRead := request.(readRequest); isRead {
+		return response, m.read(ctx, m.Name, r, response)
+	}
+
+	// A write may have to be in effect everywhere. After this function, the interceptor waits for
+	// that if the request still asks for it.
+	if write, isAwaited := propagation.Awaited(request); isAwaited {
+		if m.views.EverywhereWithin() <= 0 {
+			// The cluster's bound is unknown here. So the replica waits, and the interceptor won't.
+			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
+		} else {
+			// The replica only commits, and the interceptor waits. At the replica, each such call
+			// would occupy one of the connection's streams for as long as the bound.
+			if err := m.propagation.Check(ctx, write); err != nil {
+				return nil, err
+			}
+			setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
+			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_EVERYWHERE)
+		}
+	}
+
+	if err := m.invoke(ctx, m.Name, request, response); err != nil {
+		return response, err
+	}
+	m.waitForWrite(ctx, response)
+	return response, nil
+}
+
+// waitForWrite waits until the local state includes a write, for an eighth of the bound at most. A
+// caller then usually reads its own writes, as on the replica. Only at_least guarantees it.
+func (p *Proxy) waitForWrite(ctx context.Context, response proto.Message) {
+	var written string
+	switch response := response.(type) {
+	case interface{ GetRevision() string }:
+		written = response.GetRevision()
+	case *consentv1.PutPolicyResponse:
+		written = response.GetPolicy().GetRevision()
+	}
+
+	// A response without a revision has nothing to wait for.
+	revision, err := consent.ParseRevision(written)
+	if err != nil {
+		return
+	}
+
+	_, _ = p.views.ViewSoon(ctx, revision) // the write has succeeded in any case
+}
+
+// handleStream is the grpc.StreamHandler of a method with a stream in either direction. It
+// forwards requests in a goroutine, and responses itself.
+func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
+	// A change stream needs no capacity, because it is long-lived and mostly idle.
+	if m.Name != consentv1.WatchService_Watch_FullMethodName {
+		held, err := m.gate.Acquire(caller.Context())
+		if err != nil {
+			return err
+		}
+		defer held.Release()
+	}
+
+	ctx, err := m.withCredentials(caller.Context(), m.Name)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	var upstream peer.Peer
+	replica, err := m.upstream.NewStream(ctx, m.desc, m.Name, callOptions(&upstream)...)
+	if err != nil {
+		return convertError(ctx, m.Name, err, &upstream)
+	}
+
+	// requestsDone is set by the first of two events: the end of the requests is forwarded, or the
+	// server drains. So draining cancels no call that has all its requests. A complete restore, for
+	// example, can't be undone.
+	var requestsDone atomic.Bool
+
+	// The goroutine may stay blocked on the caller's next message until the call ends. io.EOF means
+	// that the replica's stream has ended, and forwardResponses then receives the cause.
+	m.tasks.Go(func() {
+		err := m.forwardRequests(caller, replica, &requestsDone)
+		if rpcerror.IgnoreEOF(err) != nil {
+			cancel(err)
+		}
+	})
+
+	ignoreDraining := context.AfterFunc(m.tasks.Draining(), func() {
+		if requestsDone.CompareAndSwap(false, true) {
+			cancel(rpcerror.ErrDraining)
+		}
+	})
+	defer ignoreDraining()
+
+	last, err := m.forwardResponses(ctx, caller, replica, &upstream)
+	if err != nil {
+		// If the call was cancelled, the cause says more than the error that followed from it.
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	m.waitForWrite(ctx, last)
+	return nil
+}
+
+// forwardRequests forwards the caller's messages, and then the end of them.
+func (m *proxiedMethod) forwardRequests(
+	caller grpc.ServerStream, replica grpc.ClientStream, done *atomic.Bool,
+) error {
+	for {
+		request := m.Input.New().Interface()
+		err := caller.RecvMsg(request)
+		if errors.Is(err, io.EOF) {
+			return m.endRequests(replica, done)
+		}
+		if err != nil {
+			return err
+		}
+
+		if err := replica.SendMsg(request); err != nil {
+			return err
+		}
+	}
+}
+
+// endRequests tells the replica that the requests are complete, unless the server drains.
+func (m *proxiedMethod) endRequests(replica grpc.ClientStream, done *atomic.Bool) error {
+	if m.tasks.Draining().Err() != nil {
+		return rpcerror.ErrDraining
+	}
+	if !done.CompareAndSwap(false, true) {
+		// Draining has begun just now, and cancels the call itself.
+		return nil
+	}
+	return replica.CloseSend()
+}
+
+// forwardResponses forwards the replica's messages, and returns the last message, if there is any.
+func (m *proxiedMethod) forwardResponses(
+	ctx context.Context, caller grpc.ServerStream, replica grpc.ClientStream, upstream *peer.Peer,
+) (last proto.Message, err error) {
+	// A method without a stream of responses has a single response.
+	for last == nil || m.ServerStreams {
+		response := m.Output.New().Interface()
+		err := replica.RecvMsg(response)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, convertError(ctx, m.Name, err, upstream)
+		}
+
+		if err := caller.SendMsg(response); err != nil {
+			return nil, err
+		}
+		last = response
+	}
+	return last, nil
+}

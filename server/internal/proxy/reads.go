@@ -1,0 +1,217 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// readRequest is a request with a consistency.
+type readRequest interface {
+	proto.Message
+	GetConsistency() *consentv1.Consistency
+}
+
+// hasAge is a response with the age of its state.
+type hasAge interface {
+	GetAge() *durationpb.Duration
+}
+
+// read sends a request to a replica, and fills in the response. The response is at least as new as
+// the local state.
+func (p *Proxy) read(
+	ctx context.Context, method string, r readRequest, response proto.Message,
+) error {
+	consistency, err := convert.Consistency(r.GetConsistency())
+	if err != nil {
+		return err
+	}
+	view, err := p.views.View(ctx, consistency)
+	if err != nil {
+		return err
+	}
+
+	// A read goes on after a loss of writes. If it asks for a decision, the replica refuses it.
+	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, response)
+}
+
+// readAt is read with a view that meets the request's consistency.
+func (p *Proxy) readAt(
+	ctx context.Context, view consent.View, method string, r readRequest, response proto.Message,
+) error {
+	namesRevision := r.GetConsistency().GetAtLeast() != ""
+	setAtLeast(r, p.views.Token(view.Revision))
+
+	return p.callFresh(ctx, view, namesRevision, response, func(ctx context.Context) error {
+		return p.invoke(ctx, method, r, response)
+	})
+}
+
+// callFresh calls a replica, and adjusts the response to the local clock and bound. namesRevision
+// reports whether the caller has asked for a minimum revision.
+func (p *Proxy) callFresh(
+	ctx context.Context, view consent.View, namesRevision bool, response proto.Message,
+	call func(context.Context) error,
+) error {
+	began := p.now()
+	if _, fresh := view.Age(began); !fresh {
+		return consent.ErrStale
+	}
+
+	// A response with an age would be stale if it came later than the bound.
+	callCtx := ctx
+	if _, ok := response.(hasAge); ok {
+		var cancel context.CancelFunc
+		callCtx, cancel = context.WithTimeout(ctx, view.Bound)
+		defer cancel()
+	}
+	if err := call(callCtx); err != nil {
+		return readError(ctx, err, namesRevision)
+	}
+
+	left := view.Bound - p.now().Sub(began)
+	if err := p.waitForRevision(ctx, response, left); err != nil {
+		return err
+	}
+	return p.adjustAge(response, view.Bound, began)
+}
+
+// readError returns the error for the caller of a failed read. The sidecar has added a
+// deadline and a revision to the request, and errors about them would mean nothing to the caller.
+func readError(ctx context.Context, err error, namesRevision bool) error {
+	isLate := errors.Is(err, context.DeadlineExceeded) ||
+		status.Code(err) == codes.DeadlineExceeded
+
+	switch {
+	case isLate && ctx.Err() == nil:
+		// The deadline was the sidecar's.
+		return consent.ErrStale
+	case isLate:
+		return err
+	case !namesRevision && rpcerror.ReasonOf(err) == consentv1.ErrorReason_EPOCH_CHANGED.String():
+		// The revision was the sidecar's. The sidecar or the replica hasn't seen a restore yet.
+		return consent.ErrNotReady
+	default:
+		return err
+	}
+}
+
+// waitForRevision returns nil once the local state includes the revision of a response. Otherwise a
+// later answer from the cache could be older than this response. If the changes don't arrive within
+// the rest of the bound, the response is STALE. The local state is stale by then too, because any
+// new proof of freshness arrives after the changes.
+func (p *Proxy) waitForRevision(
+	ctx context.Context, response proto.Message, left time.Duration,
+) error {
+	versioned, ok := response.(interface{ GetRevision() string })
+	if !ok {
+		return nil
+	}
+	revision, err := consent.ParseRevision(versioned.GetRevision())
+	if err != nil {
+		return err
+	}
+	if revision == (consent.Revision{}) {
+		return nil
+	}
+
+	waitCtx, cancel := context.WithTimeout(ctx, left)
+	defer cancel()
+	_, err = p.views.View(waitCtx, consent.Consistency{AtLeast: revision})
+
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err == nil:
+		return nil
+	case errors.Is(err, consent.ErrEpoch):
+		// A backup was restored meanwhile.
+		return consent.ErrNotReady
+	default:
+		return consent.ErrStale
+	}
+}
+
+// setAtLeast sets the minimum revision of a request. The request belongs to the handler.
+func setAtLeast(r readRequest, revision string) {
+	consistency := (&consentv1.Consistency{
+		Requirement: &consentv1.Consistency_AtLeast{AtLeast: revision},
+	}).ProtoReflect()
+
+	// Fields of later versions are kept, because the replica may know them.
+	consistency.SetUnknown(r.GetConsistency().ProtoReflect().GetUnknown())
+
+	message := r.ProtoReflect()
+	field := message.Descriptor().Fields().ByName("consistency")
+	message.Set(field, protoreflect.ValueOfMessage(consistency))
+}
+
+// adjustAge replaces a response's age by its age here and now, and adjusts its answers to that age.
+// For a response older than the bound, it returns consent.ErrStale.
+func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began time.Time) error {
+	aged, ok := response.(hasAge)
+	if !ok {
+		return nil
+	}
+
+	// The replica has measured the age at some time during the call. To be safe, the age is counted
+	// back from the beginning of the call.
+	reportedAge := aged.GetAge()
+	view := consent.View{
+		Head: new(consent.Head), FreshAsOf: began.Add(-reportedAge.AsDuration()), Bound: bound,
+	}
+	now := p.now()
+	age, fresh := view.Age(now)
+	if reportedAge == nil || !fresh {
+		return consent.ErrStale
+	}
+
+	reportedAge.Seconds = int64(age / time.Second)
+	reportedAge.Nanos = int32(age % time.Second)
+	adjustAnswers(response, bound, answers.Elapsed(began, now), bound-age)
+	return nil
+}
+
+// adjustAnswers replaces a response's staleness bound by the local bound. It subtracts the
+// elapsed time from each cache_for, and limits cache_for to the time that is left of the bound. It
+// also sets the field allowed, which older replicas leave out.
+func adjustAnswers(response proto.Message, bound, elapsed, left time.Duration) {
+	adjustResults := func(results []*consentv1.CheckResult) {
+		for _, result := range results {
+			if answer := result.GetAnswer(); answer != nil {
+				answers.Receive(answer, elapsed, left)
+			}
+		}
+	}
+
+	switch response := response.(type) {
+	case *consentv1.CheckResponse:
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		adjustResults(response.GetResults())
+	case *consentv1.BatchCheckResponse:
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		for _, item := range response.GetItems() {
+			adjustResults(item.GetResults())
+		}
+	case *consentv1.CheckSegmentResponse:
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		response.CacheFor = answers.ReceiveCacheFor(response.CacheFor, elapsed, left)
+	case *consentv1.ExplainResponse:
+		response.StalenessBoundMs = wire.ToMillis(bound)
+		for answer := range answers.Explained(response) {
+			answers.Receive(answer, elapsed, left)
+		}
+	}
+}

@@ -1,0 +1,409 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/chunkstream"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/views"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+)
+
+// A sidecar's cache is built for single checks. It takes twice as long for an id as a replica, and
+// seldom has all records of a large chunk. So a sidecar forwards large chunks without consulting
+// its cache. While it waits for a response, it reads and forwards the next chunks on the same
+// stream. Trade-off: segments load the replicas even if the cache has their records.
+//
+// The pipeline is only a prefetch. Its response is used if it meets the rules of a proxied read at
+// the moment when it is due. In any other case the chunk is answered like a small chunk: from the
+// cache, or else by proxyChunk. So errors and failover have a single path.
+//
+// A stream for each chunk would be simpler. But the responses of several replicas would go back in
+// time, and one job would take several slots of a pacer.
+
+const (
+	// minForwardedIDs is the size from which a round trip takes less time than the cache lookups.
+	minForwardedIDs = 1000
+	// maxPipelineBytes is the size of the ids in flight at which a sidecar stops reading ahead.
+	maxPipelineBytes = 2 << 20
+
+	// maxHedgeDelay is the time after which the cache is tried for a chunk whose response is
+	// missing.
+	maxHedgeDelay = 100 * time.Millisecond
+	// forwardingBackoff is the time for which the cache comes first once it has beaten a replica.
+	forwardingBackoff = time.Second
+)
+
+// duringChecksHeader marks the segment of a sidecar that is answering checks. The replica may share
+// the sidecar's machine, so it paces the segment as if it had these checks itself.
+const duringChecksHeader = "consentd-during-checks"
+
+// errUnusableResponse is returned if the pipeline has failed, or has a response that can't be used.
+// It never reaches callers of the API.
+var errUnusableResponse = errors.New("the pipeline has no usable reply")
+
+// IsDuringChecks reports whether a segment comes from a sidecar that is answering checks.
+func IsDuringChecks(ctx context.Context) bool {
+	return metadata.ValueFromIncomingContext(ctx, duringChecksHeader) != nil
+}
+
+// SegmentCache answers the chunks of one segment from a sidecar's cache.
+type SegmentCache interface {
+	// DecideLocally answers a chunk with some ids. If that needs a replica, it returns
+	// views.ErrWouldBlock, and a view that meets the segment's consistency.
+	DecideLocally(
+		ctx context.Context, chunk *wire.Chunk, ids convert.IDList,
+	) (*consentv1.CheckSegmentResponse, consent.View, error)
+}
+
+// Segment answers the chunks on a stream in order, each from the cache or by a replica. The request
+// is the stream's first message, which the handler has received and validated.
+func (p *Proxy) Segment(
+	caller grpc.ServerStream, request *consentv1.Segment, cache SegmentCache,
+) error {
+	segment := segmentProxy{Proxy: p, request: request, caller: caller, cache: cache}
+	return segment.run(caller.Context())
+}
+
+// segmentProxy answers the chunks of a segment on a sidecar. It belongs to the handler's goroutine.
+type segmentProxy struct {
+	*Proxy
+	request *consentv1.Segment
+	caller  grpc.ServerStream
+	cache   SegmentCache
+
+	// queue has the unanswered chunks, oldest first. The first inFlight of them are forwarded.
+	queue    []*queuedChunk
+	inFlight int
+	// replica is nil without chunks in flight. An idle segment thus occupies none of the streams of
+	// the connection, which checks need too.
+	replica      *chunkstream.Stream
+	backoffUntil time.Time
+
+	// reading delivers the caller's next message. It is nil unless a goroutine reads ahead.
+	reading chan *queuedChunk
+}
+
+// queuedChunk is a message of the caller, or the error that ends the caller's messages.
+type queuedChunk struct {
+	message wire.Chunk
+	ids     convert.IDList
+	err     error
+
+	// These fields are set when the chunk is forwarded.
+	view     consent.View // the response has to be at least as new
+	sentAt   time.Time
+	response *consentv1.CheckSegmentResponse // nil until it has arrived
+}
+
+// run answers the caller's chunks in order.
+func (p *segmentProxy) run(ctx context.Context) error {
+	defer p.cancelPipeline()
+
+	for {
+		if len(p.queue) == 0 {
+			p.queue = append(p.queue, p.nextChunk())
+		}
+		oldest := p.queue[0]
+		if oldest.err != nil {
+			return rpcerror.IgnoreEOF(oldest.err)
+		}
+
+		response, err := p.answer(ctx, oldest)
+		if err != nil {
+			return err
+		}
+		p.dequeue()
+
+		if err := p.caller.SendMsg(response); err != nil {
+			return err
+		}
+	}
+}
+
+// nextChunk waits for the caller's next message.
+func (p *segmentProxy) nextChunk() *queuedChunk {
+	if p.reading == nil {
+		c := new(queuedChunk)
+		c.err = p.receive(c)
+		return c
+	}
+
+	c := <-p.reading
+	p.reading = nil
+	return c
+}
+
+// receive reads and validates a message of the caller.
+func (p *segmentProxy) receive(c *queuedChunk) (err error) {
+	if err := p.caller.RecvMsg(&c.message); err != nil {
+		return err
+	}
+	c.ids, err = convert.ChunkIDs(&c.message)
+	return err
+}
+
+// dequeue removes the oldest chunk, and finishes the stream after the last chunk in flight.
+func (p *segmentProxy) dequeue() {
+	p.queue = slices.Delete(p.queue, 0, 1)
+	if p.inFlight == 0 {
+		return
+	}
+
+	p.inFlight--
+	if p.inFlight == 0 {
+		p.replica.Finish()
+		p.replica = nil
+	}
+}
+
+// cancelPipeline drops the responses to the chunks in flight. The chunks stay in the queue.
+func (p *segmentProxy) cancelPipeline() {
+	if p.replica != nil {
+		p.replica.Cancel()
+	}
+	p.replica = nil
+	p.inFlight = 0
+}
+
+// answer returns the response to the oldest chunk. As on a replica, a segment holds capacity for
+// one chunk at a time.
+func (p *segmentProxy) answer(
+	ctx context.Context, oldest *queuedChunk,
+) (*consentv1.CheckSegmentResponse, error) {
+	held, err := p.gate.AcquireLarge(ctx, oldest.ids.Len())
+	if err != nil {
+		return nil, err
+	}
+	defer held.Release()
+
+	if p.inFlight == 0 && p.shouldForward(oldest) {
+		if err := p.forward(ctx, oldest, views.Blocking); err != nil {
+			return nil, err
+		}
+	}
+	if p.inFlight > 0 {
+		return p.answerForwarded(ctx, oldest)
+	}
+
+	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
+	if errors.Is(err, views.ErrWouldBlock) {
+		return p.proxyChunk(ctx, view, oldest.message.Message())
+	}
+	return response, err
+}
+
+// answerForwarded is answer for a chunk in flight. Any response that isn't from the pipeline
+// cancels the pipeline, whose further responses could be older.
+func (p *segmentProxy) answerForwarded(
+	ctx context.Context, oldest *queuedChunk,
+) (*consentv1.CheckSegmentResponse, error) {
+	// In an outage the cache is usable only until the bound, so most of that time is left to it.
+	age, _ := oldest.view.Age(p.now())
+	hedgeDelay := min(maxHedgeDelay, (oldest.view.Bound-age)/4)
+	pipelineErr := p.awaitResponse(ctx, oldest, hedgeDelay)
+	if pipelineErr == nil {
+		return oldest.response, nil
+	}
+	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
+
+	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
+	if !errors.Is(err, views.ErrWouldBlock) {
+		if isLate {
+			p.backoffUntil = p.now().Add(forwardingBackoff)
+		}
+		p.cancelPipeline()
+		return response, err
+	}
+
+	untilStale := oldest.view.Bound - p.now().Sub(oldest.sentAt)
+	if isLate && p.awaitResponse(ctx, oldest, untilStale) == nil {
+		return oldest.response, nil
+	}
+
+	p.cancelPipeline()
+	return p.proxyChunk(ctx, view, oldest.message.Message())
+}
+
+// awaitResponse returns nil once the response of the oldest chunk may be sent to the caller. It
+// returns context.DeadlineExceeded after the timeout, and may then be called again.
+func (p *segmentProxy) awaitResponse(
+	ctx context.Context, oldest *queuedChunk, timeout time.Duration,
+) error {
+	waitCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	for oldest.response == nil {
+		p.fillPipeline(ctx)
+
+		select {
+		case response, isOpen := <-p.replica.Replies():
+			if !isOpen {
+				return errUnusableResponse
+			}
+			oldest.response = response
+		case next := <-p.reading:
+			p.reading = nil
+			p.queue = append(p.queue, next)
+		case <-waitCtx.Done():
+			return waitCtx.Err()
+		}
+	}
+
+	// The stream's minimum revision is that of its first chunk. A replica that lags behind this
+	// sidecar may answer a later chunk without an opt-out that the sidecar has already served.
+	revision, err := consent.ParseRevision(oldest.response.GetRevision())
+	required := oldest.view.Revision
+	if err != nil || revision.Epoch != required.Epoch || revision.Index < required.Index {
+		return errUnusableResponse
+	}
+
+	if err := p.waitForRevision(waitCtx, oldest.response, oldest.view.Bound); err != nil {
+		return err
+	}
+	return p.adjustAge(oldest.response, oldest.view.Bound, oldest.sentAt)
+}
+
+// fillPipeline forwards the queued chunks, and starts to read the next message if there is room.
+// It stops at a chunk that can't be forwarded now, which then waits until it is the oldest.
+func (p *segmentProxy) fillPipeline(ctx context.Context) {
+	for _, c := range p.queue[p.inFlight:] {
+		if !p.shouldForward(c) {
+			return
+		}
+		if err := p.forward(ctx, c, views.NonBlocking); err != nil {
+			return
+		}
+	}
+
+	bytes := 0
+	for _, c := range p.queue {
+		bytes += c.ids.Bytes()
+	}
+	hasRoom := len(p.queue) < chunkstream.Depth && bytes < maxPipelineBytes
+	if !hasRoom || p.reading != nil {
+		return
+	}
+
+	// The goroutine may stay blocked on the caller's next message until the call ends.
+	reading := make(chan *queuedChunk, 1)
+	p.reading = reading
+	p.tasks.Go(func() {
+		c := new(queuedChunk)
+		c.err = p.tasks.Try(ctx, func() error { return p.receive(c) })
+		reading <- c
+	})
+}
+
+// shouldForward reports whether a replica is asked for a chunk before the cache.
+func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
+	return c.err == nil && c.ids.Len() >= minForwardedIDs && !p.now().Before(p.backoffUntil)
+}
+
+// forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has
+// no fresh view that meets the segment's consistency.
+func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.Mode) error {
+	// The replica may know a tenant that this sidecar doesn't follow.
+	view, _, err := p.views.Tenant(ctx, p.request.GetTenant(), p.request.GetConsistency(), mode)
+	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
+		return err
+	}
+	now := p.now()
+	if _, fresh := view.Age(now); !fresh {
+		return consent.ErrStale
+	}
+
+	if p.replica == nil {
+		if p.pacer.HasChecks() {
+			ctx = metadata.AppendToOutgoingContext(ctx, duringChecksHeader, "1")
+		}
+		replica := chunkstream.New(ctx)
+		first := p.firstMessage(view)
+		p.tasks.Go(func() { replica.Run(p.upstream, first) })
+		p.replica = replica
+	}
+
+	c.view = view
+	c.sentAt = now
+	c.response = nil
+	p.replica.Send(&c.message)
+	p.inFlight++
+	return nil
+}
+
+// firstMessage returns the first message of a stream whose responses are at least as new as a view.
+func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
+	request := proto.CloneOf(p.request)
+	setAtLeast(request, p.views.Token(view.Revision))
+	return &consentv1.CheckSegmentRequest{
+		Message: &consentv1.CheckSegmentRequest_Segment{Segment: request},
+	}
+}
+
+// proxyChunk sends a chunk to a replica on a stream of its own, and to another replica if the
+// connection fails.
+func (p *segmentProxy) proxyChunk(
+	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
+) (*consentv1.CheckSegmentResponse, error) {
+	first := p.firstMessage(view)
+	response := new(consentv1.CheckSegmentResponse)
+	call := func(ctx context.Context) error {
+		const method = consentv1.PermissionService_CheckSegment_FullMethodName
+		return retryRead(ctx, method, func(upstream *peer.Peer) error {
+			return p.exchangeChunk(ctx, first, chunk, response, upstream)
+		})
+	}
+
+	namesRevision := p.request.GetConsistency().GetAtLeast() != ""
+	err := p.callFresh(ctx, view, namesRevision, response, call)
+	return response, err
+}
+
+// exchangeChunk opens a stream to a replica, sends the first message of a segment and one chunk,
+// and fills in the response.
+func (p *Proxy) exchangeChunk(
+	ctx context.Context, first, chunk *consentv1.CheckSegmentRequest,
+	response *consentv1.CheckSegmentResponse, upstream *peer.Peer,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	client := consentv1.NewPermissionServiceClient(p.upstream)
+	stream, err := client.CheckSegment(ctx, callOptions(upstream)...)
+	if err != nil {
+		return err
+	}
+
+	for _, message := range [...]*consentv1.CheckSegmentRequest{first, chunk} {
+		err := stream.SendMsg(message)
+		if errors.Is(err, io.EOF) {
+			// The stream has ended, and RecvMsg returns the cause.
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := stream.CloseSend(); err != nil {
+		return err
+	}
+
+	if err := stream.RecvMsg(response); err != nil {
+		return err
+	}
+
+	// The end of the stream is read too, or else the replica would count the call as cancelled.
+	_, _ = stream.Recv()
+	return nil
+}

@@ -1,0 +1,275 @@
+// Package telemetry has the Prometheus metrics of calls and decisions, and the load that a replica
+// reports in the cluster's status.
+//
+// Every check updates these metrics, so an update takes no lock that processors would contend for,
+// and allocates nothing. The counters of decisions and check times are striped by processor, and
+// become metrics only when they are collected.
+//
+// Labels come from policies, registered services and the callers file, never from requests. So no
+// caller can create series, and no label contains a person's id.
+package telemetry
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// latencyBuckets begin at 10 µs. The default buckets begin at 5 ms, far above a check's duration.
+var latencyBuckets = [...]float64{
+	10e-6, 25e-6, 50e-6, 100e-6, 250e-6, 500e-6, 1e-3, 2.5e-3, 5e-3, 10e-3, 25e-3, 50e-3, 100e-3,
+	250e-3, 1, 5,
+}
+
+// Calls has the metrics of the calls of one gRPC server, with the names of go-grpc-middleware,
+// which existing dashboards use. The middleware's own collector looks up labels five times per
+// call. Here the labels of each series are resolved once, at its first use. A method has over 20
+// series, and a sidecar gets calls of few methods.
+type Calls struct {
+	started, handled *prometheus.CounterVec
+	received, sent   *prometheus.CounterVec
+	seconds          *prometheus.HistogramVec
+	methods          map[methodName]*methodMetrics
+	unknown          *methodMetrics // for all unknown methods: callers can invent names
+	log              *slog.Logger   // for slow calls
+	untimed          []string       // services without logging of slow calls
+	checks           *checkTimes
+	refused          *prometheus.CounterVec // failed writes, by reason
+}
+
+type methodName struct{ service, method string }
+
+// slowCall is the duration from which a unary call is logged. Checks take microseconds, and writes
+// about as long as a disk sync.
+const slowCall = time.Second
+
+func newCounter(name, help string, labels ...string) *prometheus.CounterVec {
+	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
+}
+
+// NewCalls returns metrics that also log each slow unary call. Calls of the untimed services
+// aren't logged.
+func NewCalls(log *slog.Logger, untimed ...string) *Calls {
+	refused := newCounter("consentd_writes_refused_total",
+		"Total number of failed writes, imports and policy changes, by error reason.", "reason")
+
+	// The series for alerts begin at 0, because Prometheus detects no increase to the first value
+	// of a series.
+	for _, reason := range []consentv1.ErrorReason{
+		consentv1.ErrorReason_STORAGE_FULL, consentv1.ErrorReason_NO_LEADER,
+		consentv1.ErrorReason_NOT_WRITTEN, consentv1.ErrorReason_OUTCOME_UNKNOWN,
+		consentv1.ErrorReason_OVERLOADED, consentv1.ErrorReason_REQUEST_ID_EXPIRED,
+		consentv1.ErrorReason_REQUEST_ID_FUTURE, consentv1.ErrorReason_UPGRADE_REPLICAS,
+		consentv1.ErrorReason_INTERNAL,
+	} {
+		refused.WithLabelValues(reason.String())
+	}
+
+	labels := []string{"grpc_type", "grpc_service", "grpc_method"}
+	return &Calls{
+		started: newCounter("grpc_server_started_total",
+			"Total number of RPCs started on the server.", labels...),
+		handled: newCounter("grpc_server_handled_total", "Total number of RPCs completed on the "+
+			"server, by status code.", append([]string{"grpc_code"}, labels...)...),
+		received: newCounter("grpc_server_msg_received_total",
+			"Total number of messages received on the server.", labels...),
+		sent: newCounter("grpc_server_msg_sent_total",
+			"Total number of messages sent by the server.", labels...),
+		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "grpc_server_handling_seconds", Help: "Duration of RPCs in seconds.",
+			Buckets: latencyBuckets[:],
+		}, labels),
+		refused: refused,
+		checks:  new(checkTimes),
+		log:     log,
+		untimed: untimed,
+	}
+}
+
+// Resolve prepares the metrics of every method. It has to be called before the first call.
+func (m *Calls) Resolve(services map[string]grpc.ServiceInfo) {
+	m.methods = map[methodName]*methodMetrics{}
+	for service, info := range services {
+		for _, method := range info.Methods {
+			name := methodName{service, method.Name}
+			m.methods[name] = m.newMethod(grpcTypeOf(method), service, method.Name)
+		}
+	}
+
+	// The map has the unknown methods too, so that Running counts their calls.
+	m.unknown = m.newMethod(interceptors.BidiStream, "unknown", "unknown")
+	m.methods[methodName{}] = m.unknown
+}
+
+// grpcTypeOf returns a method's value of the label grpc_type.
+func grpcTypeOf(method grpc.MethodInfo) interceptors.GRPCType {
+	switch {
+	case method.IsClientStream && method.IsServerStream:
+		return interceptors.BidiStream
+	case method.IsClientStream:
+		return interceptors.ClientStream
+	case method.IsServerStream:
+		return interceptors.ServerStream
+	default:
+		return interceptors.Unary
+	}
+}
+
+func (m *Calls) newMethod(kind interceptors.GRPCType, service, method string) *methodMetrics {
+	labels := []string{string(kind), service, method}
+	fullName := "/" + service + "/" + method
+	return &methodMetrics{
+		all:    m,
+		name:   service + "/" + method,
+		labels: labels,
+
+		logsSlowCalls: kind == interceptors.Unary && !slices.Contains(m.untimed, service),
+		writes:        auth.IsWrite(fullName),
+		isCheck:       fullName == consentv1.PermissionService_Check_FullMethodName,
+		isStreamCheck: fullName == consentv1.PermissionService_StreamCheck_FullMethodName,
+	}
+}
+
+// ServerReporter implements interceptors.ServerReportable. It counts the start of a call, and
+// returns its reporter. All calls of a method share one reporter. Only a StreamCheck gets its own,
+// which remembers the open questions.
+func (m *Calls) ServerReporter(
+	ctx context.Context, call interceptors.CallMeta,
+) (interceptors.Reporter, context.Context) {
+	method := cmp.Or(m.methods[methodName{call.Service, call.Method}], m.unknown)
+	method.started.in(m.started, method.labels).Inc()
+
+	if method.isStreamCheck {
+		return &streamedChecks{methodMetrics: method, times: m.checks}, ctx
+	}
+	return method, ctx
+}
+
+// Running returns the number of running calls. It reads the counters of ended calls first, so the
+// result is never too low.
+func (m *Calls) Running() int64 {
+	var ended, started float64
+	for _, method := range m.methods {
+		for i := range method.handled {
+			if counter := method.handled[i].Load(); counter != nil {
+				ended += counterValue(*counter)
+			}
+		}
+	}
+
+	for _, method := range m.methods {
+		if counter := method.started.Load(); counter != nil {
+			started += counterValue(*counter)
+		}
+	}
+	return int64(started - ended)
+}
+
+func counterValue(c prometheus.Counter) float64 {
+	var metric dto.Metric
+	if err := c.Write(&metric); err != nil {
+		return 0 // impossible for a counter of the library
+	}
+	return metric.GetCounter().GetValue()
+}
+
+// CheckTimes returns the histogram of the durations of checks.
+func (m *Calls) CheckTimes() prometheus.Collector { return m.checks }
+
+// RefusedWrites returns the counter of failed writes.
+func (m *Calls) RefusedWrites() prometheus.Collector { return m.refused }
+
+// Collectors returns the metrics that every gRPC server has.
+func (m *Calls) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{m.started, m.handled, m.received, m.sent, m.seconds}
+}
+
+// methodMetrics implements interceptors.Reporter for one method.
+type methodMetrics struct {
+	all    *Calls
+	name   string
+	labels []string
+
+	logsSlowCalls bool // false for streams and membership changes, which may take long
+	writes        bool
+	isCheck       bool
+	isStreamCheck bool
+
+	started, received, sent lazySeries[prometheus.Counter]
+	seconds                 lazySeries[prometheus.Observer]
+
+	// handled has a counter for each status code that a call has ended with.
+	handled [codes.Unauthenticated + 1]atomic.Pointer[prometheus.Counter]
+}
+
+// lazySeries is a series that begins with its first use.
+type lazySeries[S any] struct{ atomic.Pointer[S] }
+
+// in returns the series with the labels in a vector. Both have to be the same in each call.
+func (l *lazySeries[S]) in(vector interface{ WithLabelValues(...string) S }, labels []string) S {
+	if series := l.Load(); series != nil {
+		return *series
+	}
+
+	// Concurrent first uses get the same series from the vector.
+	series := vector.WithLabelValues(labels...)
+	l.Store(&series)
+	return series
+}
+
+// PostCall counts the end of a call, and logs a slow call.
+func (m *methodMetrics) PostCall(err error, took time.Duration) {
+	code := status.Code(err)
+	if int(code) >= len(m.handled) {
+		code = codes.Unknown
+	}
+
+	// The series of a code begins with its first use.
+	handled := m.handled[code].Load()
+	if handled == nil {
+		counter := m.all.handled.WithLabelValues(append([]string{code.String()}, m.labels...)...)
+		handled = &counter
+		m.handled[code].Store(handled)
+	}
+	(*handled).Inc()
+
+	m.seconds.in(m.all.seconds, m.labels).Observe(took.Seconds())
+	if m.isCheck {
+		m.all.checks.observe(1, took)
+	}
+	if m.writes && err != nil {
+		reason := cmp.Or(rpcerror.ReasonOf(err), status.Code(err).String())
+		m.all.refused.WithLabelValues(reason).Inc()
+	}
+
+	if m.logsSlowCalls && took >= slowCall {
+		m.all.log.LogAttrs(context.Background(), slog.LevelWarn, "slow call",
+			slog.String("method", m.name), slog.Duration("took", took),
+			slog.String("code", code.String()))
+	}
+}
+
+func (m *methodMetrics) PostMsgSend(_ any, err error, _ time.Duration) {
+	if err == nil {
+		m.sent.in(m.all.sent, m.labels).Inc()
+	}
+}
+
+func (m *methodMetrics) PostMsgReceive(_ any, err error, _ time.Duration) {
+	if err == nil {
+		m.received.in(m.all.received, m.labels).Inc()
+	}
+}

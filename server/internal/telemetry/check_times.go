@@ -1,0 +1,167 @@
+package telemetry
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/internal/stripes"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// checkTimes is a histogram of the time that checks took: single checks, and each question on a
+// shared stream. It is striped, because all processors answer checks.
+type checkTimes [1 << countStripeBits]struct {
+	counts [len(latencyBuckets) + 1]atomic.Uint64 // the last one counts times above all buckets
+	sum    atomic.Uint64                          // in nanoseconds
+}
+
+// observe counts some checks that each took the same time.
+func (t *checkTimes) observe(checks int, took time.Duration) {
+	bucket := 0
+	for bucket < len(latencyBuckets) && took.Seconds() > latencyBuckets[bucket] {
+		bucket++
+	}
+
+	stripe := &t[stripes.Own(countStripeBits)]
+	stripe.counts[bucket].Add(uint64(checks))
+	stripe.sum.Add(uint64(checks) * uint64(took))
+}
+
+// checkCounts are numbers of checks by bucket.
+type checkCounts [len(latencyBuckets) + 1]uint64
+
+// read returns the sums of the stripes.
+func (t *checkTimes) read() (counts checkCounts, sum time.Duration) {
+	for i := range t {
+		for bucket := range counts {
+			counts[bucket] += t[i].counts[bucket].Load()
+		}
+		sum += time.Duration(t[i].sum.Load())
+	}
+	return counts, sum
+}
+
+// percentile returns the upper end of the bucket with a percentile, or 0 if there are no checks.
+func (c *checkCounts) percentile(percent uint64) time.Duration {
+	var total, below uint64
+	for _, n := range c {
+		total += n
+	}
+	if total == 0 {
+		return 0
+	}
+
+	for bucket, end := range latencyBuckets {
+		below += c[bucket]
+		if 100*below >= percent*total {
+			return time.Duration(end * float64(time.Second))
+		}
+	}
+
+	// The percentile is above all buckets, so the highest end has to do.
+	return time.Duration(latencyBuckets[len(latencyBuckets)-1] * float64(time.Second))
+}
+
+var checkTimesDesc = prometheus.NewDesc("consentd_check_seconds", "Duration of single checks and "+
+	"of checks on a shared stream in seconds.", nil, nil)
+
+func (t *checkTimes) Describe(descs chan<- *prometheus.Desc) { descs <- checkTimesDesc }
+
+func (t *checkTimes) Collect(metrics chan<- prometheus.Metric) {
+	counts, sum := t.read()
+
+	// The buckets of Prometheus are cumulative.
+	var total uint64
+	atMost := map[float64]uint64{}
+	for bucket, n := range counts {
+		total += n
+		if bucket < len(latencyBuckets) {
+			atMost[latencyBuckets[bucket]] = total
+		}
+	}
+	metrics <- prometheus.MustNewConstHistogram(checkTimesDesc, total, sum.Seconds(), atMost)
+}
+
+// streamedChecks measures the questions of one shared stream, from their arrival until the answer
+// is sent. It finds the question of an answer by its id. Nearly all answers to a message are sent
+// together, in the order of the questions, so only late answers need a map.
+type streamedChecks struct {
+	*methodMetrics
+	times *checkTimes
+
+	mu       sync.Mutex
+	received time.Time            // the arrival of the newest message
+	newest   []uint64             // its questions without an answer
+	earlier  map[uint64]time.Time // the arrivals of earlier questions without an answer
+}
+
+// PostMsgReceive notes when the questions of a message have arrived.
+func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Duration) {
+	s.methodMetrics.PostMsgReceive(message, err, took)
+
+	questions, ok := message.(*wire.Questions)
+	if !ok || err != nil || len(questions.List) > limits.MaxStreamQuestions {
+		return
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// The unanswered questions of the previous message keep their own time of arrival.
+	for _, id := range s.newest {
+		if s.earlier == nil {
+			s.earlier = map[uint64]time.Time{}
+		}
+		s.earlier[id] = s.received
+	}
+
+	s.received = time.Now()
+	s.newest = s.newest[:0]
+	for i := range questions.List {
+		s.newest = append(s.newest, questions.List[i].ID)
+	}
+}
+
+// PostMsgSend measures the questions that a message answers.
+func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration) {
+	s.methodMetrics.PostMsgSend(message, err, took)
+
+	var answers []wire.Answer
+	switch message := message.(type) {
+	case *wire.Answers:
+		answers = message.List
+	case *consentv1.StreamCheckResponse:
+		// A sidecar passes on the answer of a replica.
+		answers = []wire.Answer{{ID: message.GetCorrelationId()}}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+
+	// Answers to the newest message are matched in the order of its questions.
+	asked := len(s.newest)
+	s.newest = slices.DeleteFunc(s.newest, func(id uint64) bool {
+		if len(answers) == 0 || answers[0].ID != id {
+			return false
+		}
+		answers = answers[1:]
+		return true
+	})
+	if answered := asked - len(s.newest); answered > 0 {
+		s.times.observe(answered, now.Sub(s.received))
+	}
+
+	// The remaining answers belong to earlier messages.
+	for i := range answers {
+		if arrival, found := s.earlier[answers[i].ID]; found {
+			delete(s.earlier, answers[i].ID)
+			s.times.observe(1, now.Sub(arrival))
+		}
+	}
+}

@@ -1,0 +1,306 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/pause"
+	"google.golang.org/grpc/credentials"
+)
+
+var (
+	errCallerPlaintext = errors.New("the caller doesn't use TLS, which this server requires from " +
+		"other machines: set the server's CA in the caller, such as with --ca")
+	errNoCertificate = errors.New("this server has no certificate for TLS: start it with " +
+		"--tls-cert and --tls-key, or connect without TLS")
+)
+
+// cipherSuites has the suites that RFC 9325 recommends for TLS 1.2, and ChaCha20. TLS 1.3 has its
+// own suites.
+var cipherSuites = []uint16{
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+	tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+	tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+}
+
+// TLSOptions configure NewTLS. server.TLSOptions describes the fields.
+type TLSOptions struct {
+	Cert, Key string
+	ClientCA  string
+	Replicas  PeerTLS
+	Logger    *slog.Logger
+	Now       func() time.Time
+}
+
+// TLS is the server's side of TLS. It reloads its files when they change. TLS itself verifies
+// certificates only during the handshake, so this type tracks the connections with a certificate,
+// and closes those whose certificate is no longer valid.
+type TLS struct {
+	certs    *certs.Store // nil without a certificate for callers
+	replicas PeerTLS
+	warnings *logs.Remote
+	now      func() time.Time
+
+	open    context.Context // until Close
+	stop    context.CancelFunc
+	stopped sync.WaitGroup
+
+	mu    sync.Mutex
+	conns map[*tlsConn]*clientCerts // the connections whose other end has presented a certificate
+}
+
+// clientCerts are the certificates that the other end of a connection has presented.
+type clientCerts struct {
+	chain   []*x509.Certificate
+	replica bool
+
+	verifiedBy *certs.Set // the content of the files at the last verification
+	validUntil time.Time  // the expiry according to that verification
+}
+
+// NewTLS reads the files, and reloads them until Close. It returns an error with file, cause and
+// remedy for files that can't be used.
+func NewTLS(o TLSOptions) (*TLS, error) {
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+
+	t := &TLS{
+		replicas: o.Replicas,
+		warnings: logs.NewRemote(o.Logger),
+		now:      o.Now,
+		conns:    map[*tlsConn]*clientCerts{},
+	}
+	if o.Cert != "" {
+		store, err := openServerCerts(o)
+		if err != nil {
+			return nil, err
+		}
+		t.certs = store
+	}
+
+	t.open, t.stop = context.WithCancel(context.Background())
+	t.stopped.Go(func() {
+		t.refresh()
+		for pause.For(t.open, certs.RefreshInterval) == nil {
+			t.refresh()
+		}
+	})
+	return t, nil
+}
+
+// openServerCerts reads the files of the options. The store refuses an expired certificate.
+func openServerCerts(o TLSOptions) (*certs.Store, error) {
+	store, err := certs.Open(certs.Options{
+		Files:      certs.Files{Cert: o.Cert, Key: o.Key, CA: o.ClientCA},
+		Logger:     o.Logger,
+		Now:        o.Now,
+		PrivateKey: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	notExpired := func(set *certs.Set) error {
+		if expires := set.Expires(); !o.Now().Before(expires) {
+			return fmt.Errorf("the certificate %s expired at %s: renew it, and check the clock "+
+				"of this machine", o.Cert, expires.Format(time.RFC3339))
+		}
+		return nil
+	}
+	if err := store.Require(notExpired); err != nil {
+		return nil, err
+	}
+	return store, nil
+}
+
+// Close stops reloading the files, and ends the connections of callers with a certificate.
+func (t *TLS) Close() {
+	t.stop()
+	t.stopped.Wait()
+	t.closeConns(func(*clientCerts) error { return net.ErrClosed })
+}
+
+// CertificateExpires returns when callers stop accepting the server's certificate, or the zero time
+// if there is none.
+func (t *TLS) CertificateExpires() time.Time {
+	if t.certs == nil {
+		return time.Time{}
+	}
+	return t.certs.Current().Expires()
+}
+
+// Err returns why the newest content of the files isn't in use, or nil if it is.
+func (t *TLS) Err() error {
+	if t.certs == nil {
+		return nil
+	}
+	return t.certs.Err()
+}
+
+// Handshake secures a new gRPC connection. Its AuthInfo is a *ConnInfo.
+func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn := &tlsConn{Conn: raw, tls: t}
+	info := &ConnInfo{authenticatesReplicas: t.replicas != nil}
+
+	// Only connections from this machine may be plaintext.
+	if isLocal(raw.RemoteAddr()) {
+		if err := conn.peek(); err != nil {
+			return nil, nil, err
+		}
+		if !conn.beginsWithTLS() {
+			info.SecurityLevel = credentials.NoSecurity
+			return conn, info, nil
+		}
+	}
+
+	// The handshake needs no deadline here, because gRPC limits its time.
+	secured := tls.Server(conn, &tls.Config{
+		MinVersion: tls.VersionTLS12, GetConfigForClient: t.config,
+	})
+	if err := secured.HandshakeContext(context.Background()); err != nil {
+		conn.Close() //nolint:errcheck // it is of no use any more
+		t.warnOfHandshake(conn.RemoteAddr(), err)
+		return nil, nil, err
+	}
+	info.SecurityLevel = credentials.PrivacyAndIntegrity
+	info.encrypted = true
+
+	// Only the configuration for replicas has their protocol, and it requires their certificate.
+	state := secured.ConnectionState()
+	info.replica = state.NegotiatedProtocol == replicaProtocol
+	if !info.replica && len(state.VerifiedChains) > 0 {
+		info.certificate = state.PeerCertificates[0]
+	}
+	return secured, info, nil
+}
+
+// warnOfHandshake logs why a handshake has failed.
+func (t *TLS) warnOfHandshake(remote net.Addr, err error) {
+	// Port probes connect and hang up, which is normal.
+	if errors.Is(err, io.EOF) {
+		return
+	}
+
+	if _, isPlaintext := errors.AsType[tls.RecordHeaderError](err); isPlaintext {
+		err = errCallerPlaintext
+	}
+	t.warnings.Warn(remote, "refused a connection", "error", err)
+}
+
+// config returns the configuration for a new connection of the API.
+func (t *TLS) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	if t.replicas == nil || !slices.Contains(hello.SupportedProtos, replicaProtocol) {
+		return t.callerConfig(hello, "h2")
+	}
+
+	config := t.replicas.ServerTLS()
+	config.NextProtos = []string{replicaProtocol}
+	t.trackCerts(config, hello, true)
+	return config, nil
+}
+
+// callerConfig returns the configuration for a caller with one of the protocols.
+func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tls.Config, error) {
+	if t.certs == nil {
+		return nil, errNoCertificate
+	}
+
+	own := t.certs.Current()
+	config := &tls.Config{
+		MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites,
+		Certificates: []tls.Certificate{own.Certificate},
+		NextProtos:   protocols, Time: t.now,
+		SessionTicketsDisabled: true, // every connection verifies the certificates again
+	}
+	if own.Authorities != nil {
+		// A caller may send a token instead of a certificate.
+		config.ClientAuth = tls.VerifyClientCertIfGiven
+		config.ClientCAs = own.Authorities
+		t.trackCerts(config, hello, false)
+	}
+	return config, nil
+}
+
+// trackCerts makes a configuration record the certificates of the other end, so that refresh can
+// verify them again.
+func (t *TLS) trackCerts(config *tls.Config, hello *tls.ClientHelloInfo, replica bool) {
+	verify := config.VerifyConnection
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		if verify != nil {
+			if err := verify(s); err != nil {
+				return err
+			}
+		}
+
+		conn, ok := hello.Conn.(*tlsConn)
+		if ok && len(s.PeerCertificates) > 0 {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			t.conns[conn] = &clientCerts{chain: s.PeerCertificates, replica: replica}
+		}
+		return nil
+	}
+}
+
+// refresh reads changed files, and ends the connections that they no longer admit.
+func (t *TLS) refresh() {
+	if t.certs != nil {
+		t.certs.Refresh()
+	}
+	t.closeConns(t.verifyAgain)
+}
+
+// verifyAgain returns an error if the certificates of an open connection are no longer valid.
+func (t *TLS) verifyAgain(client *clientCerts) (err error) {
+	if client.replica {
+		state := tls.ConnectionState{PeerCertificates: client.chain}
+		return t.replicas.ServerTLS().VerifyConnection(state)
+	}
+
+	// Verification is costly, so its result is kept until it expires or the files change.
+	current := t.certs.Current()
+	if client.verifiedBy == current && t.now().Before(client.validUntil) {
+		return nil
+	}
+
+	client.verifiedBy = current
+	client.validUntil, err = current.ValidUntil(client.chain, x509.ExtKeyUsageClientAuth)
+	return err
+}
+
+// closeConns closes the connections whose certificates fail a verification.
+func (t *TLS) closeConns(verify func(*clientCerts) error) {
+	ended := map[*tlsConn]error{}
+	t.mu.Lock()
+	for conn, c := range t.conns {
+		if err := verify(c); err != nil {
+			ended[conn] = err
+		}
+	}
+	t.mu.Unlock()
+
+	// Closing a connection takes the lock. The error net.ErrClosed comes from TLS.Close, and is no
+	// reason for a warning.
+	for conn, err := range ended {
+		conn.Close() //nolint:errcheck // it is of no use any more
+		if !errors.Is(err, net.ErrClosed) {
+			t.warnings.Warn(conn.RemoteAddr(), "closed a connection: the caller's certificate is "+
+				"no longer valid", "error", err)
+		}
+	}
+}

@@ -1,0 +1,166 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testca"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+var _ cluster.Peers = (*Peers)(nil)
+
+func TestPeerServerNeedsABackend(t *testing.T) {
+	if _, err := NewPeerServer(PeerServerOptions{}); err == nil {
+		t.Error("no error without a backend")
+	}
+}
+
+// TestDiscoveryRoundTrip calls an API address on TCP and on a unix socket.
+func TestDiscoveryRoundTrip(t *testing.T) {
+	r := newRig(t)
+	tcp := must[net.Listener](t)(Listen(background(t), "127.0.0.1:0", ListenOptions{}))
+	socket := "unix://" + filepath.Join(t.TempDir(), "s")
+	unix := must[net.Listener](t)(Listen(background(t), socket, ListenOptions{}))
+	addresses := []string{tcp.Addr().String(), socket}
+	served := make(chan error, 1)
+	server := must[*Server](t)(New(Options{State: r.memory, Discovery: r.replica}))
+	go func() { served <- server.Serve(tcp, unix) }()
+	peers := NewPeers(nil)
+	for _, address := range addresses {
+		if reply := must[*peerv1.IntroduceResponse](t)(peers.Introduce(
+			background(t), address,
+		)); reply.GetNodeId() != "b" {
+			t.Errorf("%s introduces %v", address, reply)
+		}
+		if err := peers.Promise(background(t), address, &peerv1.PromiseRequest{
+			FounderId: "a", ClusterId: "one", KeyCheck: []byte{1},
+		}); err != nil {
+			t.Error(err)
+		}
+		reply := must[*peerv1.EnrolResponse](t)(peers.Enrol(
+			background(t), address, &peerv1.EnrolRequest{
+				NodeId: "a", Address: "localhost:1", KeyCheck: []byte{1},
+			}))
+		if reply.GetClusterId() != "one" {
+			t.Errorf("enrolled in %v", reply)
+		}
+	}
+	r.memory.failWith(func(string) error {
+		return fmt.Errorf("%w: it is bound to c", consent.ErrMembership)
+	})
+	err := peers.Promise(background(t), addresses[0], &peerv1.PromiseRequest{
+		FounderId: "a", ClusterId: "one", KeyCheck: []byte{1},
+	})
+	if !errors.Is(err, consent.ErrMembership) ||
+		!strings.Contains(err.Error(), "it is bound to c") {
+		t.Errorf("error %v", err)
+	}
+	if err := errors.Join(server.Drain(background(t)), <-served, peers.Close()); err != nil {
+		t.Error(err)
+	}
+	if _, err := peers.Introduce(background(t), addresses[0]); err == nil ||
+		!strings.Contains(err.Error(), addresses[0]) {
+		t.Errorf("nobody is there, but the error is %v", err)
+	}
+}
+
+// TestDiscoveryIsAnsweredBeforeReady covers the cluster status too.
+func TestDiscoveryIsAnsweredBeforeReady(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Ready = func() error { return consent.ErrNotReady } })
+	for _, name := range []string{
+		"Introduce", "Promise", "Enrol", "GetClusterStatus", "JoinCluster",
+	} {
+		if err := everyClusterCall(
+			r, "b", "localhost:1", "check",
+		)[name](background(t)); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// peerTLS returns the certificates of a replica.
+func peerTLS(t *testing.T, ca *testca.CA, id string) PeerTLS {
+	t.Helper()
+	mux := must[*cluster.PeerMux](t)(cluster.OpenPeerMux(t.Context(), cluster.PeerMuxOptions{
+		Listen: "127.0.0.1:0", TLS: (*cluster.TLSFiles)(ca.Issue(t, id)),
+	}))
+	t.Cleanup(func() { mux.Close() })
+	return mux
+}
+
+// TestProvenDiscovery calls the API address of a replica as another replica does.
+func TestProvenDiscovery(t *testing.T) {
+	ca, foreign := testca.New(t), testca.New(t)
+	api := testca.New(t).Issue(t, "api")
+	tests := []struct {
+		name   string
+		server *TLSOptions // nil: no TLS
+		far    bool
+		client PeersOptions
+		want   string // part of the error; empty if the call succeeds
+	}{
+		{name: "both prove themselves", far: true,
+			server: &TLSOptions{Cert: api.Cert, Key: api.Key, Replicas: peerTLS(t, ca, "b")},
+			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true}},
+		{name: "a server for replicas alone", far: true,
+			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")},
+			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true}},
+		{name: "a foreign caller", far: true,
+			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")},
+			client: PeersOptions{TLS: peerTLS(t, foreign, "a")}, want: "unknown authority"},
+		{name: "an unproven caller of this machine",
+			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")}, want: "only replicas may call"},
+		{name: "an unproven caller of another", far: true,
+			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")}, want: "or it requires TLS"},
+		{name: "no certificates on this machine",
+			server: &TLSOptions{Cert: api.Cert, Key: api.Key}},
+		{name: "certificates of the caller alone",
+			server: &TLSOptions{Cert: api.Cert, Key: api.Key},
+			client: PeersOptions{TLS: peerTLS(t, ca, "a")}, want: "doesn't accept certificates"},
+		{name: "a server without TLS", client: PeersOptions{TLS: peerTLS(t, ca, "a")}},
+		{name: "a server without TLS, which is required",
+			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true},
+			want:   "doesn't use TLS"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			r := newRig(t)
+			o := Options{State: r.memory, Discovery: r.replica}
+			withCallers(t)(&o)
+			if tt.server != nil {
+				secured := must[*TLS](t)(NewTLS(*tt.server))
+				defer secured.Close()
+				o.TransportCredentials = secured
+			}
+			server, served := must[*Server](t)(New(o)), make(chan error, 1)
+			listener := must[net.Listener](t)(Listen(t.Context(), "127.0.0.1:0", ListenOptions{}))
+			address := listener.Addr().String()
+			if tt.far {
+				listener = farListener{listener}
+			}
+			go func() { served <- server.Serve(listener) }()
+			peers := NewPeersWith(tt.client)
+			reply, err := peers.Introduce(background(t), address)
+			switch {
+			case tt.want == "" && (err != nil || reply.GetNodeId() != "b"):
+				t.Errorf("%v: %v", reply, err)
+			case tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)):
+				t.Errorf("%v, want an error with %q", err, tt.want)
+			}
+			peers.Close()
+			if err := server.Drain(background(t)); err != nil {
+				t.Error(err)
+			}
+			if err := <-served; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}

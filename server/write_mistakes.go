@@ -1,0 +1,205 @@
+package server
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/protoevent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// A blocking event is never refused, so a mistake in it looks like success: an old time, after
+// which the person consented again, or a misspelt id. The response to a write names both, and the
+// events that got another time in place of a refusal. They are looked up beside the write, which
+// neither waits for them nor fails with them.
+
+// maxReported is the largest number of entries in each such list of a response.
+const maxReported = 100
+
+// laterConsents returns the consents that override opt-outs of the write. Anna unsubscribed in May
+// and consented again in June. If the May event arrives in July, it changes nothing.
+func (s *recordService) laterConsents(
+	ctx context.Context, events []consent.SubjectEvent, stamp consent.Time,
+	tenantAfter tenantAfterWrite,
+) (list []*consentv1.LaterConsent) {
+	buf := new(consent.Buffer)
+	for i := range events {
+		// An event that is dated by its arrival has no later consents.
+		event := events[i].Event
+		hasEarlierTime := event.OccurredAt != 0 && event.OccurredAt < stamp
+		if !event.IsDenial() || !hasEarlierTime {
+			continue
+		}
+
+		tenant := tenantAfter()
+		if tenant == nil {
+			return nil
+		}
+		record, err := s.State.Record(ctx, tenant, events[i].Subject, buf)
+		if err != nil {
+			return list
+		}
+
+		event = event.CorrectClockSkew(record, tenant.Names, stamp)
+		for _, later := range record.LaterConsents(event, tenant.Names) {
+			if len(list) == maxReported {
+				return list
+			}
+			list = append(list, &consentv1.LaterConsent{
+				Event: uint32(i), Permission: later.Permission,
+				GivenAt: protoevent.Timestamp(later.At),
+			})
+		}
+	}
+	return list
+}
+
+// redatedEvents returns the indexes of the blocking events that are recorded with the time of their
+// arrival, or of a consent shortly before it, instead of the earlier time that they were sent with.
+func (s *recordService) redatedEvents(
+	ctx context.Context, events []consent.SubjectEvent, result consent.WriteResult,
+	tenantAfter tenantAfterWrite,
+) (list []uint32) {
+	// Only a state with the write shows how it was recorded.
+	isApplied := sync.OnceValue(func() bool { return s.hasApplied(ctx, result.Revision) })
+
+	buf := new(consent.Buffer)
+	for i := 0; i < len(events) && len(list) < maxReported; i++ {
+		event := &events[i].Event
+		hasEarlierTime := event.OccurredAt != 0 && event.OccurredAt < result.Stamp
+		if !event.IsDenial() || !hasEarlierTime {
+			continue
+		}
+
+		tenant := tenantAfter()
+		if tenant == nil || !isApplied() {
+			return nil
+		}
+
+		// A new time is recent, so most records show that their events have none.
+		record, err := s.State.Record(ctx, tenant, events[i].Subject, buf)
+		if err != nil || record.Newest() < result.Stamp-consent.MaxClockSkew {
+			continue
+		}
+		if s.lacksEventAtItsTime(ctx, tenant, &events[i]) {
+			list = append(list, uint32(i))
+		}
+	}
+	return list
+}
+
+// hasApplied reports whether the local state has a write.
+func (s *recordService) hasApplied(ctx context.Context, written consent.Revision) bool {
+	view, err := s.views.View(ctx, consent.Consistency{})
+	return err == nil && view.Revision.Epoch == written.Epoch &&
+		view.Revision.Index >= written.Index
+}
+
+// lacksEventAtItsTime reports whether a subject's history certainly has no event of an event's kind
+// and time. The replay of an undated event has the time of its first list, so it isn't looked
+// up.
+func (s *recordService) lacksEventAtItsTime(
+	ctx context.Context, tenant *consent.Tenant, sent *consent.SubjectEvent,
+) bool {
+	if sent.Event.Undated {
+		return false
+	}
+
+	page := consent.HistoryPage{
+		AfterTime: sent.Event.OccurredAt - 1, AfterIndex: math.MaxUint64,
+		AfterOrdinal: math.MaxUint32, Kind: sent.Event.Kind, Limit: 1,
+	}
+	next, _, err := s.Records.History(ctx, tenant, sent.Subject, page)
+	return err == nil && (len(next) == 0 || next[0].Event.OccurredAt != sent.Event.OccurredAt)
+}
+
+// firstBlocking is the first event of a subject in a write, if that is a blocking event.
+type firstBlocking struct {
+	event   int // the event's index in the write
+	subject string
+	// changed is the Raft index at which the subject's record last changed before the write. It is
+	// 0 if the local state had no record.
+	changed uint64
+}
+
+// firstBlockingEvents returns the blocking events whose subjects may be unknown. A subject isn't
+// unknown once an earlier event of the write has named it. The function has to be called before the
+// write.
+func (t *writeTenant) firstBlockingEvents(
+	ctx context.Context, events []consent.SubjectEvent,
+) (list []firstBlocking) {
+	isBlocking := func(e consent.SubjectEvent) bool { return e.Event.IsDenial() }
+	if !slices.ContainsFunc(events, isBlocking) {
+		return nil
+	}
+
+	buf := new(consent.Buffer)
+	named := make(map[string]bool, len(events))
+	for i := range events {
+		event := &events[i]
+		if !named[event.Subject] && isBlocking(*event) {
+			list = append(list, firstBlocking{
+				event: i, subject: event.Subject, changed: t.lastChange(ctx, event.Subject, buf),
+			})
+		}
+
+		named[event.Subject] = true
+		for _, id := range event.Linked {
+			named[id] = true
+		}
+	}
+	return list
+}
+
+// lastChange returns the Raft index at which a subject's record last changed in the local state. It
+// returns 0 if there is no record, or if the record can't be read.
+func (t *writeTenant) lastChange(ctx context.Context, subject string, buf *consent.Buffer) uint64 {
+	if t.tenant == nil {
+		return 0
+	}
+	record, err := t.shared.State.Record(ctx, t.tenant, subject, buf)
+	if err != nil {
+		return 0
+	}
+	return record.Index()
+}
+
+// unknownSubjects returns the indexes of the blocking events whose subjects had no events before
+// the write, which has the Raft index writeIndex.
+func (s *recordService) unknownSubjects(
+	ctx context.Context, blocking []firstBlocking, writeIndex uint64, tenantAfter tenantAfterWrite,
+) (list []uint32) {
+	for _, first := range blocking {
+		hadOlderRecord := first.changed != 0 && first.changed < writeIndex
+		if hadOlderRecord {
+			continue
+		}
+		if len(list) == maxReported {
+			break
+		}
+
+		// Without a record, the local state may have lagged behind. And if the write is a retry,
+		// the record may come from the first attempt. So only the history has the answer.
+		tenant := tenantAfter()
+		if tenant == nil || s.lacksEventsBefore(ctx, tenant, first.subject, writeIndex) {
+			list = append(list, uint32(first.event))
+		}
+	}
+	return list
+}
+
+// lacksEventsBefore reports whether a subject's history certainly has no event before a Raft index.
+// It returns false if the history can't be read.
+func (s *recordService) lacksEventsBefore(
+	ctx context.Context, tenant *consent.Tenant, subject string, index uint64,
+) bool {
+	found := false
+	all := consent.HistoryPage{}
+	err := s.histories.eachEvent(ctx, tenant, subject, all, func(e *consent.RecordedEvent) {
+		found = found || e.Index < index
+	})
+	return err == nil && !found
+}
