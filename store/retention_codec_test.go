@@ -1,0 +1,83 @@
+package store
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+)
+
+func TestRetentionStateRoundTrip(t *testing.T) {
+	t.Parallel()
+	times := rapid.Map(rapid.Int64Range(0, int64(consent.MaxTime)),
+		func(at int64) consent.Time { return consent.Time(at) })
+	traces := rapid.Custom(func(t *rapid.T) retention.Trace {
+		return retention.Trace{
+			Kind: consent.NameKind(rapid.Byte().Draw(t, "kind")),
+			Name: rapid.String().Draw(t, "name"), IsOptOut: rapid.Bool().Draw(t, "is opt-out"),
+			Newest: times.Draw(t, "newest"),
+		}
+	})
+
+	rapid.Check(t, func(t *rapid.T) {
+		at := rapid.SliceOfN(times, 5, 5).Draw(t, "times")
+		want := retention.Tenant{
+			Clock:         retention.Clock{Trusted: at[0], LastReading: at[1], SteadySince: at[2]},
+			FirstDeletion: at[3], LastDeletion: at[4], Traces: rapid.SliceOf(traces).Draw(t, "traces"),
+		}
+
+		value := encodeRetention(&want)
+		if got, err := decodeRetention(nil, value); err != nil || !got.Equal(want) {
+			t.Fatalf("%+v, %v; want %+v", got, err, want)
+		}
+		if _, err := decodeRetention(nil, value[:len(value)-1]); !errors.Is(err, ErrLedger) {
+			t.Fatalf("a truncated value: %v", err)
+		}
+	})
+}
+
+func FuzzDecodeRetention(f *testing.F) {
+	f.Add([]byte{})
+	f.Add(encodeRetention(&retention.Tenant{}))
+	f.Add(encodeRetention(&retention.Tenant{
+		Clock: retention.StartClock(firstStamp), FirstDeletion: 1, LastDeletion: 2,
+		Traces: []retention.Trace{{Kind: consent.PermissionName, Name: "ads", Newest: firstStamp}},
+	}))
+
+	f.Fuzz(func(t *testing.T, value []byte) {
+		first, err := decodeRetention(nil, value)
+		if err != nil {
+			if !errors.Is(err, ErrLedger) {
+				t.Fatalf("%v, want ErrLedger", err)
+			}
+			return
+		}
+
+		again, err := decodeRetention(nil, encodeRetention(&first))
+		if diff := cmp.Diff(first, again); diff != "" || err != nil {
+			t.Fatalf("%v; (-first +again):\n%s", err, diff)
+		}
+	})
+}
+
+func TestUnknownRetentionCommandsAreRefused(t *testing.T) {
+	t.Parallel()
+	for name, command := range map[string]Command{
+		"a later step": {
+			Retention: &retention.Command{Step: retention.Steps}, Rules: consent.EighthRules,
+		},
+		"too high a tenant": {
+			Retention: &retention.Command{Tenant: consent.MaxTenant + 1}, Rules: consent.EighthRules,
+		},
+		"older rules": {Retention: &retention.Command{}, Rules: consent.SeventhRules},
+	} {
+		_, err := decodeCommand(EncodeCommand(command), consent.NewestRules)
+		if err == nil || !strings.Contains(err.Error(), "upgrade") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

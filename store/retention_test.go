@@ -1,0 +1,515 @@
+package store
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+)
+
+// subjectHistory is a named way to write the history of a subject.
+type subjectHistory struct {
+	name     string
+	keyTypes string // the types of the ledger's keys that it leaves for the subject
+	write    func(f *retentionFeeder, key Key)
+}
+
+// plainHistories returns histories that forget_after deletes.
+func plainHistories() []subjectHistory {
+	return []subjectHistory{
+		{"a consent", "er", func(f *retentionFeeder, key Key) { f.give(key) }},
+		{"a refusal", "er", func(f *retentionFeeder, key Key) {
+			f.writeNew(key, event(consent.Refused, 0, "ads"))
+		}},
+		{"a withdrawn consent", "er", func(f *retentionFeeder, key Key) {
+			f.give(key)
+			f.writeNew(key, event(consent.Withdrawn, 0, "ads"))
+		}},
+		{"a consent from a clock that is ahead", "ehr", func(f *retentionFeeder, key Key) {
+			f.writeNew(key, granted(f.stamp+minute, "ads"))
+		}},
+		{"a consent in two imports", "eru", func(f *retentionFeeder, key Key) {
+			given := granted(f.stamp, "ads")
+			f.mustApply(f.importRows(f.beginImport(), key, given))
+			f.mustApply(f.importRows(f.beginImport(), key, given))
+		}},
+		{"an undone refusal", "egr", func(f *retentionFeeder, key Key) {
+			number := f.beginImport()
+			f.mustApply(f.importRows(number, key, event(consent.Refused, f.stamp, "ads")))
+			f.undoImport(number)
+			f.give(key)
+		}},
+		{"a summarized history", "er", func(f *retentionFeeder, key Key) {
+			f.writeMany(key, 2*f.store.options.minSummarized)
+			f.writeNew(key, event(consent.Withdrawn, 0, "ads"))
+		}},
+	}
+}
+
+// keptHistories returns histories that only a purge deletes.
+func keptHistories() []subjectHistory {
+	withConsent := func(more consent.Event) func(*retentionFeeder, Key) {
+		return func(f *retentionFeeder, key Key) {
+			f.give(key)
+			f.writeNew(key, more)
+		}
+	}
+	link := func(f *retentionFeeder, key Key) {
+		f.give(key)
+		f.mustApply(f.linked(f.stamp, key, Key{key[0], ^key[1]}))
+	}
+
+	return []subjectHistory{
+		{"an objection", "er", withConsent(event(consent.Objected, 0, "stats"))},
+		{"a suppression", "er", withConsent(event(consent.Suppressed, 0))},
+		{"a withdrawal of everything", "er", withConsent(event(consent.Withdrawn, 0))},
+		{"another permission", "er", withConsent(granted(0, "calls/phone"))},
+		{"an erasure", "ehr", withConsent(event(consent.Erased, 0))},
+		{"a link", "eor", link},
+		{"a former link", "eor", func(f *retentionFeeder, key Key) {
+			link(f, key)
+			f.writeNew(key, event(consent.Unlinked, 0))
+		}},
+		{"a retracted objection", "er", func(f *retentionFeeder, key Key) {
+			objection := event(consent.Objected, f.stamp, "stats")
+			withConsent(objection)(f, key)
+			f.writeNew(key, retractionOf(0, objection))
+		}},
+		{"a retained proof", "deghr", func(f *retentionFeeder, key Key) {
+			f.retainProof(key)
+			f.give(key)
+		}},
+		{"the hashes of an undone consent", "eghr", func(f *retentionFeeder, key Key) {
+			number := f.beginImport()
+			f.mustApply(f.importRows(number, key, granted(f.stamp, "ads")))
+			f.undoImport(number)
+			f.writeNew(key, event(consent.Refused, 0, "ads"))
+		}},
+	}
+}
+
+// retainProof undoes the import of a consent to calls that was used.
+func (f *retentionFeeder) retainProof(key Key) {
+	f.tb.Helper()
+	number := f.beginImport()
+	f.mustApply(f.importRows(number, key, granted(f.stamp, "calls/phone")))
+	f.writeNew(key, event(consent.Used, 0, "calls/phone"))
+	f.undoImport(number)
+}
+
+// writeMany records some withdrawals of ads, each with a time of its own.
+func (f *retentionFeeder) writeMany(key Key, count int) {
+	f.tb.Helper()
+	f.stamp += hour
+	events := make([]consent.Event, count)
+	for i := range events {
+		events[i] = event(consent.Withdrawn, f.stamp-hour/2+consent.Time(i), "ads")
+	}
+	f.writeNew(key, events...)
+}
+
+// writeHistories gives each history a subject, from a number on, and returns these subjects.
+func (f *retentionFeeder) writeHistories(first uint64, list []subjectHistory) (keys []Key) {
+	f.tb.Helper()
+	for _, h := range list {
+		key := nthKey(first + uint64(len(keys)))
+		keys = append(keys, key)
+		h.write(f, key)
+		if got := f.keyTypesOf(key); got != h.keyTypes {
+			f.tb.Errorf("%s has keys of the types %q, want %q", h.name, got, h.keyTypes)
+		}
+	}
+	return keys
+}
+
+func TestRetentionDeletesAllKeysOfExpiredIDs(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	plain := f.writeHistories(100, plainHistories())
+	kept := f.writeHistories(200, keptHistories())
+	if deleted := f.deleteExpired(); deleted != 0 {
+		t.Errorf("%d ids were deleted before their time", deleted)
+	}
+
+	f.age()
+	young := nthKey(1)
+	f.give(young)
+	if deleted := f.deleteExpired(); deleted != len(plain) {
+		t.Errorf("%d ids were deleted, want %d", deleted, len(plain))
+	}
+	for i, h := range plainHistories() {
+		if left := f.keyTypesOf(plain[i]); left != "" || f.record(plain[i]) != nil {
+			t.Errorf("%s has left the keys %q and the record %x", h.name, left, f.record(plain[i]))
+		}
+	}
+
+	// The entry decides by itself, whatever a leader proposes.
+	f.mustApply(f.step(retention.DeleteExpired, append(kept, young)...))
+	for i, h := range keptHistories() {
+		if left := f.keyTypesOf(kept[i]); left != h.keyTypes || f.record(kept[i]) == nil {
+			t.Errorf("%s has only the keys %q, want %q", h.name, left, h.keyTypes)
+		}
+	}
+	if got := f.store.Stats().Deleted; got != uint64(len(plain)) || f.record(young) == nil {
+		t.Errorf("%d ids are counted, want %d", got, len(plain))
+	}
+
+	// No cached history may bring a deleted event back.
+	for _, key := range plain {
+		f.writeNew(key, granted(f.stamp, "ads"), granted(f.stamp-minute, "ads"))
+		if got := history(t, f.store, key); len(got) != 2 {
+			t.Errorf("a deleted id has %d events after two new ones", len(got))
+		}
+	}
+	f.checkReplicas()
+}
+
+func TestUndoAfterRetention(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	deleted, kept := nthKey(1), nthKey(2)
+	number := f.beginImport()
+	f.mustApply(f.importRows(number, deleted, granted(f.stamp, "ads")))
+	f.mustApply(f.importRows(number, kept, event(consent.Objected, f.stamp, "stats")))
+	f.age()
+	f.deleteExpired()
+
+	// An undo may have listed the id before its deletion.
+	f.undoSubjects(number, deleted, kept)
+	left, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
+	if err != nil || len(left) > 0 || f.keyTypesOf(deleted) != "" {
+		t.Errorf("the undo has left %v and the keys %q: %v", left, f.keyTypesOf(deleted), err)
+	}
+	f.checkReplicas()
+}
+
+// TestDeletionYieldsToLaterCommands applies a command between the leader's choice of an expired id
+// and its deletion: in an earlier entry, and at either end of the same entry.
+func TestDeletionYieldsToLaterCommands(t *testing.T) {
+	t.Parallel()
+	anna := nthKey(1)
+	policy := func(document string) func(*retentionFeeder) Command {
+		return func(f *retentionFeeder) Command {
+			return Command{Policy: &PolicyCommand{
+				Tenant: testTenant, RequestID: f.id(), Document: []byte(document),
+			}}
+		}
+	}
+
+	for name, makeCommand := range map[string]func(*retentionFeeder) Command{
+		"a withdrawal": func(f *retentionFeeder) Command {
+			return f.command(anna, event(consent.Withdrawn, 0, "ads"))
+		},
+		"an old objection": func(f *retentionFeeder) Command {
+			return f.command(anna, event(consent.Objected, firstStamp, "stats"))
+		},
+		"an old link": func(f *retentionFeeder) Command {
+			return f.linked(firstStamp, nthKey(2), anna)
+		},
+		"an undo": func(f *retentionFeeder) Command {
+			return Command{Import: &ImportCommand{
+				Tenant: testTenant, Number: f.newestImport(), Subjects: []Key{anna},
+			}}
+		},
+		"a policy without the key": policy(keepingPolicy),
+		"any other policy":         policy(forgettingPolicy + "# a comment\n"),
+		"a restore": func(f *retentionFeeder) Command {
+			return Command{Restore: &RestoreCommand{
+				Epoch: restoredEpoch, Replace: true, Piece: snapshotOf(f.tb, f.store),
+			}}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for _, order := range []string{"earlier", "first", "last"} {
+				f := newRetentionFeeder(t)
+				f.mustApply(f.importRows(f.beginImport(), anna, granted(f.stamp, "ads")))
+				f.age()
+
+				deletion := f.step(retention.DeleteExpired, anna)
+				switch other := makeCommand(f); order {
+				case "earlier":
+					f.mustApply(other)
+					f.apply(deletion)
+				case "first":
+					f.apply(other, deletion)
+				default:
+					f.apply(deletion, other)
+				}
+				if f.record(anna) == nil || f.store.Stats().Deleted != 0 {
+					t.Errorf("%s: the id was deleted", order)
+				}
+				stateHash(t, f.store) // compares the memory with the ledger
+			}
+		})
+	}
+}
+
+func TestDeletionIsIdempotentAndStaysInItsTenant(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna, foreign := nthKey(1), nthKey(2)
+	f.give(anna)
+	write := f.command(foreign, granted(f.stamp, "ads"))
+	write.Write.Tenant = "other"
+	f.mustApply(write)
+	f.age()
+
+	// Only a purge that has begun may delete without a test.
+	deletion := f.step(retention.DeleteExpired, anna, foreign, anna, nthKey(3))
+	ofOtherEpoch := f.step(retention.DeleteExpired, anna)
+	ofOtherEpoch.Retention.Epoch++
+	results := f.apply(
+		ofOtherEpoch, f.step(retention.PurgeSubjects, anna), f.step(retention.EndPurge))
+	if !errors.Is(results[0].Err, errRetentionRestored) || f.record(anna) == nil {
+		t.Fatalf("the results are %+v, and the record is %x", results, f.record(anna))
+	}
+
+	f.apply(deletion, deletion)
+	f.apply(deletion)
+	if got := f.store.Stats(); got.Deleted != 1 || got.Subjects != 1 || f.record(foreign) == nil {
+		t.Errorf("%+v, want one deleted id, and the id of the other tenant", got)
+	}
+	f.checkReplicas()
+}
+
+func TestDeletionIsAnnouncedToCaches(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna := nthKey(1)
+	f.give(anna)
+	f.age()
+
+	before := f.store.Head().Revision
+	f.deleteExpired()
+	changes, err := f.store.Changes(before, 10, nil)
+	want := []consent.ChangedSubject{{Tenant: f.tenant().Number, Bucket: anna.Bucket()}}
+	if err != nil || !slices.Equal(changes.Subjects, want) {
+		t.Errorf("the changes are %v, %v; want %v", changes.Subjects, err, want)
+	}
+}
+
+// TestDeletionWithEvictedRecords deletes in a replica that has failed to install a snapshot.
+func TestDeletionWithEvictedRecords(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna := nthKey(1)
+	f.give(anna)
+	f.age()
+	f.store.state.Load().memory.Evict(unreadableSource{})
+
+	if _, err := f.store.DeleteExpired(t.Context(), f.commit); err == nil {
+		t.Error("a pass has taken unreadable records for absent")
+	}
+	deletion := withRules([]Command{f.step(retention.DeleteExpired, anna)})
+	if _, err := f.store.Apply(f.index()+1, EncodeEntry(f.stamp+1, deletion)); err == nil {
+		t.Error("an entry has skipped an unreadable record that other replicas delete")
+	}
+}
+
+func TestRecountDuringDeletions(t *testing.T) {
+	t.Parallel()
+	const ids = 60
+	for _, offset := range []uint64{0, 1} {
+		f := newRetentionFeeder(t)
+		for i := range uint64(ids) {
+			f.give(nthKey(i))
+		}
+		f.age()
+		st := f.store.state.Load()
+		st.recordSum.Add(offset)
+
+		// The ids are ahead of the scan and behind it, and some of them return.
+		var next uint64
+		wasRight := f.store.recountChecksum(func() {
+			f.mustApply(f.step(retention.DeleteExpired, nthKey(next)))
+			if next%3 == 0 {
+				f.give(nthKey(next))
+			}
+			next++
+		})
+
+		if wasRight != (offset == 0) || st.recordSum.Load() != st.sumRecords() {
+			t.Errorf("off by %d: found right: %t; the sum is %x, want %x",
+				offset, wasRight, st.recordSum.Load(), st.sumRecords())
+		}
+	}
+}
+
+func TestPastOfDeletedIDsIsUnknown(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	deleted, returned, kept, stranger := nthKey(1), nthKey(2), nthKey(3), nthKey(4)
+	f.give(deleted)
+	f.give(returned)
+	early := f.writeNew(kept, event(consent.Objected, 0, "stats"))
+	if err := f.store.CheckPastKnown(f.tenant(), []Key{stranger}, early); err != nil {
+		t.Errorf("before any deletion: %v", err)
+	}
+
+	f.age()
+	f.deleteExpired()
+	deletedAt := f.stamp
+	f.writeNew(returned, event(consent.Refused, firstStamp, "ads"))
+
+	for _, tt := range []struct {
+		name string
+		keys []Key
+		at   consent.Time
+		want error
+	}{
+		{"a deleted id", []Key{deleted}, early, consent.ErrPastUnknown},
+		{"just before its deletion", []Key{deleted}, deletedAt - 1, consent.ErrPastUnknown},
+		{"from its deletion on", []Key{deleted}, deletedAt, nil},
+		{"an id with a backdated event since", []Key{returned}, early, consent.ErrPastUnknown},
+		{"an id that may have been deleted", []Key{stranger}, early, consent.ErrPastUnknown},
+		{"an id from before the deletions", []Key{kept}, early, nil},
+	} {
+		if err := f.store.CheckPastKnown(f.tenant(), tt.keys, tt.at); !errors.Is(err, tt.want) {
+			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
+		}
+	}
+}
+
+// TestUntimedConsentsAreLeftOut replays the consent of a deleted id beside other events.
+func TestUntimedConsentsAreLeftOut(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna, bert := nthKey(1), nthKey(2)
+	f.give(anna)
+	f.writeNew(anna, event(consent.Withdrawn, 0, "ads"))
+	f.age()
+	f.deleteExpired()
+
+	number := f.beginImport()
+	write := f.importRows(number, anna, granted(0, "ads"), event(consent.Objected, 0, "stats"))
+	write.Write.Events[1].Key = bert
+	preview, err := f.store.Preview(*write.Write, f.stamp)
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkEffects(t, preview, consent.Superseded, consent.Applied)
+	checkEffects(t, f.apply(write)[0], consent.Superseded, consent.Applied)
+	checkEffects(t, f.apply(write)[0], consent.Superseded, consent.Applied) // a retry
+	checkEffects(t, f.write(anna, granted(0, "ads")), consent.Superseded)
+
+	rows, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
+	if err != nil || len(rows) != 1 || rows[0].Key != bert || rows[0].Row != 2 {
+		t.Errorf("the import has %+v, %v; want only row 2", rows, err)
+	}
+	if f.record(anna) != nil {
+		t.Error("the replay was recorded")
+	}
+	f.checkReplicas()
+}
+
+func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	f.writeNew(nthKey(1), event(consent.Refused, 0, "ads"))
+	f.age()
+	f.deleteExpired()
+
+	document := []byte(keepingPolicy + "  newer: {bases: [consent]}\n")
+	parsed, err := consent.ParsePolicy(document)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := f.tenant()
+	predicted := f.store.CheckPolicy(testTenant, parsed, document)
+	refused := f.putPolicy(document, "").Err
+
+	if _, ok := errors.AsType[*consent.PolicyError](refused); !ok || predicted == nil ||
+		predicted.Error() != refused.Error() {
+		t.Errorf("the policy got %v, and its dry run %v", refused, predicted)
+	}
+	if f.tenant() != before {
+		t.Error("the tenant has changed")
+	}
+	f.checkReplicas()
+}
+
+// TestNoRetentionStateWithoutTheKey keeps the state readable for releases without retention.
+func TestNoRetentionStateWithoutTheKey(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	f.give(nthKey(1))
+	if types := f.keyTypes(nil); !strings.Contains(types, "f") {
+		t.Fatalf("with the key, the ledger has the types %q", types)
+	}
+
+	f.mustPutPolicy([]byte(keepingPolicy), "")
+	f.age()
+	deleted := f.deleteExpired()
+	if types := f.keyTypes(nil); deleted > 0 || strings.ContainsAny(types, "fx") {
+		t.Errorf("%d ids were deleted, and the ledger has the types %q", deleted, types)
+	}
+	if plan := f.store.RetentionPlan(); len(plan.Policies) > 0 {
+		t.Errorf("the leader has the plan %+v", plan)
+	}
+	checkEffects(t, f.write(nthKey(2), granted(0, "ads")), consent.Applied)
+	f.checkReplicas()
+}
+
+// TestRestoreKeepsWhatRetentionDeleted restores a consent whose withdrawal is deleted.
+func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna := nthKey(1)
+	f.give(anna)
+	backup := snapshotOf(t, f.store)
+	f.writeNew(anna, event(consent.Withdrawn, 0, "ads"))
+	f.age()
+	f.deleteExpired()
+
+	late := f.step(retention.BeginPurge)
+	f.beginRestore(backup, true)
+	if _, err := f.store.DeleteExpired(t.Context(), f.commit); !errors.Is(err, ErrRestoring) {
+		t.Errorf("a pass during the restore: %v", err)
+	}
+	f.finishRestore()
+	if err := f.commit(late); err == nil || f.tenant() == nil {
+		t.Fatalf("a purge from before the restore: %v", err)
+	}
+
+	if got := f.decide(anna, "ads"); got != consent.ReasonExpired {
+		t.Errorf("the restored consent is %v", got)
+	}
+	longer := strings.NewReplacer("2d", "30d", "3d", "30d").Replace(forgettingPolicy)
+	for _, document := range []string{keepingPolicy, longer} {
+		if f.putPolicy([]byte(document), "").Err == nil {
+			t.Errorf("the restored tenant accepts\n%s", document)
+		}
+	}
+	if deleted := f.deleteExpired(); deleted != 1 {
+		t.Errorf("%d restored ids were deleted again, want 1", deleted)
+	}
+	f.checkReplicas()
+}
+
+func TestRestoreRefusesPolicyThatNeedsDeletedRecords(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	f.writeNew(nthKey(1), event(consent.Refused, 0, "ads"))
+	f.age()
+	f.deleteExpired()
+
+	// The other cluster's policy is the later one, so the restore would take it.
+	other := newRetentionFeeder(t)
+	other.stamp = f.stamp + hour
+	other.mustPutPolicy([]byte("purposes: {ads: {bases: [legitimate_interest]}}\n"), "")
+
+	before := f.tenant()
+	f.beginRestore(snapshotOf(t, other.store), true)
+	err := f.restoreStep(RestoreCommand{Step: RestoreFinish})
+	if !errors.Is(err, consent.ErrBackup) || !strings.Contains(err.Error(), "new cluster") {
+		t.Errorf("the restore: %v", err)
+	}
+	if f.tenant() != before || f.store.Restoring() {
+		t.Error("the refused restore has changed the tenant, or is still pending")
+	}
+	f.checkReplicas()
+}
