@@ -100,3 +100,25 @@ func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
 		return nil
 	})
 }
+
+// checkNotPurged returns consent.ErrUnknownTenant if a tenant from an earlier head is purged. A
+// reader calls it after its read: the record may be deleted, and the policy may allow unknown ids.
+func (st *state) checkNotPurged(tenant *consent.Tenant) error {
+	if st.retention.Load().IsPurged(tenant.Number) {
+		return consent.ErrUnknownTenant
+	}
+	return nil
+}
+
+// replaceTenant puts a purged tenant in the place of its earlier changes. The documents of its
+// policies are gone, so no subscriber that lags could get past these changes otherwise.
+func (c *changeLog) replaceTenant(purged *consent.Tenant) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for i := range c.tenants {
+		if c.tenants[i].tenant.Number == purged.Number {
+			c.tenants[i].tenant = purged
+		}
+	}
+}

@@ -110,7 +110,10 @@ func (r *retentionChanges) beginPurge(txn *entryTxn, number uint32) {
 func (r *retentionChanges) purgeSubjects(txn *entryTxn, c *retention.Command) {
 	// Until the entry that begins the purge has ended, its writes may still change the subjects.
 	if txn.state.retention.Load().IsPurged(c.Tenant) {
-		r.eachSubject(txn, c, func(*deletedSubject) bool { return true })
+		r.eachSubject(txn, c, func(subject *deletedSubject) bool {
+			txn.fail(subject.addIndexesOfLongHistory(txn.reader))
+			return true
+		})
 	}
 }
 
@@ -204,6 +207,9 @@ func deleteTenant(txn *entryTxn, tenant *consent.Tenant) {
 func (r *retentionChanges) publishRecords(st *state, index uint64) {
 	if r.isCopied {
 		st.retention.Store(r.State)
+	}
+	for i := range r.purged {
+		st.changes.replaceTenant(&r.purged[i])
 	}
 	if len(r.deleted) == 0 {
 		return

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
 // A restore keeps the opt-outs that the backup lacks, but retention may have deleted some of them.
@@ -18,18 +20,46 @@ import (
 // errRetentionConflict is the cause of a restore that all replicas refuse because of retention.
 var errRetentionConflict = apierrors.WithText(consent.ErrBackup, "nothing was restored")
 
-// checkPurges refuses a backup that was made during the purge of a tenant which exists again. The
-// purge would go on, and delete the new tenant's opt-outs.
-func checkPurges(replaced *replacedState, restored *state) error {
-	purging := restored.retention.Load().Purging()
-	for _, name := range slices.Sorted(maps.Values(purging)) {
-		if replaced.tenants[name] != nil {
-			return fmt.Errorf("%w: the backup was made while tenant %s was being purged, so it "+
-				"can't keep the opt-outs of that tenant: use another backup",
-				errRetentionConflict, name)
+// finishPurges ends the purges that were running when the backup was made. Their tenants' names
+// have to be free, because a new tenant may have opt-outs that the restore has to keep.
+func (k *denialKeeper) finishPurges() error {
+	purging := k.to.retention.Load().Purging()
+	if len(purging) == 0 {
+		return nil
+	}
+
+	scanner := k.to.memory.NewScanner()
+	for shard := range recordmem.Shards {
+		subjects := map[uint32][]Key{}
+		for key, words := range scanner.Shard(shard) {
+			k.loop.Pace()
+			if tenant := consent.Record(words).Tenant(); purging[tenant] != "" {
+				subjects[tenant] = append(subjects[tenant], key)
+			}
+		}
+
+		for tenant, keys := range subjects {
+			txn := k.begin()
+			txn.retention.purgeSubjects(txn, &retention.Command{Tenant: tenant, Subjects: keys})
+		}
+		if err := cmp.Or(k.commit(), k.ctx.Err()); err != nil {
+			return err
 		}
 	}
-	return nil
+
+	for tenant := range purging {
+		k.begin().retention.edit().Purged[tenant] = ""
+	}
+	return k.commit()
+}
+
+// isPurged reports whether a subject of the replaced state belongs to a purged tenant.
+func (k *denialKeeper) isPurged(subject Key) bool {
+	if len(k.from.retention.Purged) == 0 {
+		return false
+	}
+	replaced, _ := k.recordsOf(subject)
+	return k.from.retention.IsPurged(replaced.Tenant())
 }
 
 // mergeRetention adds the retention state of the replaced state to a transaction of the restored

@@ -150,6 +150,34 @@ func (s *deletedSubject) addEvent(key []byte, stored *storedEvent) {
 	s.isPlain = s.isPlain && isCovered && !isRetained
 }
 
+// addIndexesOfLongHistory adds the index keys of the events that read hasn't reached. Only a purge
+// needs them, so a daily pass doesn't read a long history to its end.
+func (s *deletedSubject) addIndexesOfLongHistory(from pebble.Reader) error {
+	events := subjectPrefix(nil, s.key)
+	if !slices.ContainsFunc(s.prefixes, func(p []byte) bool { return bytes.Equal(p, events) }) {
+		return nil
+	}
+
+	var borrowed borrowedEvents
+	isListed := map[uint64]bool{0: true} // the imports; 0 stands for none
+	return scanPrefix(from, events, func(key, value []byte) error {
+		borrowed.reset()
+		stored, err := borrowed.add(key, value)
+		if err != nil {
+			return err
+		}
+
+		if stored.retainedUntil != 0 {
+			s.keys = append(s.keys, dueKey(stored.retainedUntil, key))
+		}
+		if number := stored.importedBy(); !isListed[number] {
+			isListed[number] = true
+			s.prefixes = append(s.prefixes, importedKey(number, events))
+		}
+		return nil
+	})
+}
+
 // drop forgets the histories of deleted subjects.
 func (c *historyCache) drop(subjects []Key) {
 	c.mu.Lock()

@@ -1,0 +1,345 @@
+package store
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+	"github.com/google/go-cmp/cmp"
+)
+
+// writeOtherTenant gives another tenant a policy, an import and an opt-out.
+func (f *retentionFeeder) writeOtherTenant() {
+	f.tb.Helper()
+	const name = "other"
+	f.mustApply(Command{Policy: &PolicyCommand{
+		Tenant: name, RequestID: f.id(), Document: []byte(forgettingPolicy),
+	}})
+
+	number := uint64(f.apply(Command{Import: &ImportCommand{Tenant: name}})[0].Stamp)
+	write := f.importRows(number, nthKey(999), event(consent.Objected, f.stamp, "stats"))
+	write.Write.Tenant = name
+	f.mustApply(write)
+}
+
+func TestPurgeDeletesAllKeysOfItsTenant(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	f.writeOtherTenant()
+	number := f.tenant().Number
+	want := slices.DeleteFunc(f.ledgerKeys(), func(key []byte) bool {
+		return len(key) >= 5 && slices.Equal(key[:5], tenantKey(key[0], number))
+	})
+	want = append(want, tenantKey(prefixPurged, number))
+
+	keys := f.writeHistories(100, append(plainHistories(), keptHistories()...))
+	f.mustPutPolicy([]byte(forgettingPolicy+"# version 2\n"), "")
+	ref, err := f.store.FindTenant(testTenant)
+	if err != nil {
+		t.Fatal(err)
+	}
+	count, err := f.store.CountRecords(t.Context(), ref)
+	if err != nil || count != f.store.Stats().Subjects-1 {
+		t.Errorf("the tenant has %d ids, %v; want all but one", count, err)
+	}
+
+	for range 2 {
+		if err := f.store.BeginPurge(ref, f.commit); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.checkReplicas()
+	if found, err := f.store.FindTenant(testTenant); found != ref || f.store.IsPurged(ref) {
+		t.Errorf("during the purge, the tenant is %v, %v", found, err)
+	}
+
+	f.finishPurges()
+	if diff := cmp.Diff(want, f.ledgerKeys()); diff != "" || !f.store.IsPurged(ref) {
+		t.Errorf("the ledger's keys (-want +got):\n%s", diff)
+	}
+	if got := f.store.Stats(); got.Subjects != 1 || got.Tenants != 1 {
+		t.Errorf("%+v, want only the other tenant", got)
+	}
+
+	// A tenant of the same name has the same pseudonyms, and nothing else in common.
+	if version := f.mustPutPolicy([]byte(keepingPolicy), consent.ETagNone); version.Version != 1 ||
+		f.tenant().Number != 3 {
+		t.Errorf("the new tenant has number %d and version %d", f.tenant().Number, version.Version)
+	}
+	for _, key := range keys {
+		f.give(key)
+		if got := f.decide(key, "ads"); got != consent.ReasonConsent {
+			t.Errorf("a consent in the new tenant is %v", got)
+		}
+	}
+	f.checkReplicas()
+}
+
+// TestPurgeOfLongHistory has index keys for events beyond those that are deleted one by one.
+func TestPurgeOfLongHistory(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna := nthKey(1)
+	f.writeMany(anna, maxDeletedKeys+1)
+	f.age()
+	if deleted := f.deleteExpired(); deleted != 0 {
+		t.Errorf("forget_after has deleted %d long histories", deleted)
+	}
+
+	f.retainProof(anna)
+	f.mustApply(f.importRows(f.beginImport(), anna, granted(f.stamp, "ads")))
+	if got := f.keyTypesOf(anna); got != "deghru" {
+		t.Fatalf("the id has keys of the types %q", got)
+	}
+
+	// A restore makes the index of the imports again.
+	f.mustApply(f.step(retention.BeginPurge))
+	restored := newRetentionFeeder(t)
+	restored.beginRestore(snapshotOf(t, f.store), false)
+	restored.finishRestore()
+
+	for _, f := range []*retentionFeeder{f, restored} {
+		f.finishPurges()
+		if left := f.keyTypesOf(anna); left != "" {
+			t.Errorf("keys of the types %q are left", left)
+		}
+	}
+}
+
+// TestPurgeDuringLongErasure has later entries continue the erasure of a purged id.
+func TestPurgeDuringLongErasure(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	f.store.options.erasedAtOnce = 4
+	anna := nthKey(1)
+	for range 20 {
+		f.give(anna)
+	}
+	f.writeNew(anna, event(consent.Erased, 0))
+	if got := f.keyTypesOf(anna); got[0] != prefixDue {
+		t.Fatalf("the erasure has ended already: %q", got)
+	}
+
+	f.purge()
+	if left := f.keyTypesOf(anna); left != "" {
+		t.Errorf("keys of the types %q are left", left)
+	}
+	stateHash(t, f.store)
+}
+
+func TestPurgeDeletesTheWritesOfItsEntry(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna, bert := nthKey(1), nthKey(2)
+	f.give(anna)
+
+	results := f.apply(
+		f.step(retention.BeginPurge), f.step(retention.PurgeSubjects, anna),
+		f.step(retention.BeginPurge), f.step(retention.Tick),
+		f.command(anna, event(consent.Withdrawn, 0, "new/name")), f.linked(0, anna, bert),
+		Command{Import: &ImportCommand{Tenant: testTenant}},
+		Command{Policy: &PolicyCommand{
+			Tenant: testTenant, RequestID: f.id(), Document: []byte(forgettingPolicy + "#\n"),
+		}},
+	)
+	for i, result := range results {
+		if result.Err != nil {
+			t.Errorf("command %d: %v", i, result.Err)
+		}
+	}
+	f.checkReplicas()
+
+	f.finishPurges()
+	if types := f.keyTypes(nil); types != "bmx" || f.store.Stats().Subjects != 0 {
+		t.Errorf("keys of the types %q are left", types)
+	}
+	f.checkReplicas()
+}
+
+// TestPurgingTenantRefusesCommands protects the records of a new tenant with the same pseudonyms.
+func TestPurgingTenantRefusesCommands(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna := nthKey(1)
+	f.give(anna)
+	late := []Command{
+		f.step(retention.BeginPurge), f.step(retention.PurgeSubjects, anna),
+		f.step(retention.EndPurge),
+	}
+	f.mustApply(late[0])
+
+	objection := f.command(anna, event(consent.Objected, 0, "stats"))
+	for i, result := range f.apply(
+		objection, Command{Import: &ImportCommand{Tenant: testTenant}},
+		Command{Policy: &PolicyCommand{
+			Tenant: testTenant, RequestID: f.id(), Document: []byte(keepingPolicy),
+		}},
+	) {
+		if !errors.Is(result.Err, consent.ErrNotWritten) {
+			t.Errorf("command %d: %v, want an error that is retried", i, result.Err)
+		}
+	}
+
+	f.finishPurges()
+	checkEffects(t, f.apply(objection)[0], consent.Applied)
+	f.apply(late...)
+	if f.record(anna) == nil || f.tenant() == nil {
+		t.Error("a late copy of the purge has reached the new tenant")
+	}
+	f.checkReplicas()
+}
+
+// TestReadersOfPurgedTenantFail reads with a tenant from before its purge, as a long call does. Its
+// policy allows stats for an absent record, and its names don't fit the records of a new tenant.
+func TestReadersOfPurgedTenantFail(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna := nthKey(1)
+	f.writeNew(anna, event(consent.Objected, 0, "stats"))
+	old := f.tenant()
+
+	checkReaders := func(when string) {
+		t.Helper()
+		errs := map[string]error{}
+		_, errs["RecordOf"] = f.store.RecordOf(old, anna, new(Buffer))
+		errs["RecordsOf"] = f.store.RecordsOf(old, []Key{anna}, new(consent.Block))
+		_, _, errs["OwnRecord"] = f.store.OwnRecord(old, anna)
+		_, errs["PastRecord"] = f.store.PastRecord(old, anna, f.stamp)
+		for reader, err := range errs {
+			if !errors.Is(err, consent.ErrUnknownTenant) {
+				t.Errorf("%s %s: %v", reader, when, err)
+			}
+		}
+	}
+
+	f.purge()
+	checkReaders("after the purge")
+	f.give(anna)
+	checkReaders("with a new tenant")
+}
+
+// TestChangesHaveNoPolicyOfPurgedTenant follows the changes from before a purged tenant's last
+// policy. The document is gone, or a new tenant has another one under that version.
+func TestChangesHaveNoPolicyOfPurgedTenant(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	position := f.store.Head().Revision
+	f.mustPutPolicy([]byte(keepingPolicy), "")
+	f.purge()
+	f.mustPutPolicy([]byte(keepingPolicy), "")
+
+	type change struct {
+		Number    uint32
+		HasPolicy bool
+	}
+	var got []change
+	for position != f.store.Head().Revision {
+		changes, err := f.store.Changes(position, 10, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, tenant := range changes.Tenants {
+			got = append(got, change{tenant.Number, tenant.Policy != nil})
+		}
+		position = changes.To
+	}
+
+	if diff := cmp.Diff([]change{{1, false}, {1, false}, {2, true}}, got); diff != "" {
+		t.Errorf("the changed tenants (-want +got):\n%s", diff)
+	}
+}
+
+func TestRetriedPolicyAfterPurge(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	put := Command{Policy: &PolicyCommand{
+		Tenant: testTenant, RequestID: f.id(), Document: []byte(keepingPolicy),
+	}}
+	f.mustApply(put)
+	f.purge()
+
+	// The new tenant gets up to the version that the request had created.
+	for _, comment := range []string{"#1\n", "#2\n", "#3\n"} {
+		if result := f.apply(put)[0]; !errors.Is(result.Err, consent.ErrETag) {
+			t.Errorf("before version %s the retry got %v, and %+v", comment, result.Err, result.Policy)
+		}
+		f.mustPutPolicy([]byte(keepingPolicy+comment), "")
+	}
+}
+
+// TestRestoreOfBackupFromPurge restores a backup with half of a linked pair. The opt-outs of a new
+// tenant with that name stay, whether they come before the restore or during it.
+func TestRestoreOfBackupFromPurge(t *testing.T) {
+	t.Parallel()
+	anna, bert, carl := nthKey(1), nthKey(2), nthKey(3)
+	for _, when := range []string{"before", "during", "during a restore without denials"} {
+		f := newRetentionFeeder(t)
+		f.mustApply(f.linked(0, anna, bert))
+		f.give(carl)
+		first := f.step(retention.PurgeSubjects, anna)
+		f.mustApply(f.step(retention.BeginPurge))
+		f.mustApply(first)
+		backup := snapshotOf(t, f.store)
+		f.finishPurges()
+
+		objection := event(consent.Objected, 0, "stats")
+		if when == "before" {
+			f.writeNew(bert, objection)
+		}
+		f.beginRestore(backup, when != "during a restore without denials")
+		if when != "before" {
+			f.writeNew(bert, objection)
+		}
+		f.finishRestore()
+		f.finishPurges()
+
+		f.mustPutPolicy([]byte(keepingPolicy), "")
+		if got := f.decide(bert, "stats"); got != consent.ReasonObjected {
+			t.Errorf("an objection %s is lost: %v", when, got)
+		}
+		if left := f.keyTypesOf(carl) + f.keyTypesOf(bert); left != "er" {
+			t.Errorf("%s: the keys have the types %q, want only the objection's", when, left)
+		}
+		f.checkReplicas()
+	}
+}
+
+// TestRestoreDuringPurge restores a backup without the tenant, which must get nothing of it.
+func TestRestoreDuringPurge(t *testing.T) {
+	t.Parallel()
+	empty := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
+	f := newRetentionFeeder(t)
+	f.writeHistories(100, keptHistories())
+	f.mustApply(f.step(retention.BeginPurge))
+
+	f.beginRestore(snapshotOf(t, empty.store), true)
+	f.finishRestore()
+	f.finishPurges()
+	if types := f.keyTypes(nil); types != "bm" {
+		t.Errorf("the restored ledger has keys of the types %q", types)
+	}
+	f.checkReplicas()
+}
+
+// TestRestoreBringsPurgedTenantBack is the only remedy for the purge of a wrong tenant.
+func TestRestoreBringsPurgedTenantBack(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna, bert := nthKey(1), nthKey(2)
+	f.writeNew(anna, event(consent.Objected, 0, "stats"))
+	backup := snapshotOf(t, f.store)
+	f.purge()
+	f.writeNew(bert, event(consent.Objected, 0, "stats"))
+
+	f.beginRestore(backup, true)
+	f.finishRestore()
+	f.finishPurges()
+	for _, key := range []Key{anna, bert} {
+		if got := f.decide(key, "stats"); got != consent.ReasonObjected {
+			t.Errorf("an objection is lost: %v", got)
+		}
+	}
+	f.checkReplicas()
+}
