@@ -263,7 +263,7 @@ func TestRetriedPolicyAfterPurge(t *testing.T) {
 	// The new tenant gets up to the version that the request had created.
 	for _, comment := range []string{"#1\n", "#2\n", "#3\n"} {
 		if result := f.apply(put)[0]; !errors.Is(result.Err, consent.ErrETag) {
-			t.Errorf("before version %s the retry got %v, and %+v", comment, result.Err, result.Policy)
+			t.Errorf("before version %s the retry got %v", comment, result.Err)
 		}
 		f.mustPutPolicy([]byte(keepingPolicy+comment), "")
 	}

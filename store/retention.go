@@ -228,7 +228,9 @@ func (r *retentionChanges) publishRecords(st *state, index uint64) {
 
 // withoutPurged removes the tenants whose purge begins from a head and its changes. Subscribers get
 // each of them without a policy, for which all releases fail closed.
-func (r *retentionChanges) withoutPurged(head *consent.Head, changes []tenantChange) []tenantChange {
+func (r *retentionChanges) withoutPurged(
+	head *consent.Head, changes []tenantChange,
+) []tenantChange {
 	if len(r.purged) == 0 {
 		return changes
 	}
@@ -345,8 +347,8 @@ func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) e
 			return header.err
 		})
 		if knownFrom := state.KnownFrom(firstRecorded); err == nil && at < knownFrom {
-			return fmt.Errorf("%w: this id has no event that was recorded by then, but forget_after "+
-				"may have deleted its record. Ask for a time from %s on",
+			return fmt.Errorf("%w: this id has no event that was recorded by then, but "+
+				"forget_after may have deleted its record. Ask for a time from %s on",
 				consent.ErrPastUnknown, knownFrom)
 		}
 		return err

@@ -27,7 +27,8 @@ func TestRetentionStateRoundTrip(t *testing.T) {
 		at := rapid.SliceOfN(times, 5, 5).Draw(t, "times")
 		want := retention.Tenant{
 			Clock:         retention.Clock{Trusted: at[0], LastReading: at[1], SteadySince: at[2]},
-			FirstDeletion: at[3], LastDeletion: at[4], Traces: rapid.SliceOf(traces).Draw(t, "traces"),
+			FirstDeletion: at[3], LastDeletion: at[4],
+			Traces: rapid.SliceOf(traces).Draw(t, "traces"),
 		}
 
 		value := encodeRetention(&want)
@@ -71,7 +72,8 @@ func TestUnknownRetentionCommandsAreRefused(t *testing.T) {
 			Retention: &retention.Command{Step: retention.Steps}, Rules: consent.EighthRules,
 		},
 		"too high a tenant": {
-			Retention: &retention.Command{Tenant: consent.MaxTenant + 1}, Rules: consent.EighthRules,
+			Retention: &retention.Command{Tenant: consent.MaxTenant + 1},
+			Rules:     consent.EighthRules,
 		},
 		"older rules": {Retention: &retention.Command{}, Rules: consent.SeventhRules},
 	} {

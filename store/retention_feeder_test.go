@@ -19,7 +19,7 @@ purposes:
   calls:
     direct_marketing: true
     channels: {phone: {bases: [consent]}}
-  stats: {bases: [legitimate_interest]}
+  stats: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}
   ads:
     bases: [consent]
     expires_after: 2d
@@ -158,10 +158,10 @@ func (f *retentionFeeder) finishRestore() {
 func (f *retentionFeeder) checkReplicas() {
 	f.tb.Helper()
 	want := stateHash(f.tb, f.store)
-	wantRetention := encodedRetention(f.store)
+	wantRetention := printedRetention(f.store)
 	compare := func(what string, s *Store) {
 		f.tb.Helper()
-		if stateHash(f.tb, s) != want || encodedRetention(s) != wantRetention {
+		if stateHash(f.tb, s) != want || printedRetention(s) != wantRetention {
 			f.tb.Errorf("another state after %s", what)
 		}
 	}
@@ -185,7 +185,7 @@ func (f *retentionFeeder) checkReplicas() {
 	compare("a restart", f.store)
 }
 
-// encodedRetention returns the retention state in memory. The state's hash has only the ledger's.
-func encodedRetention(s *Store) string {
+// printedRetention returns the retention state in memory. The state's hash has only the ledger's.
+func printedRetention(s *Store) string {
 	return fmt.Sprint(s.state.Load().retention.Load().Clone())
 }

@@ -80,7 +80,9 @@ func (r *deletionReader) close() (err error) {
 
 // read returns the keys of a subject that has a record.
 func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, error) {
-	s := &deletedSubject{key: key, record: record, keys: [][]byte{recordKey(nil, key)}, isPlain: true}
+	s := &deletedSubject{
+		key: key, record: record, keys: [][]byte{recordKey(nil, key)}, isPlain: true,
+	}
 	if record.HasLinks() {
 		s.keys = append(s.keys, linksKey(nil, key))
 	}
