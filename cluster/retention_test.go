@@ -1,0 +1,219 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const (
+	adsPolicy     = "purposes:\n  ads:\n    bases: [consent]\n    expires_after: 2d\n"
+	forgettingAds = adsPolicy + "    forget_after: 3d\n"
+)
+
+func putAdsPolicy(t *testing.T, n *Node, document string) error {
+	t.Helper()
+	_, _, err := n.PutPolicy(t.Context(), consent.PolicyPut{
+		Tenant: "shop", RequestID: newRequestID(t), Document: []byte(document),
+	})
+	return err
+}
+
+// writeOldRefusals gives some cookies a refusal that is older than forget_after. Deleting a
+// thousand of them takes several entries.
+func writeOldRefusals(t *testing.T, n *Node, cookies int) {
+	t.Helper()
+	w := consent.Write{Tenant: "shop", RequestID: newRequestID(t)}
+	for i := range cookies {
+		w.Events = append(w.Events, consent.SubjectEvent{
+			Subject: fmt.Sprint("cookie-", i),
+			Event: consent.Event{
+				Kind: consent.Refused, Scope: consent.Scope{Permissions: []string{"ads"}},
+				OccurredAt: consent.TimeOf(time.Now().AddDate(0, 0, -10)),
+			},
+		})
+	}
+	mustWrite(t, n, w)
+}
+
+// killLeaderDuringDeletions slows the log down, lets begin start the deletion of some ids, and
+// kills the leader when it has deleted a part of them.
+func killLeaderDuringDeletions(t *testing.T, begin func(leader *Node)) *testCluster {
+	t.Helper()
+	const cookies = 1000
+	c := newCluster(t, 3, 0, nil)
+	leader := c.leader()
+	n := c.node(leader)
+	writeOldRefusals(t, n, cookies)
+	for _, follower := range c.followers() {
+		c.delay(leader, follower, 10*time.Millisecond)
+	}
+
+	begin(n)
+	for deadline := time.Now().Add(time.Minute); n.Stats().DeletedSubjects == 0; {
+		ctx, cancel := context.WithDeadline(t.Context(), deadline)
+		err := n.store.WaitApplied(ctx, n.store.Applied()+1)
+		cancel()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if left := n.Stats().Subjects; left == 0 {
+		t.Fatal("the leader has deleted all ids at once")
+	}
+	c.kill(leader)
+	c.heal()
+
+	next := c.node(c.otherLeader(leader))
+	testwait.For(t, "the next leader to delete the rest", func() bool {
+		return next.Stats().Subjects == 0
+	})
+	if deleted := next.Stats().DeletedSubjects; deleted != cookies {
+		t.Errorf("%d deletions are counted, want %d", deleted, cookies)
+	}
+
+	c.start(leader)
+	c.waitReady(leader)
+	return c
+}
+
+func TestRetentionSurvivesLeaderFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := killLeaderDuringDeletions(t, func(leader *Node) {
+			if err := putAdsPolicy(t, leader, forgettingAds); err != nil {
+				t.Fatal(err)
+			}
+		})
+		testwait.For(t, "the end of the pass", func() bool {
+			return !c.node(c.leader()).Stats().LastRetentionPass.IsZero()
+		})
+		c.waitEqual()
+
+		follower := c.node(c.followers()[0])
+		if at := follower.Stats().LastRetentionPass; !at.IsZero() {
+			t.Errorf("a follower reports a pass at %v", at)
+		}
+
+		// The leader's refusal keeps its faults on the way to a follower.
+		err := putAdsPolicy(t, follower, adsPolicy)
+		if _, ok := errors.AsType[*consent.PolicyError](err); !ok {
+			t.Errorf("a policy without the key: %v", err)
+		}
+
+		tenant := follower.store.Head().Tenants["shop"]
+		yesterday := consent.TimeOf(time.Now().AddDate(0, 0, -1))
+		_, err = follower.PastRecord(t.Context(), tenant, "cookie-1", yesterday)
+		wantError(t, err, consent.ErrPastUnknown, "forget_after")
+	})
+}
+
+func TestPurgeSurvivesLeaderFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		request := &consentv1.PurgeTenantRequest{Tenant: "shop"}
+		c := killLeaderDuringDeletions(t, func(leader *Node) {
+			// The caller gives up before the leader has deleted anything.
+			ctx, cancel := context.WithTimeout(t.Context(), 70*time.Millisecond)
+			defer cancel()
+			reply, err := leader.PurgeTenant(ctx, request)
+			if err != nil || reply.GetDone() {
+				t.Fatalf("%v, %v", reply, err)
+			}
+			request.Token = reply.GetToken()
+		})
+
+		reply, err := c.node(c.followers()[0]).PurgeTenant(t.Context(), request)
+		if err != nil || !reply.GetDone() {
+			t.Errorf("the retry: %v, %v", reply, err)
+		}
+		c.waitEqual()
+	})
+}
+
+func TestPurgeThroughFollower(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0, nil)
+		writeOldRefusals(t, c.node(c.leader()), 3)
+		follower := c.node(c.followers()[0])
+		purge := func(token string, validateOnly bool) (*consentv1.PurgeTenantResponse, error) {
+			return follower.PurgeTenant(t.Context(), &consentv1.PurgeTenantRequest{
+				Tenant: "shop", Token: token, ValidateOnly: validateOnly,
+			})
+		}
+
+		counted, err := purge("", true)
+		if err != nil || counted.GetSubjects() != 3 || counted.GetDone() {
+			t.Fatalf("the count: %v, %v", counted, err)
+		}
+		for _, token := range []string{"nonsense", "1-1", counted.GetToken() + "0"} {
+			_, err := purge(token, false)
+			if _, ok := errors.AsType[*consent.EventError](err); !ok {
+				t.Errorf("the token %q: %v", token, err)
+			}
+		}
+		if left := follower.Stats().Subjects; left != 3 {
+			t.Fatalf("%d ids are left before the purge", left)
+		}
+
+		if reply, err := purge(counted.GetToken(), false); err != nil || !reply.GetDone() {
+			t.Fatalf("the purge: %v, %v", reply, err)
+		}
+		_, err = purge("", false)
+		wantError(t, err, consent.ErrUnknownTenant, "tenant")
+		_, err = follower.Fill(t.Context(), "shop", "cookie-1", follower.store.Head().Revision)
+		wantError(t, err, consent.ErrUnknownTenant, "tenant")
+
+		// A retry leaves a new tenant of the same name alone.
+		writeOldRefusals(t, follower, 2)
+		if reply, err := purge(counted.GetToken(), false); err != nil || !reply.GetDone() {
+			t.Errorf("the retry: %v, %v", reply, err)
+		}
+		c.waitEqual()
+		if stats := follower.Stats(); stats.Subjects != 2 || stats.Tenants != 1 {
+			t.Errorf("the new tenant has %d ids", stats.Subjects)
+		}
+	})
+}
+
+func TestRetentionAndPurgeWaitForTheUpgrade(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0, func(o *Options) {
+			if o.NodeID == "n3" {
+				o.Version = "v1"
+				o.tuning.rules = consent.RuleSet{
+					Newest: consent.SeventhRules, ParsePolicy: consent.ParsePolicyBy,
+				}
+			}
+		})
+		n := c.node("n1")
+		writeOldRefusals(t, n, 1)
+
+		for _, leader := range []string{"n1", "n2"} {
+			c.handOver(t, leader)
+			wantError(t, putAdsPolicy(t, n, forgettingAds), consent.ErrUpgrade, "n3")
+			for _, validateOnly := range []bool{true, false} {
+				_, err := n.PurgeTenant(t.Context(),
+					&consentv1.PurgeTenantRequest{Tenant: "shop", ValidateOnly: validateOnly})
+				wantError(t, err, consent.ErrUpgrade, "n3")
+			}
+		}
+
+		c.handOver(t, "n3")
+		_, err := n.PurgeTenant(t.Context(), &consentv1.PurgeTenantRequest{Tenant: "shop"})
+		wantError(t, err, consent.ErrUpgrade, "n3")
+		c.waitEqual()
+		if left := n.Stats().Subjects; left != 1 {
+			t.Errorf("%d ids are left", left)
+		}
+	})
+}
