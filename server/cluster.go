@@ -224,11 +224,12 @@ func (s *clusterService) RemoveTenant(
 	return reply, rpcerror.Public(err)
 }
 
-// checkRemovedTenant refuses an invalid name, and a missing one. Other calls take "" for the default
-// tenant, but here a forgotten field would erase that tenant.
+// checkRemovedTenant refuses an invalid name, and a missing one. Other calls take "" for the
+// default tenant, but here a forgotten field would erase that tenant.
 func checkRemovedTenant(name string) error {
 	if name == "" {
-		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s", defaultTenant)
+		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",
+			defaultTenant)
 	}
 	_, err := tenantName(name)
 	return err

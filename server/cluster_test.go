@@ -77,6 +77,12 @@ func (m *memoryCluster) RemoveTenant(
 	return &consentv1.RemoveTenantResponse{}, m.called("RemoveTenant " + r.GetTenant())
 }
 
+func (m *memoryCluster) PurgeTenant(
+	_ context.Context, r *consentv1.PurgeTenantRequest,
+) (*consentv1.PurgeTenantResponse, error) {
+	return &consentv1.PurgeTenantResponse{}, m.called("PurgeTenant " + r.GetTenant())
+}
+
 func (m *memoryCluster) SetMaxStaleness(
 	_ context.Context, bound time.Duration,
 ) (*consentv1.SetMaxStalenessResponse, error) {
@@ -141,7 +147,7 @@ func TestClusterCallsReachTheBackend(t *testing.T) {
 	}
 	want := []string{
 		"BackUp", "DemoteMember b", "Enrol b localhost:7433", "Introduce", "Join [localhost:7433]",
-		"Promise b b", "PromoteMember b",
+		"Promise b b", "PromoteMember b", "PurgeTenant b",
 		"RemoveMember b", "RemoveTenant b", "Restore true", "SetMaxStaleness 1m0s",
 		"Status", "TakeSnapshot",
 		"TransferLeadership b",

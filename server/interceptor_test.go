@@ -234,6 +234,10 @@ func everyClusterCall(r *rig, name, address, file string) map[string]func(contex
 			_, err := r.cluster.RemoveTenant(ctx, &consentv1.RemoveTenantRequest{Tenant: name})
 			return err
 		},
+		"PurgeTenant": func(ctx context.Context) error {
+			_, err := r.cluster.PurgeTenant(ctx, &consentv1.PurgeTenantRequest{Tenant: name})
+			return err
+		},
 		"BackUp": func(ctx context.Context) error {
 			_, err := downloadBackup(ctx, r)
 			return err

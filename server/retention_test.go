@@ -1,0 +1,162 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// forgettingPolicy returns testPolicy with forget_after for the permission web.
+func forgettingPolicy() string {
+	const expiry = "        expires_after: 30d\n"
+	return strings.Replace(testPolicy, expiry, expiry+"        forget_after: 40d\n", 1)
+}
+
+// startSingleReplica returns a complete replica that is alone, and has testPolicy.
+func startSingleReplica(t *testing.T) *replica {
+	t.Helper()
+	node := must[*cluster.Node](t)(cluster.Open(background(t), cluster.Options{
+		DataDir: t.TempDir(), MinFreeBytes: -1, ElectionTimeout: 100 * time.Millisecond,
+	}))
+	t.Cleanup(func() {
+		if err := node.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+
+	r := &replica{id: "a", node: node}
+	_, conn := serve(t, Options{
+		State: node, Records: node, Policies: node, Cluster: node, Watching: node,
+		Ready: node.Ready,
+	})
+	r.rig.connect(conn)
+	testwait.For(t, "the replica to be ready", func() bool { return r.node.Ready() == nil })
+	r.put(t, testPolicy)
+	return r
+}
+
+func TestRetentionOnReplica(t *testing.T) {
+	t.Parallel()
+	r := startSingleReplica(t)
+	r.put(t, forgettingPolicy())
+
+	t.Run("consents need a time", func(t *testing.T) { consentsNeedTime(t, r) })
+	t.Run("imported consents need a time", func(t *testing.T) { importsNeedTime(t, r) })
+	t.Run("TC strings need none", func(t *testing.T) { stringsNeedNoTime(t, r) })
+	t.Run("a cache resumes across a purge", func(t *testing.T) { watchResumesAcrossPurge(t, r) })
+}
+
+func consentsNeedTime(t *testing.T, r *replica) {
+	objection := event("bert", consentv1.EventKind_EVENT_KIND_OBJECTED, "newsletter")
+	for name, change := range map[string]func(*consentv1.Event){
+		"without a time": func(e *consentv1.Event) { e.OccurredAt = nil },
+		"undated":        func(e *consentv1.Event) { e.Undated = true },
+	} {
+		untimed := grant(anna, web, change)
+		_, err := r.records.WriteEvents(background(t),
+			&consentv1.WriteEventsRequest{Events: []*consentv1.Event{untimed}})
+		wantViolation(t, err, "events[0].occurred_at")
+
+		// An opt-out in the same request must not be lost.
+		effects := r.write(t, untimed, objection).GetEffects()
+		if len(effects) != 2 || effects[0] != consentv1.Effect_EFFECT_SUPERSEDED {
+			t.Errorf("%s, beside an objection: %v", name, effects)
+		}
+		r.write(t, grant("carl", "newsletter/phone", change))
+	}
+
+	if r.decides(t, anna, web, fullyConsistent) != deny {
+		t.Error("a consent without a time allows")
+	}
+	reason := reasonOf(t, r.check(t, "bert", "newsletter/email"))
+	if reason != consentv1.Reason_REASON_OBJECTED_MARKETING {
+		t.Errorf("the objection is lost: %v", reason)
+	}
+
+	r.write(t, grant(anna, web))
+	if r.decides(t, anna, web, fullyConsistent) != allow {
+		t.Error("a consent with a time doesn't allow")
+	}
+}
+
+func importsNeedTime(t *testing.T, r *replica) {
+	rows := importRows(1, 2, func(i int) *consentv1.Event {
+		return grant(fmt.Sprint("row", i), web, func(e *consentv1.Event) { e.Undated = i == 1 })
+	})
+	replies, err := importAll(t, &r.rig, importStart(&consentv1.Import{}), rows)
+	if err != nil || !strings.Contains(fmt.Sprint(replies), "forget_after") {
+		t.Errorf("%v, %v; want the reason for row 1", replies, err)
+	}
+
+	if r.decides(t, "row1", web, fullyConsistent) != deny ||
+		r.decides(t, "row2", web, fullyConsistent) != allow {
+		t.Error("want only the row with a date to allow")
+	}
+}
+
+func stringsNeedNoTime(t *testing.T, r *replica) {
+	click := timestamppb.New(agreedAt.Add(9 * time.Hour))
+	for subject, at := range map[string]*timestamppb.Timestamp{"cookie1": nil, "cookie2": click} {
+		for _, step := range []struct {
+			tcString string
+			want     consentv1.Decision
+		}{{agreed, allow}, {agreed, allow}, {refused, deny}, {agreed, deny}} {
+			request := &consentv1.RecordSignalRequest{
+				Subject: subject, Signals: &consentv1.Signals{TcString: step.tcString},
+				OccurredAt: at,
+			}
+			_, err := r.records.RecordSignal(background(t), request)
+			if got := r.decides(t, subject, web, fullyConsistent); err != nil || got != step.want {
+				t.Errorf("%s: %v, %v; want %v", subject, got, err, step.want)
+			}
+		}
+	}
+}
+
+// watchResumesAcrossPurge has a cache that was disconnected while a tenant got a policy and was
+// purged. It must catch up, because it also serves other tenants.
+func watchResumesAcrossPurge(t *testing.T, r *replica) {
+	position := must[consent.View](t)(r.node.View(background(t), consent.Consistency{Full: true}))
+	must[*consentv1.PutPolicyResponse](t)(r.policies.PutPolicy(background(t),
+		&consentv1.PutPolicyRequest{Tenant: "gone", Document: testPolicy}))
+	must[*consentv1.PurgeTenantResponse](t)(r.cluster.PurgeTenant(background(t),
+		&consentv1.PurgeTenantRequest{Tenant: "gone"}))
+
+	stream := must[consentv1.WatchService_WatchClient](t)(r.watch.Watch(background(t)))
+	start := &consentv1.WatchStart{
+		Epoch: position.Revision.Epoch, Position: position.Revision.Index,
+	}
+	err := stream.Send(&consentv1.WatchRequest{
+		Message: &consentv1.WatchRequest_Start{Start: start},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var tenants []*consentv1.WatchTenant
+	for message := new(consentv1.WatchResponse); message.GetCaughtUp() == nil; {
+		message = must[*consentv1.WatchResponse](t)(stream.Recv())
+		tenants = append(tenants, message.GetChanges().GetTenants()...)
+	}
+	hasPolicy := func(tenant *consentv1.WatchTenant) bool { return tenant.GetPolicyVersion() != 0 }
+	if len(tenants) == 0 || slices.ContainsFunc(tenants, hasPolicy) {
+		t.Errorf("the cache got %v, want the tenant without a policy", tenants)
+	}
+}
+
+// TestPurgeNeedsTenant guards against a forgotten field, which other calls take for "default".
+func TestPurgeNeedsTenant(t *testing.T) {
+	r := newRig(t)
+	for _, name := range []string{"", "No Name"} {
+		_, err := r.cluster.PurgeTenant(background(t), &consentv1.PurgeTenantRequest{Tenant: name})
+		wantViolation(t, err, "tenant")
+	}
+}
