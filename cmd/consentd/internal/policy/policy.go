@@ -261,7 +261,9 @@ func purgeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) e
 	}
 
 	out := removalOutput{Tenant: tenant, Subjects: purge.Subjects, Purged: true}
-	return c.Print(out, func(w io.Writer) { fmt.Fprintf(w, "purged tenant %s with %s\n", tenant, ids) })
+	return c.Print(out, func(w io.Writer) {
+		fmt.Fprintf(w, "purged tenant %s with %s\n", tenant, ids)
+	})
 }
 
 // keptText returns a line for each kind of a tenant's data that stays after its removal.
