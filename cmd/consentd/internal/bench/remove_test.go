@@ -1,0 +1,126 @@
+package bench_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// writeTestData runs a short benchmark in a tenant, and requires the right answers.
+func writeTestData(t *testing.T, addr, tenant string) {
+	t.Helper()
+	clitest.Must(t, addr, "bench", "--addr", addr, "--tenant", tenant, "--subjects", "20",
+		"--rate", "100", "--duration", "100ms", "--no-progress", "--require", "wrong=0")
+}
+
+func TestBenchRemovePurgesItsOwnTenant(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t)
+	for range 2 {
+		writeTestData(t, addr, "load")
+		got := clitest.Ask(t, addr, "bench", "--addr", addr, "--tenant", "load", "--remove")
+		if got.Code != cli.ExitDone || got.Stdout != "erased 21 ids of tenant load\n" {
+			t.Errorf("%+v", got)
+		}
+
+		got = clitest.Ask(t, addr, "policy", "list", "--tenant", "load")
+		if !strings.Contains(got.Stderr, "UNKNOWN_TENANT") {
+			t.Errorf("the tenant is left: %+v", got)
+		}
+	}
+}
+
+// TestBenchRemoveKeepsRealOptOuts has tenants with bench's policy and a real objection.
+func TestBenchRemoveKeepsRealOptOuts(t *testing.T) {
+	t.Parallel()
+	server := clitest.LaunchServer("unix://"+clitest.ShortDir(t)+"/s", "--data-dir", t.TempDir(),
+		"--election-timeout", "100ms")
+	addr := server.StopAfter(t).Log.WaitReady(t).Listen[0]
+	in := func(tenant string, args ...string) string {
+		t.Helper()
+		return clitest.Must(t, addr, append(args, "--tenant", tenant)...)
+	}
+	object := func(tenant string) {
+		// Without a policy, the exit code warns that no decision has changed.
+		clitest.Ask(t, addr, "record", "object", "anna", "offers", "--tenant", tenant)
+	}
+
+	// The opt-outs were imported before the policy was written.
+	object("early")
+	writeTestData(t, addr, "early")
+
+	// Applications that name no tenant write to the default one.
+	writeTestData(t, addr, "default")
+	object("default")
+
+	// The tenant had a real policy for a time.
+	writeTestData(t, addr, "reused")
+	own := clitest.WriteFile(t, "bench.yaml", benchPolicy(t, addr, "reused").GetDocument())
+	in("reused", "policy", "apply", clitest.ShopPolicy)
+	object("reused")
+	in("reused", "policy", "apply", own, "--reason", benchPolicy(t, addr, "default").GetReason())
+
+	for _, tenant := range []string{"early", "default", "reused"} {
+		removed := clitest.Ask(t, addr, "bench", "--addr", addr, "--tenant", tenant, "--remove")
+		if !strings.Contains(removed.Stderr, "tenant remove "+tenant+" --purge") {
+			t.Errorf("%s: %+v", tenant, removed)
+		}
+
+		got := clitest.Ask(t, addr, "subject", "history", "anna", "--tenant", tenant)
+		if !strings.Contains(got.Stdout, "OBJECTED") {
+			t.Errorf("%s has lost its objection: %+v", tenant, got)
+		}
+	}
+}
+
+func benchPolicy(t *testing.T, addr, tenant string) *consentv1.Policy {
+	t.Helper()
+	policies := consentv1.NewPolicyServiceClient(clitest.Dial(t, addr))
+	reply, err := policies.GetPolicy(t.Context(), &consentv1.GetPolicyRequest{Tenant: tenant})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return reply.GetPolicy()
+}
+
+// serverWithoutPurge is a server of a release without PurgeTenant.
+type serverWithoutPurge struct {
+	consentv1.UnimplementedClusterServiceServer
+	consentv1.UnimplementedPolicyServiceServer
+
+	policy *consentv1.Policy
+}
+
+func (s *serverWithoutPurge) GetPolicy(
+	context.Context, *consentv1.GetPolicyRequest,
+) (*consentv1.GetPolicyResponse, error) {
+	return &consentv1.GetPolicyResponse{Policy: s.policy}, nil
+}
+
+func (s *serverWithoutPurge) RemoveTenant(
+	context.Context, *consentv1.RemoveTenantRequest,
+) (*consentv1.RemoveTenantResponse, error) {
+	return &consentv1.RemoveTenantResponse{Subjects: 7}, nil
+}
+
+func TestBenchRemoveErasesOnOlderServer(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t)
+	writeTestData(t, addr, "bench")
+
+	older := &serverWithoutPurge{policy: benchPolicy(t, addr, "bench")}
+	olderAddr := clitest.StartFake(t, func(s *grpc.Server) {
+		consentv1.RegisterClusterServiceServer(s, older)
+		consentv1.RegisterPolicyServiceServer(s, older)
+	})
+	got := clitest.Run(t, "bench", "--addr", olderAddr, "--remove")
+	if got.Code != cli.ExitDone || got.Stdout != "erased 7 ids of tenant bench\n" {
+		t.Errorf("%+v", got)
+	}
+}
