@@ -192,8 +192,8 @@ func (s *clusterService) RemoveTenant(
 	return response, rpcerror.Public(err)
 }
 
-// checkRemovedTenant refuses an invalid name, and a missing one. Other calls take "" for the default
-// tenant, but here a forgotten field would erase that tenant.
+// checkRemovedTenant refuses an invalid name, and a missing one. Other calls take "" for the
+// default tenant, but here a forgotten field would erase that tenant.
 func checkRemovedTenant(name string) error {
 	if name == "" {
 		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",

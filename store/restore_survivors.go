@@ -94,6 +94,10 @@ func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 		}
 	}()
 
+	if err := k.finishPurges(); err != nil {
+		return report, err
+	}
+
 	report.Policies, err = k.comparePolicies(keep)
 	if err != nil || !keep {
 		return report, err
@@ -113,9 +117,6 @@ func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 
 // keepRetention copies what is known about the records that retention has deleted.
 func (k *survivorKeeper) keepRetention() error {
-	if err := checkPurges(k.from, k.to); err != nil {
-		return err
-	}
 	if len(k.from.retention.Tenants)+len(k.to.retention.Load().Tenants) == 0 {
 		return nil
 	}
@@ -671,6 +672,9 @@ func (k *survivorKeeper) keepEvidence() error {
 		subject := decodeKey(key[1:])
 		if err := k.pace(copyingHashes, subject); err != nil {
 			return err
+		}
+		if k.isPurged(subject) {
+			return nil
 		}
 
 		// All hashes have keys of one length, so no other key begins with this one.

@@ -110,7 +110,10 @@ func (r *retentionChanges) beginPurge(txn *entryTxn, number uint32) {
 func (r *retentionChanges) purgeSubjects(txn *entryTxn, c *retention.Command) {
 	// Until the entry that begins the purge has ended, its writes may still change the subjects.
 	if txn.state.retention.Load().IsPurged(c.Tenant) {
-		r.eachSubject(txn, c, func(*deletedSubject) bool { return true })
+		r.eachSubject(txn, c, func(subject *deletedSubject) bool {
+			txn.fail(subject.addIndexesOfLongHistory(txn.reader))
+			return true
+		})
 	}
 }
 
@@ -205,6 +208,9 @@ func (r *retentionChanges) publishRecords(st *state, index uint64) {
 	if r.isCopied {
 		st.retention.Store(r.State)
 	}
+	for i := range r.purged {
+		st.changes.replaceTenant(&r.purged[i])
+	}
 	if len(r.deleted) == 0 {
 		return
 	}
@@ -222,7 +228,9 @@ func (r *retentionChanges) publishRecords(st *state, index uint64) {
 
 // withoutPurged removes the tenants whose purge begins from a head and its changes. Subscribers get
 // each of them without a policy, for which all releases fail closed.
-func (r *retentionChanges) withoutPurged(head *consent.Head, changes []tenantChange) []tenantChange {
+func (r *retentionChanges) withoutPurged(
+	head *consent.Head, changes []tenantChange,
+) []tenantChange {
 	if len(r.purged) == 0 {
 		return changes
 	}
@@ -339,8 +347,8 @@ func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) e
 			return header.err
 		})
 		if knownFrom := state.KnownFrom(firstRecorded); err == nil && at < knownFrom {
-			return fmt.Errorf("%w: this id has no event that was recorded by then, but forget_after "+
-				"may have deleted its record. Ask for a time from %s on",
+			return fmt.Errorf("%w: this id has no event that was recorded by then, but "+
+				"forget_after may have deleted its record. Ask for a time from %s on",
 				consent.ErrPastUnknown, knownFrom)
 		}
 		return err
