@@ -90,15 +90,15 @@ func (f *Footprint) addForm(hash referenceHash) {
 // UntimedConsent is a recorded consent that came without a time of its own. It may be a replay, so
 // the record of an alias can invalidate it, or give it an earlier time.
 type UntimedConsent struct {
-	Permission *Permission
-	At         Time   // the time of its arrival, or of its list
-	Form       uint16 // the hash of its reference, or zero
+	Permission *Permission // nil if the policy doesn't declare it
+	At         Time        // the time of its arrival, or of its list
+	Form       uint16      // the hash of its reference, or zero
 	// YieldsToOptOuts means that even an earlier opt-out under an alias invalidates it.
 	YieldsToOptOuts bool
 }
 
-// UntimedConsents returns the record's consents without a time of their own to the permissions of a
-// bound policy. The consents of TC strings are left out, because they end by the string's date.
+// UntimedConsents returns the record's consents without a time of their own, given a bound policy.
+// The consents of TC strings are left out, because they end by the string's date.
 func (r Record) UntimedConsents(p *Policy) iter.Seq[UntimedConsent] {
 	return func(yield func(UntimedConsent) bool) {
 		for i := range r.grantCount() {
@@ -107,15 +107,17 @@ func (r Record) UntimedConsents(p *Policy) iter.Seq[UntimedConsent] {
 			isUndated := grantNotes(r.fact(factUndated, g.permission)).of(i - first).undated
 			hash := r.referenceHashOf(g)
 
-			index, isDeclared := p.byID[g.permission]
 			isUntimed := isUndated || hash&hashLacksTime != 0
-			if !isDeclared || !isUntimed || r.isStringGrant(i, p) {
+			if !isUntimed || r.isStringGrant(i, p) {
 				continue
 			}
 
 			untimed := UntimedConsent{
-				Permission: &p.Permissions[index], At: g.at, Form: uint16(hash & hashMask),
+				At: g.at, Form: uint16(hash & hashMask),
 				YieldsToOptOuts: isUndated || hash == hashLacksTime,
+			}
+			if index, isDeclared := p.byID[g.permission]; isDeclared {
+				untimed.Permission = &p.Permissions[index]
 			}
 			if !yield(untimed) {
 				return

@@ -13,10 +13,12 @@
 //	it dates or ends a consent of an alias     [Scan] holds it until that consent has expired
 //	an old consent is replayed with its time   it has expired, or else [Tenant.Rejects] it
 //	an old consent is replayed without one     [NeedsOwnTime] and [Tenant.Rejects]
+//	a consent dated in the future is replayed  the store keeps an id with such an event
+//	a confirmation or use names an old form    [Rules] keeps the ids of such permissions
 //	a later policy allows without consent      [Tenant.CheckPolicy] refuses the policy
 //	a restore brings the consent back          it has expired, and [Tenant.Merge] keeps the traces
 //	the clock jumps ahead                      [Clock] doesn't follow it
-//	an opt-out races with the deletion         the log entry tests the record again
+//	an opt-out races with the deletion         the log entry skips a record that has changed
 //
 // Nothing is stored per deleted id. A tenant has one [Trace] for each permission or purpose.
 //

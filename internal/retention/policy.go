@@ -17,15 +17,13 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 		return nil
 	}
 
+	names, policy := t.withNamesOfTraces(next)
+
 	var faults []consent.Fault
 	var purposes []string // the purpose of each fault
 	for _, trace := range t.Traces {
-		id := next.Names.ID(trace.Kind, trace.Name)
-		if id == 0 {
-			continue // the backup of a restore lacks the name, and so does its policy
-		}
-
-		for _, p := range affectedBy(next.Policy, subjectOfRule{id, trace.IsOptOut}) {
+		id := names.ID(trace.Kind, trace.Name)
+		for _, p := range affectedBy(policy, subjectOfRule{id, trace.IsOptOut}) {
 			fault := consent.Fault{
 				Path: "purposes." + p.Purpose, Message: t.conflict(trace, p, current),
 			}
@@ -49,6 +47,16 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	return &consent.PolicyError{Faults: faults}
 }
 
+// withNamesOfTraces returns a tenant's names and policy as they would be with the deleted records.
+// A restore may have removed a name that the policy's lists of other names would include.
+func (t Tenant) withNamesOfTraces(tenant *consent.Tenant) (*consent.Names, *consent.Policy) {
+	names := tenant.Names
+	for _, trace := range t.Traces {
+		names, _ = names.Add(trace.Kind, trace.Name) // without a number, the name is in no list
+	}
+	return names, tenant.Policy.WithNames(tenant.Names, names)
+}
+
 // conflict says why the settings of a permission need the records behind a trace, or returns "".
 func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Policy) string {
 	because := fmt.Sprintf("forget_after has deleted the records of %s", trace.Name)
@@ -66,6 +74,10 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 	case p.ForgetAfter == 0:
 		return fmt.Sprintf("%s has to keep forget_after, because %s. To stop deleting, set it "+
 			"to 100y", p.Name, because)
+	case keyThatNeedsOldForms(p) != "":
+		return fmt.Sprintf("%s can't have %s, because %s, and a confirmation or use of a deleted "+
+			"consent would apply to a new one: set it in a new purpose",
+			p.Name, keyThatNeedsOldForms(p), because)
 	case trace.IsOptOut && p.TCF != 0:
 		return fmt.Sprintf("%s can't have tcf, because %s, and a TC string would override "+
 			"them: use tcf in a new purpose", p.Name, ofOptOuts)

@@ -121,11 +121,28 @@ func affectedBy(policy *consent.Policy, of subjectOfRule) (affected []*consent.P
 
 // periodOf returns how long a permission needs a record after its last event.
 func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
-	if p.ForgetAfter == 0 || (hasOptOut && needsOldOptOuts(p)) {
+	if p.ForgetAfter == 0 || keyThatNeedsOldForms(p) != "" || (hasOptOut && needsOldOptOuts(p)) {
 		return never
 	}
 	return max(consent.Time(p.ForgetAfter), lifetime(p), consent.Time(p.AskAgainAfter),
 		proofPeriod(p))
+}
+
+// keyThatNeedsOldForms returns a key of a permission under which later events may name an expired
+// consent by its reference, or "". Without that consent, they would apply to a newer one. Anna
+// subscribes and leaves. Years later somebody enters her address again, and a click in her old mail
+// must not confirm the new form.
+func keyThatNeedsOldForms(p *consent.Permission) string {
+	switch {
+	case p.DoubleOptIn:
+		return "double_opt_in"
+	case p.Once:
+		return "once"
+	case p.DormantAfter != 0:
+		return "dormant_after"
+	default:
+		return ""
+	}
 }
 
 // needsOldOptOuts reports whether an opt-out still denies a permission after all earlier consents
@@ -133,8 +150,8 @@ func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
 // proof doesn't override a refusal.
 func needsOldOptOuts(p *consent.Permission) bool { return p.TCF != 0 || !p.ProofRequired }
 
-// lifetime returns how long after its recorded time a consent may allow. A consent from a clock
-// that is a little ahead is recorded with the time of its arrival, and replayed with its own.
+// lifetime returns how long after a record's last event a consent that it has ended may allow. An
+// opt-out from a slow clock also ends consents that are dated a little later.
 func lifetime(p *consent.Permission) consent.Time {
 	return consent.Time(p.ExpiresAfter) + consent.MaxClockSkew
 }
@@ -152,13 +169,18 @@ func proofPeriod(p *consent.Permission) consent.Time {
 }
 
 // IsPlain reports whether a footprint covers all that an event can do. Any other event keeps its
-// id, even if the record doesn't show it: a retracted objection, for example, can apply again.
+// id, even if the record doesn't show it. A retracted objection can apply again. A proof or a
+// confirmation dates its own replays, even if the record lacks its permission.
 func IsPlain(e *consent.Event) bool {
 	switch e.Kind {
 	case consent.Granted:
-		return !e.IsDenial()
-	case consent.Requested, consent.Confirmed, consent.EvidenceAdded, consent.Used,
-		consent.Refused, consent.Withdrawn:
+		// The dates that a person set also limit the same form with a later date.
+		hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
+		return !e.IsDenial() && (!hasDates || isFromString(e))
+	case consent.Refused, consent.Withdrawn:
+		// The next list with an undated opt-out would look new, and end the consents since.
+		return !e.Undated
+	case consent.Requested, consent.Used:
 		return true
 	default:
 		return false
@@ -169,12 +191,12 @@ func IsPlain(e *consent.Event) bool {
 // or "" if there is none. Only an id's history can show that such an event is a replay, and the
 // history may be gone. The policy may be nil.
 func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) {
-	if !isUntimed(e) {
+	if !givesConsent(e) {
 		return ""
 	}
 
 	for _, name := range e.Scope.Permissions {
-		if p := policy.Permission(name); p != nil && p.ForgetAfter != 0 {
+		if p := policy.Permission(name); p != nil && p.ForgetAfter != 0 && isUntimed(e, p) {
 			return name
 		}
 	}
@@ -188,17 +210,18 @@ func givesConsent(e *consent.Event) bool {
 	return isPart && !e.IsDenial()
 }
 
-// isUntimed reports whether an event gives consent, and its replay would look newer than it is.
-func isUntimed(e *consent.Event) bool {
-	switch {
-	case !givesConsent(e):
-		return false
-	case e.OccurredAt == 0:
-		return true
-	case strings.HasPrefix(e.Evidence.Source, signals.SourceTCF) && e.Terms.ExpiresAt != 0:
-		// The consent in a TC string ends by the string's date, whenever it arrives.
-		return false
-	default:
-		return e.Stamped || e.Undated
-	}
+// isUntimed reports whether the replay of a consent to a permission would look newer than it is.
+// The permission is nil if the policy doesn't declare it.
+func isUntimed(e *consent.Event, p *consent.Permission) bool {
+	// The consent in a TC string ends by the string's date, and tcf keeps all opt-outs.
+	endsByItself := isFromString(e) && e.Terms.ExpiresAt != 0 && p != nil && p.TCF != 0
+	// The fold takes a string's consent at midnight for undated.
+	isUndated := e.Undated || (isFromString(e) && e.OccurredAt%day == 0)
+
+	return e.OccurredAt < consent.MinTime || e.Stamped || (isUndated && !endsByItself)
+}
+
+func isFromString(e *consent.Event) bool {
+	return e.Evidence.Method == consent.MethodBanner &&
+		strings.HasPrefix(e.Evidence.Source, signals.SourceTCF)
 }

@@ -13,6 +13,10 @@ import (
 type Scan struct {
 	*Rules
 
+	// holdsFor is the longest lifetime of any permission with forget_after. With a shorter one,
+	// NewestExpired could be later than a valid consent to another permission.
+	holdsFor consent.Time
+
 	untimed       int64
 	holdsUntil    consent.Time
 	newestExpired consent.Time
@@ -23,17 +27,24 @@ type Scan struct {
 // NewScan returns a scan of a tenant with a bound policy. All its records have to be passed to
 // Observe before MayDelete is called.
 func NewScan(tenant *consent.Tenant, now consent.Time) *Scan {
-	return &Scan{Rules: NewRules(tenant, now), heldForms: map[uint16]bool{}}
+	s := &Scan{Rules: NewRules(tenant, now), heldForms: map[uint16]bool{}}
+	for i := range tenant.Policy.Permissions {
+		if p := &tenant.Policy.Permissions[i]; p.ForgetAfter != 0 {
+			s.holdsFor = max(s.holdsFor, lifetime(p))
+		}
+	}
+	return s
 }
 
 // Observe notes the consents of a record that the record of an alias could end.
 func (s *Scan) Observe(record consent.Record) {
 	for untimed := range record.UntimedConsents(s.tenant.Policy) {
-		if untimed.Permission.ForgetAfter == 0 {
+		// An undeclared permission may return with forget_after.
+		if p := untimed.Permission; p != nil && p.ForgetAfter == 0 {
 			continue
 		}
 
-		end := untimed.At + lifetime(untimed.Permission)
+		end := untimed.At + s.holdsFor
 		if end <= s.now {
 			s.newestExpired = max(s.newestExpired, untimed.At)
 			continue
@@ -83,8 +94,8 @@ type Counts struct {
 	Deleted int64 // the records that may be deleted now
 	Held    int64 // the records that only the untimed consents keep
 
-	Untimed    int64        // the valid consents without a time of their own
-	HoldsUntil consent.Time // when the last of them expires
+	Untimed    int64        // the consents without a time of their own that may hold records
+	HoldsUntil consent.Time // when the last of them stops holding records
 }
 
 // NewCounter returns a counter for a tenant with a bound policy.

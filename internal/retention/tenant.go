@@ -97,14 +97,11 @@ func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Ti
 		return false
 	}
 
-	// An event from the future gets the time of its arrival, so it has none of its own either.
-	isAhead := e.OccurredAt > now+consent.MaxClockSkew
-	lacksTime := isUntimed(e) || isAhead
 	for _, name := range e.Scope.Permissions {
 		p := policy.Permission(name)
 		deletedUpTo := t.newestAbout(name)
 		mayBeDeleted := deletedUpTo != 0 || (p != nil && p.ForgetAfter != 0)
-		if lacksTime && mayBeDeleted {
+		if mayBeDeleted && isUntimed(e, p) {
 			return true
 		}
 

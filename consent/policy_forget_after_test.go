@@ -1,0 +1,87 @@
+package consent
+
+import (
+	"strings"
+	"testing"
+)
+
+const forgetAfterPolicy = `
+purposes:
+  ads: {bases: [consent], expires_after: 6mo, forget_after: 13mo}
+  news:
+    bases: [consent]
+    direct_marketing: true
+    expires_after: 30d
+    forget_after: 30d
+    channels:
+      email:
+      push: {forget_after: 1y}
+      sms: {forget_after: none}
+  plain: {bases: [consent]}
+`
+
+func TestForgetAfterIsParsed(t *testing.T) {
+	f := newFixture(t, forgetAfterPolicy)
+	for name, days := range map[string]int64{
+		"ads": 390, "news/email": 30, "news/push": 365, "news/sms": 0, "plain": 0,
+	} {
+		if got := f.permission(t, name).ForgetAfter; got != days*day {
+			t.Errorf("%s: got %d, want %d days", name, got, days)
+		}
+	}
+}
+
+func TestForgetAfterFaults(t *testing.T) {
+	const (
+		key      = "forget_after: 30d, "
+		expiring = key + "expires_after: 30d, "
+		byMail   = "bases: [consent], direct_marketing: true, "
+	)
+	for _, c := range []struct{ name, settings, want string }{
+		{"no duration", "bases: [consent], forget_after: soon", "expected a duration"},
+		{"no expiry", key + "bases: [consent]", "never expire"},
+		{"shorter than the expiry", key + "bases: [consent], expires_after: 31d", "valid for 31d"},
+		{"second basis", expiring + "bases: [consent, vital_interest]", "allowed without consent"},
+		{"other basis", key + "bases: [vital_interest]", "allowed without consent"},
+		{
+			"basis of a channel",
+			expiring + byMail + "channels: {sms: , email: {bases: [consent, existing_customer]}}",
+			"a/email may be allowed without consent",
+		},
+		{
+			"expiry of a channel", expiring + byMail + "channels: {sms: , email: {expires_after: none}}",
+			"a/email never expire",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			faults := faultsOf(t, "purposes:\n  a: {"+c.settings+"}\n")
+			if len(faults) != 1 || !strings.Contains(faults[0], c.want) ||
+				!strings.Contains(faults[0], "purposes.a.forget_after") {
+				t.Errorf("got %q, want one fault of the key with %q", faults, c.want)
+			}
+		})
+	}
+}
+
+// No decision depends on the key. So an older sidecar gets the policy without it, and denies nothing.
+func TestForgetAfterIsDowngraded(t *testing.T) {
+	policy := newFixture(t, forgetAfterPolicy).policy
+
+	for reader := FirstRules; reader < EighthRules; reader++ {
+		if _, err := ParsePolicyBy([]byte(forgetAfterPolicy), reader); err == nil {
+			t.Errorf("rules %d accept the key", reader)
+		}
+
+		downgraded := policy.Downgrade([]byte(forgetAfterPolicy), reader)
+		older, err := ParsePolicyBy(downgraded.Document, reader)
+		if err != nil {
+			t.Fatalf("rules %d: %v", reader, err)
+		}
+		for i := range policy.Permissions {
+			p := &policy.Permissions[i]
+			if downgraded.Denies(p.Name) || older.Permission(p.Name).ExpiresAfter != p.ExpiresAfter {
+				t.Errorf("rules %d decide %s differently:\n%s", reader, p.Name, downgraded.Document)
+			}
+		}
+	}
+}

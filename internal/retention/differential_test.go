@@ -1,0 +1,269 @@
+package retention
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"pgregory.net/rapid"
+)
+
+// TestForgettingAllowsNothing gives two worlds the same events and policies, and deletes records in
+// only one of them. That world never allows more, and a pass changes none of its answers.
+func TestForgettingAllowsNothing(t *testing.T) {
+	const runsPerCheck = 5
+	deleted := 0
+	parsed := map[string]*consent.Policy{}
+
+	rapid.Check(t, func(t *rapid.T) {
+		for range runsPerCheck {
+			w := newWorlds(t, parsed)
+			for range rapid.IntRange(5, 25).Draw(t, "steps") {
+				w.step()
+			}
+			deleted += w.deleted
+		}
+	})
+
+	t.Logf("%d ids were deleted", deleted)
+	if deleted == 0 {
+		t.Error("no id was deleted, so nothing was tested")
+	}
+}
+
+// histories has the events of two ids, each of which is the alias of the other.
+type histories [2][]consent.Event
+
+type worlds struct {
+	t      *rapid.T
+	parsed map[string]*consent.Policy // by document; nil if it is invalid
+	tenant *consent.Tenant
+	state  Tenant
+	today  int
+
+	forgetting, keeping histories
+	sent                []consent.Event
+	deleted             int
+}
+
+// The first choices of a list are the most frequent, and let records expire.
+var (
+	periodChoices = []string{
+		forgets, forgets, "bases: [consent], expires_after: 30d",
+		"bases: [consent], expires_after: 10d, forget_after: 10d",
+		"bases: [consent], expires_after: 70d, forget_after: 70d",
+		"bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true",
+	}
+	settingChoices = []string{
+		"description: plain", "description: plain", "description: plain", "tcf: [1]",
+		"proof_required: false", "double_opt_in: true", "once: true", "dormant_after: 5d",
+	}
+	channelChoices = []string{"web: ", "web: , app: ", "app: "}
+	permissions    = []string{"ads/web", "ads/web", "ads/app", "stats/web"}
+
+	kindChoices = []consent.EventKind{
+		consent.Granted, consent.Refused, consent.Granted, consent.Withdrawn, consent.Confirmed,
+		consent.EvidenceAdded, consent.Used, consent.Requested,
+	}
+)
+
+func pick[T any](t *rapid.T, label string, choices ...T) T {
+	return rapid.SampledFrom(choices).Draw(t, label)
+}
+
+func newWorlds(t *rapid.T, parsed map[string]*consent.Policy) *worlds {
+	w := &worlds{t: t, parsed: parsed, state: Tenant{Clock: StartClock(start)}}
+	w.tenant = newTenant(t, purpose("other", "bases: [consent]"))
+	w.changePolicy()
+	return w
+}
+
+func (w *worlds) drawPurposes() []string {
+	const noAds = "direct_marketing: false"
+	channels := fmt.Sprintf("channels: {%s}", pick(w.t, "channels", channelChoices...))
+	period := pick(w.t, "period", periodChoices...)
+
+	return []string{
+		purpose("ads", noAds, channels, period, pick(w.t, "setting", settingChoices...)),
+		purpose("stats", noAds, "channels: {web: }", pick(w.t, "other", forgets, periodChoices[4])),
+	}
+}
+
+func (w *worlds) step() {
+	switch pick(w.t, "step", "event", "wait", "event", "replay", "policy") {
+	case "event":
+		w.write(w.drawEvent())
+	case "replay":
+		w.replay()
+	case "policy":
+		w.changePolicy()
+	default:
+		for range pick(w.t, "days", 31, 11, 1, 71, 400) {
+			w.today++
+			w.state.Clock = w.state.Clock.Advance(onDay(w.today))
+		}
+	}
+
+	w.deleteExpired()
+	allowed := w.allowed(&w.keeping)
+	for _, question := range w.allowed(&w.forgetting) {
+		if !slices.Contains(allowed, question) {
+			w.t.Fatalf("forgetting allows %s", question)
+		}
+	}
+}
+
+func (w *worlds) changePolicy() {
+	text := document(w.drawPurposes()...)
+	policy, isKnown := w.parsed[text]
+	if !isKnown {
+		policy, _ = consent.ParsePolicy([]byte(text))
+		w.parsed[text] = policy
+	}
+	if policy == nil {
+		return // the settings don't fit the bases
+	}
+
+	next := bind(w.t, w.tenant, policy)
+	if w.state.CheckPolicy(next, nil, w.tenant.Policy) == nil {
+		w.tenant = next
+	}
+}
+
+func (w *worlds) drawEvent() consent.Event {
+	n := w.today - pick(w.t, "age", 0, 0, 3, 40)
+	e := event(pick(w.t, "kind", kindChoices...), pick(w.t, "permission", permissions...), n)
+	e.OccurredAt += consent.Time(len(w.sent))
+
+	switch {
+	case e.IsDenial():
+		w.change(&e, "none", "purpose")
+	case e.Kind == consent.Granted:
+		w.nameForm(&e)
+		w.change(&e, "none", "none", "no proof", "string", "end")
+		w.change(&e, "none", "undated", "stamped")
+	default:
+		w.nameForm(&e)
+	}
+	return e
+}
+
+var changes = map[string]change{
+	"none": func(*consent.Event) {}, "purpose": ofPurpose, "end": endsSoon,
+	"undated": undated, "stamped": stamped,
+	"no proof": func(e *consent.Event) { e.Evidence = consent.Evidence{} },
+	"string": func(e *consent.Event) {
+		fromString(e)
+		e.Evidence.Reference = fmt.Sprint("strings/", e.Scope.Permissions[0], e.OccurredAt/day)
+	},
+}
+
+func (w *worlds) change(e *consent.Event, names ...string) {
+	changes[pick(w.t, "change", names...)](e)
+}
+
+// nameForm gives an event one of few references. Permissions share none: a deleted alias doesn't
+// date the copy of its form that is about a permission without forget_after.
+func (w *worlds) nameForm(e *consent.Event) {
+	e.Evidence.Reference = fmt.Sprint(e.Scope.Permissions[0], pick(w.t, "form", 1, 2, 3))
+}
+
+// replay sends an earlier event again, under either id.
+func (w *worlds) replay() {
+	if len(w.sent) == 0 {
+		return
+	}
+
+	e := pick(w.t, "original", w.sent...)
+	if rapid.Bool().Draw(w.t, "losesTime") {
+		e.OccurredAt = onDay(w.today) + consent.Time(len(w.sent))
+		w.change(&e, "stamped", "undated")
+	}
+	w.write(e)
+}
+
+func (w *worlds) write(e consent.Event) {
+	w.sent = append(w.sent, e)
+	id := rapid.IntRange(0, 1).Draw(w.t, "id")
+
+	// The server accepts only opt-outs for an undeclared permission.
+	policy, now := w.tenant.Policy, w.now()
+	if !e.IsDenial() && policy.Permission(e.Scope.Permissions[0]) == nil {
+		return
+	}
+
+	if !w.state.Rejects(&e, policy, now) {
+		w.forgetting[id] = append(w.forgetting[id], e)
+	}
+	if !(Tenant{}).Rejects(&e, policy, now) {
+		w.keeping[id] = append(w.keeping[id], e)
+	}
+}
+
+func (w *worlds) now() consent.Time { return onDay(w.today) + day/24 }
+
+func (w *worlds) records(h *histories) [2]consent.Record {
+	return [2]consent.Record{fold(w.t, w.tenant, h[0]...), fold(w.t, w.tenant, h[1]...)}
+}
+
+// deleteExpired makes a pass as the store does.
+func (w *worlds) deleteExpired() {
+	records := w.records(&w.forgetting)
+	scan := NewScan(w.tenant, w.state.Clock.Trusted)
+	for _, record := range records {
+		scan.Observe(record)
+	}
+
+	for id, record := range records {
+		staysForGood := func(e consent.Event) bool { return !IsPlain(&e) }
+		if !scan.MayDelete(record) || slices.ContainsFunc(w.forgetting[id], staysForGood) {
+			continue
+		}
+
+		before := w.allowed(&w.forgetting)
+		w.state = w.state.WithDeleted(scan.Expired(record), w.tenant.Names, scan.NewestExpired(),
+			w.now())
+		w.forgetting[id] = nil
+		w.deleted++
+
+		if after := w.allowed(&w.forgetting); !slices.Equal(before, after) {
+			w.t.Fatalf("the deletion of id %d has changed the answers from %v to %v", id, before, after)
+		}
+	}
+}
+
+// check is a question about one permission.
+type check struct {
+	id                    int
+	permission            string
+	withAlias, withString bool
+}
+
+func (c check) String() string {
+	return fmt.Sprintf("%s for id %d (alias: %t, TC string: %t)",
+		c.permission, c.id, c.withAlias, c.withString)
+}
+
+// allowed returns the checks that a world allows.
+func (w *worlds) allowed(h *histories) (checks []check) {
+	records := w.records(h)
+	withString := consent.Question{Signal: consent.Signal{Kind: consent.SignalGiven, At: w.now()}}
+
+	for id, alone := range records {
+		for aliases, record := range []consent.Record{
+			alone, alone.WithDenialsOf(records[1-id], w.tenant),
+		} {
+			for i := range w.tenant.Policy.Permissions {
+				p := &w.tenant.Policy.Permissions[i]
+				if consent.Decide(p, record, consent.Question{}, w.now()).Allowed {
+					checks = append(checks, check{id, p.Name, aliases > 0, false})
+				}
+				if p.TCF != 0 && consent.Decide(p, record, withString, w.now()).Allowed {
+					checks = append(checks, check{id, p.Name, aliases > 0, true})
+				}
+			}
+		}
+	}
+	return checks
+}

@@ -1,0 +1,103 @@
+package retention
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+func TestCheckPolicy(t *testing.T) {
+	const (
+		accepted = ""
+		basis    = "news/email can only rest on consent"
+		fortyish = "bases: [consent], expires_after: 39d, forget_after: 39d"
+		long     = "bases: [consent], expires_after: 60d, forget_after: 60d"
+		renamed  = "direct_marketing: true, channels: {mail: }"
+		withSMS  = "direct_marketing: true, channels: {email: , sms: {forget_after: none}}"
+	)
+	news := func(settings ...string) []string { return []string{purpose("news", settings...)} }
+	consented, refused := grant("news/email", 10), refusal("news/email", 10)
+
+	for _, c := range []struct {
+		name    string
+		deleted consent.Event // on day 50
+		next    []string
+		want    string
+	}{
+		{"unchanged", refused, news(forgets, byMail), accepted},
+		{"removed", refused, []string{purpose("other", "bases: [consent]")}, accepted},
+		{"added basis", refused, news(customers, byMail), basis},
+		{"added basis after a consent", consented, news(customers, byMail), basis},
+		{"no key", consented, news("bases: [consent]", byMail), "has to keep forget_after"},
+		{"longer, but expired", refused, news(fortyish, byMail), accepted},
+		{"longer", refused, news(long, byMail), "expires_after from 2025-03-28 on"},
+		{
+			"only a longer forget_after", refused,
+			news("bases: [consent], expires_after: 30d, forget_after: 100y", byMail), accepted,
+		},
+		{"no proof", refused, news(forgets, byMail, "proof_required: false"), "to require proof"},
+		{"no proof after a consent", consented, news(forgets, byMail, "proof_required: false"), accepted},
+		{"tcf", refusal("news/email", 10, ofPurpose), news(forgets, "tcf: [1]"), "can't have tcf"},
+		{"double opt-in", consented, news(forgets, byMail, "double_opt_in: true"), "double_opt_in"},
+		{"single use", consented, news(forgets, byMail, "once: true"), "once"},
+		{"dormancy", consented, news(forgets, byMail, "dormant_after: 9d"), "dormant_after"},
+
+		{"renamed", refused, news(forgets, renamed), accepted},
+		{"renamed and longer", refused, news(long, renamed), "would revive consents to news/mail"},
+		{"renamed with a basis", refused, news(customers, renamed), "news/mail can only rest"},
+		{"new channel", refused, news(forgets, withSMS), accepted},
+		{
+			"new channel of a refused purpose", refusal("news/email", 10, ofPurpose),
+			news(forgets, withSMS), "news/sms has to keep forget_after",
+		},
+		{
+			"other advertising", refused,
+			append(news(forgets, byMail), purpose("offers", customers, byMail)),
+			"line 5: purposes.offers: offers/email can only rest on consent",
+		},
+		{
+			"other advertising after a consent", consented,
+			append(news(forgets, byMail), purpose("offers", customers, byMail)), accepted,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			tenant := newTenant(t, news(forgets, byMail)...)
+			state := afterDeleting(t, tenant, 50, c.deleted)
+
+			next := withPolicy(t, tenant, c.next...)
+			requireFault(t, state.CheckPolicy(next, []byte(document(c.next...)), tenant.Policy), c.want)
+		})
+	}
+}
+
+// requireFault fails unless an error is a PolicyError with a text, or is nil for the empty text.
+func requireFault(t *testing.T, err error, want string) {
+	t.Helper()
+	_, isFault := errors.AsType[*consent.PolicyError](err)
+	switch {
+	case want == "" && err == nil:
+	case want == "" || !isFault || !strings.Contains(err.Error(), want):
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+// A restore may remove the name of a trace from the tenant. Its opt-outs would have been kept.
+func TestCheckPolicyWithoutTheName(t *testing.T) {
+	restored := newTenant(t, purpose("news", forgets, byMail))
+	state := afterDeleting(t, new(*restored), 50, refusal("news/mail", 10))
+
+	next := withPolicy(t, restored, purpose("news", customers, byMail))
+	requireFault(t, state.CheckPolicy(next, nil, restored.Policy), "the records of news/mail")
+}
+
+// A clock that is set back must not lock the policy.
+func TestCheckPolicyAfterClockIsSetBack(t *testing.T) {
+	tenant := newTenant(t, purpose("ads", forgets))
+	state := afterDeleting(t, tenant, 50, refusal("ads", 10))
+	state.Clock = state.Clock.Advance(onDay(20))
+
+	requireFault(t, state.CheckPolicy(tenant, nil, tenant.Policy), "")
+	requireFault(t, state.CheckPolicy(tenant, nil, nil), "would revive")
+}

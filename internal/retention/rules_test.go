@@ -1,0 +1,180 @@
+package retention
+
+import (
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+)
+
+func TestExpired(t *testing.T) {
+	const (
+		long = "bases: [consent], expires_after: 30d, forget_after: 90d"
+		// lived is the first instant at which no consent of day 0 allows, whatever its clock was.
+		lived = 30*day + consent.MaxClockSkew
+	)
+	type events = []consent.Event
+	ads := func(settings ...string) []string {
+		return []string{purpose("ads", append(settings, forgets)...)}
+	}
+
+	for _, c := range []struct {
+		name     string
+		purposes []string
+		events   events
+		stays    consent.Time // from day 0
+	}{
+		{"consent", ads(), events{grant("ads", 0)}, lived},
+		{"refusal", ads(), events{refusal("ads", 0)}, lived},
+		{"request", ads(), events{event(consent.Requested, "ads", 0)}, lived},
+		{"last event", ads(), events{grant("ads", 0), refusal("ads", 7)}, 7*day + lived},
+		{"longer forget_after", []string{purpose("ads", long)}, events{grant("ads", 0)}, 90 * day},
+		{
+			"longest of two permissions", append(ads(), purpose("stats", long)),
+			events{grant("ads", 0), refusal("stats", 0)}, 90 * day,
+		},
+		{"other permission", append(ads(), purpose("stats", long)), events{grant("ads", 0)}, lived},
+		{"ask_again_after", ads("ask_again_after: 60d"), events{refusal("ads", 0)}, 60 * day},
+		{"keep_proof_for", ads("keep_proof_for: 70d"), events{grant("ads", 0)}, 70 * day},
+		{
+			"proof of calls", ads("direct_marketing: true, channels: {phone: }"),
+			events{grant("ads/phone", 0)}, 5 * 366 * day,
+		},
+		{
+			"calls without kept proof",
+			ads("direct_marketing: true, keep_proof_for: none, channels: {phone: }"),
+			events{grant("ads/phone", 0)}, lived,
+		},
+
+		{"no key", []string{purpose("ads", "bases: [consent]")}, events{grant("ads", 0)}, never},
+		{
+			"permission without the key", append(ads(), purpose("stats", "bases: [consent]")),
+			events{grant("ads", 0), grant("stats", 0)}, never,
+		},
+		{"undeclared name", ads(), events{refusal("stats", 0)}, never},
+		{"objection", ads(), events{event(consent.Objected, "ads", 0)}, never},
+		{"own end date", ads(), events{grant("ads", 0, endsSoon)}, never},
+
+		{"consent with tcf", ads("tcf: [1]"), events{grant("ads", 0)}, lived},
+		{"refusal with tcf", ads("tcf: [1]"), events{refusal("ads", 0)}, never},
+		{
+			"TC string", ads("tcf: [1]"), events{grant("ads", 0, fromString)},
+			grant("ads", 0, fromString).Terms.ExpiresAt - start,
+		},
+		{"consent without proof", ads("proof_required: false"), events{grant("ads", 0)}, lived},
+		{"refusal without proof", ads("proof_required: false"), events{refusal("ads", 0)}, never},
+		{"double opt-in", ads(byMail, "double_opt_in: true"), events{grant("ads/email", 0)}, never},
+		{"single use", ads("once: true"), events{grant("ads", 0)}, never},
+		{"dormancy", ads("dormant_after: 10d"), events{grant("ads", 0)}, never},
+
+		{"purpose", ads(byMail), events{refusal("ads/email", 0, ofPurpose)}, lived},
+		{
+			"purpose with a channel without the key",
+			ads("direct_marketing: true, channels: {email: , sms: {forget_after: none}}"),
+			events{refusal("ads/email", 0, ofPurpose)}, never,
+		},
+		{"former name", ads(byMail), events{refusal("ads/mail", 0)}, lived},
+		{"consent to a former name", ads(byMail), events{grant("ads/mail", 0)}, never},
+		{
+			"refusal beside other advertising", append(ads(byMail), purpose("offers", byMail, customers)),
+			events{refusal("ads/email", 0)}, never,
+		},
+		{
+			"consent beside other advertising", append(ads(byMail), purpose("offers", byMail, customers)),
+			events{grant("ads/email", 0)}, lived,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			tenant := newTenant(t, c.purposes...)
+			record := fold(t, tenant, c.events...)
+
+			end := min(start+c.stays, onDay(100*365))
+			if NewRules(tenant, end-1).Expired(record) != nil {
+				t.Errorf("expired before %s", end)
+			}
+			if c.stays != never && NewRules(tenant, end).Expired(record) == nil {
+				t.Errorf("not expired at %s", end)
+			}
+		})
+	}
+}
+
+func TestShortestPeriod(t *testing.T) {
+	plain := purpose("plain", "bases: [consent]")
+	long := purpose("long", "bases: [consent], expires_after: 1d, forget_after: 90d")
+
+	if got := ShortestPeriod(newTenant(t, plain, long, purpose("ads", forgets)).Policy); got != 30*day {
+		t.Errorf("got %d, want 30 days", got)
+	}
+	if IsEnabled(nil) || IsEnabled(newTenant(t, plain).Policy) {
+		t.Error("enabled without the key")
+	}
+}
+
+func TestIsPlain(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		event consent.Event
+		want  bool
+	}{
+		{"consent", grant("ads", 0), true},
+		{"TC string", grant("ads", 0, fromString), true},
+		{"request", event(consent.Requested, "ads", 0), true},
+		{"use", event(consent.Used, "ads", 0), true},
+		{"refusal", refusal("ads", 0), true},
+		{"withdrawal", event(consent.Withdrawn, "ads", 0), true},
+
+		{"confirmation", event(consent.Confirmed, "ads", 0), false},
+		{"proof", event(consent.EvidenceAdded, "ads", 0), false},
+		{"own end date", grant("ads", 0, endsSoon), false},
+		{"invalid consent", grant("ads", 0, preTicked), false},
+		{"undated refusal", refusal("ads", 0, undated), false},
+		{"objection", event(consent.Objected, "ads", 0), false},
+		{"lifting", event(consent.ObjectionLifted, "ads", 0), false},
+		{"retraction", consent.Event{Kind: consent.Retracted}, false},
+		{"unknown kind", consent.Event{Kind: 200}, false},
+	} {
+		if got := IsPlain(&c.event); got != c.want {
+			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+func TestNeedsOwnTime(t *testing.T) {
+	policy := newTenant(t, purpose("ads", forgets), purpose("banner", forgets, "tcf: [1]"),
+		purpose("plain", "bases: [consent]")).Policy
+	both := func(e *consent.Event) { e.Scope.Permissions = []string{"plain", "ads"} }
+	endless := func(e *consent.Event) { e.Terms = consent.Terms{} }
+
+	for _, c := range []struct {
+		name  string
+		event consent.Event
+		want  string
+	}{
+		{"dated", grant("ads", 0), ""},
+		{"no time", grant("ads", 0, withoutTime), "ads"},
+		{"stamped", grant("ads", 0, stamped), "ads"},
+		{"undated", grant("ads", 0, undated), "ads"},
+		{"second permission", grant("ads", 0, stamped, both), "ads"},
+		{"confirmation", event(consent.Confirmed, "ads", 0, withoutTime), "ads"},
+		{"proof", event(consent.EvidenceAdded, "ads", 0, stamped), "ads"},
+
+		{"without the key", grant("plain", 0, stamped), ""},
+		{"undeclared", grant("other", 0, stamped), ""},
+		{"opt-out", refusal("ads", 0, withoutTime), ""},
+		{"invalid consent", grant("ads", 0, withoutTime, preTicked), ""},
+
+		{"undated string", grant("banner", 0, fromString, undated), ""},
+		{"stamped string", grant("banner", 0, fromString, stamped), "banner"},
+		{"string without an end", grant("banner", 0, fromString, undated, endless), "banner"},
+		{"string without tcf", grant("ads", 0, fromString, undated), "ads"},
+		{"string with a bare date", grant("ads", 0, fromString, atMidnight), "ads"},
+	} {
+		if got := NeedsOwnTime(&c.event, policy); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+
+	if got := NeedsOwnTime(new(grant("ads", 0, stamped)), nil); got != "" {
+		t.Errorf("without a policy: got %q", got)
+	}
+}

@@ -1,0 +1,141 @@
+package retention
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+)
+
+// afterDeleting returns the state after the record of each event is deleted on a day.
+func afterDeleting(t *testing.T, tenant *consent.Tenant, n int, events ...consent.Event) Tenant {
+	t.Helper()
+	state := Tenant{Clock: StartClock(onDay(n))}
+	for _, e := range events {
+		record := fold(t, tenant, e)
+		footprint := NewRules(tenant, onDay(n)).Expired(record)
+		if footprint == nil {
+			t.Fatalf("%+v hasn't expired", e)
+		}
+		state = state.WithDeleted(footprint, tenant.Names, 0, onDay(n))
+	}
+	return state
+}
+
+func TestWithDeleted(t *testing.T) {
+	tenant := newTenant(t, purpose("ads", forgets))
+	first := afterDeleting(t, tenant, 50, refusal("ads", 3), grant("ads", 7), grant("ads", 5))
+	published := slices.Clone(first.Traces)
+
+	footprint := NewRules(tenant, onDay(60)).Expired(fold(t, tenant, refusal("ads", 4)))
+	got := first.WithDeleted(footprint, tenant.Names, onDay(9), onDay(60))
+
+	want := Tenant{
+		Clock: first.Clock, FirstDeletion: onDay(50), LastDeletion: onDay(60),
+		Traces: []Trace{
+			{consent.PermissionName, "ads", false, onDay(7)},
+			{consent.PurposeName, "ads", true, onDay(9)},
+		},
+	}
+	if !got.Equal(want) || got.Equal(first) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if diff := cmp.Diff(published, first.Traces); diff != "" {
+		t.Errorf("the published traces have changed:\n%s", diff)
+	}
+}
+
+func TestMergeKeepsTheNewestTraces(t *testing.T) {
+	states := rapid.Custom(func(t *rapid.T) (state Tenant) {
+		for _, n := range rapid.SliceOfN(rapid.IntRange(0, 9), 0, 6).Draw(t, "days") {
+			state.Traces = withTrace(state.Traces, Trace{
+				Kind:     rapid.SampledFrom([]consent.NameKind{1, 2}).Draw(t, "kind"),
+				Name:     rapid.SampledFrom([]string{"ads", "news"}).Draw(t, "name"),
+				IsOptOut: rapid.Bool().Draw(t, "isOptOut"), Newest: onDay(n),
+			})
+			if state.FirstDeletion == 0 {
+				state.FirstDeletion = onDay(n)
+			}
+			state.LastDeletion = max(state.LastDeletion, onDay(n))
+		}
+		return state
+	})
+
+	rapid.Check(t, func(t *rapid.T) {
+		replaced, backup := states.Draw(t, "replaced"), states.Draw(t, "backup")
+		replaced.Clock, backup.Clock = StartClock(onDay(20)), StartClock(onDay(10))
+		merged := replaced.Merge(backup)
+
+		if merged.Clock != replaced.Clock || !slices.IsSortedFunc(merged.Traces, compareTraces) {
+			t.Fatalf("got %+v", merged)
+		}
+		for _, part := range []Tenant{replaced, backup} {
+			coversDeletions := merged.FirstDeletion != 0 &&
+				merged.FirstDeletion <= part.FirstDeletion && merged.LastDeletion >= part.LastDeletion
+			if part.FirstDeletion != 0 && !coversDeletions {
+				t.Fatalf("%+v lacks deletions of %+v", merged, part)
+			}
+
+			for _, trace := range part.Traces {
+				i, found := slices.BinarySearchFunc(merged.Traces, trace, compareTraces)
+				if !found || merged.Traces[i].Newest < trace.Newest {
+					t.Fatalf("%+v lacks %+v", merged, trace)
+				}
+			}
+		}
+	})
+}
+
+func TestRejects(t *testing.T) {
+	tenant := newTenant(t, purpose("ads", forgets, "direct_marketing: true, channels: {web: }"),
+		purpose("fresh", forgets), purpose("plain", "bases: [consent]"))
+	state := afterDeleting(t, tenant, 50, refusal("ads/web", 10, ofPurpose))
+	skewed := func(e *consent.Event) { e.OccurredAt += consent.MaxClockSkew }
+
+	for _, c := range []struct {
+		name  string
+		event consent.Event
+		today int
+		want  bool
+	}{
+		{"new consent", grant("ads/web", 50), 50, false},
+		{"expired consent", grant("ads/web", 9), 50, false},
+		{"consent from the future", grant("ads/web", 70), 50, false},
+		{"no time", grant("ads/web", 50, withoutTime), 50, true},
+		{"stamped before any deletion", grant("fresh", 50, stamped), 50, true},
+		{"stamped without the key", grant("plain", 50, stamped), 50, false},
+		{"opt-out", refusal("ads/web", 9, withoutTime), 50, false},
+
+		{"old consent after the clock is set back", grant("ads/web", 9), 20, true},
+		{"within the clock skew", grant("ads/web", 10, skewed), 20, true},
+		{"later consent after the clock is set back", grant("ads/web", 11), 20, false},
+
+		{"undeclared channel, stamped", grant("ads/app", 50, stamped), 50, true},
+		{"undeclared channel, old", grant("ads/app", 9), 50, true},
+	} {
+		if got := state.Rejects(&c.event, tenant.Policy, onDay(c.today)); got != c.want {
+			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+func TestKnownFrom(t *testing.T) {
+	state := Tenant{FirstDeletion: onDay(10), LastDeletion: onDay(20)}
+	for _, c := range []struct {
+		name                string
+		state               Tenant
+		firstRecorded, want consent.Time
+	}{
+		{"no deletion", Tenant{}, onDay(5), 0},
+		{"older than all deletions", state, onDay(5), 0},
+		{"between deletions", state, onDay(15), onDay(15)},
+		{"after all deletions", state, onDay(25), onDay(20)},
+		{"no event", state, consent.MaxTime, onDay(20)},
+	} {
+		if got := c.state.KnownFrom(c.firstRecorded); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
