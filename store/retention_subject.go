@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
@@ -85,7 +84,6 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 		s.keys = append(s.keys, linksKey(nil, key))
 	}
 
-	var times []evidenceTime // of each event: when it applies, and when it was recorded
 	err := s.addKeys(r.events, subjectPrefix(nil, key), func(key, value []byte) error {
 		r.borrowed.reset()
 		stored, err := r.borrowed.add(key, value)
@@ -93,20 +91,17 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 			return err
 		}
 		s.addEvent(key, stored)
-		times = append(times, evidenceTime{stored.at, stored.stamp})
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	// An event from a clock that is a little ahead leaves a hash with its own times. Any other hash
-	// is of an event that an undo or a restore has removed, and may be about any permission.
-	hashPrefix := appendKey([]byte{prefixEvidence}, key)
-	err = s.addKeys(r.hashes, hashPrefix, func(key, value []byte) error {
-		noted, err := decodeEvidence(key, value)
-		s.isPlain = s.isPlain && len(noted) == 1 && slices.Contains(times, noted[0])
-		return err
+	// A hash is of a removed event, which may be about any permission, or of an event that was dated
+	// in the future. Nothing shows how far ahead, so its replay may look new at any later time.
+	err = s.addKeys(r.hashes, appendKey([]byte{prefixEvidence}, key), func(_, _ []byte) error {
+		s.isPlain = false
+		return nil
 	})
 	if err != nil {
 		return nil, err
