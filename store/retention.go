@@ -82,6 +82,11 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 			return false
 		}
 
+		// An opt-out with an old date leaves the record expired.
+		if c.Scanned != 0 && subject.record.Index() > c.Scanned {
+			return false
+		}
+
 		footprint := rules.Expired(subject.record)
 		if footprint != nil {
 			state = state.WithDeleted(footprint, tenant.Names, c.Floor, txn.now)

@@ -89,7 +89,8 @@ func appendRetentionCommand(dst []byte, c *retention.Command) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, c.Epoch)
 	dst = binary.AppendUvarint(dst, uint64(c.Tenant))
 	dst = binary.AppendVarint(dst, c.Policy)
-	return appendKeys(appendTime(dst, c.Floor), c.Subjects)
+	dst = binary.AppendUvarint(appendTime(dst, c.Floor), c.Scanned)
+	return appendKeys(dst, c.Subjects)
 }
 
 // decodeRetentionCommand decodes a step of retention after its kind.
@@ -103,6 +104,6 @@ func decodeRetentionCommand(in *fieldReader) *retention.Command {
 
 	return &retention.Command{
 		Step: step, Epoch: epoch, Tenant: uint32(tenant), //nolint:gosec // checked above
-		Policy: in.varint(), Floor: in.time(), Subjects: in.remainingKeys(),
+		Policy: in.varint(), Floor: in.time(), Scanned: in.uvarint(), Subjects: in.remainingKeys(),
 	}
 }

@@ -82,7 +82,7 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 				scans[tenant.Number] = retention.NewScan(tenant, state.Clock.Trusted)
 				commands[tenant.Number] = retention.Command{
 					Step: retention.DeleteExpired, Tenant: tenant.Number,
-					Policy: tenant.Policy.Version,
+					Policy: tenant.Policy.Version, Scanned: st.head.Load().Revision.Index,
 				}
 			}
 		}

@@ -72,6 +72,9 @@ type Command struct {
 	// result of Scan.NewestExpired.
 	Policy int64
 	Floor  consent.Time
+	// Scanned is the log index at which the pass began, or zero for no limit. A record that has
+	// changed since stays, because only a Scan knows whether an alias depends on it.
+	Scanned uint64
 
 	Subjects []consent.Pseudonym // in ascending order
 }
