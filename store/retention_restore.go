@@ -60,16 +60,7 @@ func mergeRetention(replaced *replacedState, txn *entryTxn) error {
 func checkRestoredPolicy(
 	state retention.Tenant, tenant *consent.Tenant, current *consent.Policy,
 ) error {
-	// The traces may have names that the backup lacks, and that a list of its policy would include.
-	withNames := *tenant
-	for _, trace := range state.Traces {
-		if names, err := withNames.Names.Add(trace.Kind, trace.Name); err == nil {
-			withNames.Names = names
-		}
-	}
-	withNames.Policy = tenant.Policy.WithNames(tenant.Names, withNames.Names)
-
-	conflict, ok := errors.AsType[*consent.PolicyError](state.CheckPolicy(&withNames, nil, current))
+	conflict, ok := errors.AsType[*consent.PolicyError](state.CheckPolicy(tenant, nil, current))
 	if !ok {
 		return nil
 	}
