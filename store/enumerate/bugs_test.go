@@ -1,6 +1,7 @@
 package enumerate
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,6 +26,7 @@ const (
 	snapshotIsStale  bug = "a snapshot lacks the last write"
 	writeIsCut       bug = "a write keeps only its first event"
 	summaryForgets   bug = "a summary forgets references"
+	raceIsLost       bug = "a deletion misses an opt-out that has arrived since the choice"
 )
 
 // bugs has a bug for each promise, and the shortest history that shows it.
@@ -45,6 +47,7 @@ var bugs = map[string]struct {
 	"replica":    {snapshotIsStale, "object b"},
 	"together":   {writeIsCut, "grant a dated; withdraw a dated"},
 	"summaries":  {summaryForgets, "grant a; withdraw a; nightly#1"},
+	"forgetting": {raceIsLost, "grant a dated; wait; withdraw a"},
 }
 
 // TestDeliberateBugs shows that each promise can fail. It enumerates the letters of the promise's
@@ -90,6 +93,7 @@ type buggyReplica struct {
 	bug             bug
 	summarizes      bool
 	beforeLastWrite []byte // a snapshot
+	chosen          []store.Key
 }
 
 func (r *buggyReplica) alter(now consent.Time, w *store.WriteCommand) {
@@ -142,6 +146,24 @@ func (r *buggyReplica) pastRecord(key store.Key, at consent.Time) (consent.Recor
 		return r.record(key), true
 	}
 	return r.replica.pastRecord(key, at)
+}
+
+func (r *buggyReplica) chooseExpired(now consent.Time) []store.Command {
+	deletions := r.replica.chooseExpired(now)
+	for _, c := range deletions {
+		if isOfForgetting(c) {
+			r.chosen = append(r.chosen, c.Retention.Subjects...)
+		}
+	}
+	return deletions
+}
+
+func (r *buggyReplica) record(key store.Key) consent.Record {
+	record := r.replica.record(key)
+	if r.bug == raceIsLost && record.HasOptOut() && slices.Contains(r.chosen, key) {
+		return nil
+	}
+	return record
 }
 
 func (r *buggyReplica) install(snapshot []byte) {

@@ -19,6 +19,7 @@
 //	topics, policies, questions what is tried, and what is asked
 //	search, trial               the enumeration, and the answers that a promise compares
 //	batch, writes, replica      how histories get into a store
+//	forgetting                  the same histories with and without the deletions of forget_after
 //	enumerate, report, commands the tests, and what they print
 //	bugs                        a deliberate bug for each promise
 //

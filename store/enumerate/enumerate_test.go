@@ -33,6 +33,7 @@ func TestTopics(t *testing.T) {
 			s := newSearch(t, topic)
 			s.run()
 			t.Logf("%d histories of up to %d steps, %d break a promise", s.tried, s.length, len(s.broken))
+			s.requireDeletions()
 			s.reportPatterns()
 		})
 	}
@@ -90,7 +91,9 @@ func TestHistory(t *testing.T) {
 	must(t, err)
 
 	s := newSearch(t, topic)
-	s.printAnswers(h)
+	if !topic.has("forgets") {
+		s.printAnswers(h)
+	}
 	s.runSingle(h)
 	s.reportPatterns()
 }

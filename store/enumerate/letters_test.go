@@ -97,11 +97,12 @@ func (l *letter) isLifting() bool { return l.is("lift", "unsuppress", "unrestric
 // isOperation reports whether a letter concerns the whole store. undo# undoes the import of a step,
 // and restore# returns to a backup from just before a step.
 func (l *letter) isOperation() bool {
-	return l.is("undo", "restore", "restart", "snapshot", "policy")
+	return l.is("undo", "restore", "restart", "snapshot", "policy", "wait", "jump") ||
+		amendments[l.verb] != nil
 }
 
 // word is a set of the words that modify a verb.
-type word uint32
+type word uint64
 
 const (
 	dated    word = 1 << iota // its own time is that of its arrival
@@ -141,6 +142,11 @@ const (
 	assumed // a sale has no day, and the caller takes it for today's
 	longAgo // a sale, or a dated event, was in 2016
 
+	// Only topics with the option "forgets" know these words.
+	ahead     // with dated: its own time is three steps after its arrival
+	stamped   // a package gave it the time of its arrival
+	ofPurpose // its scope is the purpose news
+
 	ownDates = starts | ends | ended
 )
 
@@ -152,7 +158,7 @@ var words = map[string]word{
 	"marketing": toMarketing, "profiling": toProfiling,
 	"noproof": noProof, "hash": noticeHash, "oldnotice": oldNotice, "preticked": preTicked,
 	"confirmed": confirmed, "starts": starts, "ends": ends, "ended": ended,
-	"overriding": overriding,
+	"overriding": overriding, "ahead": ahead, "stamped": stamped, "purpose": ofPurpose,
 }
 
 func (l *letter) is(verbs ...string) bool { return slices.Contains(verbs, l.verb) }

@@ -100,6 +100,11 @@ var policies = []*policy{
 		listsConsent: true, marketing: true, basis: bySale, byCountry: true,
 	},
 	{
+		name: "dormant", keys: ads + "bases: [consent], dormant_after: 27h",
+		listsConsent: true, marketing: true,
+	},
+	{name: "web", onWeb: true, keys: ads + "bases: [consent]", listsConsent: true, marketing: true},
+	{
 		name: "tcf", onWeb: true, keys: ads + "bases: [consent], tcf: [1], gpc: objection",
 		top:          "tcf: {vendor: 755, consent: [1]}\n",
 		listsConsent: true, marketing: true,

@@ -142,6 +142,14 @@ var promises = []*promise{
 		needsStore: true,
 		brokenBy:   func(t *trial) questionSet { return t.allowed ^ t.inVariant("summaries") },
 	},
+	{
+		name: "forgetting",
+		sentence: "Forgetting never turns a DENY into an ALLOW, and deletes no valid consent: " +
+			"the answers with the passes of forget_after are the answers without them.",
+		// A pass chooses Anna's expired consent. She withdraws before the deletion is committed.
+		example:  "tcf forgets racing: grant a dated; wait; withdraw a => DENY",
+		brokenBy: func(t *trial) questionSet { return t.allowed ^ t.inVariant("forgets") },
+	},
 }
 
 // isHarmless reports whether a step may never turn the answer to a question into an ALLOW.

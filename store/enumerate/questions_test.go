@@ -15,12 +15,26 @@ type question struct {
 	*policy
 	id         int
 	yearsLater bool // otherwise it comes shortly after the last step
+
+	// Only topics with the option "forgets" set these fields.
+	about      string // the permission
+	withAlias  bool
+	withString bool // the request has a TC string that agrees
 }
 
 func (q question) String() string {
 	text := idNames[q.id] + " by " + q.name
 	if q.yearsLater {
 		text += ", years later"
+	}
+	if q.about != "" {
+		text += ", about " + q.about
+	}
+	if q.withAlias {
+		text += ", with its alias"
+	}
+	if q.withString {
+		text += ", with a TC string"
 	}
 	return text
 }
@@ -77,6 +91,10 @@ func newTopic(spec topicSpec) (*topic, error) {
 		}
 	}
 
+	if t.has("forgets") {
+		t.questions = t.questionsOfForgetting()
+	}
+
 	switch {
 	case len(t.questions) > maxQuestions:
 		return nil, fmt.Errorf("%q has too many policies", t.settings)
@@ -108,6 +126,8 @@ func (t *topic) readSettings() error {
 		t.pause = 2 * second
 	case t.has("instant"):
 		t.pause = 0
+	case t.has("forgets"):
+		t.pause = day
 	}
 	return nil
 }

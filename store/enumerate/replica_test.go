@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
 	"github.com/consentd/consentd/store"
 )
 
@@ -20,8 +21,11 @@ const tenant = "shop"
 type replica interface {
 	apply(now consent.Time, commands ...store.Command)
 	preview(now consent.Time, w store.WriteCommand) store.Result
+	tryApply(now consent.Time, commands ...store.Command) []store.Result
+	chooseExpired(now consent.Time) []store.Command
 
 	tenant() *consent.Tenant
+	tenants() map[string]*consent.Tenant
 	record(key store.Key) consent.Record
 	withFurtherID(own, further consent.Record) consent.Record
 	pastRecord(key store.Key, at consent.Time) (r consent.Record, isKnown bool)
@@ -57,6 +61,14 @@ func (r *realReplica) open(files vfs.FS, summarizes bool) {
 func (r *realReplica) close() { must(r.t, r.store.Close()) }
 
 func (r *realReplica) apply(now consent.Time, commands ...store.Command) {
+	results := r.tryApply(now, commands...)
+	for i := range results {
+		must(r.t, results[i].Err)
+	}
+}
+
+// tryApply applies one entry, whose commands may be refused.
+func (r *realReplica) tryApply(now consent.Time, commands ...store.Command) []store.Result {
 	for i := range commands {
 		commands[i].Rules = consent.NewestRules
 	}
@@ -65,10 +77,24 @@ func (r *realReplica) apply(now consent.Time, commands ...store.Command) {
 	r.index++
 	results, err := r.store.Apply(r.index, store.EncodeClockedEntry(times, "test", commands))
 	must(r.t, err)
-	for i := range results {
-		must(r.t, results[i].Err)
-	}
+	return results
 }
+
+// chooseExpired makes a pass of retention, and returns its deletions instead of applying them.
+func (r *realReplica) chooseExpired(now consent.Time) (deletions []store.Command) {
+	_, err := r.store.DeleteExpired(r.t.Context(), func(c store.Command) error {
+		if c.Retention.Step == retention.Tick {
+			r.apply(now, c)
+		} else {
+			deletions = append(deletions, c)
+		}
+		return nil
+	})
+	must(r.t, err)
+	return deletions
+}
+
+func (r *realReplica) tenants() map[string]*consent.Tenant { return r.store.Head().Tenants }
 
 func (r *realReplica) preview(now consent.Time, w store.WriteCommand) store.Result {
 	result, err := r.store.Preview(w, now)

@@ -15,6 +15,10 @@ func (t *topic) summarize(p pattern) string {
 
 // explain returns a pattern with its promise, and as commands.
 func (t *topic) explain(p pattern) string {
+	if t.has("forgets") { // no command starts a pass of retention
+		return fmt.Sprintf("%s\nThe promise: %s", t.summarize(p), p.promise.sentence)
+	}
+
 	commands := strings.Join(t.commands(p.history, p.question), "\n")
 	return fmt.Sprintf("%s\nThe promise: %s\n\n%s  # %s\n\nFor all its answers:\n"+
 		"go test ./store/enumerate -v -history '%s'",

@@ -21,6 +21,7 @@ type search struct {
 	firstArrivals map[timeline]arrival
 	next          []history // to be extended
 	tried         int
+	forgetful     int       // the tried histories in which an id was deleted
 	patterns      []pattern // shortest first
 }
 
@@ -53,6 +54,10 @@ func (s *search) newReplica() replica {
 }
 
 func (s *search) run() {
+	if s.has("forgets") {
+		s.runForgetting()
+		return
+	}
 	s.tryApplied([]history{{}})
 
 	for len(s.next) > 0 {

@@ -56,6 +56,9 @@ func (t *topic) tell(told story, h history) (story, bool) {
 		if l.has(dated) && l.has(longAgo) {
 			s.at -= nineYears
 		}
+		if l.has(ahead) {
+			s.at += 3 * t.pause
+		}
 		if l.has(bareDate) {
 			s.at = startOfDay(s.at)
 		}

@@ -19,6 +19,11 @@ var options = []string{
 
 	// These options turn on the promises of the same names, which take time.
 	"past", "replica", "together", "summaries",
+
+	"forgets",  // news has forget_after, and the only promise is "forgetting"
+	"latekey",  // with forgets: the first policy lacks forget_after
+	"racing",   // with forgets: each step comes between the choice of ids and their deletion
+	"oneentry", // with forgets: each step shares its log entry with that deletion
 }
 
 var topics = []topicSpec{
@@ -331,4 +336,41 @@ var topics = []topicSpec{
 	// Summaries that are brought up to date several times.
 	{"longer", 6, "consent interest summaries", `
 		grant a, withdraw a, nightly#`},
+
+	// Old consents that are replayed after their record is deleted.
+	{"forgotten", 4, "consent forgets", `
+		grant a dated, grant a before#, withdraw a, wait, again#, nightly#, nightly# stamped,
+		nightly# import`},
+
+	// The same for proofs, and for consents with unusual dates.
+	{"forgottenforms", 4, "consent forgets", `
+		grant a dated ahead, grant a dated ended, grant a dated noproof, grant a dated form#,
+		evidence a dated, withdraw a import, wait, again#`},
+
+	// Confirmations that are replayed, or name a form after its time.
+	{"forgottenmails", 4, "consent forgets", `
+		grant a dated confirmed, grant a dated, confirm a dated form#, adddoi, nightly#`},
+
+	// Aliases, beside consents without a time from before the key.
+	{"forgottenaliases", 4, "consent forgets latekey racing", `
+		grant a import, grant b dated, refuse b, refuse b before#, copy# a, key, wait`},
+
+	// Later policies that allow more.
+	{"forgottenpolicies", 4, "web forgets", `
+		refuse a, grant a dated noproof, grant a before#, wait, extend, addbasis, addtcf,
+		dropproof`},
+
+	// Later policies that change names, or add permissions.
+	{"forgottennames", 4, "consent forgets", `
+		withdraw a, withdraw a purpose, sale b, wait, rename, addchannel, advertise, remove,
+		addbasis`},
+
+	// Backups from before a deletion, and a clock that is a year ahead.
+	{"forgottenbackups", 4, "consent forgets", `
+		grant a dated, withdraw b, extend, jump, restore#`},
+
+	// TC strings, and opt-outs in the log entry of a deletion.
+	{"forgottenstrings", 4, "tcf forgets oneentry", `
+		grant a dated, grant a string, grant a string dated old, refuse b string dated,
+		withdraw a, gpc a, wait`},
 }

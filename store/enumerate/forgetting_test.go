@@ -1,0 +1,500 @@
+package enumerate
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+// A topic with the option "forgets" applies each history twice, in two tenants of one store. Only
+// the first tenant gets the deletions. The second gets the policies that the first has accepted.
+//
+// Steps are a day apart, and a pass runs before and after each. Consents expire after 36 hours, and
+// records may be deleted then. So an id is deleted just before the second step after its last
+// event. The letter "wait" only lets a day pass. During "jump", the clock is a year ahead.
+
+const (
+	hour = 3600 * second
+
+	// pairsPerBatch is small, because each entry of retention copies the state of all tenants.
+	pairsPerBatch = 250
+)
+
+// newsSettings is a version of the policy.
+type newsSettings struct {
+	*policy
+	channel string
+
+	lacksKey, isLong, isRemoved bool
+	hasSMS                      bool // news/sms exists, and lacks forget_after
+	mailsCustomers              bool // offers/email needs no consent
+}
+
+// amendments are the verbs that change the policy. A refused amendment changes nothing.
+var amendments = map[string]func(*newsSettings){
+	"key":        func(s *newsSettings) { s.lacksKey = false },
+	"unkey":      func(s *newsSettings) { s.lacksKey = true },
+	"extend":     func(s *newsSettings) { s.isLong = true },
+	"addbasis":   func(s *newsSettings) { s.policy = policyNamed("either") },
+	"addtcf":     func(s *newsSettings) { s.policy = policyNamed("tcf") },
+	"adddoi":     func(s *newsSettings) { s.policy = policyNamed("doi") },
+	"dropproof":  func(s *newsSettings) { s.policy = policyNamed("lax") },
+	"rename":     func(s *newsSettings) { s.channel = "mail" },
+	"addchannel": func(s *newsSettings) { s.hasSMS = true },
+	"advertise":  func(s *newsSettings) { s.mailsCustomers = true },
+	"remove":     func(s *newsSettings) { s.isRemoved = true },
+	"readd":      func(s *newsSettings) { s.isRemoved = false },
+}
+
+func policyNamed(name string) *policy {
+	return policies[slices.IndexFunc(policies, func(p *policy) bool { return p.name == name })]
+}
+
+func (s *newsSettings) file() string {
+	offers := "consent"
+	if s.mailsCustomers {
+		offers += ", existing_customer"
+	}
+	others := fmt.Sprintf("%schannels: {mail: email}\npurposes:\n"+
+		"  offers: {%sbases: [%s], channels: {email: }}\n", s.top, ads, offers)
+	if s.isRemoved {
+		return others
+	}
+
+	period := "36h"
+	if s.isLong {
+		period = "90h"
+	}
+	keys := s.keys + ", expires_after: " + period
+	if !s.lacksKey && s.basis == "" {
+		keys += ", forget_after: " + period
+	}
+
+	channels := s.channel + ": "
+	if s.hasSMS {
+		channels += ", sms: {forget_after: none}"
+	}
+	return fmt.Sprintf("%s  news: {%s, channels: {%s}}\n", others, keys, channels)
+}
+
+// questionsOfForgetting asks for each permission that an amendment may declare.
+func (t *topic) questionsOfForgetting() (questions []question) {
+	first := t.policies[0]
+	for _, about := range []string{first.permission(), "news/mail", "news/sms", "offers/email"} {
+		for id := range 2 {
+			for options := range 4 {
+				questions = append(questions, question{
+					policy: first, id: id, about: about,
+					withAlias: options&1 != 0, withString: options&2 != 0,
+				})
+			}
+		}
+	}
+	return questions
+}
+
+// runForgetting is run for a topic with the option "forgets".
+func (s *search) runForgetting() {
+	for s.next = []history{{}}; len(s.next) > 0; {
+		var shapes []history
+		groups := map[history][]history{}
+		for _, h := range s.next {
+			for longer := range s.successors(h) {
+				if _, ok := s.tell(nil, longer); !ok {
+					continue
+				}
+				shape := s.restoresAndJumpsOf(longer)
+				if groups[shape] == nil {
+					shapes = append(shapes, shape)
+				}
+				groups[shape] = append(groups[shape], longer)
+			}
+		}
+
+		s.next = nil
+		for _, shape := range shapes {
+			for part := range slices.Chunk(groups[shape], pairsPerBatch) {
+				s.tryPairs(part)
+			}
+		}
+	}
+}
+
+// restoresAndJumpsOf returns a history in which all steps are alike that concern only one tenant.
+func (s *search) restoresAndJumpsOf(h history) history {
+	for i, c := range h.choices[:h.length] {
+		if !s.letters[c.letter].is("restore", "jump") {
+			h.choices[i] = choice{letter: math.MaxUint8}
+		}
+	}
+	return h
+}
+
+// tryPairs judges some histories. The other promises know neither their letters nor their policies.
+func (s *search) tryPairs(histories []history) {
+	isOther := func(p *promise) bool { return p.name != "forgetting" }
+	s.promises = slices.DeleteFunc(slices.Clone(s.promises), isOther)
+
+	p := s.replayPairs(histories)
+	defer p.replica.close()
+
+	for i := range histories {
+		p.variants["forgets"] = append(p.variants["forgets"], p.answersOf(keeping(i)))
+	}
+	for i, h := range histories {
+		t := &trial{search: s, batch: p.batch, person: i, history: h}
+		t.view.story = p.stories[i]
+		t.allowed = p.answersOf(forgetting(i))
+		s.try(t)
+
+		if p.hasDeleted[i] {
+			s.forgetful++
+		}
+	}
+}
+
+// requireDeletions fails a topic of forgetting whose histories have kept all ids.
+func (s *search) requireDeletions() {
+	const shortestDeletion = 3
+	if !s.has("forgets") || s.length < shortestDeletion {
+		return
+	}
+
+	s.t.Logf("%d histories have deleted an id", s.forgetful)
+	if s.forgetful == 0 {
+		s.t.Error("no id was deleted, so the promise wasn't tested")
+	}
+}
+
+// pairs is a batch with two people for each history, each in a tenant of their own. The traces and
+// the untimed consents of one history would keep the ids of all others in its tenant.
+type pairs struct {
+	*batch
+	t *testing.T
+
+	// These fields are by history.
+	settings   []newsSettings
+	hasDeleted map[int]bool
+}
+
+// forgetting and keeping return the two people of a history.
+func forgetting(history int) (person int) { return 2 * history }
+func keeping(history int) (person int)    { return 2*history + 1 }
+
+func tenantOf(person int) string { return "shop" + strconv.Itoa(person) }
+
+func (s *search) replayPairs(histories []history) *pairs {
+	p := &pairs{t: s.t, hasDeleted: map[int]bool{}, batch: &batch{
+		topic: s.topic, histories: histories, replica: s.newReplica(),
+		variants: map[string][]questionSet{},
+	}}
+	p.replica.open(vfs.NewMem(), false)
+
+	first := newsSettings{
+		policy: s.policies[0], channel: s.policies[0].channel(), lacksKey: s.has("latekey"),
+	}
+	var puts []store.Command
+	for i, h := range histories {
+		told, _ := s.tell(nil, h)
+		p.stories = append(p.stories, told)
+		p.settings = append(p.settings, first)
+		puts = append(puts, p.put(beginning-hour, forgetting(i), &first),
+			p.put(beginning-hour, keeping(i), &first))
+	}
+	p.replica.apply(beginning-hour, puts...)
+
+	var backup []byte
+	for _, step := range p.stories[0] {
+		if p.stories[0].needsBackupBefore(step) {
+			backup = p.replica.snapshot()
+		}
+		p.applyStep(step, backup)
+	}
+	return p
+}
+
+// applyStep applies one step of each history, between two passes.
+func (p *pairs) applyStep(s *step, backup []byte) {
+	now := s.arrived
+	deletions := p.deletions(now - second)
+	isRace := (p.has("racing") || p.has("oneentry")) && !s.is("restore", "jump")
+	if !isRace {
+		p.applyAny(now-second, deletions)
+		deletions = nil
+	}
+
+	switch {
+	case s.is("restore"):
+		p.restore(now, backup)
+	case s.is("jump"):
+		for _, wrong := range []consent.Time{now + 365*day, now + 365*day + hour} {
+			p.applyAny(wrong, p.deletions(wrong))
+		}
+	case p.has("oneentry"):
+		p.amend(now, s.index)
+		p.applyAny(now, append(deletions, p.writes(now, s.index)...))
+	default:
+		p.amend(now, s.index)
+		p.applyAny(now, p.writes(now, s.index))
+		p.applyAny(now+second, deletions)
+	}
+
+	p.applyAny(now+hour, p.deletions(now+hour))
+}
+
+// applyAny applies commands as one entry, unless there are none, and notes the deleted ids.
+func (p *pairs) applyAny(now consent.Time, commands []store.Command) {
+	if len(commands) == 0 {
+		return
+	}
+	p.replica.apply(now, commands...)
+
+	for _, c := range commands {
+		if c.Retention == nil {
+			continue
+		}
+		for _, key := range c.Retention.Subjects {
+			if len(p.replica.record(key)) == 0 {
+				p.hasDeleted[personOf(key)/2] = true
+			}
+		}
+	}
+}
+
+// personOf reverses batch.key.
+func personOf(key store.Key) int { return int(key[0]) - 1 }
+
+// deletions makes a pass, and returns its commands for the tenants that forget.
+func (p *pairs) deletions(now consent.Time) []store.Command {
+	isOfKeeping := func(c store.Command) bool { return !isOfForgetting(c) }
+	return slices.DeleteFunc(p.replica.chooseExpired(now), isOfKeeping)
+}
+
+func isOfForgetting(deletion store.Command) bool {
+	person := personOf(deletion.Retention.Subjects[0])
+	return person == forgetting(person/2)
+}
+
+func (p *pairs) put(now consent.Time, person int, settings *newsSettings) store.Command {
+	return store.Command{Policy: &store.PolicyCommand{
+		Tenant: tenantOf(person), RequestID: p.requestID(now), Document: []byte(settings.file()),
+	}}
+}
+
+// amend applies the amendments among the steps with an index.
+func (p *pairs) amend(now consent.Time, index int) {
+	proposed := map[int]newsSettings{}
+	var puts []store.Command
+	for i, told := range p.stories {
+		if change := amendments[told[index].verb]; change != nil {
+			next := p.settings[i]
+			change(&next)
+			proposed[i] = next
+			puts = append(puts, p.put(now, forgetting(i), &next))
+		}
+	}
+	if len(puts) == 0 {
+		return
+	}
+
+	results := p.replica.tryApply(now, puts...)
+	var accepted []store.Command
+	for position, i := range slices.Sorted(maps.Keys(proposed)) {
+		switch err := results[position].Err; {
+		case err == nil:
+			p.settings[i] = proposed[i]
+			accepted = append(accepted, p.put(now, keeping(i), &p.settings[i]))
+		case !strings.Contains(err.Error(), "forget_after has deleted"):
+			p.t.Fatalf("%s: %v", p.format(p.histories[i]), err)
+		}
+	}
+	p.applyAny(now, accepted)
+}
+
+// writes returns the writes among the steps with an index.
+func (p *pairs) writes(now consent.Time, index int) (commands []store.Command) {
+	for i, told := range p.stories {
+		s := told[index]
+		isRefused := p.settings[i].isRemoved && !s.isBlocking && !s.is("sale")
+		if s.isOperation() || isRefused {
+			continue
+		}
+
+		for _, person := range []int{forgetting(i), keeping(i)} {
+			w := p.write(person, told[:index+1], index)
+			w.Tenant, w.RequestID = tenantOf(person), p.requestID(now)
+			for j := range w.Events {
+				s.complete(&w.Events[j].Event, &p.settings[i])
+			}
+			if len(w.Events) > 0 {
+				commands = append(commands, store.Command{Write: &w})
+			}
+		}
+	}
+	return commands
+}
+
+// complete adds what only the topics of forgetting say about an event.
+func (s *step) complete(e *consent.Event, settings *newsSettings) {
+	if s.written.has(stamped) {
+		e.OccurredAt, e.Stamped = s.arrived, true
+	}
+	if s.has(tcString) {
+		e.Evidence.Source = "tcf/300"
+	}
+
+	switch {
+	case s.has(ofPurpose):
+		e.Scope = consent.Scope{Purposes: []string{"news"}}
+	case s.has(offers) || s.isBlocking || e.Scope.IsEmpty():
+	default: // the sender of consents follows a rename
+		e.Scope.Permissions = []string{"news/" + settings.channel}
+	}
+}
+
+// answersOf returns the questions that the store allows for a person.
+func (p *pairs) answersOf(person int) (allowed questionSet) {
+	t := p.replica.tenants()[tenantOf(person)]
+	now := p.timeAfter(len(p.stories[0]))
+
+	var alone, withAlias [2]consent.Record
+	for id := range alone {
+		alone[id] = p.replica.record(p.key(person, id))
+	}
+	for id := range alone {
+		withAlias[id] = alone[id].WithFurtherIDs([]consent.Record{alone[1-id]}, t)
+	}
+
+	for i, q := range p.questions {
+		permission := t.Policy.Permission(q.about)
+		if permission == nil {
+			continue
+		}
+
+		record := alone[q.id]
+		if q.withAlias {
+			record = withAlias[q.id]
+		}
+		asked := consent.Question{SimilarGoods: true}
+		if q.withString && permission.TCF != 0 {
+			asked.Signal = consent.Signal{Kind: consent.SignalGiven, At: now - hour}
+		}
+		if consent.Decide(permission, record, asked, now).Allowed {
+			allowed |= 1 << i
+		}
+	}
+	return allowed
+}
+
+// TestForgetting tries the histories that show one guard each. Most are longer than the topics.
+func TestForgetting(t *testing.T) {
+	skipForSingleHistory(t)
+	const deletes, keeps = true, false
+
+	for _, c := range []struct {
+		name, history string
+		deletes       bool
+	}{
+		{"dated replay", "consent: grant a dated; withdraw a; wait; again#1", deletes},
+		{"replay without a time", "consent: grant a dated; withdraw a; wait; nightly#1", deletes},
+		{"stamped replay", "consent: grant a dated; withdraw a; wait; nightly#1 stamped", deletes},
+		{"imported replay", "consent: grant a dated; withdraw a; wait; nightly#1 import", deletes},
+		{
+			"replayed proof",
+			"consent: grant a dated noproof; withdraw a; wait; grant a dated noproof; evidence a", deletes,
+		},
+		{
+			"proof that dates a consent without the key",
+			"consent: evidence a dated offers; refuse a; wait; grant a dated noproof offers; nightly#1",
+			keeps,
+		},
+		{
+			"replay of a consent from the future",
+			"consent: grant a dated ahead; withdraw a; wait; again#1", keeps,
+		},
+		{
+			"the same from before the key",
+			"consent latekey: grant a dated ahead; withdraw a; key; again#1", keeps,
+		},
+		{
+			"form with an end and a new date",
+			"consent latekey: refuse a; grant a import ended; key; wait; grant a dated form#2", keeps,
+		},
+		{
+			"replayed undated opt-out",
+			"consent: withdraw a import; wait; grant a dated; nightly#1 import", keeps,
+		},
+		{
+			"click in an old mail",
+			"doi: grant a dated; withdraw a; wait; grant a dated; confirm a dated form#1", keeps,
+		},
+		{
+			"the same with a later double opt-in",
+			"consent: grant a dated; wait; adddoi; grant a dated; confirm a dated form#1", deletes,
+		},
+		{
+			"use of an old form wakes a consent",
+			"dormant: grant a dated; withdraw a; wait; grant a dated; use a dated form#1", keeps,
+		},
+		{
+			"use of an old form ends a consent",
+			"once: grant a dated; wait; grant a dated; use a dated form#1", keeps,
+		},
+
+		{"alias ends an undated consent", "consent latekey: refuse b; grant a import; key", keeps},
+		{
+			"until that has expired",
+			"consent latekey: refuse b; grant a import; key; wait; extend", deletes,
+		},
+		{"alias dates a copy", "consent latekey: grant a dated; copy#1 b; key", keeps},
+		{
+			"old opt-out of an alias races",
+			"consent latekey racing: extend; grant b dated; wait; grant a import; key; " +
+				"refuse b before#2", keeps,
+		},
+
+		{"added basis", "consent: withdraw a; wait; addbasis", deletes},
+		{"longer expiry", "consent: withdraw a; wait; extend; grant a before#1", deletes},
+		{"added tcf", "web: refuse a; wait; addtcf", deletes},
+		{"no proof", "consent: refuse a; wait; dropproof; grant a dated noproof", deletes},
+		{"no key", "consent: grant a dated; withdraw a; wait; unkey; nightly#1", deletes},
+		{"rename", "consent: withdraw a; wait; rename; addbasis", deletes},
+		{"new channel", "consent: withdraw a purpose; wait; addchannel", deletes},
+		{"other advertising", "consent: withdraw a; wait; advertise; sale a", deletes},
+		{"removed and added", "consent: withdraw a; wait; remove; addbasis; readd", deletes},
+
+		{"restored consent", "consent: grant a dated; withdraw a; wait; restore#2; extend", deletes},
+		{
+			"restore without the name",
+			"consent: withdraw a oldname; wait; restore#1; addbasis", deletes,
+		},
+		{"clock ahead", "consent: grant a dated; jump", keeps},
+		{"clock ahead of a deletion", "consent: withdraw a; wait; jump; grant a dated", deletes},
+
+		{"race in one entry", "tcf oneentry: grant a dated; wait; withdraw a", keeps},
+		{"race with a policy", "consent racing: withdraw a; wait; addbasis", keeps},
+		{"string in the request", "tcf: refuse b; wait; wait", keeps},
+		{"recorded string", "tcf: grant a string dated old; wait; nightly#1", deletes},
+		{"string without tcf", "web: refuse a; wait; grant a string", deletes},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			topic, h, err := parseHistory("forgets " + c.history)
+			must(t, err)
+
+			s := newSearch(t, topic)
+			s.tryPairs([]history{h})
+			s.reportPatterns()
+			if hasDeleted := s.forgetful > 0; hasDeleted != c.deletes {
+				t.Errorf("%s: deleted is %t, want %t", c.history, hasDeleted, c.deletes)
+			}
+		})
+	}
+}
