@@ -108,10 +108,20 @@ func (w *worlds) step() {
 	w.deleteExpired()
 	allowed := w.allowed(&w.keeping)
 	for _, question := range w.allowed(&w.forgetting) {
-		if !slices.Contains(allowed, question) {
+		if !slices.Contains(allowed, question) && !w.mayInheritEnd(question) {
 			w.t.Fatalf("forgetting allows %s", question)
 		}
 	}
+}
+
+// mayInheritEnd reports whether a check is one of the limits in the package's comment: the alias has
+// set an end, which limits the TC string only while the id has an untimed copy of the alias's form.
+func (w *worlds) mayInheritEnd(c check) bool {
+	hasOwnEnd := func(e consent.Event) bool { return e.Terms.ExpiresAt != 0 && !isFromString(&e) }
+	isCopy := func(e consent.Event) bool { return e.Stamped || e.Undated }
+
+	return c.withAlias && c.withString && slices.ContainsFunc(w.keeping[1-c.id], hasOwnEnd) &&
+		slices.ContainsFunc(w.keeping[c.id], isCopy)
 }
 
 func (w *worlds) changePolicy() {
@@ -221,13 +231,14 @@ func (w *worlds) deleteExpired() {
 			continue
 		}
 
-		before := w.allowed(&w.forgetting)
+		before := slices.DeleteFunc(w.allowed(&w.forgetting), w.mayInheritEnd)
 		w.state = w.state.WithDeleted(scan.Expired(record), w.tenant.Names, scan.NewestExpired(),
 			w.now())
 		w.forgetting[id] = nil
 		w.deleted++
 
-		if after := w.allowed(&w.forgetting); !slices.Equal(before, after) {
+		after := slices.DeleteFunc(w.allowed(&w.forgetting), w.mayInheritEnd)
+		if !slices.Equal(before, after) {
 			w.t.Fatalf("the deletion of id %d has changed the answers from %v to %v", id, before, after)
 		}
 	}

@@ -22,6 +22,16 @@
 //
 // Nothing is stored per deleted id. A tenant has one [Trace] for each permission or purpose.
 //
+// # Limits
+//
+// A consent without a time of its own is tied to an alias only by a hash in both records. Where
+// such a consent isn't refused, a check with that alias may allow after a deletion:
+//
+//   - A deleted alias doesn't date a TC string's consent, or one to a permission without the key.
+//   - A deleted copy doesn't pass an end date of the alias on to a TC string in the request.
+//   - [Scan] doesn't see a consent from before the key that an opt-out has ended. If that opt-out is
+//     retracted or undone, an alias that would have ended the consent too may be gone.
+//
 // # Why not a due time for each id
 //
 // An index by due time would save the daily scan of the memory. But it costs a key for each id, a

@@ -14,18 +14,23 @@
 //	         opt-out has no time. Consents may arrive late or twice.
 //	none     No event has a time. Events arrive in order, and consents may arrive again.
 //
+// TestForgetting plays a publisher instead, whose visitors leave for years. It sends everything to
+// two tenants, of which only one deletes records by forget_after, and compares their answers.
+//
 // # What to read
 //
 // Begin with oracle_test.go: the last thing that a person really said decides. The other files,
 // without their _test.go:
 //
-//	people    what people do
-//	delivery  how and when their statements reach the server
-//	crm       what the CRM replays
-//	policy    the shop's permissions
-//	replica   the server, and its clock
-//	simulate  the test, and the course of a day
-//	report    what a failure prints
+//	people      what people do
+//	delivery    how and when their statements reach the server
+//	crm         what the CRM replays
+//	policy      the shop's permissions
+//	replica     the server, and its clock
+//	simulate    the test, and the course of a day
+//	report      what a failure prints
+//	forgetting  the publisher
+//	visitors    what its visitors do, and what its systems replay
 //
 // # How to run it
 //
@@ -46,5 +51,6 @@
 // # Limits
 //
 // There is one replica, and nothing fails. A replica doesn't trust a clock that jumps unless other
-// replicas confirm it, so it never removes evidence or request ids that are due.
+// replicas confirm it, so the shop's replica never removes evidence or request ids that are due.
+// The publisher restores no backup: store/enumerate tries restores and races.
 package simulate

@@ -32,13 +32,23 @@ type replica struct {
 }
 
 // startReplica runs a replica until the test ends. Its clock stands still between calls of
-// advanceTo.
-func startReplica(t *testing.T, now time.Time) *replica {
+// advanceTo. With trustsClock, it deletes what is due by that clock.
+func startReplica(t *testing.T, now time.Time, trustsClock bool) *replica {
 	t.Helper()
 	r := &replica{t: t}
 	r.clock.Store(now.UnixMilli())
 
-	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true, Now: r.now})
+	// A single replica deletes nothing by a time that is later than its first reading of the clock,
+	// plus the bubble's time since. So that reading is later than the whole simulation.
+	var wasRead atomic.Bool
+	readClock := func() time.Time {
+		if trustsClock && !wasRead.Swap(true) {
+			return now.AddDate(100, 0, 0)
+		}
+		return r.now()
+	}
+
+	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true, Now: readClock})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -114,7 +114,7 @@ func newShop(t *testing.T, p plan) *shop {
 	t.Helper()
 	s := &shop{
 		mode:     p.mode,
-		replica:  startReplica(t, firstDay),
+		replica:  startReplica(t, firstDay, false),
 		inFlight: map[time.Time][]message{},
 		report:   newReport(t, p),
 	}

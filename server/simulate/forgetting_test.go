@@ -1,0 +1,274 @@
+package simulate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testtcf"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// The publisher's two tenants. They get the same calls, and differ only in the value of forget_after.
+const (
+	forgetting = "forgetting"
+	keeping    = "keeping"
+)
+
+const (
+	// keyDay is the day from which the policy has forget_after. Until then, consents without a time
+	// of their own are accepted.
+	keyDay = 40
+	// checkDays is the time between two checks of all visitors. A visitor is also checked after
+	// each call.
+	checkDays = 15
+)
+
+// TestForgetting shows that deleting records changes no answer, and that records are deleted.
+func TestForgetting(t *testing.T) {
+	seed := testcrash.Seed(t)
+	visitors, days := 30, 730
+	if testing.Short() {
+		visitors, days = 30, 210
+	}
+	visitors, days = cmp.Or(*peopleFlag, visitors), cmp.Or(*daysFlag, days)
+
+	synctest.Test(t, func(t *testing.T) {
+		p := &publisher{t: t, replica: startReplica(t, firstDay, true), settings: firstSettings}
+		for number := range visitors {
+			p.visitors = append(p.visitors, newVisitor(seed, number))
+		}
+		for day := 0; day < days && !t.Failed(); day++ {
+			p.play(day)
+		}
+
+		deleted := p.deleted()
+		t.Logf("%d ids deleted, %d policies refused, %d equal answers of which %d allow",
+			deleted, p.refusedPolicies, p.answers, p.allowed)
+		if deleted == 0 || p.refusedPolicies == 0 || p.allowed == 0 {
+			t.Error("the promise wasn't tested")
+		}
+
+		p.jumpAhead(days)
+	})
+}
+
+// publisherSettings is a version of the publisher's policy.
+type publisherSettings struct {
+	analytics string // its bases, and further keys
+	days      int    // its expires_after; 0 for none, and for no forget_after either
+}
+
+var firstSettings = publisherSettings{"bases: [consent]", 45}
+
+// riskySettings are proposed in turn, once the first ids may be deleted. Some would allow people
+// whose records are gone, so the tenant that forgets has to refuse them.
+var riskySettings = []publisherSettings{
+	{"bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true", 0},
+	{"bases: [consent]", 400},
+	{"bases: [consent], tcf: [1]", 45},
+	{"bases: [consent], proof_required: false", 45},
+	{"bases: [consent]", 0},
+	{"bases: [consent]", 30},
+	firstSettings,
+}
+
+// document returns a tenant's policy of a day. A comment makes it a new version every day, because
+// that starts a pass of retention.
+func (s publisherSettings) document(tenant string, day int) string {
+	periods := func(days int) string {
+		keys := fmt.Sprintf(", expires_after: %dd", days)
+		switch {
+		case days == 0:
+			return ""
+		case day < keyDay:
+			return keys
+		case tenant == keeping:
+			return keys + ", forget_after: 100y"
+		default:
+			return fmt.Sprintf("%s, forget_after: %dd", keys, days)
+		}
+	}
+
+	return fmt.Sprintf("# day %d\ntcf: {vendor: 755, consent: [1, 3, 4]}\npurposes:\n"+
+		"  %s: {%s%s}\n  %s: {bases: [consent], tcf: [1, 3, 4]%s}\n",
+		day, analytics, s.analytics, periods(s.days), profiles, periods(60))
+}
+
+// publisher drives the simulation of retention.
+type publisher struct {
+	t        *testing.T
+	replica  *replica
+	visitors []*visitor
+	settings publisherSettings
+
+	proposals, refusedPolicies int
+	answers, allowed           int
+}
+
+func (p *publisher) deleted() uint64 { return p.replica.node.Stats().DeletedSubjects }
+
+func (p *publisher) play(day int) {
+	p.replica.advanceTo(timeOn(day, policyTime))
+	if day%checkDays == 0 && p.deleted() >= uint64(len(p.visitors))/4 {
+		p.propose(day, riskySettings[p.proposals%len(riskySettings)])
+		p.proposals++
+	}
+	p.makePass(day)
+
+	now := timeOn(day, openingTime)
+	p.replica.advanceTo(now)
+
+	var checked []*visitor
+	for _, v := range p.visitors {
+		calls := v.live(day, now)
+		for _, m := range calls {
+			p.send(day, m)
+		}
+		if len(calls) > 0 || day%checkDays == 0 {
+			checked = append(checked, v)
+		}
+	}
+
+	p.replica.advanceTo(timeOn(day, checkTime))
+	for _, v := range checked {
+		p.compare(day, v)
+	}
+}
+
+// jumpAhead gives a new consent, and sets the clock a year ahead. No pass may delete that consent.
+func (p *publisher) jumpAhead(day int) {
+	now := timeOn(day, openingTime)
+	p.replica.advanceTo(now)
+
+	said := statement{at: now, id: "newcomer", kind: granted, permissions: []string{analytics}}
+	event := eventOf(said)
+	trueTimes.date(event, now, now)
+	p.send(day, message{statement: said, route: prompt, event: event})
+
+	for wrongDay := day + 365; wrongDay < day+368; wrongDay++ {
+		p.replica.advanceTo(timeOn(wrongDay, policyTime))
+		p.makePass(wrongDay)
+	}
+
+	question := []*consentv1.CheckQuestion{{Subject: said.id}}
+	answer := p.check(forgetting, question, said.permissions)[0]
+	if answer.GetReason() == consentv1.Reason_REASON_NO_CONSENT {
+		p.t.Error("a clock that is a year ahead has deleted a valid consent")
+	}
+}
+
+func (p *publisher) putPolicy(tenant string, day int, s publisherSettings) error {
+	_, err := p.replica.policies.PutPolicy(p.t.Context(), &consentv1.PutPolicyRequest{
+		Tenant: tenant, Document: s.document(tenant, day),
+	})
+	return err
+}
+
+// propose changes the settings of both tenants, unless the tenant that forgets refuses them.
+func (p *publisher) propose(day int, s publisherSettings) {
+	switch err := p.putPolicy(forgetting, day, s); {
+	case err == nil:
+		p.settings = s
+	case strings.Contains(fmt.Sprint(status.Convert(err).Details()), "forget_after has deleted"):
+		p.refusedPolicies++
+	default:
+		p.t.Fatalf("day %d: %v", day, err)
+	}
+}
+
+// makePass puts the policies of a day, and waits for the pass of retention that this starts.
+func (p *publisher) makePass(day int) {
+	before := p.replica.node.Stats().LastRetentionPass
+	for _, tenant := range []string{keeping, forgetting} {
+		if err := p.putPolicy(tenant, day, p.settings); err != nil {
+			p.t.Fatalf("day %d: %v", day, err)
+		}
+	}
+
+	// The sleep advances the bubble's clock, by which the leader schedules its passes.
+	deadline := time.Now().Add(time.Minute)
+	for day >= keyDay && p.replica.node.Stats().LastRetentionPass.Equal(before) {
+		if time.Now().After(deadline) {
+			p.t.Fatalf("day %d: no pass of retention", day)
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+	}
+}
+
+// send makes a call to both tenants. They refuse consents without a time, and expired TC strings.
+func (p *publisher) send(day int, m message) {
+	var results []codes.Code
+	for _, tenant := range []string{forgetting, keeping} {
+		var err error
+		if m.signal != nil {
+			m.signal.Tenant = tenant
+			_, err = p.replica.recordSignal(m)
+		} else {
+			_, err = p.replica.records.WriteEvents(p.t.Context(), &consentv1.WriteEventsRequest{
+				Tenant: tenant, Events: []*consentv1.Event{m.event},
+			})
+		}
+
+		if err != nil && (m.route == prompt || status.Code(err) != codes.InvalidArgument) {
+			p.t.Fatalf("day %d: %v: %v", day, m, err)
+		}
+		results = append(results, status.Code(err))
+	}
+
+	if results[0] != results[1] {
+		p.t.Errorf("day %d: %v has the results %v", day, m, results)
+	}
+}
+
+// compare asks both tenants about a visitor.
+func (p *publisher) compare(day int, v *visitor) {
+	permissions := []string{analytics, profiles}
+	questions := v.questions(testtcf.AcceptAll(timeOn(day, 0)).String())
+	got, want := p.check(forgetting, questions, permissions), p.check(keeping, questions, permissions)
+
+	for i := range want {
+		if got[i].GetAllowed() != want[i].GetAllowed() {
+			p.t.Errorf("day %d, %s, {%v}: %s %s after forgetting, and %s %s without", day,
+				permissions[i%len(permissions)], questions[i/len(permissions)],
+				decision(got[i].GetAllowed()), shortName(got[i].GetReason()),
+				decision(want[i].GetAllowed()), shortName(want[i].GetReason()))
+			return
+		}
+
+		p.answers++
+		if want[i].GetAllowed() {
+			p.allowed++
+		}
+	}
+}
+
+// check returns the answers to each question about each permission.
+func (p *publisher) check(
+	tenant string, questions []*consentv1.CheckQuestion, permissions []string,
+) (answers []*consentv1.Answer) {
+	response, err := p.replica.permissions.BatchCheck(p.t.Context(), &consentv1.BatchCheckRequest{
+		Tenant: tenant, Questions: questions, Permissions: permissions,
+	})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+
+	for _, item := range response.GetItems() {
+		for _, result := range item.GetResults() {
+			answers = append(answers, result.GetAnswer())
+		}
+	}
+	if len(answers) != len(questions)*len(permissions) || slices.Contains(answers, nil) {
+		p.t.Fatalf("check failed: %v", response)
+	}
+	return answers
+}
