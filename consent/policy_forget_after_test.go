@@ -63,7 +63,7 @@ func TestForgetAfterFaults(t *testing.T) {
 	}
 }
 
-// No decision depends on the key. So an older sidecar gets the policy without it, and denies nothing.
+// No decision depends on the key. So an older sidecar gets the policy without it.
 func TestForgetAfterIsDowngraded(t *testing.T) {
 	policy := newFixture(t, forgetAfterPolicy).policy
 

@@ -114,8 +114,8 @@ func (w *worlds) step() {
 	}
 }
 
-// mayInheritEnd reports whether a check is one of the limits in the package's comment: the alias has
-// set an end, which limits the TC string only while the id has an untimed copy of the alias's form.
+// mayInheritEnd reports whether a check is among the limits in the package's comment: the alias
+// has set an end, which limits the TC string only while the id has an untimed copy of its form.
 func (w *worlds) mayInheritEnd(c check) bool {
 	hasOwnEnd := func(e consent.Event) bool { return e.Terms.ExpiresAt != 0 && !isFromString(&e) }
 	isCopy := func(e consent.Event) bool { return e.Stamped || e.Undated }

@@ -29,8 +29,8 @@
 //
 //   - A deleted alias doesn't date a TC string's consent, or one to a permission without the key.
 //   - A deleted copy doesn't pass an end date of the alias on to a TC string in the request.
-//   - [Scan] doesn't see a consent from before the key that an opt-out has ended. If that opt-out is
-//     retracted or undone, an alias that would have ended the consent too may be gone.
+//   - [Scan] doesn't see a consent from before the key that an opt-out has ended. If that opt-out
+//     is retracted or undone, an alias that would have ended the consent too may be gone.
 //
 // # Why not a due time for each id
 //

@@ -102,7 +102,8 @@ func TestShortestPeriod(t *testing.T) {
 	plain := purpose("plain", "bases: [consent]")
 	long := purpose("long", "bases: [consent], expires_after: 1d, forget_after: 90d")
 
-	if got := ShortestPeriod(newTenant(t, plain, long, purpose("ads", forgets)).Policy); got != 30*day {
+	policy := newTenant(t, plain, long, purpose("ads", forgets)).Policy
+	if got := ShortestPeriod(policy); got != 30*day {
 		t.Errorf("got %d, want 30 days", got)
 	}
 	if IsEnabled(nil) || IsEnabled(newTenant(t, plain).Policy) {

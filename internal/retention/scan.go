@@ -5,9 +5,9 @@ import (
 )
 
 // Scan adds to Rules what a single record can't show. A check may name any other id as an alias,
-// and the alias's record can end a consent without a time of its own. Anna refuses under her cookie.
-// A year later, a list without dates has her consent under her customer number. The cookie's record
-// is needed until that consent has expired.
+// and the alias's record can end a consent without a time of its own. Anna refuses under her
+// cookie. A year later, a list without dates has her consent under her customer number. The
+// cookie's record is needed until that consent has expired.
 //
 // No such consent is accepted under forget_after, so only those from before the key hold records.
 type Scan struct {
