@@ -102,8 +102,9 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 		return nil, err
 	}
 
-	// An event from a clock that is a little ahead leaves a hash with its own times. Any other hash
-	// is of an event that an undo or a restore has removed, and may be about any permission.
+	// An event from a clock that is ahead leaves a hash with its own times. The server accepts a
+	// lead of only minutes, so its replay has expired too. Any other hash is of an event that an
+	// undo or a restore has removed, and may be about any permission.
 	hashPrefix := appendKey([]byte{prefixEvidence}, key)
 	err = s.addKeys(r.hashes, hashPrefix, func(key, value []byte) error {
 		noted, err := decodeEvidence(key, value)
