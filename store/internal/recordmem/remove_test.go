@@ -1,0 +1,384 @@
+package recordmem
+
+import (
+	"cmp"
+	"maps"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+
+	"pgregory.net/rapid"
+)
+
+// keyInShard returns the n-th key of a shard.
+func keyInShard(shard, n uint64) Key {
+	return Key{shard<<(64-shardBits) | mix(n)>>shardBits, mix(^n)}
+}
+
+func ascending(keys []Key) []Key {
+	return slices.SortedFunc(slices.Values(keys), func(a, b Key) int {
+		return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1]))
+	})
+}
+
+// modelledMemory changes a map and then a memory, as a store changes its ledger and then its
+// memory. The map is the memory's Source.
+type modelledMemory struct {
+	memory  *Memory
+	writers sync.Mutex
+
+	mu      sync.RWMutex
+	records map[int]map[Key][]uint64 // by shard
+}
+
+func newModelledMemory() *modelledMemory {
+	return &modelledMemory{memory: New(), records: map[int]map[Key][]uint64{}}
+}
+
+func (m *modelledMemory) put(key Key, words []uint64) {
+	m.writers.Lock()
+	defer m.writers.Unlock()
+
+	m.mu.Lock()
+	if m.records[ShardOf(key)] == nil {
+		m.records[ShardOf(key)] = map[Key][]uint64{}
+	}
+	m.records[ShardOf(key)][key] = words
+	m.mu.Unlock()
+
+	m.memory.Put(key, words)
+}
+
+func (m *modelledMemory) remove(keys []Key) {
+	m.writers.Lock()
+	defer m.writers.Unlock()
+
+	m.mu.Lock()
+	for _, key := range keys {
+		delete(m.records[ShardOf(key)], key)
+	}
+	m.mu.Unlock()
+
+	m.memory.Remove(ascending(keys))
+}
+
+func (m *modelledMemory) Get(key Key) ([]uint64, error) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.records[ShardOf(key)][key], nil
+}
+
+func (m *modelledMemory) Scan(first, _ uint64, f func(Key, []uint64)) error {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for key, words := range m.records[ShardOf(Key{first})] {
+		f(key, words)
+	}
+	return nil
+}
+
+// check compares all kinds of reads with the map. keys has all keys that were ever put.
+func (m *modelledMemory) check(t *rapid.T, keys []Key) {
+	var block consent.Block
+	for batch := range slices.Chunk(keys, consent.BlockSize) {
+		m.memory.GetBatch(batch, &block)
+		for i, key := range batch {
+			want := m.records[ShardOf(key)][key]
+			checkGet(t, m.memory, key, want)
+			if !slices.Equal(block.Records[i], want) {
+				t.Fatalf("GetBatch returns %x for %x, want %x", block.Records[i], key, want)
+			}
+		}
+	}
+
+	total := 0
+	scanner := m.memory.NewScanner()
+	for shard, want := range m.records {
+		got, visits := map[Key][]uint64{}, 0
+		for key, words := range scanner.Shard(shard) {
+			got[key] = words
+			visits++
+		}
+		if visits != len(want) || !maps.EqualFunc(got, want, slices.Equal) {
+			t.Fatalf("a scan of shard %d returns %d records: %x, want %x", shard, visits, got, want)
+		}
+		total += len(want)
+	}
+
+	if isEvicted := m.memory.evicted.Load() != nil; !isEvicted {
+		m.checkCounts(t, total)
+	}
+}
+
+// checkCounts verifies Len, and that each word of the arena is free, dead or reachable.
+func (m *modelledMemory) checkCounts(t *rapid.T, records int) {
+	if got := m.memory.Len(); got != records {
+		t.Fatalf("Len = %d, want %d", got, records)
+	}
+
+	var reachable uint64
+	for shard, records := range m.records {
+		if table := tableRef(m.memory.shards[shard].table.Load()); table != 0 {
+			_, words := table.block()
+			reachable += words
+		}
+		for _, words := range records {
+			reachable += uint64(keyWords + len(words))
+		}
+	}
+
+	a := m.memory.arena
+	free := uint64(a.chunkRest.end - a.chunkRest.at + a.runRest.end - a.runRest.at)
+	if live := a.used.Load() - a.dead.Load() - free; live != reachable {
+		t.Fatalf("the arena has %d live words, and %d are reachable", live, reachable)
+	}
+}
+
+func TestRemoveAgainstMap(t *testing.T) {
+	// The keys of the last shard have the same tag and the last slot as their home, so their probes
+	// wrap around.
+	var keys []Key
+	for n := range uint64(30) {
+		keys = append(keys, keyInShard(0, n), keyInShard(1, n), Key{1<<64 - 1, n << tagBits})
+	}
+	someKeys := rapid.SliceOfN(rapid.SampledFrom(keys), 0, len(keys))
+
+	rapid.Check(t, func(t *rapid.T) {
+		m := newModelledMemory()
+		defer m.memory.arena.close()
+
+		var version uint64
+		for range 10 {
+			for _, key := range someKeys.Draw(t, "put") {
+				version++
+				m.put(key, versioned(key, version))
+			}
+			m.remove(someKeys.Draw(t, "removed"))
+			m.check(t, keys)
+
+			switch isDue := rapid.IntRange(0, 9).Draw(t, "eviction") == 9; {
+			case isDue && m.memory.evicted.Load() == nil:
+				m.memory.Evict(m)
+			case isDue:
+				if err := m.memory.Reload(t.Context(), &m.writers); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	})
+}
+
+// longRecord is versioned with a fixed length, so that a few hundred records fill several chunks.
+func longRecord(key Key) []uint64 {
+	const length = 2000
+	return slices.Repeat([]uint64{key[1] | 1}, length)
+}
+
+// racedRemovals has keys that stay, and keys in the same shards that are put and removed in rounds.
+type racedRemovals struct {
+	*modelledMemory
+	kept    []Key
+	removed atomic.Pointer[[]Key] // the keys of the last complete round
+}
+
+const racedShards = 4
+
+func newRacedRemovals() *racedRemovals {
+	r := &racedRemovals{modelledMemory: newModelledMemory()}
+	r.removed.Store(new([]Key))
+	for n := range uint64(40) {
+		key := keyInShard(n%racedShards, n)
+		r.kept = append(r.kept, key)
+		r.put(key, versioned(key, 1))
+	}
+	return r
+}
+
+// round puts some new records, and removes them in several calls.
+func (r *racedRemovals) round(number, records uint64) {
+	var keys []Key
+	for n := range records {
+		key := keyInShard(n%racedShards, (number+1)<<32|n)
+		keys = append(keys, key)
+		r.put(key, longRecord(key))
+	}
+
+	for some := range slices.Chunk(keys, 8) {
+		r.remove(some)
+	}
+	r.removed.Store(&keys)
+}
+
+// wrongRead returns the first kind of read that misses a kept record or finds a removed one.
+func (r *racedRemovals) wrongRead() string {
+	removed := *r.removed.Load()
+	var block consent.Block
+	r.memory.GetBatch(r.kept, &block)
+	for i, key := range r.kept {
+		if !intact(key, block.Records[i]) {
+			return "GetBatch misses a record"
+		}
+		if !intact(key, r.memory.Get(key, &block.Buffers[i])) {
+			return "Get misses a record"
+		}
+	}
+	for _, key := range removed {
+		if r.memory.Get(key, &block.Buffers[0]) != nil {
+			return "Get finds a removed record"
+		}
+	}
+
+	kept := 0
+	scanner := r.memory.NewScanner()
+	for key, words := range scanner.Shard(0) {
+		switch {
+		case intact(key, words):
+			kept++
+		case slices.Contains(removed, key) || !slices.Equal(words, longRecord(key)):
+			return "a scan finds a removed or damaged record"
+		}
+	}
+	if kept != len(r.kept)/racedShards {
+		return "a scan misses a record"
+	}
+	return ""
+}
+
+// startReaders reads until the test ends.
+func (r *racedRemovals) startReaders(t *testing.T) {
+	t.Helper()
+	var readers sync.WaitGroup
+	t.Cleanup(readers.Wait)
+	for range 2 {
+		readers.Go(func() {
+			for t.Context().Err() == nil {
+				if wrong := r.wrongRead(); wrong != "" {
+					t.Error(wrong)
+					return
+				}
+			}
+		})
+	}
+}
+
+func TestReadsDuringRemovals(t *testing.T) {
+	r := newRacedRemovals()
+	r.startReaders(t)
+
+	// Small rounds replace many tables. A large round also sweeps and trims chunks.
+	for number := range uint64(100) {
+		r.round(number, 8)
+	}
+	r.round(100, 1500)
+	if r.memory.arena.trimmed.Load() == 0 {
+		t.Error("no chunk was trimmed")
+	}
+}
+
+func TestRemovalsDuringEvictions(t *testing.T) {
+	r := newRacedRemovals()
+	r.startReaders(t)
+
+	var done atomic.Bool
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for number := uint64(0); !done.Load(); number++ {
+			r.round(number, 8)
+		}
+	})
+
+	for range 20 {
+		r.memory.Evict(r)
+		if err := r.memory.Reload(t.Context(), &r.writers); err != nil {
+			t.Error(err)
+		}
+	}
+	done.Store(true)
+	writer.Wait()
+
+	if got := r.memory.Len(); got != len(r.kept) {
+		t.Errorf("Len = %d, want the %d kept records", got, len(r.kept))
+	}
+}
+
+func TestRemoveReturnsMemory(t *testing.T) {
+	const chunks, bytesOfChunk = 8, chunkWords * 8
+	m := newTestMemory(t)
+	var keys []Key
+	for n := uint64(0); m.arena.bytes() < chunks*bytesOfChunk; n++ {
+		keys = append(keys, nthKey(n))
+		m.Put(nthKey(n), longRecord(nthKey(n)))
+	}
+
+	// The chunk that is being filled stays, and the last sweep may be incomplete.
+	m.Remove(ascending(keys))
+	if got := m.arena.bytes() / bytesOfChunk; got > spareChunks+2 {
+		t.Errorf("%d of %d chunks are resident without any record", got, chunks)
+	}
+
+	// Linux shows zeros in place of the pages that it has taken back.
+	if chunksAreMapped && runtime.GOOS == "linux" {
+		returned := 0
+		for _, c := range *m.arena.chunks.Load() {
+			if *c == (chunk{}) {
+				returned++
+			}
+		}
+		if want := chunks - m.arena.bytes()/bytesOfChunk; returned != want {
+			t.Errorf("%d chunks were returned, and Bytes leaves out %d", returned, want)
+		}
+	}
+
+	for _, key := range keys {
+		m.Put(key, longRecord(key))
+	}
+	for _, key := range keys {
+		checkGet(t, m, key, longRecord(key))
+	}
+	mapped := len(*m.arena.chunks.Load())
+	if mapped > chunks+1 || m.arena.bytes() != mapped*bytesOfChunk {
+		t.Errorf("the same records take %d chunks with %d resident bytes, and took %d chunks",
+			mapped, m.arena.bytes(), chunks)
+	}
+}
+
+func TestRemoveShrinksTable(t *testing.T) {
+	m := newTestMemory(t)
+	var keys []Key
+	for n := range uint64(5000) {
+		keys = append(keys, keyInShard(0, n))
+		m.Put(keyInShard(0, n), []uint64{1})
+	}
+
+	const left = 100
+	m.Remove(ascending(keys[left:]))
+	if slots := tableRef(m.shards[0].table.Load()).slots(); slots > 2*left {
+		t.Errorf("a table with %d records has %d slots", left, slots)
+	}
+}
+
+func TestScannerHasOneMomentOfShard(t *testing.T) {
+	m := newTestMemory(t)
+	var keys []Key
+	for n := range uint64(10) {
+		keys = append(keys, keyInShard(0, n))
+		m.Put(keys[n], versioned(keys[n], 1))
+	}
+
+	var got []Key
+	for key, words := range m.NewScanner().Shard(0) {
+		m.Remove(ascending(keys))
+		m.Put(key, versioned(key, 2))
+		if !slices.Equal(words, versioned(key, 1)) {
+			t.Errorf("the record of %x has changed during the scan", key)
+		}
+		got = append(got, key)
+	}
+	if !slices.Equal(ascending(got), ascending(keys)) {
+		t.Errorf("the scan has %x, want %x", got, keys)
+	}
+}
