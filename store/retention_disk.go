@@ -2,17 +2,22 @@ package store
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 )
 
 // A deletion only adds a tombstone. Ordinary compactions reclaim the space as new events arrive,
-// but after a purge or the first pass of retention, that may take months.
+// and keep the ledger at a steady size: see bench/steady. But after a purge or the first pass of
+// retention, that may take months.
 
 const (
 	// The ledger is compacted once a replica has deleted at least minCompactedDeletions subjects,
 	// and one subject for every compactedShare that are left.
 	minCompactedDeletions = 1000
 	compactedShare        = 10
+
+	// minTombstones is the least that a deleted subject leaves: for its record, and for an event.
+	minTombstones = 2
 
 	// compactionStepBytes is about the part of the ledger that one compaction rewrites. Flushed
 	// tables wait for it, and writes would stall if they waited for the whole ledger.
@@ -23,8 +28,11 @@ const (
 type deletionCounter struct {
 	total atomic.Uint64
 
-	// Only ReclaimDisk uses these values of total.
-	atLastCall, atLastCompaction atomic.Uint64
+	// Only ReclaimDisk uses the fields below, and holds mu meanwhile.
+	mu           sync.Mutex
+	atLastCall   uint64 // a value of total
+	uncompacted  uint64 // the subjects that were deleted between the last compaction and that call
+	hasInherited bool   // uncompacted includes the deletions from before the start
 }
 
 func (c *deletionCounter) add(subjects int) {
@@ -36,21 +44,42 @@ func (c *deletionCounter) add(subjects int) {
 func (s *Store) ReclaimDisk(ctx context.Context) error {
 	return s.withState(func(st *state) error {
 		counter := &st.deletions
-		total := counter.total.Load()
-		hasEnded := counter.atLastCall.Swap(total) == total
+		counter.mu.Lock()
+		defer counter.mu.Unlock()
+
+		recent := counter.total.Load() - counter.atLastCall
+		counter.atLastCall += recent
+		counter.uncompacted += recent
+		if !counter.hasInherited {
+			var inherited uint64
+			inherited, counter.hasInherited = st.uncompactedDeletions()
+			counter.uncompacted = max(counter.uncompacted, inherited)
+		}
 
 		left := uint64(st.memory.Len()) //nolint:gosec // a length
-		deleted := total - counter.atLastCompaction.Load()
-		if !hasEnded || deleted < max(minCompactedDeletions, left/compactedShare) {
+		if recent > 0 || counter.uncompacted < max(minCompactedDeletions, left/compactedShare) {
 			return nil
 		}
 
 		if err := st.ledger.compactInSteps(ctx); err != nil {
 			return err
 		}
-		counter.atLastCompaction.Store(total)
+		counter.uncompacted = 0
 		return nil
 	})
+}
+
+// uncompactedDeletions estimates from the tombstones in the ledger's tables how many deleted
+// subjects still take space. So a restart doesn't cancel a compaction that was due. The estimate is
+// unknown until Pebble has read the statistics of all tables.
+func (st *state) uncompactedDeletions() (subjects uint64, isKnown bool) {
+	// Erasures and undone imports leave tombstones too, but never cause a compaction by themselves.
+	if state := st.retention.Load(); len(state.Tenants) == 0 && len(state.Purged) == 0 {
+		return 0, true
+	}
+
+	metrics := st.ledger.db.Metrics()
+	return metrics.Keys.TombstoneCount / minTombstones, metrics.Table.InitialStatsCollectionComplete
 }
 
 // compactInSteps compacts the whole ledger, one range of keys at a time.
