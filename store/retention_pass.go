@@ -5,9 +5,11 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/internal/retention"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
@@ -23,6 +25,15 @@ const (
 	// maxSlotsPerDeletion limits the records in the shards whose index a command rebuilds. Its last
 	// shard may exceed it.
 	maxSlotsPerDeletion = 8192
+)
+
+// No replica paces the application of a command, because an opt-out may wait behind it. So the pass
+// rests after each command, and only a tenth of the checks can meet one.
+const (
+	// deletionRestFactor is the rest after a command, relative to the duration of its commit.
+	deletionRestFactor = 9
+	// maxDeletionRest limits the rest after a commit that has mostly waited for a network or disk.
+	maxDeletionRest = 100 * time.Millisecond
 )
 
 // Committer commits a command through the log, and returns when this store has applied it.
@@ -114,7 +125,7 @@ type deletionPass struct {
 	commit Committer
 	loop   pacer.Loop
 
-	proposed int // the subjects in its commands so far
+	proposed int // the subjects in its committed commands so far
 }
 
 func (s *Store) newDeletionPass(ctx context.Context, st *state, commit Committer) *deletionPass {
@@ -180,7 +191,8 @@ func (p *deletionPass) run(
 		for key, words := range scanner.Shard(shard) {
 			p.loop.Pace()
 			size++
-			if record := consent.Record(words); batches[record.Tenant()] != nil && isChosen(record) {
+			record := consent.Record(words)
+			if batches[record.Tenant()] != nil && isChosen(record) {
 				chosen[key] = record
 			}
 		}
@@ -273,9 +285,46 @@ func (p *deletionPass) flush(batch *deletionBatch) error {
 		return nil
 	}
 	batch.command.Subjects, batch.keys, batch.slots = nil, 0, 0
+	if p.isObsolete(command) {
+		return nil
+	}
+
+	began := time.Now()
+	if err := p.send(command); err != nil {
+		return err
+	}
 	p.proposed += len(command.Subjects)
 
-	// The entry itself isn't paced, because it may have an opt-out. So the pass rests for it.
-	defer p.loop.Rest()
-	return p.send(command)
+	if !p.shouldRest(command) {
+		return nil
+	}
+	return pause.For(p.ctx, min(deletionRestFactor*time.Since(began), maxDeletionRest))
+}
+
+// isObsolete reports whether replicas would ignore a command, because its policy was replaced.
+func (p *deletionPass) isObsolete(command retention.Command) bool {
+	if command.Step != retention.DeleteExpired {
+		return false
+	}
+
+	for _, tenant := range p.state.tenants() {
+		if tenant.Number == command.Tenant {
+			return tenant.Policy == nil || tenant.Policy.Version != command.Policy
+		}
+	}
+	return true
+}
+
+// shouldRest reports whether the pass rests after a command.
+func (p *deletionPass) shouldRest(command retention.Command) bool {
+	switch pacer := p.store.options.Pacer; {
+	case pacer == nil:
+		return false
+	case command.Step == retention.DeleteExpired:
+		// Nobody waits for retention, and the leader doesn't know whether followers have checks.
+		return true
+	default:
+		// Somebody waits for a purge, as for an import.
+		return pacer.HasChecks()
+	}
 }
