@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+)
+
+const (
+	tenant = "default"
+
+	start  consent.Time = 1_800_000_000_000
+	second consent.Time = 1000
+	day                 = 24 * 60 * 60 * second
+
+	eventsPerWrite = 100
+)
+
+// policyFormat takes expires_after and forget_after in days.
+const policyFormat = `purposes:
+  ads:
+    bases: [consent]
+    direct_marketing: true
+    profiling_for_marketing: true
+    terminal_equipment: true
+    expires_after: %[1]dd
+    forget_after: %[2]dd
+    channels: {web: }
+  recommendations:
+    {bases: [consent], terminal_equipment: true, expires_after: %[1]dd, forget_after: %[2]dd}
+  measurement:
+    {bases: [consent], terminal_equipment: true, expires_after: %[1]dd, forget_after: %[2]dd}
+`
+
+// publisher writes the answers to a banner to a store, in place of a Raft log. The shares of the
+// answers are those of the cookies in package population.
+type publisher struct {
+	store     *store.Store
+	idsPerDay int
+	random    *rand.Rand
+
+	now         consent.Time
+	days        int         // the number of complete days
+	withdrawing []store.Key // the ids that withdraw their consent on the next day
+}
+
+// openPublisher creates a store with the policy. The caller must close the store.
+func openPublisher(o options) (*publisher, error) {
+	s, err := store.Open(store.Options{Dir: o.dir, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return nil, err
+	}
+	p := &publisher{
+		store: s, idsPerDay: o.ids / o.days, now: start,
+		random: rand.New(rand.NewPCG(1, 0)), //nolint:gosec // test data
+	}
+
+	for _, command := range []store.Command{
+		{TermStart: &store.TermStart{Term: 1, Epoch: 1, Bound: 2 * time.Second}},
+		{Policy: &store.PolicyCommand{
+			Tenant: tenant, RequestID: p.requestID(),
+			Document: fmt.Appendf(nil, policyFormat, o.days-1, o.days),
+		}},
+	} {
+		if err := p.commit(command); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+	}
+	return p, nil
+}
+
+// runDay writes the events of a day, and then makes the daily pass. It never calls ReclaimDisk, so
+// the size of the ledger depends on ordinary compactions alone.
+func (p *publisher) runDay(ctx context.Context) error {
+	midnight := start + consent.Time(p.days)*day
+	events := p.drawEvents()
+	interval := day / consent.Time(len(events)+1)
+
+	for written := range slices.Chunk(events, eventsPerWrite) {
+		p.now += interval * consent.Time(len(written))
+		for i := range written {
+			written[i].Event.OccurredAt = p.now - second - consent.Time(p.random.IntN(1000))
+		}
+
+		write := &store.WriteCommand{Tenant: tenant, RequestID: p.requestID(), Events: written}
+		if err := p.commit(store.Command{Write: write}); err != nil {
+			return err
+		}
+	}
+
+	p.days++
+	p.now = midnight + day
+	_, err := p.store.DeleteExpired(ctx, p.commit)
+	return err
+}
+
+// drawEvents returns the events of a day, without their times. Of the new ids, 30 % refuse, 63 %
+// accept, and 7 % accept and withdraw.
+func (p *publisher) drawEvents() (events []store.KeyedEvent) {
+	banner := consent.Scope{Permissions: []string{"ads/web", "measurement", "recommendations"}}
+	for _, key := range p.withdrawing {
+		withdrawal := consent.Event{Kind: consent.Withdrawn, Scope: banner}
+		events = append(events, store.KeyedEvent{Key: key, Event: withdrawal})
+	}
+	p.withdrawing = nil
+
+	for range p.idsPerDay {
+		key := store.Key{p.random.Uint64(), p.random.Uint64()}
+		click := consent.Event{Kind: consent.Granted, Scope: banner, Evidence: consent.Evidence{
+			NoticeVersion: 3, Method: consent.MethodBanner, Source: "www",
+			Reference: fmt.Sprintf("clicks/%016x", p.random.Uint64()),
+		}}
+
+		switch percentile := p.random.IntN(100); {
+		case percentile < 30:
+			click.Kind = consent.Refused
+		case percentile < 37:
+			p.withdrawing = append(p.withdrawing, key)
+		}
+		events = append(events, store.KeyedEvent{Key: key, Event: click})
+	}
+	return events
+}
+
+// commit applies a command in an entry of its own. It implements store.Committer.
+func (p *publisher) commit(command store.Command) error {
+	command.Rules = consent.NewestRules
+	times := store.EntryTimes{Stamp: p.now, Now: p.now, DueBy: p.now}
+	entry := store.EncodeClockedEntry(times, "bench-steady", []store.Command{command})
+
+	results, err := p.store.Apply(p.store.Applied()+1, entry)
+	if err != nil {
+		return err
+	}
+	return results[0].Err
+}
+
+// requestID returns a UUIDv7 with the current time.
+func (p *publisher) requestID() (id consent.RequestID) {
+	binary.BigEndian.PutUint64(id[:], uint64(p.now)<<16|7<<12) //nolint:gosec // after 1970
+	binary.BigEndian.PutUint64(id[8:], 2<<62|p.random.Uint64()>>2)
+	return id
+}
