@@ -35,6 +35,8 @@ type process struct {
 	checks  consentv1.PermissionServiceClient
 	records consentv1.RecordServiceClient
 	members consentv1.ClusterServiceClient
+
+	policies consentv1.PolicyServiceClient
 }
 
 // startProcesses starts a cluster with the example shop's policy, and waits until all replicas are
@@ -198,6 +200,7 @@ func newDaemon(tb testing.TB, binary, path string, args ...string) *process {
 	p.checks, p.records =
 		consentv1.NewPermissionServiceClient(conn), consentv1.NewRecordServiceClient(conn)
 	p.members = consentv1.NewClusterServiceClient(conn)
+	p.policies = consentv1.NewPolicyServiceClient(conn)
 	tb.Cleanup(func() { p.Kill() })
 	return p
 }
