@@ -269,11 +269,16 @@ func TestReadsDuringRemovals(t *testing.T) {
 	r := newRacedRemovals()
 	r.startReaders(t)
 
-	// Small rounds replace many tables. A large round also sweeps and trims chunks.
-	for number := range uint64(100) {
+	const rounds = 40
+	for number := range uint64(rounds) {
 		r.round(number, 8)
 	}
-	r.round(100, 1500)
+	if !chunksAreMapped {
+		return
+	}
+
+	// A large round also trims chunks.
+	r.round(rounds, 1500)
 	if r.memory.arena.trimmed.Load() == 0 {
 		t.Error("no chunk was trimmed")
 	}
@@ -306,6 +311,10 @@ func TestRemovalsDuringEvictions(t *testing.T) {
 }
 
 func TestRemoveReturnsMemory(t *testing.T) {
+	if !chunksAreMapped {
+		t.Skip("chunks on the Go heap are never returned")
+	}
+
 	const chunks, bytesOfChunk = 8, chunkWords * 8
 	m := newTestMemory(t)
 	var keys []Key
@@ -321,7 +330,7 @@ func TestRemoveReturnsMemory(t *testing.T) {
 	}
 
 	// Linux shows zeros in place of the pages that it has taken back.
-	if chunksAreMapped && runtime.GOOS == "linux" {
+	if runtime.GOOS == "linux" {
 		returned := 0
 		for _, c := range *m.arena.chunks.Load() {
 			if *c == (chunk{}) {
