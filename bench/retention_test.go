@@ -60,15 +60,19 @@ func measureRetention(b *testing.B, replicas int, f figures) {
 		}
 	}()
 
-	target := all[0]
-	if replicas > 1 && awaitHealthy(b, all) == target {
-		target = all[1]
+	leader, target := all[0], all[0]
+	if replicas > 1 {
+		leader = awaitHealthy(b, all)
+		target = all[slices.IndexFunc(all, func(p *process) bool { return p != leader })]
 	}
+
+	// The data goes to the leader, because a follower may lag during a load at full speed.
 	g := generator{b, target.Program}
-	g.measure(target.address, "--rate", "100")
-	target.putCookiePolicy(cookiePolicy)
-	cookies := target.writeExpiredCookies(*expiredIDs)
+	g.measure(leader.address, "--rate", "100")
+	leader.putCookiePolicy(cookiePolicy)
+	cookies := leader.writeExpiredCookies(*expiredIDs)
 	awaitQuiet(b, all)
+	target.awaitReady()
 
 	alone := g.measure(target.address, "--rate", everydayRate)
 	f.addLatency("alone-", alone)
