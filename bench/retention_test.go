@@ -42,7 +42,7 @@ func BenchmarkRetention(b *testing.B) {
 
 			f.reportMedians(b)
 			if ratio := median(f["p90-ratio"]); ratio > maxP90DuringJob {
-				b.Errorf("the p90 during the job is %.2f times the usual, want at most %.1f: %.2f",
+				b.Errorf("the p90 during the job is %.2f times the usual, want at most %.1f: %v",
 					ratio, maxP90DuringJob, f)
 			}
 		})
