@@ -32,8 +32,8 @@ const (
 	checkDays = 15
 )
 
-// TestForgetting shows that deleting records changes no answer, and that records are deleted.
-func TestForgetting(t *testing.T) {
+// TestPublisherForgets shows that deleting records changes no answer, and that records are deleted.
+func TestPublisherForgets(t *testing.T) {
 	// The seed is fixed, because the short hashes of two references may collide. The tenant that
 	// keeps the older one then denies a new TC string by mistake.
 	seed := uint64(1)
