@@ -18,12 +18,23 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	}
 
 	names, policy := t.withNamesOfTraces(next)
+	affected := func(trace Trace) []*consent.Permission {
+		return affectedBy(policy, subjectOfRule{names.ID(trace.Kind, trace.Name), trace.IsOptOut})
+	}
+
+	// A permission has to wait for its newest trace, so its faults name only that date.
+	newest := map[*consent.Permission]consent.Time{}
+	for _, trace := range t.Traces {
+		for _, p := range affected(trace) {
+			newest[p] = max(newest[p], trace.Newest)
+		}
+	}
 
 	var faults []consent.Fault
 	var purposes []string // the purpose of each fault
 	for _, trace := range t.Traces {
-		id := names.ID(trace.Kind, trace.Name)
-		for _, p := range affectedBy(policy, subjectOfRule{id, trace.IsOptOut}) {
+		for _, p := range affected(trace) {
+			trace.Newest = newest[p]
 			fault := consent.Fault{
 				Path: "purposes." + p.Purpose, Message: t.conflict(trace, p, current),
 			}

@@ -83,6 +83,20 @@ func requireFault(t *testing.T, err error, want string) {
 	}
 }
 
+// The date in the error has to hold for all traces, or the policy is refused again on that day.
+func TestCheckPolicyNamesOneDate(t *testing.T) {
+	tenant := newTenant(t, purpose("ads", forgets))
+	state := afterDeleting(t, tenant, 50, grant("ads", 5)).
+		Merge(afterDeleting(t, tenant, 50, refusal("ads", 10)))
+
+	longer := purpose("ads", "bases: [consent], expires_after: 60d, forget_after: 60d")
+	err := state.CheckPolicy(withPolicy(t, tenant, longer), nil, tenant.Policy)
+	requireFault(t, err, "expires_after from 2025-03-28 on")
+	if refused, ok := errors.AsType[*consent.PolicyError](err); ok && len(refused.Faults) > 1 {
+		t.Errorf("got %v, want one fault", refused.Faults)
+	}
+}
+
 // A restore may remove the name of a trace from the tenant. Its opt-outs would have been kept.
 func TestCheckPolicyWithoutTheName(t *testing.T) {
 	restored := newTenant(t, purpose("news", forgets, byMail))
