@@ -202,10 +202,16 @@ func (b *bootReplica) wantRefused(want error, says ...string) {
 	}
 }
 
+// wantError checks that err is want, and that its message contains each text.
 func wantError(tb testing.TB, err, want error, says ...string) {
 	tb.Helper()
+	if !errors.Is(err, want) {
+		tb.Errorf("%v, want %v", err, want)
+		return
+	}
+
 	for _, part := range says {
-		if !errors.Is(err, want) || !strings.Contains(err.Error(), part) {
+		if !strings.Contains(err.Error(), part) {
 			tb.Errorf("%v, want %v with %q", err, want, part)
 		}
 	}
