@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// An opt-out and its lifting have the same effect under a channel's old name as under its new name.
+// An opt-out and its revocation have the same effect under a channel's old name as under its new
+// name.
 func TestLiftedOptOutOfOldName(t *testing.T) {
 	const oldName, newName = "tips/mail", "tips/email"
 	const document = "channels: {mail: email}\npurposes: {tips: {%s, channels: {%s: {}}}}"

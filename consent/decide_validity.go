@@ -191,13 +191,13 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 		return 0, 0
 	}
 
-	// The dates are an opt-out, and are lifted as a withdrawal is. A lifting takes back only the
+	// The dates are an opt-out, and are lifted as a withdrawal is. A revocation takes back only the
 	// dates that were set before it.
 	liftedAt := eval.lastLifted(MarkWithdrawn)
 	invalidEnd := eval.endOfInvalidConsent(liftedAt)
 
 	// The dates may come from a later consent that was found invalid. Nothing then shows that the
-	// lifting is newer than they are.
+	// revocation is newer than they are.
 	mayBeItsEnd := invalidEnd != 0 && invalidEnd == expiresAt
 	mayBeItsStart := invalidEnd == endOfPause(liftedAt) && validFrom != 0
 	if mayBeItsEnd || mayBeItsStart {
@@ -212,8 +212,9 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 		}
 	}
 
-	// The lifting has taken this end back, but it may hide a later one. Anna agrees until January,
-	// and lifts that end. Then she agrees until March, which is found invalid. March still applies.
+	// The revocation has taken this end back, but it may hide a later one. Anna agrees until
+	// January, and lifts that end. Then she agrees until March, which is found invalid. March still
+	// applies.
 	if expiresAt != 0 && invalidEnd > expiresAt {
 		return 0, invalidEnd
 	}
@@ -223,8 +224,8 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 // endOfInvalidConsent returns the end that a consent left behind when it was found invalid, or
 // endOfPause if it hadn't started yet. It returns zero if there is none that still applies.
 func (eval *evaluation) endOfInvalidConsent(liftedAt Time) Time {
-	// An end before endOfPause is missing, or the lifting has taken it back. Only an invalidation
-	// can remove a consent and leave older ones: see markName.
+	// An end before endOfPause is missing, or the revocation has taken it back. Only an
+	// invalidation can remove a consent and leave older ones: see markName.
 	endedAt := eval.facts.at(factEnded)
 	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
 		return 0
@@ -251,13 +252,13 @@ func (eval *evaluation) latestProvenConsent() int {
 }
 
 // endOfPause returns the end that a record keeps for a consent that was ended before its start. The
-// person has asked for a pause, which lasts until the next lifting. So the end is the earliest time
-// that the last lifting doesn't take back.
+// person has asked for a pause, which lasts until the next revocation. So the end is the earliest
+// time that the last revocation doesn't take back.
 func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 
 // endOfConsent returns the end that the person set for the consent, or zero.
 func (eval *evaluation) endOfConsent() Time {
-	// factEnded is the end of a consent that a blocking event has removed. A later lifting takes
+	// factEnded is the end of a consent that a blocking event has removed. A later revocation takes
 	// that end back. So does any proven consent in the record, because the blocking event has
 	// removed the consents before it. Only an invalidation may leave older consents, and ownTerms
 	// returns their dates.

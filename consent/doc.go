@@ -83,7 +83,7 @@
 // it. A blocking event never gets an earlier time, because it would then deny less.
 //
 // Attributes are different, because they can change and change back. An attribute is a replay only
-// if it equals the latest value from the same source. The same holds for a lifting without a
+// if it equals the latest value from the same source. The same holds for a revocation without a
 // reference.
 //
 // The history may lack the original, as after an erasure. The caller then keeps its time under a
@@ -113,7 +113,7 @@
 //     New keys and stricter checks belong to newer [Rules].
 //  5. Invalid input ends in an error, never in a panic. Each decoder has a fuzz target.
 //  6. Adding a blocking event never turns DENY into ALLOW, in any order of arrival.
-//     TestDenialNeverAllows names four limits. A fifth: an opt-out makes the next lifting of its
+//     TestDenialNeverAllows names four limits. A fifth: an opt-out makes the next revocation of its
 //     own source new.
 //  7. Only a new event, a deliberate correction, a new policy, or a date that the law, the policy
 //     or the consent names turns DENY into ALLOW. Replaying, linking, moving, renaming, erasing and
@@ -130,17 +130,18 @@
 //
 // The code has a few terms that the manual doesn't have:
 //
-//	subject    one id of a person
-//	denial     in names such as IsDenial, a blocking event
-//	lifting    an event that revokes an opt-out, or ends another blocking event
-//	terms      the conditions of a consent, above all its start and end dates
-//	stamped    dated by a clock on sending or arrival, so the event has no time of its own
-//	undated    dated by the list that the event was imported from
+//	subject      one id of a person
+//	denial       in names such as IsDenial, a blocking event
+//	revocation   an event that lifts an opt-out, or ends another blocking event
+//	terms        the conditions of a consent, above all its start and end dates
+//	stamped      dated by a clock on sending or arrival, so the event has no time of its own
+//	undated      dated by the list that the event was imported from
 //
 // Some released names keep an older term:
 //
 //	Repeat, Restate      replay; in IsSafeToRepeat, a retry
 //	Form                 submission
+//	Lifting              revocation
 //	Handover, GivenUp    reassignment
 //	FurtherIDs           aliases
 //

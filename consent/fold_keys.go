@@ -52,7 +52,7 @@ func (e *Event) evidenceKey() lookupKey {
 }
 
 // hasEncodedKey reports whether the event's statementKey differs from its evidenceKey.
-func (e *Event) hasEncodedKey() bool { return e.Kind == EvidenceAdded || e.isBareLifting() }
+func (e *Event) hasEncodedKey() bool { return e.Kind == EvidenceAdded || e.isBareRevocation() }
 
 // statementKey returns the key that the event shares with its replays. The event has to be a result
 // of SplitByPermission.
@@ -61,7 +61,7 @@ func (e *Event) statementKey() lookupKey {
 	case !e.hasEncodedKey():
 		return e.evidenceKey()
 	case e.Kind != EvidenceAdded:
-		// The method is left out, or a nightly lifting would look new with another method.
+		// The method is left out, or a nightly revocation would look new with another method.
 		return encodeKey(e.Kind, [2]int64{int64(e.Objection)}, e.Scope.text(), evidence.Source)
 	case evidence.Reference != "":
 		// One document may prove several consents, so the time of the proven consent is part of the

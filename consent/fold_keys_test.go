@@ -16,15 +16,15 @@ func TestKeyEncodings(t *testing.T) {
 			Evidence: Evidence{Method: MethodPaper, Source: "crm", Reference: reference},
 		}
 	}
-	consent, lifting := fromCRM(Granted, "r"), fromCRM(ObjectionLifted, "")
+	consent, revocation := fromCRM(Granted, "r"), fromCRM(ObjectionLifted, "")
 	proof, bareProof := fromCRM(EvidenceAdded, "r"), fromCRM(EvidenceAdded, "")
 	sale := fromCRM(AttributesSet, "")
 	sale.Attributes.LastSale = &Date{1970, 1, 2}
-	shared := SharedTimes([]Event{lifting}, nil, func(*Event) Time { return 0 })
+	shared := SharedTimes([]Event{revocation}, nil, func(*Event) Time { return 0 })
 
 	var got []string
 	for _, keys := range [][]Event{
-		consent.Traces(Removal{}), lifting.Traces(Removal{}), proof.Traces(Removal{}),
+		consent.Traces(Removal{}), revocation.Traces(Removal{}), proof.Traces(Removal{}),
 		bareProof.Traces(Removal{}), sale.Traces(Removal{}),
 		{shared[0].Key, shared[1].Key, LastSharedTime(10, 5).Key},
 		new(FoldContext).ErasedSales([]Event{sale}, 0, 10),
@@ -52,14 +52,14 @@ func TestKeyEncodings(t *testing.T) {
 	}
 }
 
-// TestSharedTimeLookup folds a lifting that a linked id got before an objection. The objection
+// TestSharedTimeLookup folds a revocation that a linked id got before an objection. The objection
 // stays in force only if the fold finds that shared time.
 func TestSharedTimeLookup(t *testing.T) {
-	lifting := Event{Kind: ObjectionLifted, OccurredAt: 30, Stamped: true}
-	underOtherID := lifting
+	revocation := Event{Kind: ObjectionLifted, OccurredAt: 30, Stamped: true}
+	underOtherID := revocation
 	underOtherID.OccurredAt = 10
 	objection := Event{Kind: Objected, OccurredAt: 20, Evidence: Evidence{Source: "desk"}}
-	history := []Event{objection, lifting}
+	history := []Event{objection, revocation}
 
 	none := func(*Event) Time { return 0 }
 	stored := map[lookupKey]Time{}
@@ -78,7 +78,7 @@ func TestSharedTimeLookup(t *testing.T) {
 		"Erased beside SharedTime": {FoldContext{Erased: lookup, SharedTime: none}, 30},
 	} {
 		if got := FoldHistory(history, tt.c).mark(MarkLiftedMarketing, 0, 0, 0); got != tt.want {
-			t.Errorf("%s: the lifting applies from %d, want %d", name, got, tt.want)
+			t.Errorf("%s: the revocation applies from %d, want %d", name, got, tt.want)
 		}
 	}
 }

@@ -26,21 +26,21 @@ type sharedPart int64
 const (
 	// sharedOriginal is the time from which all of the event applies.
 	sharedOriginal sharedPart = iota
-	// sharedRenewal is the latest time from which any part of a lifting applies.
+	// sharedRenewal is the latest time from which any part of a revocation applies.
 	sharedRenewal
 )
 
 // HasSharedTime reports whether other ids of the person may give the event an earlier time. That
-// is the case for a lifting without a reference, and for a proof of "the latest consent".
+// is the case for a revocation without a reference, and for a proof of "the latest consent".
 //
-// A lifting or a consent with a reference is found under other ids by that reference: see
-// record_liftings.go and record_replays.go. A proof that names the time of its consent can't reach
-// a newer consent.
+// A revocation or a consent with a reference is found under other ids by that reference: see
+// record_revocations.go and record_replays.go. A proof that names the time of its consent can't
+// reach a newer consent.
 func (e *Event) HasSharedTime() bool {
 	// A bounce concerns one id, and so does its end.
-	isLifting := e.isBareLifting() && e.Kind != Deliverable
+	isRevocation := e.isBareRevocation() && e.Kind != Deliverable
 	isProof := e.Kind == EvidenceAdded && e.GrantAt == 0
-	return e.lacksTime() && (isLifting || isProof)
+	return e.lacksTime() && (isRevocation || isProof)
 }
 
 // DecidesSharedTimes reports whether SharedTimes needs the events of the kind.
@@ -50,7 +50,7 @@ func (k EventKind) DecidesSharedTimes() bool {
 		// These events get the shared times, and are the originals of each other.
 		return true
 	case k.IsDenial():
-		// A blocking event may make a lifting new, or a proof old.
+		// A blocking event may make a revocation new, or a proof old.
 		return true
 	case k == Granted:
 		// A proof is about the consent that had its reference first.
@@ -79,7 +79,7 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 	// The shared times that are stored must not decide the new times.
 	c := FoldContext{Erased: erased, SharedTime: func(*Event) Time { return 0 }}
 	s := c.statementsOf(slices.Concat(own, others))
-	replays := s.findSourceReplays().liftings
+	replays := s.findSourceReplays().revocations
 
 	for i := range own {
 		event := &own[i]
@@ -90,7 +90,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 				times = append(times, proof.newSharedTime(sharedOriginal, s.timeOfProof(&proof)))
 			}
 		default:
-			// The event is a lifting. It gets the time of its original, and of its latest renewal.
+			// The event is a revocation. It gets the time of its original, and of its latest
+			// renewal.
 			first := replays[i].original.at
 			latest := first
 			for _, part := range replays[i].renewals {

@@ -89,7 +89,7 @@ func (e *Event) RestatedKinds() []EventKind {
 // event, whether it says the same or the opposite. That event decides whether this event is a
 // replay.
 //
-// The newest rules compare attributes in lastValue, and liftings in overlaps, where the method
+// The newest rules compare attributes in lastValue, and revocations in overlaps, where the method
 // makes no difference.
 func (e *Event) Restates(previous *Event) bool {
 	sharesName := e.sharesName(previous)
@@ -128,12 +128,12 @@ func (s *Scope) probeNames() []string {
 	return names
 }
 
-// objectionsMatch reports whether a lifting and a blocking event are about the same kind of
+// objectionsMatch reports whether a revocation and a blocking event are about the same kind of
 // objection. An unclear kind matches marketing and processing, but not profiling alone.
 //
-// A lifting for profiling alone doesn't end an unclear objection, which has no mark for profiling.
-// An unclear lifting does end an objection to profiling. But that objection doesn't make a replay
-// of the lifting new, which can only deny.
+// A revocation for profiling alone doesn't end an unclear objection, which has no mark for
+// profiling. An unclear revocation does end an objection to profiling. But that objection doesn't
+// make a replay of the revocation new, which can only deny.
 func objectionsMatch(a, b ObjectionKind) bool {
 	isUnclear := a == ObjectionUnclear || b == ObjectionUnclear
 	isProfiling := a == ObjectionProfiling || b == ObjectionProfiling
@@ -279,12 +279,12 @@ func (e *Event) matchesAtAnyTime() bool { return e.Undated && e.Kind != Attribut
 // replay, or -1. The ledger needn't keep an exact replay. An event without a time of its own equals
 // an event that differs only in OccurredAt, Undated and Stamped.
 func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
-	// A lifting without time and reference is an exact replay if it equals its source's latest
+	// A revocation without time and reference is an exact replay if it equals its source's latest
 	// event. The loop below can't tell that, because the source may have blocked something in
 	// between.
-	if event.isBareLifting() && event.lacksTime() {
+	if event.isBareRevocation() && event.lacksTime() {
 		s := c.statementsOf(append(slices.Clip(history), event))
-		last := s.findSourceReplays().liftings[len(history)].last
+		last := s.findSourceReplays().revocations[len(history)].last
 		if last >= 0 && history[last].contentID() == event.contentID() {
 			return last
 		}
@@ -349,7 +349,7 @@ func (c *FoldContext) exactReplayEffect(r Record, history []Event, index int) Ef
 		// A consent that has ended stays ended.
 		return Superseded
 	case slices.ContainsFunc(r.facts(), isLaterOpposite):
-		// A lifting lifts no later blocking event.
+		// A revocation lifts no later blocking event.
 		return Superseded
 	default:
 		return Unchanged

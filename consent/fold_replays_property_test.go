@@ -38,7 +38,7 @@ func checkReplay(t *rapid.T) {
 		if yes := e.Attributes.GuardianAuthorised; yes != nil && *yes && once.forgotten[e.OccurredAt] {
 			continue
 		}
-		if e.isBareLifting() && e.lacksTime() { // it is new after an opt-out from its source
+		if e.isBareRevocation() && e.lacksTime() { // it is new after an opt-out from its source
 			continue
 		}
 		again := e

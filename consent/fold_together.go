@@ -16,11 +16,11 @@ type LateOutcome struct {
 }
 
 // FoldsTogether reports whether FoldTogether takes the event. An erasure and a retraction change
-// which other events apply. A lifting without time and reference is an exact replay only by the
+// which other events apply. A revocation without time and reference is an exact replay only by the
 // order of its source's events.
 func (e *Event) FoldsTogether() bool {
 	removesEvents := e.Kind == Erased || e.Kind == Retracted
-	dependsOnOrder := e.isBareLifting() && e.lacksTime()
+	dependsOnOrder := e.isBareRevocation() && e.lacksTime()
 	return !removesEvents && !dependsOnOrder
 }
 
@@ -166,7 +166,8 @@ func (r Record) shows(event *Event, names *Names) bool {
 		}
 	}
 
-	// The times of submissions and liftings stay in the record when their events no longer apply.
+	// The times of submissions and revocations stay in the record when their events no longer
+	// apply.
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
 		return Time(at) == event.OccurredAt && (kind != factSubject || id < lastSubmissionFacts)

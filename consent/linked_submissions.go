@@ -98,13 +98,13 @@ func (r Record) hasSameGrants(other Record) bool {
 		slices.Equal(r.factsOf(factUndated), other.factsOf(factUndated))
 }
 
-// blocksLike reports whether two records give another id the same blocking events, liftings and
+// blocksLike reports whether two records give another id the same blocking events, revocations and
 // limits. An invalidation isn't shared, but ends the replays of a consent.
 func (r Record) blocksLike(other Record, t *Tenant) bool {
 	const invalidations = factKind(MarkInvalidated)
 	return slices.Equal(r.sharedDenials(nil, t), other.sharedDenials(nil, t)) &&
 		slices.Equal(r.sharedLimits().facts(), other.sharedLimits().facts()) &&
-		slices.Equal(r.liftings(), other.liftings()) &&
+		slices.Equal(r.revocations(), other.revocations()) &&
 		slices.Equal(r.factsOf(invalidations), other.factsOf(invalidations)) &&
 		r.subjectTime(firstReplacedOptOut) == other.subjectTime(firstReplacedOptOut)
 }

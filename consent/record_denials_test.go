@@ -131,11 +131,12 @@ func TestAliasAppliesAsRecorded(t *testing.T) {
 			// Nor that an undated confirmation came after a denial, and may be about an older consent.
 			forgot = forgot || s.p.ConfirmByReference
 
-			// The other id's liftings may apply to its withdrawals, but never to this id's own.
+			// The other id's revocations may apply to its withdrawals, but never to this id's own.
 			allows := func(events ...[]Event) bool {
 				return Decide(s.p, FoldHistory(slices.Concat(events...), genContext), s.q, s.now).Allowed
 			}
-			mayAllow := want.Allowed || allows(own) && allows(own, denials, liftingsByName(other))
+			mayAllow := want.Allowed ||
+				allows(own) && allows(own, denials, revocationsByName(other))
 			if got.Allowed && !mayAllow && !forgot && !mayComeFromEvictedGrant(s, got) {
 				t.Fatalf("the denials %+v give %+v, and as events %+v, after %+v", denials, got, want, own)
 			}
@@ -151,8 +152,8 @@ func TestAliasAppliesAsRecorded(t *testing.T) {
 	})
 }
 
-// liftingsByName returns the liftings in a record that name a permission or a purpose.
-func liftingsByName(r Record) (events []Event) {
+// revocationsByName returns the revocations in a record that name a permission or a purpose.
+func revocationsByName(r Record) (events []Event) {
 	for _, word := range r.facts() {
 		kind, id, at := factOf(word)
 		if factEvents[kind] != ObjectionLifted || id == 0 {

@@ -89,7 +89,7 @@ func (s *factSet) readFormer(r Record, p *Permission) {
 		}
 
 		isLifted := Time(at) < r.lastLifted(MarkKind(kind), names[i])
-		if !isLifted || r.outlastsLifting(p, MarkKind(kind), id, Time(at)) {
+		if !isLifted || r.outlastsRevocation(p, MarkKind(kind), id, Time(at)) {
 			s[kind] = max(s[kind], at)
 		}
 	}
@@ -112,10 +112,11 @@ func (r Record) formerNames(p *Permission) []ScopeID {
 	return p.Former
 }
 
-// outlastsLifting reports whether a lifted opt-out of a former name still applies to the basis
+// outlastsRevocation reports whether a lifted opt-out of a former name still applies to the basis
 // consent, as it would under the permission's own name. For other bases, see unliftedOptOut.
-func (r Record) outlastsLifting(p *Permission, kind MarkKind, name NameID, at Time) bool {
-	// No lifting takes back the answer to a question for consent. An objection is no such answer.
+func (r Record) outlastsRevocation(p *Permission, kind MarkKind, name NameID, at Time) bool {
+	// No revocation takes back the answer to a question for consent. An objection is no such
+	// answer.
 	isAnswer := kind == MarkWithdrawn || kind == MarkRefused
 	if !isAnswer || !p.HasBasis(BasisConsent) {
 		return false

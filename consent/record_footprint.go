@@ -73,7 +73,7 @@ func (f *Footprint) addFact(word uint64, names *Names) bool {
 	case kind == factSubject && id >= submissionFacts && id < residenceFacts:
 		hash, _ := submissionOf(word)
 		f.addForm(hash)
-	case kind == factSubject && id >= lastSubmissionFacts && id < liftingFacts:
+	case kind == factSubject && id >= lastSubmissionFacts && id < revocationFacts:
 		f.addForm(referenceHash(value & uint64(hashMask)))
 	default:
 		return false

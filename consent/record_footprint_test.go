@@ -80,7 +80,7 @@ func TestFootprint(t *testing.T) {
 		{"invalid consent", []Event{grantOn(1, news, preTicked)}, nil},
 		{"objection", []Event{consent, eventOn(Objected, 2, news)}, nil},
 		{"profiling", []Event{consent, objectionOn(2, ObjectionProfiling, news)}, nil},
-		{"lifting", []Event{consent, liftOn(2)}, nil},
+		{"revocation", []Event{consent, liftOn(2)}, nil},
 		{"suppression", []Event{consent, eventOn(Suppressed, 2)}, nil},
 		{"lifted suppression", []Event{consent, eventOn(Unsuppressed, 2)}, nil},
 		{"restriction", []Event{consent, eventOn(Restricted, 2)}, nil},

@@ -68,7 +68,7 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 	case kind == factEnded, kind == factAuthorised:
 		// The earlier time is the stricter one. A guardian's refusal is the lowest value.
 		value = min(known, value)
-	case kind == factSubject && id >= liftingFacts && id < residenceFacts:
+	case kind == factSubject && id >= revocationFacts && id < residenceFacts:
 		// These are first times. A later time would make a replay look newer than an opt-out.
 		value = min(known, value)
 	default:

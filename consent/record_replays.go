@@ -255,7 +255,7 @@ func (m *denialMerger) backdate(
 	isInvalid := at <= invalidatedAt || (invalidatedAt != 0 && len(fromOriginal) == 0)
 
 	// A lifted objection takes back the dates of earlier consents, but not dates that were sent
-	// after it. So a replay with dates stays after the lifting, unless an opt-out ends its
+	// after it. So a replay with dates stays after the revocation, unless an opt-out ends its
 	// original. The later time could then move the replay past that opt-out. The replay never gets
 	// a time after its arrival.
 	liftedAt := m.record.lastLifted(MarkWithdrawn, ScopeID{id, purpose})

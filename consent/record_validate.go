@@ -155,7 +155,7 @@ func validSubjectFact(id NameID, isPast bool) bool {
 		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
 	case id >= lastSubmissionFacts:
-		// The times of liftings and references may be those of events that are gone.
+		// The times of revocations and references may be those of events that are gone.
 		return true
 	default:
 		return id != 0 && id < subjectTimes && isPast

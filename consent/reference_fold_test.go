@@ -79,7 +79,7 @@ func refSteps(p *Permission, history []Event) []refStep {
 	var steps []refStep
 	for i, e := range history {
 		first := e
-		first.OccurredAt = min(refProofTime(p, e, history), refLiftingTime(i, history))
+		first.OccurredAt = min(refProofTime(p, e, history), refRevocationTime(i, history))
 		mayBeReplay := e.Kind == Granted && !refIsDenial(e) || e.Evidence.Reference != "" &&
 			slices.Contains([]EventKind{Confirmed, ObjectionLifted, Unsuppressed, Unrestricted,
 				Deliverable, GroundsRecorded}, e.Kind)

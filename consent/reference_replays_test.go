@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// The reference's rules for the proofs, liftings and facts that are sent again.
+// The reference's rules for the proofs, revocations and facts that are sent again.
 
 // refProofTime returns the time of the first proof that an event replays, or its own.
 func refProofTime(p *Permission, e Event, history []Event) Time {
@@ -33,9 +33,9 @@ func refProofTime(p *Permission, e Event, history []Event) Time {
 	return at
 }
 
-// refLiftingWords returns what the source of a lifting without time and reference has said about it
-// before, the newest first, back to the first event that is about all of it.
-func refLiftingWords(index int, history []Event) (words []int) {
+// refRevocationWords returns what the source of a revocation without time and reference has said
+// about it before, the newest first, back to the first event that is about all of it.
+func refRevocationWords(index int, history []Event) (words []int) {
 	e := history[index]
 	if e.Kind == AttributesSet || e.Evidence.Reference != "" || !e.lacksTime() {
 		return nil
@@ -55,22 +55,22 @@ func refLiftingWords(index int, history []Event) (words []int) {
 	return words
 }
 
-// refLiftingTime returns the time from which all of a lifting without a reference applies.
-func refLiftingTime(index int, history []Event) Time {
+// refRevocationTime returns the time from which all of a revocation without a reference applies.
+func refRevocationTime(index int, history []Event) Time {
 	at := history[index].OccurredAt
-	for _, i := range refLiftingWords(index, history) {
+	for _, i := range refRevocationWords(index, history) {
 		if history[i].Kind == history[index].Kind {
-			at = min(at, refLiftingTime(i, history))
+			at = min(at, refRevocationTime(i, history))
 		}
 	}
 	return at
 }
 
-// refRenewals returns a lifting for each part of a replayed lifting that its source has blocked
-// since.
+// refRenewals returns a revocation for each part of a replayed revocation that its source has
+// blocked since.
 func refRenewals(index int, history []Event) (steps []refStep) {
-	e, words := history[index], refLiftingWords(index, history)
-	since := refLiftingTime(index, history)
+	e, words := history[index], refRevocationWords(index, history)
+	since := refRevocationTime(index, history)
 
 	for n, i := range words {
 		blocking := history[i]

@@ -58,7 +58,7 @@ const (
 	submissionIsInvalid      SummaryFlags = 1 << 5 // it was sent as an invalid consent
 )
 
-// The flags of the entry for other evidence: a consent without a reference, a lifting with a
+// The flags of the entry for other evidence: a consent without a reference, a revocation with a
 // reference, or a guardian's authorisation. The entry has no times.
 const (
 	evidenceIsSeen      SummaryFlags = 1 << 0
@@ -130,7 +130,7 @@ func (e *Event) entryKeys() entryKeys {
 }
 
 // namedKeys returns the keys of the submissions that the event names, in the order of its
-// permissions. For a lifting or a guardian's authorisation, it returns the key of the reference.
+// permissions. For a revocation or a guardian's authorisation, it returns the key of the reference.
 func (e *Event) namedKeys() (keys []SummaryKey) {
 	reference := e.Evidence.Reference
 	switch {

@@ -59,14 +59,14 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 
 	sync := fromCRM(consent.AttributesSet, "")
 	sync.Attributes.ContractActive = new(true)
-	lifting := fromCRM(consent.ObjectionLifted, "", post)
+	revocation := fromCRM(consent.ObjectionLifted, "", post)
 	listed := fromCRM(consent.Refused, "", post)
 	listed.Undated = true
 	fromOtherSource := granted(0, email)
 	fromOtherSource.Evidence.Source = "crm"
 
 	l := newLongID(t, Options{}, "uses", 0, 0)
-	for _, e := range []consent.Event{listed, sync, lifting} {
+	for _, e := range []consent.Event{listed, sync, revocation} {
 		l.mustApply(l.command(nthKey(1), e))
 	}
 	l.addUses(tooLongToFold)
@@ -87,7 +87,7 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 		"a replay by another source":  fromOtherSource,
 		"an opt-out from an old list": listed,
 		"a nightly sync":              sync,
-		"a nightly lifting":           lifting,
+		"a nightly revocation":        revocation,
 		"a first proof":               fromCRM(consent.EvidenceAdded, "scan-1", email),
 		"a late opt-out":              event(consent.Withdrawn, late, email),
 		"a late use":                  event(consent.Used, late, post),

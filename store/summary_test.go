@@ -20,7 +20,7 @@ func TestRestoreDatesReplaysInBackup(t *testing.T) {
 	f.replace(t, 1, backup)
 
 	if f.record(anna).RestrictedAt() == 0 {
-		t.Error("the replay of an old lifting ends the restriction")
+		t.Error("the replay of an old revocation ends the restriction")
 	}
 }
 
@@ -42,7 +42,7 @@ func TestSummaryIsNotEnough(t *testing.T) {
 	authorised := factsFrom("desk", day(3), consent.Attributes{GuardianAuthorised: new(true)})
 	link := event(consent.Linked, day(1))
 	link.Linked = linkEvents(0, nthKey(1), nthKey(2))[0].Event.Linked
-	lifting := event(consent.ObjectionLifted, 0, stock)
+	revocation := event(consent.ObjectionLifted, 0, stock)
 
 	for name, entries := range map[string][][]consent.Event{
 		"a use names the earlier time of a form": {{granted(day(1), stock), unproven, preTicked}, {use}},
@@ -57,17 +57,19 @@ func TestSummaryIsNotEnough(t *testing.T) {
 			{authorised}, {granted(day(1), stock)}, {event(consent.Withdrawn, day(2), "news/email")},
 			{event(consent.Withdrawn, day(2)+hour, stock)},
 		},
-		"an objection in the same write makes a lifting new": {
-			{event(consent.ObjectionLifted, day(1))}, {lifting, event(consent.Objected, day(2), stock)},
+		"an objection in the same write makes a revocation new": {
+			{event(consent.ObjectionLifted, day(1))},
+			{revocation, event(consent.Objected, day(2), stock)},
 		},
-		"a lifting has the time of the last of equal suppressions": {
+		"a revocation has the time of the last of equal suppressions": {
 			{event(consent.Suppressed, day(1)), event(consent.Suppressed, day(2))},
 			{event(consent.Suppressed, day(3))}, {event(consent.Unsuppressed, day(3))},
 			{granted(day(1)-hour, stock)},
 		},
-		"only the middle of equal objections has arrived before a lifting": {
+		"only the middle of equal objections has arrived before a revocation": {
 			{event(consent.ObjectionLifted, day(1), stock)}, {event(consent.Objected, day(3), stock)},
-			{lifting}, {event(consent.Objected, day(2), stock)}, {event(consent.Objected, day(4), stock)},
+			{revocation}, {event(consent.Objected, day(2), stock)},
+			{event(consent.Objected, day(4), stock)},
 			{granted(day(5), stock)},
 		},
 	} {

@@ -35,7 +35,7 @@ var topics = []topicSpec{
 		erase a, nightly#, again#, retract#`},
 
 	// Each opt-out, and what takes it back.
-	{"lifting", 4, "consent customer either interest contract past", `
+	{"revocation", 4, "consent customer either interest contract past", `
 		sale a, grant a, withdraw a, withdraw a offers, object a, object a marketing all,
 		suppress a, restrict a, erase a, lift a, lift a noref, lift a dated, unsuppress a,
 		unrestrict a, contract a dated, cancel a, nightly#, again#, retract#`},

@@ -3,8 +3,8 @@ package consent
 import "testing"
 
 // Anna has withdrawn under one id, and taken that back. Her objection under a third id is older, and was
-// never lifted. An older sidecar can't tell that the lifting in the served record is borrowed.
-func TestBorrowedLiftingLiftsNothingElse(t *testing.T) {
+// never lifted. An older sidecar can't tell that the revocation in the served record is borrowed.
+func TestBorrowedRevocationLiftsNothingElse(t *testing.T) {
 	const name = "recommendations"
 	w := newFixture(t, "purposes: {recommendations: {bases: [legitimate_interest], "+
 		"assessment: LIA-1, notice_at_collection: true}}")
@@ -17,7 +17,7 @@ func TestBorrowedLiftingLiftsNothingElse(t *testing.T) {
 	lifted := FoldHistory([]Event{event(Withdrawn, 2), event(ObjectionLifted, 3)}, w.c)
 	served := EmptyRecord(w.c).LinkedWith([]Record{lifted}, tenant)
 	if d := Decide(p, served, Question{}, onDay(4)); !d.Allowed {
-		t.Fatalf("after the lifting: %v", d.Reason)
+		t.Fatalf("after the revocation: %v", d.Reason)
 	}
 
 	for by := FirstRules; by <= NewestRules; by++ {
