@@ -77,6 +77,7 @@
 //	      tenantWithNames        assigns numbers to new names, or refuses
 //	      eventWriter            folds each event into the record of its subject
 //	        eventDater           sets the time from which the event applies
+//	        summarizer           folds the event without reading a long history
 //	        replayPruner         removes an earlier replay of the event
 //	        eraser               removes the events that an erasure covers
 //	      linkResolver.resolve   updates the groups of linked ids

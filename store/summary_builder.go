@@ -43,9 +43,9 @@ func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 
 // loadOrSummarize prepares a subject for an event that needs the history. It loads a short history,
 // and summarizes a long one.
-func (txn *entryTxn) loadOrSummarize(
-	key Key, s *pendingSubject, event *consent.Event, foldCtx consent.FoldContext,
-) {
+func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldContext) {
+	txn, key, s := z.txn, z.key, z.subject
+
 	// A summary is never enough for a late event that may allow something.
 	mayAllow := event.Kind != consent.Used && !event.IsDenial()
 	isLate := event.OccurredAt < s.record.Newest()

@@ -165,6 +165,6 @@ func (l *longID) costOf(e consent.Event) float64 {
 	defer txn.endPreview()
 
 	write := l.command(nthKey(1), e).Write
-	txn.writeLongHistories(*write, Cost{Long: map[Key]bool{nthKey(1): true}})
+	writeLongHistories(txn, *write, Cost{Long: map[Key]bool{nthKey(1): true}})
 	return float64(txn.budget.spent)
 }
