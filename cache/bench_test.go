@@ -74,7 +74,7 @@ func BenchmarkHit(b *testing.B) {
 	}
 }
 
-// BenchmarkParallelHit measures how much processors with hits disturb each other.
+// BenchmarkParallelHit measures how much CPUs with hits disturb each other.
 func BenchmarkParallelHit(b *testing.B) {
 	c, tenant, names := filledCache(b, 1000)
 	testparallel.Contention(b, func() func(int) {

@@ -91,7 +91,7 @@ type FillResult struct {
 //
 // A fill may come from a replica that is ahead, with R above p. The reader then waits for the
 // stream to reach R, and validates again. A fill from a replica that is behind, or a fill that a
-// change overtook, isn't valid by 4 and is repeated. A fill of another epoch is discarded. These
+// change overtook, isn't valid by 4 and is retried. A fill of another epoch is discarded. These
 // cases cost only time, and the staleness bound limits that.
 //
 // Freshness is up to the caller: it loads the View first, and reads the clock last.

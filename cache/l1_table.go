@@ -26,7 +26,7 @@ type slot struct {
 }
 
 const (
-	// At 65,536 slots the table still fits the processor's cache. It takes a fortieth of the memory
+	// At 65,536 slots the table still fits the CPU's cache. It takes a fortieth of the memory
 	// at most.
 	maxL1Slots     = 1 << 16
 	bytesPerL1Slot = 4 << 10 // the bytes of Options.MaxBytes for which there is one slot
@@ -103,7 +103,7 @@ func (t *l1Table) get(k key) entry {
 }
 
 // put stores a subject's entry in its slot, unless another goroutine is writing to the slot. It
-// doesn't write an entry that is there already, because other processors would have to load the
+// doesn't write an entry that is there already, because other CPUs would have to load the
 // cache line again.
 func (t *l1Table) put(k key, e entry) {
 	s := t.slotOf(k)

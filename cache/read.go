@@ -173,7 +173,7 @@ func (c *Cache) fill(ctx context.Context, request FillRequest, k key) (entry, er
 	return filled, nil
 }
 
-// Add caches the result of a request that Options.Fill had given up, because its context ended. As
+// Add caches the result of a request that Options.Fill had abandoned, because its context ended. As
 // any record, it is used only at revisions at which it is exact. Add returns an error, and caches
 // nothing, for an invalid result, and consent.ErrNotReady if the request's epoch is over.
 func (c *Cache) Add(request FillRequest, result FillResult) error {
@@ -292,7 +292,7 @@ const MaxPrefetch = 64
 //
 // A lookup waits for memory three times: for the slot of the L1 table, for the entry, and for the
 // invalidation position of its bucket. Separate lookups wait one after another. Prefetch takes each
-// step for all subjects before the next step, so that the processor overlaps the waits.
+// step for all subjects before the next step, so that the CPU overlaps the waits.
 func (c *Cache) Prefetch(t *consent.Tenant, subjects []string) {
 	var (
 		keys    [MaxPrefetch]key

@@ -8,7 +8,7 @@ import (
 )
 
 // stripedRefs counts lookups, and references to a resource, so that close can wait for their
-// release. The counters are striped, so that readers on different processors don't write to the
+// release. The counters are striped, so that readers on different CPUs don't write to the
 // same cache line.
 type stripedRefs struct {
 	// Every reference reads closed, so the padding keeps it apart from the counters.

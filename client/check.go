@@ -69,7 +69,7 @@ func isMistake(err error) bool {
 // no answer, and is never a permission. Check returns consent.ErrStale or consent.ErrNotReady (of
 // which ErrUnreachable is one) after it tried other replicas, ErrUnknownPermission,
 // consent.ErrUnknownTenant, consent.ErrOverloaded, consent.ErrEpoch for a revision in the question,
-// consent.ErrUpgrade if no server knows the question's further ids or signals, ErrInvalid,
+// consent.ErrUpgrade if no server knows the question's aliases or signals, ErrInvalid,
 // ErrClosed, or the context's error. It returns consent.ErrLostWrites at once, which is an
 // ErrStale.
 func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
@@ -262,7 +262,7 @@ func (c *Client) checkOnce(
 	return r, err
 }
 
-// needsUnaryCall reports whether to repeat a question by a unary call, given the revision or the
+// needsUnaryCall reports whether to retry a question by a unary call, given the revision or the
 // error that the shared stream returned.
 func (c *Client) needsUnaryCall(
 	reached consent.Revision, err error, required consent.Consistency,

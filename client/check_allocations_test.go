@@ -42,7 +42,7 @@ func TestNearHitAllocatesNothing(t *testing.T) {
 	}{
 		"one id": {defaultTenant, Question{Subject: anna, Permission: newsletter},
 			consent.ReasonConsent},
-		"two further ids": {defaultTenant, Question{
+		"two aliases": {defaultTenant, Question{
 			Subject: anna, Permission: newsletter, AlsoKnownAs: NewIDs("cookie-1", "customer-7"),
 		}, consent.ReasonConsent},
 		"a hidden advertising id": {defaultTenant, Question{

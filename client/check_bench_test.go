@@ -48,7 +48,7 @@ func BenchmarkNearHit(b *testing.B) {
 	}
 }
 
-// BenchmarkParallelNearHit measures how much processors disturb each other whose checks the near
+// BenchmarkParallelNearHit measures how much CPUs disturb each other whose checks the near
 // cache answers.
 func BenchmarkParallelNearHit(b *testing.B) {
 	c := newFixture(b, 1).dial(b, WithNearCache(nearBytes))

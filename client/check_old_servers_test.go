@@ -15,8 +15,8 @@ import (
 
 // personQuestions are questions that servers of the first release answer only in part.
 var personQuestions = map[string]Question{
-	"a further id": {AlsoKnownAs: NewIDs("cookie-1")},
-	"seven further ids": {AlsoKnownAs: NewIDs("cookie-1", "cookie-2", "cookie-3", "cookie-4",
+	"an alias": {AlsoKnownAs: NewIDs("cookie-1")},
+	"seven aliases": {AlsoKnownAs: NewIDs("cookie-1", "cookie-2", "cookie-3", "cookie-4",
 		"cookie-5", "cookie-6", "cookie-7")},
 	"a TC string":            {Signals: &Signals{TCString: "CQlH"}},
 	"a GPP string":           {Signals: &Signals{GPP: "DBABMA", GPPSID: []int32{2}}},
@@ -72,7 +72,7 @@ func firstError(results []Result) error {
 	return nil
 }
 
-// TestOutdatedServers checks that an answer that ignores further ids or signals is an error, and
+// TestOutdatedServers checks that an answer that ignores aliases or signals is an error, and
 // that a newer replica is found if there is one.
 func TestOutdatedServers(t *testing.T) {
 	for transport, opts := range map[string][]Option{"stream": nil, "unary": {WithUnaryCalls()}} {
@@ -97,7 +97,7 @@ func TestOutdatedServers(t *testing.T) {
 						}
 					}
 					if !c.Allowed(t.Context(), anna, newsletter) {
-						t.Error("a question without further ids and signals is denied")
+						t.Error("a question without aliases and signals is denied")
 					}
 				})
 			})
@@ -106,7 +106,7 @@ func TestOutdatedServers(t *testing.T) {
 }
 
 // TestNewerReplicaIsFoundUnderLoad checks that concurrent questions find the only replica that
-// knows further ids.
+// knows aliases.
 func TestNewerReplicaIsFoundUnderLoad(t *testing.T) {
 	c, replicas := dialMemory(t, eachReplica)
 	replicas[2].considers.Store(true)

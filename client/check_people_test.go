@@ -50,7 +50,7 @@ func TestCheckPeople(t *testing.T) {
 		people []string
 		want   []consent.Reason
 	}{
-		{"no further ids", []string{anna, nobody}, []consent.Reason{yes, consent.ReasonNoConsent}},
+		{"no aliases", []string{anna, nobody}, []consent.Reason{yes, consent.ReasonNoConsent}},
 		{"a no under another id", []string{anna + " cookie-1 cookie-9"}, []consent.Reason{no}},
 		{"more ids than a question has", []string{many}, []consent.Reason{yes}},
 		{"a no among them", []string{many + " cookie-9"}, []consent.Reason{no}},

@@ -273,10 +273,10 @@ func TestJobsAskAgain(t *testing.T) {
 			meanwhile func(*testing.T, *Client, *jumpingClock)
 			want      int
 		}{
-			{"nothing happens", func(*testing.T, *Client, *jumpingClock) {}, 2 * minRepeated},
+			{"nothing happens", func(*testing.T, *Client, *jumpingClock) {}, 2 * minRecheck},
 			{"the answers expire", func(_ *testing.T, _ *Client, clock *jumpingClock) {
 				clock.jump(6*time.Second, [2]bool{true, true})
-			}, 2 * minRepeated},
+			}, 2 * minRecheck},
 			{"the client withdraws", func(t *testing.T, c *Client, _ *jumpingClock) {
 				t.Helper()
 				write(t, c)
@@ -293,7 +293,7 @@ func TestJobsAskAgain(t *testing.T) {
 				var clock jumpingClock
 				c := newFixture(t, 1).dial(t, withClock(&clock))
 				got := 0
-				subjects := slices.Repeat([]string{nobody, anna, nobody}, 2*minRepeated)
+				subjects := slices.Repeat([]string{nobody, anna, nobody}, 2*minRecheck)
 				for chunk, err := range check(c, subjects...) {
 					if err != nil {
 						t.Fatal(err)

@@ -41,7 +41,7 @@ var (
 //   - One goroutine receives, and wakes each caller by its own channel. The callers woken by one
 //     message send their next questions together: until all of them have run, new questions stay in
 //     the queue, unless they fill a message. The last one to run triggers the send. The delay is
-//     only the time until the others get a processor.
+//     only the time until the others get a CPU.
 //   - While no caller is waking up and none is sending, the next caller sends: its own question and
 //     those of others in the queue, in one message. It yields once before it takes the queue, which
 //     costs a lone caller next to nothing. No lock is held during the send. Once the caller's own

@@ -319,7 +319,7 @@ func (c *call) recycle() {
 	callPool.Put(c)
 }
 
-// questionOf returns the question for permissions of a subject. It copies the further ids and
+// questionOf returns the question for permissions of a subject. It copies the aliases and
 // signals, because a stream may read them after the caller has given up, and reuses their memory.
 func questionOf(tenant string, q *Question, permissions []string) wire.Question {
 	question := wire.Question{

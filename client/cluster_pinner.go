@@ -293,7 +293,7 @@ func (p *clusterPinner) changeTo(r *replica) {
 			"former_address", p.chosenAt, "former_cluster", p.chosen)
 		for _, id := range p.connected {
 			if id.cluster == p.chosen && id.conn != nil {
-				go id.conn.Close() //nolint:errcheck // it is given up in any case
+				go id.conn.Close() //nolint:errcheck // it is discarded in any case
 			}
 		}
 	}
@@ -344,7 +344,7 @@ func (p *clusterPinner) refuse(r *replica, id *identity) error {
 		return nil
 	}
 	if id.reported == connectivity.Ready && id.conn != nil {
-		go id.conn.Close() //nolint:errcheck // it is given up in any case
+		go id.conn.Close() //nolint:errcheck // it is discarded in any case
 	}
 	return fmt.Errorf("%s and %s both run replica %s, so one has a copy of its "+
 		"data: correct the list of addresses", r.address, first.address, id.node)

@@ -43,7 +43,7 @@ func counted(t *testing.T, from prometheus.Gatherer) map[string]float64 {
 
 // TestCompare compares during an outage, and after it. The server then learns of both.
 func TestCompare(t *testing.T) {
-	t.Parallel() // the first comparison is given up after a second
+	t.Parallel() // the first comparison times out after a second
 	registry := prometheus.NewRegistry()
 	r := newFixture(t, 1, func(o *server.Options) { o.Registerer = registry })
 	r.putPolicy(t, "people", signalPolicy)

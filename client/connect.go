@@ -85,7 +85,7 @@ func connect(to string, o ConnOptions, c *shared) (*grpc.ClientConn, error) {
 		return nil, err
 	}
 
-	// Fallbacks are further endpoints, so they turn any target into a list.
+	// Fallbacks are additional endpoints, so they turn any target into a list.
 	name := t.name()
 	for _, f := range o.fallbacks {
 		if f.err != nil {

@@ -47,7 +47,7 @@ var (
 	ErrClosed = errors.New("the client is closed: create a new one")
 )
 
-// errOutdated is returned instead of an answer that doesn't take all further ids and signals of its
+// errOutdated is returned instead of an answer that doesn't take all aliases and signals of its
 // question into account. Servers of the first release ignore them, and the opt-outs in them.
 var errOutdated = apierrors.WithText(consent.ErrUpgrade, "the server ignored further ids, signals "+
 	"or the time of the question, because its version doesn't know them: upgrade the replicas and "+

@@ -91,7 +91,7 @@ func TestHiccups(t *testing.T) {
 
 // TestFrozenReplicas checks that questions with a short deadline fail at once while all replicas
 // are frozen and can't be connected to, except for one in a second. So does a near cache that has
-// become stale. On one processor, a question is sent while gRPC loses the connection of its stream.
+// become stale. On one CPU, a question is sent while gRPC loses the connection of its stream.
 func TestFrozenReplicas(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for way, opts := range map[string][]Option{

@@ -93,7 +93,7 @@ func (t serverTokens) GetRequestMetadata(
 var errHalfTime = fmt.Errorf("no answer in half of the time: %w", ErrUnreachable)
 
 // refusedError is a refusal by some targets. It is an ErrUnreachable, because another target may
-// admit the caller, so the call is repeated.
+// admit the caller, so the call is retried.
 type refusedError struct{ error }
 
 func (e refusedError) Unwrap() []error { return []error{e.error, ErrUnreachable} }

@@ -26,8 +26,8 @@ const undoPageTimeout = time.Minute
 // again.
 //
 // To undo an import takes no longer than to write it. progress, if it isn't nil, is called
-// after each page. After an error, the result has the figures until then, and a repeated
-// call does the rest. An unknown number is a consent.ErrUnknownImport.
+// after each page. After an error, the result has the counts until then, and a retry
+// does the rest. An unknown number is a consent.ErrUnknownImport.
 func (c *Client) UndoImport(
 	ctx context.Context, number uint64, progress func(UndoneImport),
 ) (undone UndoneImport, err error) {
@@ -36,7 +36,7 @@ func (c *Client) UndoImport(
 		var reply *consentv1.UndoImportResponse
 		epoch := c.session.revision().Epoch
 		page, cancel := context.WithTimeout(ctx, undoPageTimeout)
-		err := c.Retry(page, func(ctx context.Context) (err error) { // a repeat does no harm
+		err := c.Retry(page, func(ctx context.Context) (err error) { // a retry does no harm
 			reply, err = c.records.UndoImport(ctx, r)
 			return err
 		})

@@ -92,8 +92,8 @@ func randomEvent(random *rand.Rand, subject string) *consentv1.Event {
 	return e
 }
 
-// randomQuestion returns a question about one of the subjects, with up to three others as further
-// ids, and with random signals.
+// randomQuestion returns a question about one of the subjects, with up to three others as
+// aliases, and with random signals.
 func randomQuestion(random *rand.Rand, subjects []string) Question {
 	ids := random.Perm(len(subjects))
 	q := Question{
@@ -123,7 +123,7 @@ func randomQuestion(random *rand.Rand, subjects []string) Question {
 }
 
 // TestNearAgreesWithReplicaAboutPeople compares the answers of a near cache and of a replica over a
-// random history, for random further ids and signals.
+// random history, for random aliases and signals.
 func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
 	r := newFixture(t, 1)
 	r.putPolicy(t, "people", signalPolicy)

@@ -320,7 +320,7 @@ func TestNearRepeatsLookupAfterPolicy(t *testing.T) {
 }
 
 // Such a policy may also normalize ids differently. Then the received record is another subject's,
-// and the lookup is repeated with the new id.
+// and the lookup is retried with the new id.
 func TestNearRepeatsNormalization(t *testing.T) {
 	inBubbleWithReplica(t, func(r *checkerFixture) {
 		t := r.t
@@ -543,7 +543,7 @@ func TestFullyConsistentSeesWritesOfOthers(t *testing.T) {
 // TestNearMissesInBulk checks that overlapping misses are left to replicas, and that the cache
 // warms up nevertheless.
 func TestNearMissesInBulk(t *testing.T) {
-	for name, others := range map[string]*IDs{"one id": nil, "further ids": NewIDs("cookie")} {
+	for name, others := range map[string]*IDs{"one id": nil, "aliases": NewIDs("cookie")} {
 		t.Run(name, func(t *testing.T) {
 			inBubbleWithReplica(t, func(r *checkerFixture) {
 				answered := make(chan struct{})

@@ -35,7 +35,7 @@ func WithTenant(name string) Option {
 }
 
 // WithTimeout limits a question whose context has no deadline, including all retries. The default
-// is 5 s. It doesn't limit Dial, and jobs are repeated for a minute at least: see CheckSegment.
+// is 5 s. It doesn't limit Dial, and jobs are retried for a minute at least: see CheckSegment.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithWriteTimeout limits a write whose context has no deadline, including all retries, and for how

@@ -25,9 +25,9 @@ type Question struct {
 	// Consistency is the required freshness of the data. The zero value accepts data within the
 	// staleness bound that includes this client's writes.
 	Consistency consent.Consistency
-	// AlsoKnownAs lists up to 7 further ids of the same person, such as a cookie and a customer
-	// number; nil for none. Their opt-outs apply as if they were recorded for Subject. Their
-	// consents are ignored. An advertising id of zeros is skipped.
+	// AlsoKnownAs lists up to 7 aliases: other ids of the same person, such as a cookie and a
+	// customer number; nil for none. Their opt-outs apply as if they were recorded for Subject.
+	// Their consents are ignored. An advertising id of zeros is skipped.
 	AlsoKnownAs *IDs
 	// Signals are the consent strings and objections that the person's request carries; nil for
 	// none. They apply to this question only, and nothing is recorded.
@@ -104,7 +104,7 @@ func checkSignals(s *Signals) error {
 	return nil
 }
 
-// alsoKnownAs returns the question's further ids.
+// alsoKnownAs returns the question's aliases.
 func (q *Question) alsoKnownAs() []string {
 	if q.AlsoKnownAs == nil {
 		return nil

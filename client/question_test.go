@@ -52,7 +52,7 @@ func TestTextHasToBeUTF8(t *testing.T) {
 			_, err := c.ForTenant(latin1).BatchCheck(ctx, questions)
 			return err
 		}},
-		{"further id", "also_known_as[1]", func(ctx context.Context) error {
+		{"alias", "also_known_as[1]", func(ctx context.Context) error {
 			_, err := c.Explain(ctx, &consentv1.ExplainRequest{
 				Subject: anna, AlsoKnownAs: []string{"cookie-1", latin1},
 			})
@@ -137,7 +137,7 @@ func TestOneBadTextInABatch(t *testing.T) {
 	}
 }
 
-// TestInvalidIDs checks that placeholders and unusable further ids are refused like by a replica,
+// TestInvalidIDs checks that placeholders and unusable aliases are refused like by a replica,
 // and before anything is sent.
 func TestInvalidIDs(t *testing.T) {
 	r, beside := readOnlyFixture(t, 1), readOnlyFixture(t, 1)

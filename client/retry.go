@@ -16,7 +16,7 @@ import (
 )
 
 // Retry makes a call until it succeeds, or fails with a permanent error. It is for calls that may
-// be repeated, for example of an RPC over Conn, in a job that has to outlast elections and
+// be retried, for example of an RPC over Conn, in a job that has to outlast elections and
 // restarts: a question gives up after a second. The limit is the context's deadline, or else
 // WithTimeout. Consecutive attempts go to different replicas. Errors are *Error.
 func (c *Client) Retry(ctx context.Context, call func(context.Context) error) error {

@@ -124,7 +124,7 @@ func TestStaleReplicasAreAvoided(t *testing.T) {
 	})
 }
 
-// TestDeadlineKeepsTheCause checks that every call says why it was repeated if its deadline ends a
+// TestDeadlineKeepsTheCause checks that every call says why it was retried if its deadline ends a
 // later attempt.
 func TestDeadlineKeepsTheCause(t *testing.T) {
 	refused := statusWithReason(t, codes.ResourceExhausted, "OVERLOADED")

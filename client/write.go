@@ -361,7 +361,7 @@ func writeOnce[Q writeRequest, R any](
 	stop := context.AfterFunc(caller, func() { cancel(caller.Err()) })
 	defer stop()
 
-	// A slow attempt is given up only if there is another replica to try.
+	// A slow attempt is abandoned only if there is another replica to try.
 	slow := time.AfterFunc(timeout, func() {
 		if routeOf(ctx).last.Load().avoid() {
 			cancel(errSlowWrite)

@@ -213,9 +213,9 @@ func (c *Client) writeWithParts(
 		original.Tenant, original.RequestId = request.GetTenant(), request.GetRequestId()
 		original.ValidateOnly = true
 		original.Compare = false
-		_, fault := sendWrite(ctx, c, original, c.records.WriteEvents)
-		if errors.Is(fault, ErrInvalid) {
-			return nil, fault
+		_, originalErr := sendWrite(ctx, c, original, c.records.WriteEvents)
+		if errors.Is(originalErr, ErrInvalid) {
+			return nil, originalErr
 		}
 		return nil, err
 	}

@@ -240,7 +240,7 @@ func TestNoBesideYesOfSlowClock(t *testing.T) {
 var applied = []consentv1.Effect{consentv1.Effect_EFFECT_APPLIED}
 
 // TestManyEventsOfYesAndNo writes up to 1,000 events, each with both answers. The reply is about
-// the caller's events, and a repetition is the same request.
+// the caller's events, and a retry is the same request.
 func TestManyEventsOfYesAndNo(t *testing.T) {
 	c := newFixture(t, 1).dialContracts(t)
 	for _, n := range []int{1, maxEvents / 2, maxEvents/2 + 1, maxEvents} {
@@ -410,7 +410,7 @@ func TestFaultsOfSplitEvents(t *testing.T) {
 }
 
 // TestRefusedSecondWrite checks the error if the second request of a large write is refused, and
-// that a repetition sends the same requests.
+// that a retry sends the same requests.
 func TestRefusedSecondWrite(t *testing.T) {
 	yes, no := true, false
 	resetCallPool(t)

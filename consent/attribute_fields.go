@@ -143,7 +143,7 @@ func (e *Event) mayOmit(field attributeField) bool {
 	return e.Verbatim || e.Attributes.onlyAllows(field)
 }
 
-// attributeKeys returns the keys under which the event's attributes may be sent again. Only a new
+// attributeKeys returns the keys under which the event's attributes may be replayed. Only a new
 // reference makes an attribute new, so an attribute with a reference is also replayed by one
 // without any.
 func (e *Event) attributeKeys() (keys []lookupKey) {
@@ -231,7 +231,7 @@ func (f *foldState) mayBeErased(field attributeField) bool {
 }
 
 // hasLaterSale reports whether the record has a later sale, which applies whichever source spoke
-// last. A day that was only assumed gives way to a stated day. The zero Date has the lowest value,
+// last. A stated day replaces a day that was only assumed. The zero Date has the lowest value,
 // but is no earlier sale: it asks to remove the day.
 func (f *foldState) hasLaterSale(sent, recorded *Attributes) bool {
 	isAssumed := Time(f.record.fact(factLastSale, 0))&saleDayBits == saleDayAssumed

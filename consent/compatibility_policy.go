@@ -62,7 +62,7 @@ func (p *Policy) downgradeVendors(document []byte, reader Rules) DowngradedPolic
 
 // downgradeKeys is Downgrade for the keys that the reader's rules report as faults.
 func (p *Policy) downgradeKeys(document []byte, reader Rules) DowngradedPolicy {
-	// Each attempt gives up more of the document than the attempt before.
+	// Each attempt drops more of the document than the attempt before.
 	if _, err := ParsePolicyBy(document, reader); err == nil {
 		return DowngradedPolicy{Document: document}
 	}

@@ -107,9 +107,9 @@ purposes:
     channels: {post: }}
 `)
 	p := w.permission(t, "tips/post")
-	further := FoldHistory(
+	alias := FoldHistory(
 		[]Event{globalEvent(onDay(1), Erased), globalEvent(onDay(2), Unsuppressed)}, w.c)
-	erased := Record(nil).WithDenialsOf(further, &Tenant{Names: w.c.Names, Policy: w.policy})
+	erased := Record(nil).WithDenialsOf(alias, &Tenant{Names: w.c.Names, Policy: w.policy})
 
 	var batch BatchDecider
 	batch.Reset(p, Question{})

@@ -12,7 +12,7 @@ import (
 // an ALLOW. The denial may be dated before other events, with four exceptions. An erasure starts a
 // new history, so it is dated last. With more than four grants, the denial also influences which of
 // them are kept (mayComeFromEvictedGrant). A consent that ends later than now may have had a start
-// that is past by then. And a form that is sent again with a date is a new consent if the denial
+// that is past by then. And a form that is replayed with a date is a new consent if the denial
 // came in between, while one without date and reference doesn't count after it, nor do its terms.
 func TestDenialNeverAllows(t *testing.T) { rapid.Check(t, checkDenial) }
 
@@ -25,7 +25,7 @@ func checkDenial(t *rapid.T) {
 		if earlier := slices.DeleteFunc(slices.Clone(s.history), func(e Event) bool {
 			return !e.IsDenial()
 		}); len(earlier) > 0 && oneIn(t, 4, "in the same words") {
-			denial = rapid.SampledFrom(earlier).Draw(t, "sent again")
+			denial = rapid.SampledFrom(earlier).Draw(t, "replayed")
 			denial.OccurredAt = s.last()
 		} else if oneIn(t, 4, "by a fact") {
 			denial = Event{Kind: AttributesSet, OccurredAt: s.last(), Stamped: true,

@@ -40,7 +40,7 @@ func (e *Event) SplitByPermission() []Event {
 // ReplayableParts returns the parts of the event that later events may replay, one for each
 // permission. A proof with a reference stands for the consent that it proves.
 func (e *Event) ReplayableParts() []Event {
-	// An invalid consent is included, so that it stays invalid if it is sent again as a valid one.
+	// An invalid consent is included, so that it stays invalid if it is replayed as a valid one.
 	if e.IsReplayable() || e.Kind == Granted {
 		return e.SplitByPermission()
 	}
@@ -64,7 +64,7 @@ func (e *Event) IsReplayable() bool {
 	return isIdentified && !e.IsDenial()
 }
 
-// MayBeReplay reports whether the event may be an earlier event that was sent again: it
+// MayBeReplay reports whether the event may be the replay of an earlier event: it
 // IsReplayable, and has no time of its own.
 func (e *Event) MayBeReplay() bool { return e.lacksTime() && e.IsReplayable() }
 

@@ -11,7 +11,7 @@ import (
 // consent or an attribute that still has its value. That turns no DENY into ALLOW. Nor does it once
 // a denial arrives that came between the event and its replay. A birth date is true whenever it is
 // sent: it may show again that somebody is of age, after an erasure had removed it. A guardian's
-// "yes" that an erasure has forgotten is left out: sent again, it ends an older "no" that came
+// "yes" that an erasure has forgotten is left out: replayed, it ends an older "no" that came
 // late.
 func TestReplaysNeverAllow(t *testing.T) { rapid.Check(t, checkReplay) }
 
@@ -34,7 +34,7 @@ func checkReplay(t *rapid.T) {
 			once.write(denial)
 			twice.write(denial)
 		}
-		e := rapid.SampledFrom(s.history).Draw(t, "sent again")
+		e := rapid.SampledFrom(s.history).Draw(t, "replayed")
 		if yes := e.Attributes.GuardianAuthorised; yes != nil && *yes && once.forgotten[e.OccurredAt] {
 			continue
 		}
@@ -59,7 +59,7 @@ func checkReplay(t *rapid.T) {
 				t.Fatalf("%s, %+v turned %+v into %+v, after %+v", when, again, before, after, s.history)
 			}
 		}
-		compare("sent again")
+		compare("replayed")
 		denial := drawDenial(t, s)
 		denial.OccurredAt = max(denial.OccurredAt, e.OccurredAt)
 		once.write(denial)

@@ -197,7 +197,7 @@ purposes:
 		{"four forms without proof after one that begins later", "offers", []Event{grant(5, "f"),
 			event(Confirmed, 6, "f"), grant(7, "", startingAt(onDay(29))), grant(8, ""), grant(9, ""),
 			grant(10, "")}, ReasonNotYetValid},
-		{"the used form is sent again", "back", []Event{grant(10, "f"), event(Used, 12, ""),
+		{"the used form is replayed", "back", []Event{grant(10, "f"), event(Used, 12, ""),
 			grant(undated, "f")}, ReasonExpired},
 	}
 	for _, tt := range tests {

@@ -168,7 +168,7 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		if len(events) == 0 || i != under && (!o.isNamed(i) || !o.isNamed(under)) {
 			return nil
 		}
-		e := rapid.SampledFrom(events).Draw(t, "sent again")
+		e := rapid.SampledFrom(events).Draw(t, "replayed")
 		isUnnamed := e.Kind == Granted && e.Evidence.Reference == "" // a new one, for other ids
 		if !canBeKnown(e, l.record) || i != under && isUnnamed {
 			return nil

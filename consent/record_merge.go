@@ -127,7 +127,7 @@ func compareGrantTimes(a, b limitedGrant) int {
 }
 
 // limitByFirst narrows a grant to the dates of the grants before it that have the same instant. A
-// consent that was sent again has the instant of its original. So a system that sends "for a year
+// consent that was replayed has the instant of its original. So a system that sends "for a year
 // from today" each night doesn't keep the consent from ending.
 func (g *limitedGrant) limitByFirst(list []limitedGrant) {
 	for _, first := range list {

@@ -66,7 +66,7 @@ type refStay struct {
 type refStep struct {
 	Event
 	sent Time // the event's own time
-	// a consent without a reference that was sent again: only its terms count
+	// a consent without a reference that was replayed: only its terms count
 	onlyTerms bool
 }
 
@@ -432,7 +432,7 @@ func (f *refFacts) set(e Event) {
 	isOld := f.references[e.Evidence.Reference] && !f.answers["guardian"] && f.authorised == 0
 	if a.GuardianAuthorised != nil && *a.GuardianAuthorised &&
 		(isOld || f.mayPrecedeErasure(e) || f.mayPrecedeNo(e)) {
-		a.GuardianAuthorised = nil // sent again after a refusal or an erasure
+		a.GuardianAuthorised = nil // replayed after a refusal or an erasure
 	}
 	switch {
 	case a.BirthDate == nil:

@@ -173,7 +173,7 @@ func (f *refFacts) latestDenial() Time {
 	return latest
 }
 
-// grant adds a consent, unless it is a form that was sent again: that can only narrow its terms. It
+// grant adds a consent, unless it is a form that was replayed: that can only narrow its terms. It
 // is a new consent if a "no" came in between.
 func (f *refFacts) grant(e Event) {
 	reference, hasNoTime := e.Evidence.Reference, e.Stamped || e.Undated

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// The reference's rules for the proofs, revocations and facts that are sent again.
+// The reference's rules for the proofs, revocations and facts that are replayed.
 
 // refProofTime returns the time of the first proof that an event replays, or its own.
 func refProofTime(p *Permission, e Event, history []Event) Time {

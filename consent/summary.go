@@ -50,7 +50,7 @@ const (
 const (
 	submissionHasConsent SummaryFlags = 1 << 0
 	// submissionHasUnclearTime means that At isn't enough to date a replay. The consent was
-	// undated, or was sent again with a time of its own.
+	// undated, or was replayed with a time of its own.
 	submissionHasUnclearTime SummaryFlags = 1 << 1
 	submissionHasRetraction  SummaryFlags = 1 << 2 // an event that names it was retracted
 	submissionIsConfirmed    SummaryFlags = 1 << 3

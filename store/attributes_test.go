@@ -201,7 +201,7 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 			{authorised(letter.OccurredAt, "letter-2")}}, nil, all},
 		{"authorised by name", [][]consent.Event{{first}, {letter}, {form}, {authorised(0, "", late)}},
 			nil, all},
-		{"sent again", [][]consent.Event{{first, form}, {letter}, {form}}, nil, all},
+		{"replayed", [][]consent.Event{{first, form}, {letter}, {form}}, nil, all},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{}))

@@ -23,7 +23,7 @@ type blockCache struct {
 //
 // Pebble's caches have a fixed size, minus their reservations, so a negative reservation enlarges
 // one. The obvious way is to create a huge cache, and to reserve most of it. But Pebble would give
-// it four shards for each processor, and a shard may then be too small for a bloom filter.
+// it four shards for each CPU, and a shard may then be too small for a bloom filter.
 func (c *blockCache) resize(change, limit int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 
 // TestErasedForms erases forms one after the other, and compares the record with one to which all
 // of them are added each time. The two may differ if a form gets an earlier time after others were
-// forgotten, so only the first 64 are drawn with repetitions.
+// forgotten, so only the first 64 are drawn with replacement.
 func TestErasedForms(t *testing.T) {
 	s := openStore(t, Options{})
 	f := newFeeder(t, s)

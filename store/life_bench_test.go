@@ -29,9 +29,9 @@ func BenchmarkLife(b *testing.B) {
 						b.StartTimer()
 					}
 
-					before := processorTime(b)
+					before := cpuTime(b)
 					person.live(1, habit.step)
-					spent += (processorTime(b) - before).Microseconds()
+					spent += (cpuTime(b) - before).Microseconds()
 				}
 				b.ReportMetric(float64(spent)/float64(b.N), "cpu-us/op")
 			})

@@ -81,7 +81,7 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 			continue
 		}
 
-		// An unlink that was retracted stays so if it is sent again.
+		// An unlink that was retracted stays so if it is replayed.
 		if len(r.txn.historyOf(key, r.txn.subject(key), consent.Retracted)) == 0 {
 			unlinkedAt[key] = max(unlinkedAt[key], event.OccurredAt)
 		}

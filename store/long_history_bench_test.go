@@ -10,7 +10,7 @@ import (
 )
 
 // BenchmarkLongHistory measures one more event of a subject with a history, in an entry of its own.
-// cpu-us/op is the processor time, with the leader's trial and the ledger's background work.
+// cpu-us/op is the CPU time, with the leader's dry run and the ledger's background work.
 func BenchmarkLongHistory(b *testing.B) {
 	of := func(kind consent.EventKind, at func(f *feeder) consent.Time) func(*feeder) consent.Event {
 		return func(f *feeder) consent.Event {
@@ -57,17 +57,17 @@ func BenchmarkLongHistory(b *testing.B) {
 				}
 				write(c.next(f))
 				b.ReportAllocs()
-				from := processorTime(b)
+				from := cpuTime(b)
 				for b.Loop() {
 					write(c.next(f))
 				}
-				b.ReportMetric(float64((processorTime(b)-from).Microseconds())/float64(b.N), "cpu-us/op")
+				b.ReportMetric(float64((cpuTime(b)-from).Microseconds())/float64(b.N), "cpu-us/op")
 			})
 		}
 	}
 }
 
-func processorTime(b *testing.B) time.Duration {
+func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)

@@ -14,11 +14,11 @@ const (
 	compactedTable vfs.DiskWriteCategory = "pebble-compaction"
 )
 
-// maxPacedSublevels is the depth of level 0 up to which compactions give way to checks. Pebble
+// maxPacedSublevels is the depth of level 0 up to which compactions yield to checks. Pebble
 // counts sublevels, not bytes, and lets writes wait at eight times as many.
 const maxPacedSublevels = maxUncompactedBytes / memTableBytes / 8
 
-// pacedCompactions is a file system on which a ledger's compactions give way to checks. At full
+// pacedCompactions is a file system on which a ledger's compactions yield to checks. At full
 // speed, a compaction delays checks by milliseconds, for a second at a time.
 //
 // Withdrawals must never wait for the pacer. So the log and flushes aren't paced, and neither are
@@ -38,7 +38,7 @@ func (fs *pacedCompactions) hurry() (end func()) {
 	return func() { fs.awaiting.Add(-1) }
 }
 
-// mayRest reports whether compactions may give way to checks now.
+// mayRest reports whether compactions may yield to checks now.
 func (fs *pacedCompactions) mayRest() bool {
 	return fs.keepsUp.Load() && fs.awaiting.Load() == 0
 }
@@ -68,7 +68,7 @@ type pacedTable struct {
 	loop pacer.Loop
 }
 
-// Write writes a block. It rests instead of yielding the processor: another goroutine builds the
+// Write writes a block. It rests instead of yielding the CPU: another goroutine builds the
 // blocks, so a yield here wouldn't stop the work.
 func (t *pacedTable) Write(block []byte) (int, error) {
 	if t.fs.mayRest() {

@@ -31,7 +31,7 @@ const replayedHistories = 10
 // at night. That allows nothing that was denied, unless the source has said something else since.
 // A denial has the effect of a new one.
 //
-// A retracted erasure is left out, because what it removed counts again once it is sent again.
+// A retracted erasure is left out, because what it removed counts again once it is replayed.
 // Confirmations always name their form here. Without a reference, they confirm all that the person
 // has sent since: see unclear_confirmations.
 func TestNightlyReplay(t *testing.T) {
@@ -90,7 +90,7 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	if len(sent) == 0 {
 		return
 	}
-	i := rapid.IntRange(0, len(sent)-1).Draw(rt, "sent again")
+	i := rapid.IntRange(0, len(sent)-1).Draw(rt, "replayed")
 	again := sent[i]
 	if again.Kind == consent.Retracted || slices.ContainsFunc(sent[i+1:], func(e consent.Event) bool {
 		return e.Evidence.Source == again.Evidence.Source && saysElse(&e, &again)

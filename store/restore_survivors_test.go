@@ -78,7 +78,7 @@ func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 			effect := f.apply(f.command(key, e))[0].Effects[0]
 			sent[key] = append(sent[key], e)
 
-			// A pause that is sent again says nothing new.
+			// A pause that is replayed says nothing new.
 			isPause := e.Terms.ValidFrom != 0 && effect == consent.Applied
 			for permission, notBy := range map[string]bool{
 				"newsletter/email": e.Objection == consent.ObjectionProfiling,
@@ -218,7 +218,7 @@ func TestRestoreKeepsBlockingEvents(t *testing.T) {
 			}
 			f.newest(granted(0, games)) // a form from before the restore
 			if given := f.consent(games).State == consent.StateGiven; given != tt.given {
-				t.Errorf("sent again, the consent is given: %t, want %t", given, tt.given)
+				t.Errorf("replayed, the consent is given: %t, want %t", given, tt.given)
 			}
 			if !f.replaysAlike() {
 				t.Error("another replica has another state")

@@ -110,15 +110,15 @@ func (s *Server) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
-	var faults []error
+	var errs []error
 	if s.Client != nil {
 		s.Client.Close()
 	}
 	if s.served != nil {
-		faults = append(faults, s.server.Drain(ctx), <-s.served)
+		errs = append(errs, s.server.Drain(ctx), <-s.served)
 	}
 	if s.node != nil {
-		faults = append(faults, s.node.Close())
+		errs = append(errs, s.node.Close())
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }

@@ -10,11 +10,11 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// bug is a deliberate fault at the boundary to the store.
+// bug is a deliberate defect at the boundary to the store.
 type bug string
 
 const (
-	replayIsNew      bug = "an event that is sent again gets a new reference"
+	replayIsNew      bug = "an event that is replayed gets a new reference"
 	erasureKeepsAge  bug = "an erasure keeps a child's age"
 	revocationIsLost bug = "the revocation of an objection is lost"
 	retractionIsLost bug = "a retraction is lost"

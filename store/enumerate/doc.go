@@ -34,11 +34,11 @@
 // # When it fails
 //
 // The manual decides whether the product is wrong, or the promise too broad. Never narrow a promise
-// to fit a fault.
+// to fit a bug.
 //
 // # Limits
 //
-// Histories with equal answers aren't merged, because hidden state causes most faults. The last
+// Histories with equal answers aren't merged, because hidden state causes most bugs. The last
 // step of a longest history is mostly a preview, so the promises that ask the store again reach one
 // step less. The server isn't part of the test: a consent string is recorded as the events that the
 // server chooses in the plain cases. Only the newest rules are tried.

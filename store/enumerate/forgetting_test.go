@@ -454,7 +454,7 @@ func TestForgetting(t *testing.T) {
 			"until that has expired",
 			"consent latekey: refuse b; grant a import; key; wait; extend", deletes,
 		},
-		{"alias dates a copy", "consent latekey: grant a dated; copy#1 b; key", keeps},
+		{"alias dates a replay", "consent latekey: grant a dated; copy#1 b; key", keeps},
 		{
 			"old opt-out of an alias races",
 			"consent latekey racing: extend; grant b dated; wait; grant a import; key; " +

@@ -118,7 +118,7 @@ const (
 	tcString // it is an event that the server makes of a consent string
 	synced   // an opt-out comes from the system that sends the revocations
 	byPhone  // its method
-	login    // a retraction is of a link that was sent again
+	login    // a retraction is of a link that was replayed
 
 	everything // its scope
 	news       // news/email, for a verb that has no scope otherwise

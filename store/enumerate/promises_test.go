@@ -184,10 +184,10 @@ func (v *view) isHarmless(s *step, q question) bool {
 
 // addsNothing reports whether a replay under another id says nothing that this id lacks. A consent,
 // a proof or a fact is the id's own. A revocation isn't, if no opt-out is older than the original.
-func (v *view) addsNothing(copied *step) bool {
-	original := v.story[copied.target]
+func (v *view) addsNothing(replay *step) bool {
+	original := v.story[replay.target]
 	isOlder := func(s *step) bool { return s.isBlocking && s.at <= original.at }
-	return copied.isRevocation() && v.areLinked(copied.id, original.id) && !v.ever(isOlder)
+	return replay.isRevocation() && v.areLinked(replay.id, original.id) && !v.ever(isOlder)
 }
 
 // isRecognizable reports whether the store can tell a replay from a new event.

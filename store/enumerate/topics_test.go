@@ -1,7 +1,7 @@
 package enumerate
 
 // topicSpec is an alphabet, with the length up to which all its histories are tried. The alphabets
-// decide what is found: a fault that another test finds deserves a letter or a topic.
+// decide what is found: a bug that another test finds deserves a letter or a topic.
 type topicSpec struct {
 	name     string
 	length   int
@@ -109,13 +109,13 @@ var topics = []topicSpec{
 		unlink a before#, withdraw a dated, withdraw b before#, erase b dated, erase b before#,
 		lift b dated, grant a dated`},
 
-	// A form that is sent again under another id.
-	{"copies", 5, "consent doi profile once", `
+	// A form that is replayed under another id.
+	{"replays", 5, "consent doi profile once", `
 		link a b, unlink b, grant b confirmed, withdraw b, erase b, object b profiling,
 		use b form#, copy# a, retract#`},
 
-	// The row of an undated list that is sent again under another id.
-	{"copiedrows", 5, "consent", `
+	// The row of an undated list that is replayed under another id.
+	{"replayedrows", 5, "consent", `
 		link a b, unlink b, grant b import, withdraw a, object b, copy# a, undo#`},
 
 	// More consents than a record holds.
@@ -228,7 +228,7 @@ var topics = []topicSpec{
 		grant a, grant a dated noproof, evidence a, evidence a form#, withdraw a, erase a,
 		nightly#, retract#`},
 
-	// A proof that is sent again under another id.
+	// A proof that is replayed under another id.
 	{"reproved", 5, "consent", `
 		link a b, evidence a, withdraw a, grant b dated noproof, copy# b`},
 
@@ -272,7 +272,7 @@ var topics = []topicSpec{
 		link a b, unlink a, object b, invalidate b all, link b c, unlink b`},
 
 	// A number that is reassigned at one instant.
-	{"handover", 4, "consent customer interest summaries", `
+	{"reassignment", 4, "consent customer interest summaries", `
 		link a b dated, sale a dated, sale a at#, object a dated, invalidate a all dated,
 		invalidate a all at#, unlink a dated, unlink a at#, retract#`},
 
