@@ -81,6 +81,7 @@
 //	        replayPruner         removes an earlier replay of the event
 //	        eraser               removes the events that an erasure covers
 //	      linkResolver.resolve   updates the groups of linked ids
+//	    retentionChanges         deletes expired subjects, and purges tenants
 //	  mergeLinkedRecords         shares blocking events between linked ids
 //	  entryTxn.commit            writes one batch to the ledger, without a sync
 //	  entryTxn.publish           updates the records, the change log and the head
@@ -110,6 +111,13 @@
 //
 // After an unlink, each side keeps the blocking events that the other side had until then. A
 // reassigned id, such as a phone number with a new owner, begins a new record.
+//
+// # Retention and purges
+//
+// Retention deletes the subjects that have expired by the policy key forget_after. A purge deletes
+// a whole tenant. In both cases the leader finds the records in its memory, and proposes them in
+// small commands: see [Store.DeleteExpired] and [Store.FinishPurges]. An expired subject that has
+// changed since then stays. Package internal/retention decides which records may be deleted.
 //
 // # Snapshots and restores
 //
@@ -152,8 +160,8 @@
 //     event has to forget a recording, an undo keeps a blocking event, and may remove a consent.
 //  14. Summaries and cached histories change no result. Every choice that does depends only on the
 //     entry and the ledger.
-//  15. A blocking event is never refused. If a tenant has no number left for a name, the event
-//     applies to everything.
+//  15. A blocking event is never refused, unless its tenant is being purged. If a tenant has no
+//     number left for a name, the event applies to everything.
 //  16. Nothing proportional to the data set runs under the apply lock, or is awaited there. While
 //     that lock is held, no opt-out is acknowledged.
 //
