@@ -68,7 +68,7 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 	case kind == factEnded, kind == factAuthorised:
 		// The earlier time is the stricter one. A guardian's refusal is the lowest value.
 		value = min(known, value)
-	case kind == factSubject && id >= liftingFacts && id < residenceFacts:
+	case kind == factSubject && id >= revocationFacts && id < residenceFacts:
 		// These are first times. A later time would make a replay look newer than an opt-out.
 		value = min(known, value)
 	default:
@@ -127,7 +127,7 @@ func compareGrantTimes(a, b limitedGrant) int {
 }
 
 // limitByFirst narrows a grant to the dates of the grants before it that have the same instant. A
-// consent that was sent again has the instant of its original. So a system that sends "for a year
+// consent that was replayed has the instant of its original. So a system that sends "for a year
 // from today" each night doesn't keep the consent from ending.
 func (g *limitedGrant) limitByFirst(list []limitedGrant) {
 	for _, first := range list {
