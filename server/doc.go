@@ -47,7 +47,8 @@ The handlers are in this package. Each stage around them is a package in the fol
  7. propagation delays the response to a write that has to be in effect everywhere.
 
 The interceptor in interceptor.go connects stages 3 to 7. An HTTP request passes through the same
-interceptor and handler as a gRPC call, so a new guard belongs in one of these two.
+interceptor and handler as a gRPC call, so a new guard belongs in one of these two. The package
+gateway maps its routes to the methods.
 
 # Checks
 
@@ -79,7 +80,7 @@ are treated more leniently than other events:
 # Sidecars
 
 With Options.Upstream the server is a sidecar, and its State is a [CacheState]. It answers checks
-from that cache, which follows the change feed of a replica (package changefeed). It forwards all
+from that cache, which follows the change feed of a replica (changefeed and fanout). It forwards all
 other calls, and the batches and segments that the cache can't answer (package proxy). A caller sees
 the same services and errors as on a replica, and its reads never go back in time.
 

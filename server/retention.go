@@ -55,6 +55,7 @@ func protoRetention(
 	return &consentv1.RetentionEffects{
 		DeletedSubjects: fraction.Scale(counts.Deleted),
 		HeldSubjects:    fraction.Scale(counts.Held),
+		KeptSubjects:    fraction.Scale(counts.Kept),
 		UntimedConsents: fraction.Scale(counts.Untimed),
 		HeldUntil:       protoevent.Timestamp(counts.HoldsUntil),
 	}

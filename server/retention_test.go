@@ -55,6 +55,7 @@ func TestRetentionOnReplica(t *testing.T) {
 }
 
 func consentsNeedTime(t *testing.T, r *replica) {
+	t.Helper()
 	objection := event("bert", consentv1.EventKind_EVENT_KIND_OBJECTED, "newsletter")
 	for name, change := range map[string]func(*consentv1.Event){
 		"without a time": func(e *consentv1.Event) { e.OccurredAt = nil },
@@ -88,6 +89,7 @@ func consentsNeedTime(t *testing.T, r *replica) {
 }
 
 func importsNeedTime(t *testing.T, r *replica) {
+	t.Helper()
 	rows := importRows(1, 2, func(i int) *consentv1.Event {
 		return grant(fmt.Sprint("row", i), web, func(e *consentv1.Event) { e.Undated = i == 1 })
 	})
@@ -103,6 +105,7 @@ func importsNeedTime(t *testing.T, r *replica) {
 }
 
 func stringsNeedNoTime(t *testing.T, r *replica) {
+	t.Helper()
 	click := timestamppb.New(agreedAt.Add(9 * time.Hour))
 	for subject, at := range map[string]*timestamppb.Timestamp{"cookie1": nil, "cookie2": click} {
 		for _, step := range []struct {
@@ -124,6 +127,7 @@ func stringsNeedNoTime(t *testing.T, r *replica) {
 // watchResumesAcrossPurge has a cache that was disconnected while a tenant got a policy and was
 // purged. It must catch up, because it also serves other tenants.
 func watchResumesAcrossPurge(t *testing.T, r *replica) {
+	t.Helper()
 	position := must[consent.View](t)(r.node.View(background(t), consent.Consistency{Full: true}))
 	must[*consentv1.PutPolicyResponse](t)(r.policies.PutPolicy(background(t),
 		&consentv1.PutPolicyRequest{Tenant: "gone", Document: testPolicy}))

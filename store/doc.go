@@ -58,7 +58,7 @@
 // events, in the order of their times. Memory has only the current records. A record is the fold of
 // a history, and has all that a decision needs. Decisions are never stored.
 //
-// Applying reads no clock and no random number. The times come from the entry: see [EntryTimes].
+// No result depends on a clock or a random number. The times come from the entry: see [EntryTimes].
 // Each command also names the rules by which it is applied, so replicas of two releases reach the
 // same state during a rolling upgrade.
 //

@@ -36,7 +36,9 @@ func keeperFor(
 		tb.Fatal(err)
 	}
 	st := s.state.Load()
-	replaced := &replacedState{snapshot: snapshot, tenants: st.tenants(), memory: st.memory}
+	replaced := &replacedState{
+		snapshot: snapshot, tenants: st.tenants(), retention: st.retention.Load(), memory: st.memory,
+	}
 	return s.newSurvivorKeeper(ctx, replaced, restored, plan), func() {
 		snapshot.Close()
 		restored.ledger.discard()

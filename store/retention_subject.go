@@ -115,7 +115,8 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 		return nil, err
 	}
 
-	return s, s.addKeys(r.gaps, subjectGapPrefix(key), func(_, _ []byte) error { return nil })
+	err = s.addKeys(r.gaps, subjectGapPrefix(key), func(_, _ []byte) error { return nil })
+	return s, err
 }
 
 // addKeys adds the keys with a prefix, and calls f for each of them as scan does.

@@ -54,8 +54,11 @@ func TestRetentionPage(t *testing.T) {
 
 	apply := pageBlocks(t, page, "--dry-run")[0]
 	want := regexp.MustCompile("# (.*)").FindStringSubmatch(apply)[1]
-	if out := run(apply); !strings.Contains(out, want) {
-		t.Errorf("%q is missing in:\n%s", want, out)
+	out := run(apply)
+	for _, want := range []string{want, "it keeps 1 old id", "the key can't be removed"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("%q is missing in:\n%s", want, out)
+		}
 	}
 
 	testwait.For(t, "the deletion of both ids", func() bool {

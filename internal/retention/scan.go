@@ -82,17 +82,20 @@ func (s *Scan) NewestExpired() consent.Time { return s.newestExpired }
 
 // Counter counts in a single pass what a Scan would delete.
 type Counter struct {
-	scan *Scan
+	scan    *Scan
+	longest consent.Time // the longest forget_after
 
 	// candidates has for each expired record whether it has an opt-out, the number of its forms,
 	// and these forms. That takes about six bytes a record.
 	candidates []uint16
+	kept       int64
 }
 
 // Counts is the result of a Counter.
 type Counts struct {
 	Deleted int64 // the records that may be deleted now
 	Held    int64 // the records that only the untimed consents keep
+	Kept    int64 // the records beyond the longest forget_after that have to stay
 
 	Untimed    int64        // the consents without a time of their own that may hold records
 	HoldsUntil consent.Time // when the last of them stops holding records
@@ -100,22 +103,30 @@ type Counts struct {
 
 // NewCounter returns a counter for a tenant with a bound policy.
 func NewCounter(tenant *consent.Tenant, now consent.Time) *Counter {
-	return &Counter{scan: NewScan(tenant, now)}
+	c := &Counter{scan: NewScan(tenant, now)}
+	for i := range tenant.Policy.Permissions {
+		c.longest = max(c.longest, consent.Time(tenant.Policy.Permissions[i].ForgetAfter))
+	}
+	return c
 }
 
 // Add counts a record.
 func (c *Counter) Add(record consent.Record) {
 	c.scan.Observe(record)
-	if f := c.scan.Expired(record); f != nil {
+
+	switch f := c.scan.Expired(record); {
+	case f != nil:
 		//nolint:gosec // a record has fewer than 65,536 words
 		c.candidates = append(c.candidates, uint16(len(f.OptOuts)), uint16(len(f.Forms)))
 		c.candidates = append(c.candidates, f.Forms...)
+	case c.scan.now-record.Newest() > c.longest+consent.MaxClockSkew:
+		c.kept++
 	}
 }
 
 // Counts returns the counts of the records so far.
 func (c *Counter) Counts() Counts {
-	counts := Counts{Untimed: c.scan.untimed, HoldsUntil: c.scan.holdsUntil}
+	counts := Counts{Kept: c.kept, Untimed: c.scan.untimed, HoldsUntil: c.scan.holdsUntil}
 	for rest := c.candidates; len(rest) > 0; {
 		hasOptOut, end := rest[0] > 0, 2+int(rest[1])
 		if c.scan.holds(hasOptOut, rest[2:end]) {

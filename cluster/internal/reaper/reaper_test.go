@@ -49,6 +49,7 @@ func (l *fakeLeader) DeleteExpired(context.Context) (int, error) {
 
 // runUntil checks twice a minute, up to and excluding a time since the beginning.
 func (l *fakeLeader) runUntil(t *testing.T, end time.Duration) {
+	t.Helper()
 	for time.Since(l.began) < end {
 		l.reaper.Check(t.Context())
 		time.Sleep(30 * time.Second)

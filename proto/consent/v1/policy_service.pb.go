@@ -702,7 +702,10 @@ type RetentionEffects struct {
 	// The ids that stay for now, because as an alias they could end one of these consents.
 	HeldSubjects int64 `protobuf:"varint,3,opt,name=held_subjects,json=heldSubjects,proto3" json:"held_subjects,omitempty"`
 	// When the last of these consents expires.
-	HeldUntil     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
+	HeldUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
+	// The ids without an event within forget_after that stay all the same, such as those with an
+	// objection.
+	KeptSubjects  int64 `protobuf:"varint,5,opt,name=kept_subjects,json=keptSubjects,proto3" json:"kept_subjects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -763,6 +766,13 @@ func (x *RetentionEffects) GetHeldUntil() *timestamppb.Timestamp {
 		return x.HeldUntil
 	}
 	return nil
+}
+
+func (x *RetentionEffects) GetKeptSubjects() int64 {
+	if x != nil {
+		return x.KeptSubjects
+	}
+	return 0
 }
 
 type GetPolicyRequest struct {
@@ -1079,13 +1089,14 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\x10without_sale_day\x18\b \x01(\x03B\x03\xe0A\x03R\x0ewithoutSaleDay\x125\n" +
 	"\bestimate\x18\t \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\x12?\n" +
 	"\tretention\x18\n" +
-	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\"\xdc\x01\n" +
+	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\"\x86\x02\n" +
 	"\x10RetentionEffects\x12.\n" +
 	"\x10deleted_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fdeletedSubjects\x12.\n" +
 	"\x10untimed_consents\x18\x02 \x01(\x03B\x03\xe0A\x03R\x0funtimedConsents\x12(\n" +
 	"\rheld_subjects\x18\x03 \x01(\x03B\x03\xe0A\x03R\fheldSubjects\x12>\n" +
 	"\n" +
-	"held_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\theldUntil\"\xa2\x01\n" +
+	"held_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\theldUntil\x12(\n" +
+	"\rkept_subjects\x18\x05 \x01(\x03B\x03\xe0A\x03R\fkeptSubjects\"\xa2\x01\n" +
 	"\x10GetPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x01R\aversion\x12&\n" +

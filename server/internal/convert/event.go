@@ -342,10 +342,7 @@ func checkOwnTimes(events []consent.SubjectEvent, t *consent.Tenant) error {
 		}
 
 		if permission := retention.NeedsOwnTime(event, t.Policy); permission != "" {
-			bad.Add(fmt.Sprintf("events[%d]", i), rpcerror.Invalid("occurred_at",
-				"%s has forget_after, so a replay of this event couldn't be recognized. Set the "+
-					"time at which the person answered (--at), and neither stamped nor undated",
-				permission))
+			bad.Add(fmt.Sprintf("events[%d]", i), errNeedsOwnTime(event, permission))
 		}
 	}
 
@@ -353,4 +350,20 @@ func checkOwnTimes(events []consent.SubjectEvent, t *consent.Tenant) error {
 		return &bad
 	}
 	return nil
+}
+
+// errNeedsOwnTime names the reason for which an event has no time of its own.
+func errNeedsOwnTime(event *consent.Event, permission string) error {
+	// The SDKs and the command line stamp an event that has no time.
+	remedy := "Set the time at which the person answered (--at on the command line), and in " +
+		"the API omit stamped"
+	switch {
+	case event.Undated && event.OccurredAt == 0:
+		// subjectEvent has removed an implausible time.
+		remedy = "Its time is in the future, before 1980 or missing: check the sender's clock"
+	case event.Undated:
+		remedy = "Send the time at which each person answered, and not one date for a whole list"
+	}
+	return rpcerror.Invalid("occurred_at", "%s has forget_after, so a consent needs its own time. %s",
+		permission, remedy)
 }

@@ -74,6 +74,7 @@ type applyOutput struct {
 // retentionOutput has the fields of consentv1.RetentionEffects.
 type retentionOutput struct {
 	DeletedSubjects int64      `json:"deleted_subjects"`
+	KeptSubjects    int64      `json:"kept_subjects"`
 	UntimedConsents int64      `json:"untimed_consents"`
 	HeldSubjects    int64      `json:"held_subjects"`
 	HeldUntil       *time.Time `json:"held_until"`
@@ -197,6 +198,10 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 			"them as existing customers until you record last_sale=DATE", out.peopleText(n))
 	}
 
+	if out.Retention != nil && out.DryRun {
+		c.Messagef("warning: once forget_after has deleted an id, the key can't be removed, and its " +
+			"permissions can't get another basis: see docs/retention.md")
+	}
 	if r := out.Retention; r != nil && r.UntimedConsents > 0 {
 		c.Messagef("warning: %s came without a time. forget_after refuses such consents, so make "+
 			"your applications send the time of the answer first",
@@ -243,6 +248,10 @@ func (out *applyOutput) printRetention(w io.Writer) {
 	}
 	fmt.Fprintf(w, "forget_after %s %s now\n", verb, out.countText(r.DeletedSubjects, "id"))
 
+	if r.KeptSubjects > 0 {
+		fmt.Fprintf(w, "it keeps %s that an answer depends on: see docs/retention.md\n",
+			out.countText(r.KeptSubjects, "old id"))
+	}
 	if r.HeldSubjects > 0 && r.HeldUntil != nil {
 		fmt.Fprintf(w, "it keeps %s until %s at most, because they may be aliases of people whose "+
 			"consent has no time\n", out.countText(r.HeldSubjects, "expired id"),
@@ -295,7 +304,7 @@ func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput
 	if r := reply.GetRetention(); r != nil {
 		out.Retention = &retentionOutput{
 			DeletedSubjects: r.GetDeletedSubjects(), UntimedConsents: r.GetUntimedConsents(),
-			HeldSubjects: r.GetHeldSubjects(),
+			HeldSubjects: r.GetHeldSubjects(), KeptSubjects: r.GetKeptSubjects(),
 		}
 		if until := r.GetHeldUntil(); until != nil {
 			out.Retention.HeldUntil = new(until.AsTime())

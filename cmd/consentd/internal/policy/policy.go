@@ -177,7 +177,7 @@ no application will ever ask about these people again. It needs the role operate
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
 	cmd.Flags().BoolVar(&purge, "purge", false,
 		"delete the tenant completely, including its opt-outs and its policy")
-	return cli.NewGroup("tenant", "Remove the people of a tenant", cmd)
+	return cli.NewGroup("tenant", "Erase the people of a tenant, or purge it", cmd)
 }
 
 type removalOutput struct {

@@ -11,6 +11,10 @@
 # to the old name no longer apply. Opt-outs still do, and a refusal in Europe denies both.
 #channels: {eu: web, us: web}
 
+# If you record cookies, forget_after keeps the memory from growing. Read docs/retention.md first:
+# each consent then needs its own time, and you can't add tcf or "us:" after a deletion. With either
+# of these, refusals and withdrawals stay.
+
 purposes:
   ad_personalization:
     #channels:
@@ -21,7 +25,7 @@ purposes:
         terminal_equipment: true # reads a cookie or a device's id
         bases: [consent]
         expires_after: 13mo # 390 days
-        #forget_after: 13mo # deletes ids for good, and needs consents with a time: docs/retention.md
+        #forget_after: 13mo # deletes old ids
         #tcf: [1, 3, 4] # access to the device, profiles for ads, ads chosen by profiles
         #profiled_ads_online: true # on an online platform, minors get no such ads (Art. 28 DSA)
       #us: # most states allow targeted ads until the person opts out
