@@ -28,12 +28,13 @@ const (
 )
 
 // No replica paces the application of a command, because an opt-out may wait behind it. So the pass
-// rests after each command, and only a tenth of the checks can meet one.
+// rests after each command, and only about 3 % of the checks can meet one. A tenth would reach the
+// p90, because followers go on applying after the commit.
 const (
 	// deletionRestFactor is the rest after a command, relative to the duration of its commit.
-	deletionRestFactor = 9
+	deletionRestFactor = 30
 	// maxDeletionRest limits the rest after a commit that has mostly waited for a network or disk.
-	maxDeletionRest = 100 * time.Millisecond
+	maxDeletionRest = 250 * time.Millisecond
 )
 
 // Committer commits a command through the log, and returns when this store has applied it.
