@@ -37,10 +37,10 @@
 //	   └─▶ one stream, shared by all callers ─▶ sidecar or replica
 //	          └─▶ unary call, if no stream accepts the question
 //
-// With [WithNearCache], the client follows a replica's change feed, and decides from cached records.
-// The cache holds records and not answers, so it needs no expiry: a change invalidates its record.
-// [WithFallback] adds servers for the time in which a sidecar restarts or hangs. No caller waits for
-// another caller's context, deadline or slow answer.
+// With [WithNearCache], the client follows a replica's change feed, and decides from cached
+// records. The cache holds records and not answers, so it needs no expiry: a change invalidates its
+// record. [WithFallback] adds servers for the time in which a sidecar restarts or hangs. No caller
+// waits for another caller's context, deadline or slow answer.
 //
 // # Consistency
 //
@@ -48,10 +48,10 @@
 // or the cache can't prove that, the check fails with STALE. [Answer.Age] includes the time of the
 // call, and [Answer.CacheFor] is what is left of the bound.
 //
-// A client reads its own writes, and its answers never go back in time: it sends the revision of its
-// last write and of its cache as a session token. With fallbacks, it sends the revision of every
-// answer, because a sidecar ensures monotonic reads only for the callers that stay with it. To read
-// another process's write, pass its revision in [Question.Consistency].
+// A client reads its own writes, and its answers never go back in time: it sends the revision of
+// its last write and of its cache as a session token. With fallbacks, it sends the revision of
+// every answer, because a sidecar ensures monotonic reads only for the callers that stay with it.
+// To read another process's write, pass its revision in [Question.Consistency].
 //
 // A client uses the replicas of one cluster at a time. Another cluster would lack opt-outs.
 //
@@ -69,8 +69,8 @@
 // opt-out if it arrived late.
 //
 // An opt-out returns at its caller's deadline, and the write goes on in the background. Its outcome
-// is unknown then, even if nothing was sent yet. So store an opt-out in an outbox before you confirm
-// it to the person, and retry until it is acknowledged.
+// is unknown then, even if nothing was sent yet. So store an opt-out in an outbox before you
+// confirm it to the person, and retry until it is acknowledged.
 //
 // # Testing
 //

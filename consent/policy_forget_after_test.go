@@ -93,7 +93,8 @@ func TestForgetAfterWarnsIfItDeletesNothing(t *testing.T) {
 		"ask_again_after: 1y": false,
 	} {
 		warnings := newFixture(t, "purposes:\n  a: {"+settings+key+"}\n").policy.Warnings
-		if got := len(warnings) == 1 && strings.Contains(warnings[0].Message, "deletes no id"); got != warns {
+		got := len(warnings) == 1 && strings.Contains(warnings[0].Message, "deletes no id")
+		if got != warns {
 			t.Errorf("%s: got the warnings %v", key, warnings)
 		}
 	}

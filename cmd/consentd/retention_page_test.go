@@ -69,7 +69,8 @@ func TestRetentionPage(t *testing.T) {
 	}
 
 	run(pageBlocks(t, page, "--purge")[0])
-	if out := run("consentd check anna ads --tenant staging || true"); !strings.Contains(out, "UNKNOWN_TENANT") {
+	out = run("consentd check anna ads --tenant staging || true")
+	if !strings.Contains(out, "UNKNOWN_TENANT") {
 		t.Errorf("the tenant isn't gone:\n%s", out)
 	}
 }

@@ -96,8 +96,8 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 		return fmt.Sprintf("%s has to require proof, because %s, and a consent without proof "+
 			"would override them: remove proof_required", p.Name, ofOptOuts)
 	case isLonger && expiredFrom > t.Clock.Trusted:
-		return fmt.Sprintf("this expires_after would revive consents to %s up to %s, and %s. Raise "+
-			"only forget_after now, and expires_after from %s on", p.Name,
+		return fmt.Sprintf("this expires_after would revive consents to %s up to %s, and %s. "+
+			"Raise only forget_after now, and expires_after from %s on", p.Name,
 			dateOf(trace.Newest), because, dateOf(expiredFrom+2*day))
 	default:
 		return ""

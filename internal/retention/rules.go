@@ -121,7 +121,8 @@ func affectedBy(policy *consent.Policy, of subjectOfRule) (affected []*consent.P
 
 // periodOf returns how long a permission needs a record after its last event.
 func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
-	if p.ForgetAfter == 0 || keyThatNeedsOldForms(p) != "" || (hasOptOut && needsOldOptOuts(p)) {
+	isStillNeeded := keyThatNeedsOldForms(p) != "" || (hasOptOut && needsOldOptOuts(p))
+	if p.ForgetAfter == 0 || isStillNeeded {
 		return never
 	}
 	return max(consent.Time(p.ForgetAfter), lifetime(p), consent.Time(p.AskAgainAfter),
@@ -215,11 +216,14 @@ func givesConsent(e *consent.Event) bool {
 // The permission is nil if the policy doesn't declare it.
 func isUntimed(e *consent.Event, p *consent.Permission) bool {
 	// The consent in a TC string ends by the string's date, and tcf keeps all opt-outs.
-	endsByItself := isFromString(e) && e.Terms.ExpiresAt != 0 && p != nil && p.TCF != 0
+	usesStrings := p != nil && p.TCF != 0
+	endsByItself := usesStrings && isFromString(e) && e.Terms.ExpiresAt != 0
+
 	// The fold takes a string's consent at midnight for undated.
 	isUndated := e.Undated || (isFromString(e) && e.OccurredAt%day == 0)
 
-	return e.OccurredAt < consent.MinTime || e.Stamped || (isUndated && !endsByItself)
+	getsTimeOfArrival := e.OccurredAt < consent.MinTime || e.Stamped
+	return getsTimeOfArrival || (isUndated && !endsByItself)
 }
 
 func isFromString(e *consent.Event) bool {

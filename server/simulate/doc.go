@@ -14,8 +14,9 @@
 //	         opt-out has no time. Consents may arrive late or twice.
 //	none     No event has a time. Events arrive in order, and consents may arrive again.
 //
-// TestPublisherForgets plays a publisher instead, whose visitors leave for years. It sends everything to
-// two tenants, of which only one deletes records by forget_after, and compares their answers.
+// TestPublisherForgets plays a publisher instead, whose visitors leave for years. It sends
+// everything to two tenants, of which only one deletes records by forget_after, and compares their
+// answers.
 //
 // # What to read
 //

@@ -364,6 +364,6 @@ func errNeedsOwnTime(event *consent.Event, permission string) error {
 	case event.Undated:
 		remedy = "Send the time at which each person answered, and not one date for a whole list"
 	}
-	return rpcerror.Invalid("occurred_at", "%s has forget_after, so a consent needs its own time. %s",
-		permission, remedy)
+	return rpcerror.Invalid("occurred_at",
+		"%s has forget_after, so a consent needs its own time. %s", permission, remedy)
 }

@@ -199,8 +199,8 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 	}
 
 	if out.Retention != nil && out.DryRun {
-		c.Messagef("warning: once forget_after has deleted an id, the key can't be removed, and its " +
-			"permissions can't get another basis: see docs/retention.md")
+		c.Messagef("warning: once forget_after has deleted an id, the key can't be removed, " +
+			"and its permissions can't get another basis: see docs/retention.md")
 	}
 	if r := out.Retention; r != nil && r.UntimedConsents > 0 {
 		c.Messagef("warning: %s came without a time. forget_after refuses such consents, so make "+

@@ -158,8 +158,8 @@ Opt-outs stay, so that these people aren't contacted again. Proofs of consent st
 retention period ends. The policy stays too. Stop the tenant's applications first, because data that
 they write meanwhile may stay. If the removal is interrupted, run it again.
 
-With --purge, nothing stays: not the opt-outs, the proofs or the policy. Use it for test data, or when
-no application will ever ask about these people again. It needs the role operate.`,
+With --purge, nothing stays: not the opt-outs, the proofs or the policy. Use it for test data, or
+when no application will ever ask about these people again. It needs the role operate.`,
 		Example: `  consentd tenant remove old_shop
   consentd tenant remove old_shop --yes
   consentd tenant remove staging --purge`,
