@@ -192,10 +192,10 @@ func TestPassRestsBetweenCommands(t *testing.T) {
 		isPurge, hasChecks bool
 		commit, wantRest   time.Duration
 	}{
-		{name: "only followers may have checks", commit: quick, wantRest: 9 * quick},
-		{name: "a distant quorum", commit: time.Second, wantRest: 100 * time.Millisecond},
+		{name: "only followers may have checks", commit: quick, wantRest: 30 * quick},
+		{name: "a distant quorum", commit: time.Second, wantRest: 250 * time.Millisecond},
 		{name: "a purge", isPurge: true, commit: quick},
-		{name: "a busy purge", isPurge: true, hasChecks: true, commit: quick, wantRest: 9 * quick},
+		{name: "a busy purge", isPurge: true, hasChecks: true, commit: quick, wantRest: 30 * quick},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f := newPassFixture(t, Options{})
