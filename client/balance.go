@@ -64,6 +64,9 @@ type lbPolicy struct {
 	callMu    sync.Mutex // held while a group is called, because gRPC requires serial calls
 	lastState balancer.ClientConnState
 
+	// subConnsMu is held shared while gRPC adds or removes a connection: see resetBackoff.
+	subConnsMu sync.RWMutex
+
 	// mu guards the fields below and the groups' fields. No group is called under it.
 	mu        sync.Mutex
 	groups    []*group
@@ -333,8 +336,11 @@ func (g *group) NewSubConn(
 	}
 
 	var err error
+	p.subConnsMu.RLock()
 	//nolint:staticcheck // it is deprecated for several addresses
-	if r.SubConn, err = g.ClientConn.NewSubConn([]resolver.Address{address}, o); err != nil {
+	r.SubConn, err = g.ClientConn.NewSubConn([]resolver.Address{address}, o)
+	p.subConnsMu.RUnlock()
+	if err != nil {
 		return nil, err
 	}
 
@@ -342,6 +348,23 @@ func (g *group) NewSubConn(
 	defer p.mu.Unlock()
 	g.replicas = append(g.replicas, r)
 	return r, nil
+}
+
+// Shutdown implements balancer.SubConn.
+func (r *replica) Shutdown() {
+	r.group.policy.subConnsMu.RLock()
+	defer r.group.policy.subConnsMu.RUnlock()
+	r.SubConn.Shutdown()
+}
+
+// resetBackoff makes gRPC dial all servers now. gRPC iterates over its map of connections for that
+// without a lock, so a concurrent change would crash the program. A shutdown may block, and a
+// caller has a deadline, so the reset is skipped during a change.
+func (p *lbPolicy) resetBackoff(conn interface{ ResetConnectBackoff() }) {
+	if p.subConnsMu.TryLock() {
+		defer p.subConnsMu.Unlock()
+		conn.ResetConnectBackoff()
+	}
 }
 
 // onConnectivity acts on the state of a server's connection.

@@ -78,8 +78,8 @@ func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
 	if !c.isUnreachable() {
 		return true
 	}
-	if c.lbPolicy.Load().beginRedial() {
-		c.conn.ResetConnectBackoff()
+	if policy := c.lbPolicy.Load(); policy.beginRedial() {
+		policy.resetBackoff(c.conn)
 	}
 
 	// A machine that runs responds at once. So a caller doesn't join a redial that has already
