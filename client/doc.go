@@ -46,7 +46,7 @@
 //
 // An answer may lag behind the newest events by at most the cluster's staleness bound. If a server
 // or the cache can't prove that, the check fails with STALE. [Answer.Age] includes the time of the
-// call, and [Answer.CacheFor] is what is left of the bound.
+// call, and [Answer.CacheFor] is the rest of the bound.
 //
 // A client reads its own writes, and its answers never go back in time: it sends the revision of
 // its last write and of its cache as a session token. With fallbacks, it sends the revision of

@@ -32,6 +32,9 @@
 //   - [Scan] doesn't see a consent from before the key that an opt-out has ended. If that opt-out
 //     is retracted or undone, an alias that would have ended the consent too may be gone.
 //
+// A replay is also missed if its consent was dated more than consent.MaxClockSkew ahead. Servers
+// remove such a date, so that concerns only programs that call cluster.Node.Write themselves.
+//
 // # Why not a due time for each id
 //
 // An index by due time would save the daily scan of the memory. But it costs a key for each id, a
