@@ -1,13 +1,15 @@
 #!/bin/sh
-# Measures other software beside consentd: rivals.sh COMMIT. Keeps the raw output like bench.sh, in a file for each module. It takes
-# some six minutes, and ten more to build OpenFGA, SpiceDB and Cerbos for the first time. PEOPLE is the number of people that these hold,
-# from 10000 to 1000000. It skips redis-server and etcd if they aren't in the path (Debian: apt-get install redis-server etcd-server).
+# Compares consentd with other software, without the rest of figures.sh: rivals.sh COMMIT. bench.sh writes one result file
+# per module.
+#
+# It takes about six minutes, and ten more to build OpenFGA, SpiceDB and Cerbos the first time. PEOPLE is the size of their
+# data set, from 10000 to 1000000. It skips Redis and etcd if they aren't on the PATH (Debian: apt-get install redis-server
+# etcd-server).
 set -eu
 commit=$1
 go=${GO:-go}
 for server in redis-server etcd; do
-	command -v "$server" >/dev/null || echo "rivals: $server isn't in the path, and is left out" >&2
+	command -v "$server" >/dev/null || echo "rivals: skipping $server, which isn't on the PATH" >&2
 done
 GO="$go -C bench/rivals" tools/bench.sh "$commit" -timeout=20m -benchtime=10x -bench='Services|CacheHit|HitRatio' .
 GO="$go -C bench/peers" tools/bench.sh "$commit" -timeout=90m -benchtime=20x -bench=Peers .
-echo "rivals: update the tables in bench/DESIGN.md; the figures in them are the metrics named ratio" >&2

@@ -18,12 +18,12 @@ import (
 var pageBlock = regexp.MustCompile(
 	"(?m)^(?:(?:    .*\n)+|.*(?i:save this as) `([a-z.]+)`(?s:.*?)```python\n(?s:(.*?\n))```\n)")
 
-// TestReadme runs the commands of README.md that ask for a request and check an audience.
+// TestReadme runs the commands of README.md that check a request and filter an audience.
 func TestReadme(t *testing.T) {
 	t.Parallel()
-	runPage(t, "../README.md", "\nStart a server", "\n## Measure it", "",
+	runPage(t, "../README.md", "\n## Usage", "\n### Benchmark it", "",
 		"DENY", "NO_CONSENT", "APPLIED", "ALLOW CONSENT", `"allowed":true`,
-		"anna@example.com\n", "2 ids: 1 allowed, 1 denied")
+		"user-42\n", "2 ids: 1 allowed, 1 denied")
 }
 
 // TestReadmeMeasures runs the README's benchmark for a moment. Any verdict will do, because other
@@ -43,7 +43,7 @@ func TestReadmeMeasures(t *testing.T) {
 func TestQuickstart(t *testing.T) {
 	t.Parallel()
 	again := pageBlocks(t, "docs/quickstart.md", "examples/quickstart")[0] + "python3 shop.py\n"
-	runPage(t, "quickstart.md", "\n## 1. ", "\n## 4. ", again,
+	runPage(t, "quickstart.md", "\n## 1. ", "\n## Next steps", again,
 		"DENY", "NO_CONSENT", "APPLIED", `"allowed":true`, "personalized ad", "personalized ad",
 		"WITHDRAWN", "contextual ad", "contextual ad")
 }
@@ -53,9 +53,10 @@ func TestPagesQuoteTheirPrograms(t *testing.T) {
 	block := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```")
 	indentation := regexp.MustCompile(`(?m)^[ \t]+`)
 	for _, tt := range []struct{ page, heading, program string }{
-		{"docs/quickstart.md", "## 3. Ask", "examples/quickstart/main.go"},
-		{"docs/comparing.md", "## 2. Compare", "examples/comparing/compare.py"},
-		{"docs/comparing.md", "## 5. Decide", "examples/comparing/decide.py"},
+		{"README.md", "# consentd", "examples/quickstart/main.go"},
+		{"docs/quickstart.md", "## 3. Check", "examples/quickstart/main.go"},
+		{"docs/comparing.md", "## 2. Report", "examples/comparing/compare.py"},
+		{"docs/comparing.md", "## 5. Enforce", "examples/comparing/decide.py"},
 	} {
 		_, section, _ := strings.Cut(readCheckout(t, tt.page), tt.heading)
 		quote := block.FindStringSubmatch(indentation.ReplaceAllString(section, ""))

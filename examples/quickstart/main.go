@@ -1,5 +1,5 @@
-// Quickstart asks the consentd at CONSENTD_ADDR which ad a visitor may get. docs/quickstart.md
-// starts the servers for it.
+// Quickstart chooses an ad for a visitor, with a check at the server in CONSENTD_ADDR.
+// docs/quickstart.md starts that server.
 package main
 
 import (
@@ -25,12 +25,11 @@ func main() {
 
 // chooseAd runs for each request.
 func chooseAd(ctx context.Context, c *client.Client, visitor string) string {
-	// No answer within 20 ms is a denial.
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
+	ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	defer cancel()
 
 	if c.Allowed(ctx, visitor, "ad_personalization") {
 		return "personalized ad"
 	}
-	return "contextual ad"
+	return "contextual ad" // denied, or consentd is unavailable
 }

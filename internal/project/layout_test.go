@@ -177,23 +177,14 @@ func anchors(page string) (all []string) {
 // TestLinks checks that relative links lead to files of the repository, and to headings in them.
 func TestLinks(t *testing.T) {
 	seen := 0
-	err := filepath.WalkDir(".", func(name string, entry os.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case entry.IsDir() && name != "." && isForeign(name):
-			return filepath.SkipDir
-		case filepath.Ext(name) != ".md":
-			return nil
-		}
-		page, err := os.ReadFile(name)
-		for _, match := range link.FindAllSubmatch(page, -1) {
-			target, anchor, _ := strings.Cut(string(match[1]), "#")
+	for _, name := range filesWithExtensions(t, ".md") {
+		for _, match := range link.FindAllStringSubmatch(readText(t, name), -1) {
+			target, anchor, _ := strings.Cut(match[1], "#")
 			if strings.Contains(target, "://") {
 				continue
 			}
 			seen++
-			if target = filepath.Join(filepath.Dir(name), target); string(match[1][0]) == "#" {
+			if target = filepath.Join(filepath.Dir(name), target); match[1][0] == '#' {
 				target = name
 			}
 			text, err := os.ReadFile(target)
@@ -202,10 +193,6 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: the link to %s leads nowhere", name, match[1])
 			}
 		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	if seen == 0 {
 		t.Error("found no link")

@@ -1,0 +1,142 @@
+package project_test
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// gettingStarted are the pages that an engineer reads to integrate per-request checks.
+var gettingStarted = []string{"quickstart.md", "checks.md", "events.md", "production.md"}
+
+// releasedPages are named in errors, help texts and alerts of releases, so they can't be renamed.
+var releasedPages = []string{
+	"ads.md", "audiences.md", "cli.md", "comparing.md", "console.md", "decisions.md",
+	"event-reference.md", "grpc.md", "http.md", "lists.md", "performance.md", "policy-keys.md",
+	"policy.md", "proxies.md", "quickstart.md", "repair.md", "security.md", "shop.md",
+}
+
+func readText(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// filesWithExtensions returns the project's own files that have one of the extensions.
+func filesWithExtensions(t *testing.T, extensions ...string) (names []string) {
+	t.Helper()
+	err := filepath.WalkDir(".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && name != "." && isForeign(name):
+			return filepath.SkipDir
+		case slices.Contains(extensions, filepath.Ext(name)):
+			names = append(names, name)
+		}
+		return nil
+	})
+	if err != nil || len(names) == 0 {
+		t.Fatalf("found no files with the extensions %v: %v", extensions, err)
+	}
+	return names
+}
+
+// headings returns the headings of a page in lowercase, one per line.
+func headings(t *testing.T, page string) string {
+	t.Helper()
+	found := regexp.MustCompile(`(?m)^#+ .*`).FindAllString(readText(t, page), -1)
+	return strings.ToLower(strings.Join(found, "\n"))
+}
+
+// TestSearchTermsHaveSections checks that a search for a standard term finds a heading.
+func TestSearchTermsHaveSections(t *testing.T) {
+	for term, page := range map[string]string{
+		"authentication": "security.md",
+		"mtls":           "security.md",
+		"rate limit":     "security.md",
+		"audit log":      "security.md",
+		"quorum":         "cluster.md",
+		"failover":       "cluster.md",
+		"fail closed":    "checks.md",
+		"idempotent":     "events.md",
+		"rollback":       "upgrading.md",
+		"ccpa":           "ads.md",
+		"dsar":           "requests.md",
+		"shadow mode":    "comparing.md",
+	} {
+		if !strings.Contains(headings(t, "docs/"+page), term) {
+			t.Errorf("docs/%s has no heading with %q", page, term)
+		}
+	}
+}
+
+func TestIndexListsAllPages(t *testing.T) {
+	index := readText(t, "docs/README.md")
+	for _, name := range filesWithExtensions(t, ".md") {
+		page, isInManual := strings.CutPrefix(filepath.ToSlash(name), "docs/")
+		if isInManual && page != "README.md" && !strings.Contains(index, "("+page+")") {
+			t.Errorf("docs/README.md doesn't list %s: add it to one of the groups", page)
+		}
+	}
+}
+
+// TestGettingStartedIsShort keeps the first pages short, and free of mailings and old releases.
+func TestGettingStartedIsShort(t *testing.T) {
+	const maxWords = 750
+	offTopic := regexp.MustCompile(`(?i)newsletter|mailing|subscri|\b0\.\d\.0\b|older release`)
+
+	for _, page := range gettingStarted {
+		text := readText(t, "docs/"+page)
+		if words := len(strings.Fields(text)); words > maxWords {
+			t.Errorf("docs/%s has %d words, want at most %d", page, words, maxWords)
+		}
+		if word := offTopic.FindString(text); word != "" {
+			t.Errorf("docs/%s mentions %q: move that to a guide or the reference", page, word)
+		}
+	}
+}
+
+// TestCitedPagesExist checks the pages and sections that errors, help texts, alerts and
+// configuration files name.
+func TestCitedPagesExist(t *testing.T) {
+	for _, page := range releasedPages {
+		if _, err := os.Stat("docs/" + page); err != nil {
+			t.Errorf("releases send their users to a page that is gone: %v", err)
+		}
+	}
+
+	// A citation is a path, optionally after a quoted heading or before an anchor.
+	citation := regexp.MustCompile(
+		`(?:"([A-Z][\w ,-]*?)\\?" in )?\b((?:docs|deploy)/[\w/-]+\.md)(?:#([\w-]+))?`)
+	lineBreak := regexp.MustCompile(`\n\s*(?:#|//)?\s*`)
+	sources := filesWithExtensions(t, ".go", ".proto", ".yaml", ".yml", ".json", ".py", ".txt")
+	citations := 0
+	for _, name := range sources {
+		text := lineBreak.ReplaceAllString(readText(t, name), " ")
+		for _, match := range citation.FindAllStringSubmatch(text, -1) {
+			citations++
+			heading, page, anchor := strings.ToLower(match[1]), match[2], match[3]
+
+			content, err := os.ReadFile(page)
+			switch {
+			case err != nil:
+				t.Errorf("%s cites a missing page: %v", name, err)
+			case !strings.Contains(headings(t, page), heading):
+				t.Errorf("%s cites the missing section %q of %s", name, match[1], page)
+			case anchor != "" && !slices.Contains(anchors(string(content)), anchor):
+				t.Errorf("%s cites the missing section #%s of %s", name, anchor, page)
+			}
+		}
+	}
+	if citations == 0 {
+		t.Error("found no citation")
+	}
+}
