@@ -1,6 +1,6 @@
 #!/bin/sh
 # Measures the cost of 1,000 sidecars on one replica, with TLS and a token, for docs/scaling.md: fleet.sh CONSENTD.
-# It needs openssl, and takes about four minutes.
+# It needs openssl and jq, and takes about four minutes.
 set -eu
 consentd=$1
 
@@ -15,7 +15,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj 
 
 "$consentd" serve --data-dir "$dir/data" --listen 127.0.0.1:0 --ops-listen 127.0.0.1:0 \
 	--tls-cert "$dir/tls.pem" --tls-key "$dir/tls.key" --callers "$dir/callers.yaml" \
-	--max-staleness 2s --ready-file "$dir/ready" 2>"$dir/log" &
+	--ready-file "$dir/ready" 2>"$dir/log" &
 replica=$!
 until [ -s "$dir/ready" ]; do
 	if ! kill -0 "$replica" 2>/dev/null; then
@@ -28,7 +28,7 @@ done
 
 # address KEY prints the first address of a key in the ready file.
 address() {
-	sed -n "s/.*\"$1\": *\[*\"\([^\"]*\)\".*/\1/p" "$dir/ready"
+	jq -r "[.$1] | flatten | first" "$dir/ready"
 }
 
 call() {
@@ -42,7 +42,7 @@ measure() {
 		--caches "$1" --write-rate "$2" --rate "$3"
 }
 
-bound=2s
+bound=2s # the default
 measure 1000 10 1
 
 bound=30s
