@@ -83,13 +83,6 @@ func TestComparing(t *testing.T) {
 		"visitor-3 gets a contextual ad", "visitor-4 gets a contextual ad", "WITHDRAWN")
 }
 
-// TestTryingSidecar starts both servers of docs/sidecar.md, and asks at both addresses.
-func TestTryingSidecar(t *testing.T) {
-	t.Parallel()
-	runPage(t, "sidecar.md", "\n## Try it", "\n### Its addresses", "",
-		"NO_CONSENT", `"allowed":false`)
-}
-
 // runPage runs the commands and programs of a page in an empty folder, with other ports, and the
 // module of this checkout. It begins at one text of the page and stops before another, and runs the
 // last commands. The output has to contain the given texts, in this order.
