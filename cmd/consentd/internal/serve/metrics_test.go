@@ -16,7 +16,7 @@ import (
 )
 
 // TestMetricsAreDocumented checks that /metrics describes each metric of a replica in a sentence,
-// and that the metrics on the operator's pages exist.
+// and that the metrics on the operations pages exist.
 func TestMetricsAreDocumented(t *testing.T) {
 	helps := serverMetrics(t)
 	for _, m := range slices.Concat(nodeMetrics(cluster.Stats{}), daemon.Security{}.Metrics()) {
@@ -24,12 +24,12 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	for name, help := range helps {
 		if strings.HasPrefix(name, "consentd_") && !strings.HasSuffix(help, ".") {
-			t.Errorf("the help of %s is no sentence: %q", name, help)
+			t.Errorf("the help of %s isn't a sentence: %q", name, help)
 		}
 	}
 	for _, page := range []string{
-		"docs/cluster.md", "docs/operating.md", "docs/backup.md", "docs/repair.md",
-		"docs/security.md", "deploy/monitoring/README.md",
+		"docs/cluster.md", "docs/operating.md", "docs/capacity.md", "docs/backup.md",
+		"docs/repair.md", "docs/security.md", "deploy/monitoring/README.md",
 	} {
 		text, err := os.ReadFile("../../../../" + page)
 		if err != nil {
@@ -41,7 +41,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 				continue
 			}
 			if _, exists := helps[name]; !exists && name != "consentd_peers_grpc_server_" {
-				t.Errorf("%s mentions %s, and there is none", page, name)
+				t.Errorf("%s mentions %s, which doesn't exist", page, name)
 			}
 		}
 	}
