@@ -33,7 +33,7 @@ func pageBlocks(t *testing.T, page, word string) (blocks []string) {
 	return blocks
 }
 
-// checkout returns the top folder of the source code.
+// checkout returns the root directory of the repository.
 func checkout(t *testing.T) string {
 	t.Helper()
 	folder, err := filepath.Abs("../..")
@@ -43,7 +43,7 @@ func checkout(t *testing.T) string {
 	return folder
 }
 
-// readCheckout returns a file of the source code, by its path from the top folder.
+// readCheckout returns a file of the repository, by its path from the root.
 func readCheckout(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(checkout(t), path))
@@ -53,7 +53,7 @@ func readCheckout(t *testing.T, path string) string {
 	return string(text)
 }
 
-// runScript runs a script with consentd in a folder.
+// runScript runs a script in a directory, with consentd on the PATH.
 func runScript(t *testing.T, folder, script string, env ...string) (output string, err error) {
 	t.Helper()
 	cmd := clitest.Plain.Command(t)
@@ -67,7 +67,7 @@ func runScript(t *testing.T, folder, script string, env ...string) (output strin
 	return string(out), err
 }
 
-// TestCertificatesOfPages makes the certificates as the pages say. Python 3.13 and other clients
+// TestCertificatesOfPages creates the certificates as the pages say. Python 3.13 and other clients
 // verify as strictly as this test.
 func TestCertificatesOfPages(t *testing.T) {
 	t.Parallel()
@@ -83,7 +83,7 @@ func TestCertificatesOfPages(t *testing.T) {
 		folder := t.TempDir()
 		blocks := pageBlocks(t, page, "openssl")
 		if page == "deploy/README.md" {
-			// The certificates have to stay valid with the CA that an upgrade makes anew.
+			// The certificates have to stay valid with the CA that an upgrade recreates.
 			blocks = append(blocks, pageBlocks(t, "docs/upgrading.md", "openssl")...)
 		}
 
@@ -98,7 +98,7 @@ func TestCertificatesOfPages(t *testing.T) {
 	}
 }
 
-// TestCommandsOfOperators runs the commands of the operator's pages that need a single replica or
+// TestCommandsOfOperators runs the commands of the operations pages that need a single replica or
 // a sidecar.
 func TestCommandsOfOperators(t *testing.T) {
 	t.Parallel()
@@ -106,14 +106,14 @@ func TestCommandsOfOperators(t *testing.T) {
 	folder, api := clitest.ShortDir(t), testnet.FreeAddress(t)
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
 	sidecar := clitest.Plain.Sidecar(t, replica.Addr, "--http-listen", api)
-	local := strings.NewReplacer("127.0.0.1:7434", replica.Ops, "127.0.0.1:7436", api,
-		"unix://$PWD/consentd.sock", sidecar.Addr, "pprof/profile", "pprof/profile?seconds=1",
-		"curl ", "curl --fail ")
+	local := strings.NewReplacer("127.0.0.1:7434", replica.Ops, "127.0.0.1:7446", api,
+		"unix:///run/consentd-sidecar/consentd.sock", sidecar.Addr,
+		"pprof/profile", "pprof/profile?seconds=1", "curl ", "curl --fail ")
 	for _, c := range []struct{ page, word, want string }{
 		{"docs/sidecar.md", "consentd check", "NO_CONSENT"},
 		{"docs/sidecar.md", "curl", `"allowed":false`},
 		{"docs/operating.md", "curl", "log-level=DEBUG pprof=true"},
-		{"docs/operating.md", "records_bytes", "consentd_ledger_bytes"},
+		{"docs/capacity.md", "records_bytes", "consentd_ledger_bytes"},
 		{"docs/backup.md", "cluster inspect", "consentd-2026-11-24.backup"},
 		{"docs/cluster.md", "cluster set", "30s"},
 	} {
@@ -126,7 +126,7 @@ func TestCommandsOfOperators(t *testing.T) {
 	}
 }
 
-// TestClusterOnOneMachine starts the three replicas of docs/operating.md, at free ports.
+// TestClusterOnOneMachine starts the three replicas of docs/operating.md on free ports.
 func TestClusterOnOneMachine(t *testing.T) {
 	t.Parallel()
 	threeFree := func() []string {

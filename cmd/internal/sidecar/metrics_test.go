@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// TestNearMetricsAreDocumented checks that docs/sidecar.md has exactly the metrics of a near cache.
+// TestNearMetricsAreDocumented checks that docs/sidecar.md lists exactly the cache's metrics.
 func TestNearMetricsAreDocumented(t *testing.T) {
 	docs, err := os.ReadFile("../../../docs/sidecar.md")
 	if err != nil {
@@ -25,7 +25,7 @@ func TestNearMetricsAreDocumented(t *testing.T) {
 	}
 	for _, name := range regexp.MustCompile(`consentd_[a-z_]+`).FindAllString(string(docs), -1) {
 		if !known[name] {
-			t.Errorf("%s is mentioned, and there is none", name)
+			t.Errorf("%s is mentioned, but doesn't exist", name)
 		}
 	}
 }
