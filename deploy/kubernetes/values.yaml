@@ -49,7 +49,7 @@ storage:
 # Without requests, replicas are the first to be evicted, so keep both memory figures equal.
 # A replica holds all records (consentd_records_bytes), and a restore holds them twice. An eighth
 # of the limit plus 64Mi is a reserve: once a replica has only that left, the cluster writes only
-# opt-outs and other blocking events. "Memory and disk" in docs/operating.md has the size per id.
+# opt-outs and other blocking events. "Memory and disk" in docs/capacity.md has the size per id.
 # Set no CPU limit: it lets the kernel throttle checks.
 resources:
   requests:

@@ -455,7 +455,7 @@ groups:
           summary: "{{ $labels.job }} writes only withdrawals and other blocking events, because a replica's memory is nearly full"
           runbook: >-
             Run 'consentd cluster status', which names the replica. Restart it with more memory, and writes resume by
-            themselves. Blocking events use up the reserve meanwhile: see "When memory runs low" in docs/operating.md.
+            themselves. Blocking events use up the reserve meanwhile: see "Memory pressure" in docs/capacity.md.
 
       - alert: ConsentdMemoryFull
         expr: >-
