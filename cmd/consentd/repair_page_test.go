@@ -18,11 +18,11 @@ import (
 
 // repairTests has the test of each section of docs/repair.md that has commands.
 var repairTests = map[string]func(*repair){
-	"A replica is dead":                        (*repair).deadReplica,
-	"The majority is lost":                     (*repair).lostMajority,
-	"The cluster has lost acknowledged writes": (*repair).lostWrites,
-	"A clone of a replica":                     (*repair).clone,
-	"Different records":                        (*repair).differentRecords,
+	"Replace a failed replica": (*repair).deadReplica,
+	"Loss of quorum":           (*repair).lostMajority,
+	"Lost writes":              (*repair).lostWrites,
+	"Cloned replica":           (*repair).clone,
+	"Replica divergence":       (*repair).differentRecords,
 }
 
 // repairCommands returns the commands of docs/repair.md by section, in their order.
@@ -61,7 +61,7 @@ func TestRepairPage(t *testing.T) {
 // TestGivingUpLostWrites runs the last command of its section, in place of the others.
 func TestGivingUpLostWrites(t *testing.T) {
 	t.Parallel()
-	commands := repairCommands(t)["The cluster has lost acknowledged writes"]
+	commands := repairCommands(t)["Lost writes"]
 	r := newRepair(t, commands[len(commands)-1:])
 	r.forkWithOldCopy()
 	r.outvote()
@@ -93,10 +93,10 @@ func TestLostWritesWithoutMajority(t *testing.T) {
 	r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
 
 	r.n1.Stop(t)
-	r.run(r.n1, r.n1, commands["The majority is lost"]...)
+	r.run(r.n1, r.n1, commands["Loss of quorum"]...)
 	r.n1.Start(t)
 	r.waitNoAnswer(r.n1.Addr)
-	restore := commands["The cluster has lost acknowledged writes"][:3]
+	restore := commands["Lost writes"][:3]
 	r.run(r.n2, r.n1, strings.ReplaceAll(strings.Join(restore, "\n"), "remove n1", "remove n2"))
 	r.replace(r.n2, r.n3)
 	r.waitAnswer(r.n3.Addr, "anna", "WITHDRAWN")
