@@ -248,7 +248,7 @@ func TestMoveToNewKey(t *testing.T) {
 	if err := os.WriteFile(list, []byte(people), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	move := strings.ReplaceAll(pageBlocks(t, "docs/comparing.md", "everybody.csv")[0], "NEW:7433",
+	move := strings.ReplaceAll(pageBlocks(t, "docs/backup.md", "everybody.csv")[0], "NEW:7433",
 		fresh.Addr)
 	for _, withdrawn := range []string{"anna@example.com", "bert@example.com"} {
 		clitest.Must(t, old.Addr, "record", "withdraw", withdrawn, "newsletter/email")
