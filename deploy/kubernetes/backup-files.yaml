@@ -1,4 +1,4 @@
-# A pod for reading scheduled backups, because the image of consentd has neither ls nor cat.
+# A pod for reading scheduled backups, because the consentd image has neither ls nor cat.
 # README.md has the commands. The chart doesn't install it.
 apiVersion: v1
 kind: Pod
@@ -10,7 +10,7 @@ spec:
   automountServiceAccountToken: false
   securityContext:
     runAsNonRoot: true
-    # Only the replicas' user may read the files: see podSecurityContext in your values.
+    # Only the replicas' user can read the files, so match podSecurityContext in your values.
     runAsUser: 65532
     runAsGroup: 65532
     seccompProfile:
@@ -30,4 +30,4 @@ spec:
   volumes:
     - name: backups
       persistentVolumeClaim:
-        claimName: consentd-backups # with your fullnameOverride, or your backups.existingClaim
+        claimName: consentd-backups # adjust for fullnameOverride or backups.existingClaim

@@ -1,7 +1,7 @@
 # A cluster of three replicas. "make generate" renders this file from the chart: change templates/ instead.
 # In your own copy, replace the image by that of your registry, as README.md says.
 ---
-# Only pods with the label consentd-client reach the API. There they also need a token.
+# Only pods with the label consentd-client can reach the API, and they still need a token.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -55,7 +55,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: "consentd"
 ---
-# The names of single replicas, such as consentd-0.consentd-members.
+# DNS names of individual replicas, such as consentd-0.consentd-members.
 apiVersion: v1
 kind: Service
 metadata:
@@ -75,7 +75,7 @@ spec:
     - name: peers
       port: 7435
 ---
-# Where applications ask: only replicas that are ready.
+# The endpoint for applications. It routes only to ready replicas.
 apiVersion: v1
 kind: Service
 metadata:
@@ -92,7 +92,7 @@ spec:
     - name: http
       port: 7436
 ---
-# Every pod gets the same flags. Its own name is the node's id, and part of its address.
+# All pods get the same flags. The pod name is the node id, and part of the advertised address.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -103,15 +103,14 @@ metadata:
 spec:
   serviceName: consentd-members
   replicas: 3
-  # The first replica isn't ready before it has found the others: they have to start together.
+  # No replica is ready until it has found the others, so they must start in parallel.
   podManagementPolicy: Parallel
-  # Pods are replaced one by one, each once the one before is ready. But an update that begins while a pod
-  # is down replaces another one all the same, which leaves one of three: look at "consentd cluster status"
-  # first. The disruption budget doesn't hold for updates.
+  # A rolling update waits for each pod to be ready before it replaces the next. However, an update that starts while a
+  # pod is down still replaces another one, which loses the quorum, and the disruption budget doesn't apply to updates.
+  # Check "consentd cluster status" first.
   updateStrategy:
     type: RollingUpdate
-  # Clients that a replica refused wait some seconds before they try it again. The next replica goes away
-  # once they are back.
+  # Clients back off from a restarting replica for a few seconds. Let them return before the next one restarts.
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -124,7 +123,7 @@ spec:
         app.kubernetes.io/name: consentd
     spec:
       automountServiceAccountToken: false
-      # 5 s of --shutdown-delay, 5 s to hand over leadership, 30 s for calls that run, and 15 s to close.
+      # 5 s of --shutdown-delay, 5 s to transfer leadership, 30 s for in-flight calls, and 15 s to shut down.
       terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
@@ -164,7 +163,7 @@ spec:
             - --peer-tls-cert=/etc/consentd/tls/tls.crt
             - --peer-tls-key=/etc/consentd/tls/tls.key
             - --peer-tls-ca=/etc/consentd/tls/ca.crt
-            # Kubernetes goes on sending calls to a pod for a moment after it has told it to stop.
+            # Kubernetes keeps routing calls to a pod for a moment after it sends SIGTERM.
             - --shutdown-delay=5s
           env:
             - name: POD_NAME

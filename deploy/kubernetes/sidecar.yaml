@@ -1,5 +1,5 @@
-# An application with a sidecar (Kubernetes 1.29 or later): an init container that goes on running. It is started first, the application
-# waits until it is ready, and it is ended last.
+# An application with a native sidecar (Kubernetes 1.29 or later), which is an init container that keeps running. The
+# sidecar starts before the application, and stops after it.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -18,48 +18,48 @@ spec:
         # The replicas' network policy and the PodMonitor for sidecars select this label.
         consentd-client: "true"
     spec:
-      # For both, one after the other.
+      # Covers the shutdown of the application, and then of the sidecar.
       terminationGracePeriodSeconds: 60
-      # The sidecar needs no token. Remove this line if your application calls the Kubernetes API.
+      # The sidecar needs no service account token. Remove this line if your application calls the Kubernetes API.
       automountServiceAccountToken: false
-      # With the containers' own settings, the pod passes the restricted Pod Security Standard.
+      # Together with the containers' settings, this meets the restricted Pod Security Standard.
       securityContext:
         runAsNonRoot: true
         seccompProfile:
           type: RuntimeDefault
-        # The socket is made for this group, to which all containers of the pod belong.
+        # This group owns the socket, and includes all containers in the pod.
         fsGroup: 2000
       initContainers:
         - name: consentd
-          image: consentd-sidecar:latest # with your registry and version: see README.md
+          image: consentd-sidecar:latest # set your registry and version: see README.md
           restartPolicy: Always
           args:
-            # All replicas, each by its own name, which is looked up for each connection: a pod that comes back
-            # with another address is found at once. Those that aren't ready aren't asked.
-            # "privacy" is the namespace of the replicas.
+            # List every replica by its DNS name. Names are resolved for each connection, so a pod that comes back with
+            # a new address is found immediately. Replicas that aren't ready are skipped.
+            # "privacy" is the replicas' namespace.
             - --upstream=consentd-0.consentd-members.privacy.svc:7433,consentd-1.consentd-members.privacy.svc:7433,consentd-2.consentd-members.privacy.svc:7433
             - --upstream-tls-ca=/etc/consentd/ca.crt
-            # The certificate has this name in every namespace.
+            # The certificate contains this name, regardless of the namespace.
             - --upstream-tls-server-name=consentd
-            # The token of a caller with the roles check and follow. The application may check by it, and nothing else.
+            # A token with the roles check and follow. It covers the application's checks, but no other calls.
             - --upstream-token-file=/etc/consentd/sidecar.token
             - --listen=unix:///run/consentd/consentd.sock
-            # For gRPC libraries that can't open a socket, such as Java's.
+            # For gRPC libraries that can't use a unix socket, such as Java's.
             - --listen=127.0.0.1:7433
-            # For the packages for Python, JavaScript and PHP.
+            # For the Python, JavaScript and PHP clients.
             - --http-listen=127.0.0.1:7436
             - --ops-listen=0.0.0.0:7434
-            # For probes and metrics, which come from outside of the pod. The API is only reachable inside the pod.
+            # Needed because probes and scrapes come from outside the pod. The API remains reachable only from inside.
             - --allow-unauthenticated-network-access
             - --cache-size=256MiB
-            # The application is gone by then.
+            # The application has already exited when the sidecar drains.
             - --drain-timeout=5s
           # The PodMonitor scrapes the port "ops" of the container "consentd".
           ports:
             - name: ops
               containerPort: 7434
-          # The application starts once this has succeeded: when checks are answered, or after 30 s, so that an outage of all replicas
-          # doesn't keep applications from starting.
+          # The application starts when this probe succeeds: once the sidecar can answer checks, or after 30 s, so that
+          # a cluster outage doesn't keep applications from starting.
           startupProbe:
             httpGet:
               path: /startupz
@@ -72,8 +72,8 @@ spec:
               port: ops
             periodSeconds: 10
             failureThreshold: 6
-          # No readiness probe: without replicas the application gets no answer, which it takes for a denial. One here would take all pods out
-          # of service at once.
+          # There is deliberately no readiness probe, because a cluster outage would then take all pods out of service
+          # at once. Instead, checks fail closed.
           resources:
             requests:
               cpu: 100m
@@ -98,17 +98,17 @@ spec:
               readOnly: true
       containers:
         - name: shop
-          image: shop # yours
+          image: shop # your image
           securityContext:
             runAsUser: 1000 # your image's user
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
           env:
-            # Every language can use the port. Go is faster with unix:///run/consentd/consentd.sock.
+            # The port works in every language. In Go, unix:///run/consentd/consentd.sock is faster.
             - name: CONSENTD_ADDR
               value: 127.0.0.1:7433
-            # The application records opt-outs with its own token. The sidecar passes it on.
+            # The application records opt-outs with its own token, which the sidecar forwards.
             - name: CONSENTD_TOKEN_FILE
               value: /etc/consentd/shop.token
           volumeMounts:

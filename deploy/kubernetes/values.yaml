@@ -1,52 +1,52 @@
 image:
-  # Your registry and the name of the image, without a tag.
+  # Registry and image name, without a tag.
   repository: consentd
-  # Empty: the version that the chart was built with.
+  # Defaults to the version that the chart was built with.
   tag: ""
-  # The names of secrets with the credentials of the registry.
+  # Names of the secrets that hold the registry credentials.
   pullSecrets: []
 
-# The prefix of all names, at most 44 characters. Empty: consentd, whatever the release's name.
-# It can't be changed later, and the certificate needs the pods' names.
+# Prefix of all object names, at most 44 characters. Defaults to consentd, regardless of the release
+# name. It can't be changed later, and the certificate must list the resulting pod names.
 fullnameOverride: ""
 
-# The voters. 3 survive the failure of one, 5 of two, and 7 of three. 1 is for tests, and 0 for
-# a release with only learners.
-# Read "Operate it" in README.md before you change the number of a running cluster.
+# Number of voters. 3 tolerate one failure, 5 tolerate two, and 7 tolerate three. Use 1 for tests,
+# and 0 for a learner-only release. Read "Scale or replace voters" in README.md before you change
+# this for a running cluster.
 replicas: 3
 
-# Replicas that answer checks, and don't vote. Read learners.md first.
+# Non-voting replicas that answer checks. Read learners.md first.
 learners:
   replicas: 0
   # Only with "replicas: 0": the voters' gRPC addresses, such as consentd-0.eu.example.com:7433.
   join: []
-  # Learners have the voters' settings. To differ, set these here:
+  # Learners inherit the voters' settings. You can override these here:
   # - storage, resources, podLabels and podAnnotations are merged with the voters' values.
   # - advertise, nodeSelector, tolerations, affinity, priorityClassName and spreadOverZones
   #   replace them.
   # - extraArgs are appended.
 
-# The address at which other replicas reach a pod's port 7435, such as
-# $(POD_NAME).eu.example.com:7435. It may use POD_NAME, POD_NAMESPACE and the variables of
-# extraEnv. Empty: the pod's name in this Kubernetes cluster.
+# Address at which other replicas reach a pod's port 7435, such as $(POD_NAME).eu.example.com:7435.
+# It may use POD_NAME, POD_NAMESPACE and any variable from extraEnv. Defaults to the pod's
+# in-cluster DNS name.
 advertise: ""
 
-# A Service for each pod, with the ports 7433 and 7435, for replicas in other Kubernetes clusters.
+# One Service per pod, on ports 7433 and 7435, for replicas in other Kubernetes clusters.
 podServices:
   enabled: false
   # LoadBalancer or ClusterIP.
   type: LoadBalancer
-  # Ask your cloud for an internal load balancer here. $(POD_NAME) stands for the pod's name.
+  # Request an internal load balancer here. $(POD_NAME) is replaced with the pod's name.
   annotations: {}
   loadBalancerSourceRanges: []
 
-# The volume of each replica. Kubernetes refuses to change these values later.
+# Data volume of each replica. Kubernetes doesn't allow changing these values later.
 storage:
   size: 20Gi
-  # Empty: the default storage class.
+  # Leave empty for the default storage class.
   className: ""
 
-# Without requests, replicas are the first to be evicted, so keep both memory figures equal.
+# Keep the memory request equal to the limit, or replicas are among the first pods to be evicted.
 # A replica holds all records (consentd_records_bytes), and a restore holds them twice. An eighth
 # of the limit plus 64Mi is a reserve: once a replica has only that left, the cluster writes only
 # opt-outs and other blocking events. "Memory and disk" in docs/operating.md has the size per id.
@@ -58,39 +58,39 @@ resources:
   limits:
     memory: 2Gi
 
-# A pod reaches the API if it has the label consentd-client: "true", and runs in the replicas'
-# namespace or in one of these. Empty: in a namespace that has this label too.
+# Namespaces whose pods may reach the API, in addition to the replicas' own. The pods also need the
+# label consentd-client: "true". If the list is empty, any namespace with that label qualifies.
 applicationNamespaces: []
 
 networkPolicy:
   enabled: true
-  # Where replicas of other releases connect from, such as [{ipBlock: {cidr: 10.8.0.0/16}}].
+  # Sources from which replicas of other releases connect, such as [{ipBlock: {cidr: 10.8.0.0/16}}].
   remoteReplicas: []
-  # Further ingress rules, such as for a service mesh.
+  # Additional ingress rules, for example for a service mesh.
   extraIngress: []
 
 nodeSelector: {}
 tolerations: []
-# Without a podAntiAffinity here, the pods of a pool prefer different nodes.
+# Unless you set podAntiAffinity here, the pods of each StatefulSet prefer different nodes.
 affinity: {}
 priorityClassName: ""
 
-# none, preferred or required. With required, a replica waits rather than make the zones uneven.
+# none, preferred or required. With required, a pod stays Pending rather than unbalance the zones.
 spreadOverZones: none
 
-# With OnDelete, a pod is only replaced when you delete it.
+# RollingUpdate or OnDelete. With OnDelete, a pod is replaced only when you delete it.
 updateStrategy: RollingUpdate
 
-# Further flags of "consentd serve", such as --require-tenant.
+# Additional flags for "consentd serve", such as --require-tenant.
 extraArgs: []
-# Further environment variables, each with a name, and a value or valueFrom.
+# Additional environment variables, each with a name and either value or valueFrom.
 extraEnv: []
 
 podAnnotations: {}
 # app.kubernetes.io/name is ignored, because the selectors use it.
 podLabels: {}
 
-# These pass the restricted Pod Security Standard. Set a field to null to omit it.
+# These defaults meet the restricted Pod Security Standard. Set a field to null to omit it.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -101,45 +101,47 @@ podSecurityContext:
 
 serviceAccount:
   create: false
-  # Empty: the prefix of all names with "create", and otherwise the namespace's default account.
+  # Defaults to the name prefix if "create" is true, and otherwise to the namespace's default
+  # account.
   name: ""
   annotations: {}
-  # Mounts the account's token. consentd doesn't call the Kubernetes API.
+  # Whether to mount the account's token. consentd doesn't call the Kubernetes API.
   automount: false
 
-# The names of existing secrets in the replicas' namespace. The chart makes none: with a new
-# pseudonym key after a reinstall, no record could be found again.
+# Names of existing secrets in the replicas' namespace. The chart never generates them, because a
+# reinstall with a new pseudonym key would make every record unreachable.
 secrets:
-  # With pseudonym.key.
+  # Contains pseudonym.key.
   pseudonymKey: consentd-pseudonym-key
-  # With tls.crt, tls.key and ca.crt.
+  # Contains tls.crt, tls.key and ca.crt.
   tls: consentd-tls
-  # With callers.yaml.
+  # Contains callers.yaml.
   callers: consentd-callers
-  # With prometheus.token and ca.crt. Only the PodMonitor needs it.
+  # Contains prometheus.token and ca.crt. Used only by the PodMonitor.
   prometheus: consentd-prometheus
 
-# Needs the Prometheus Operator.
+# Requires the Prometheus Operator.
 podMonitor:
   enabled: false
-  # The labels by which your Prometheus selects monitors, such as release: kube-prometheus-stack.
+  # Labels by which your Prometheus selects monitors, such as release: kube-prometheus-stack.
   labels: {}
-  # The label "job" of the replicas' metrics, which has to contain "consentd". Empty: NAMESPACE/NAME.
+  # The "job" label of the replicas' metrics, which must contain "consentd". Defaults to
+  # NAMESPACE/NAME.
   job: ""
-  # A second PodMonitor, for the sidecars in the replicas' namespace and in applicationNamespaces.
-  # If that list is empty, it covers all namespaces.
+  # Creates a second PodMonitor for the sidecars in the replicas' namespace and in
+  # applicationNamespaces, or in all namespaces if that list is empty.
   sidecars: true
 
-# The leader writes backups to a volume that all replicas mount.
+# Scheduled backups, which the leader writes to a volume that all voters mount.
 backups:
   enabled: false
-  # In hours or minutes, such as 24h or 30m.
+  # Interval in hours or minutes, such as 24h or 30m.
   every: 1h
   keep: 72
-  # Every backup is complete, so the volume has to hold keep + 1 of them. At 160 MB per million
-  # ids, 50Gi hold 73 backups of 4.5 million ids. With more ids, raise size or lower keep.
+  # Every backup is a full backup, so the volume must hold keep + 1 of them. As your data grows,
+  # raise size or lower keep. "Memory and disk" in docs/capacity.md has the size per million ids.
   size: 50Gi
-  # A storage class that offers ReadWriteMany, such as NFS. It can't be changed later.
+  # A ReadWriteMany storage class, such as NFS. It can't be changed later.
   className: ""
-  # A claim of your own with ReadWriteMany, instead of size and className.
+  # An existing ReadWriteMany claim to use instead of size and className.
   existingClaim: ""

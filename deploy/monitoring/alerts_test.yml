@@ -1,8 +1,8 @@
-# Tests of the alerts: each fires once, and once doesn't. "promtool test rules alerts_test.yml" runs them.
+# Each alert has a test in which it fires, and one in which it doesn't. Run "promtool test rules alerts_test.yml".
 rule_files: [alerts.yml]
 evaluation_interval: 30s
 tests:
-  # One unlucky scrape, which counts for a minute, sets off nothing.
+  # One bad scrape, whose value lasts a minute, triggers no alert.
   - interval: 1m
     input_series:
       - {series: 'up{job="consentd",instance="n1"}', values: '1x20 0 1x20'}
@@ -32,7 +32,7 @@ tests:
       - {series: 'consentd_raft_log_sync_seconds_bucket{job="consentd",instance="n1",le="+Inf"}', values: '0+60x20 1800+60x20'}
     promql_expr_test:
       - {eval_time: 40m, expr: 'count_over_time(ALERTS{alertstate="firing"}[40m])', exp_samples: []}
-  # All replicas die: their own series end.
+  # All replicas crash, and their own series disappear.
   - interval: 30s
     input_series:
       - {series: 'up{job="consentd",instance="n1"}', values: '1x5 0x20'}
@@ -73,7 +73,7 @@ tests:
       - eval_time: 10m
         expr: 'ALERTS{alertname="ConsentdNotScraped", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdNotScraped", alertstate="firing", severity="page"}', value: 1}]
-  # All series end, up too.
+  # All series disappear, including "up".
   - interval: 30s
     input_series:
       - {series: 'up{job="consentd",instance="n1"}', values: '1x5 stale'}
@@ -82,7 +82,7 @@ tests:
       - eval_time: 15m
         expr: 'count(ALERTS{alertname="ConsentdNotScraped", alertstate="firing"}) > bool 0'
         exp_samples: [{labels: '{}', value: 1}]
-  # Those of one job end, and another one goes on.
+  # The series of one job disappear, while another job continues.
   - interval: 30s
     input_series:
       - {series: 'up{job="consentd-eu",instance="n1"}', values: '1x5 stale'}
@@ -91,7 +91,7 @@ tests:
       - eval_time: 15m
         expr: 'ALERTS{alertname="ConsentdNotScraped", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdNotScraped", alertstate="firing", job="consentd-eu", severity="page"}', value: 1}]
-  # The only pod with a sidecar belongs to a CronJob, and ends.
+  # The only pod with a sidecar belongs to a CronJob, and exits.
   - interval: 1m
     input_series:
       - {series: 'up{job="privacy/consentd-sidecar",instance="a"}', values: '1x2 stale'}
@@ -214,7 +214,7 @@ tests:
       - eval_time: 20m
         expr: 'ALERTS{alertname="ConsentdSlowDisk", alertstate="firing"}'
         exp_samples: []
-  # Writes take 1 to 2.5 seconds, and the disk of n1 is slow. That of n2 isn't.
+  # Writes take 1 to 2.5 seconds. The disk of n1 is slow, and the disk of n2 isn't.
   - interval: 15s
     input_series:
       - {series: 'consentd_raft_log_sync_seconds_bucket{job="shop",instance="n1",le="0.1"}', values: '0x50'}
@@ -280,7 +280,7 @@ tests:
       - eval_time: 18m
         expr: 'ALERTS{alertname="ConsentdMemoryTooSmallForRestore", alertstate="firing"}'
         exp_samples: []
-  # They don't, but the limit isn't near.
+  # The records don't fit twice, but usage is well below the limit.
   - interval: 30s
     input_series:
       - {series: 'consentd_memory_limit_bytes{job="shop",instance="n1"}', values: '1000x40'}
@@ -469,7 +469,7 @@ tests:
       - eval_time: 61m
         expr: 'ALERTS{alertname="ConsentdBackupOld", alertstate="firing"}'
         exp_samples: [{labels: 'ALERTS{alertname="ConsentdBackupOld", alertstate="firing", job="shop", severity="warn"}', value: 1}]
-  # A schedule of six hours, of which one cluster has missed two backups.
+  # Backups run every six hours, and one cluster has missed two.
   - interval: 1m
     input_series:
       - {series: 'consentd_last_backup_timestamp_seconds{job="shop",instance="n1"}', values: '-44000x200'}
@@ -490,7 +490,7 @@ tests:
       - eval_time: 61m
         expr: 'ALERTS{alertname="ConsentdBackupOld", alertstate="firing"}'
         exp_samples: []
-  # A replica stops with the last copy of writes, another one for want of disk space, and both tell two others.
+  # One replica stops with the last copy of some writes, and another with a full disk. Both notify two others.
   - interval: 30s
     input_series:
       - {series: 'consentd_member_stopped{job="shop",instance="n2",member="n1"}', values: '0x5 1x20'}
@@ -523,7 +523,7 @@ tests:
       - eval_time: 8m
         expr: 'ALERTS{alertname="ConsentdSlowApply", alertstate="firing"}'
         exp_samples: []
-  # An outage after a healthy hour pages beside a large segment, and the alert ends soon after the outage.
+  # An outage after a healthy hour pages even during a large segment, and the alert resolves soon after the outage.
   - interval: 1m
     input_series:
       - {series: 'consentd_checks_total{job="shop",instance="a",call="check",forwarded="false",outcome="answered"}', values: '0+6000x60 360000x4 366000+6000x45'}
@@ -593,8 +593,8 @@ tests:
       - eval_time: 16m
         expr: 'ALERTS{alertname="ConsentdChecksRejected", alertstate="firing"}'
         exp_samples: []
-  # Failed scrapes don't make old failures look new. Forwarded checks are the sidecars' to report. Three failures of an idle job,
-  # a typing error in a command, visitors without an id and a list with bad ids raise nothing.
+  # Failed scrapes don't make old failures look new. Forwarded checks are reported by the sidecars. Three failures in an
+  # idle job, a typo in a command, visitors without an id and an audience with invalid ids trigger no alert.
   - interval: 1m
     input_series:
       - {series: 'consentd_build_info{job="shop",instance="a"}', values: '1x8 stale _ 1x9'}
@@ -790,6 +790,6 @@ tests:
             exp_annotations:
               summary: shop has no backup yet
               runbook: >-
-                With --backup-to, run 'consentd cluster status', which has the error and the remedy. Otherwise run
-                'consentd cluster backup FILE', and check the scheduled job. Backups with --data-dir don't count. If your own job
-                makes backups less often than each day, change the limit in this rule to twice its interval.
+                With --backup-to, run 'consentd cluster status' for the error and the fix. Otherwise run 'consentd
+                cluster backup FILE', and check your backup job. Offline backups (--data-dir) aren't tracked. If your
+                job runs less than once a day, set the threshold in this rule to twice its interval.

@@ -49,7 +49,7 @@ func TestDeployingByThePage(t *testing.T) {
 
 	admin := machines["consentd-1"]
 	const keys = "cd /root/consentd-keys\n"
-	admin.run(t, "cd /root\n"+commands(t, page, "2. Keys", 0))
+	admin.run(t, "cd /root\n"+commands(t, page, "2. Create keys", 0))
 	admin.run(t, keys+standIns+commands(t, page, "3. Start", 0))
 	for _, name := range names[:3] {
 		machines[name].run(t, "cp /mnt/$(hostname)/* /etc/consentd/\n"+standIns+

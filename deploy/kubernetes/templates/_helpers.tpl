@@ -4,8 +4,8 @@ So the templates have to work without the values that the schema doesn't require
 */}}
 
 {{- /*
-The prefix of all names. The release's name is no part of it, because the names of the pods are
-node ids, and are in certificates and in the names of the volumes.
+The prefix of all names. It doesn't include the release name, because pod names are node ids,
+and also appear in certificates and volume names.
 */}}
 {{- define "consentd.fullname" -}}
 {{ .Values.fullnameOverride | default "consentd" }}
@@ -41,7 +41,7 @@ matchExpressions:
     values: {{ list $name (printf "%s-learner" $name) | toJson }}
 {{- end }}
 
-{{- /* The pools that have replicas, as a JSON list. Each has all settings that may differ. */}}
+{{- /* The pools that have replicas, as a JSON list. Each includes all per-pool settings. */}}
 {{- define "consentd.pools" -}}
 {{- $name := include "consentd.fullname" . }}
 {{- $replaced := list "replicas" "advertise" "nodeSelector" "tolerations" "affinity" "priorityClassName" "spreadOverZones" }}
@@ -79,7 +79,7 @@ matchExpressions:
 {{- end }}
 
 {{- /*
-A value as a string. Kubernetes refuses the number or boolean that Helm makes of "--set a=1".
+A value as a string. Kubernetes rejects the number or boolean that Helm produces for "--set a=1".
 toString would print a large number with an exponent.
 */}}
 {{- define "consentd.string" -}}

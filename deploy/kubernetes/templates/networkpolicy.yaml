@@ -2,7 +2,7 @@
 {{- if dig "enabled" true $policy }}
 {{- range include "consentd.pools" . | fromJsonArray }}
 ---
-# Only pods with the label consentd-client reach the API. There they also need a token.
+# Only pods with the label consentd-client can reach the API, and they still need a token.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -10,7 +10,7 @@ metadata:
 spec:
   maxUnavailable: 1
   {{- if eq .role "learner" }}
-  # Learners that are cut off from the voters aren't ready, and mustn't block a node's drain.
+  # Learners that are partitioned from the voters aren't ready, and must not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   {{- end }}
   selector:

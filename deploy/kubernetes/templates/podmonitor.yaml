@@ -4,7 +4,7 @@
 {{- $_ := set $labels "app.kubernetes.io/name" $fullname }}
 {{- /* A job is named NAMESPACE/NAME, and the alerts need "consentd" in that name. */}}
 {{- $name := contains "consentd" $fullname | ternary $fullname (printf "%s-consentd" $fullname) }}
-# Voters and learners share a job, because the alerts take a job for a cluster.
+# Voters and learners share a job, because the alerts treat each job as one cluster.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -18,7 +18,7 @@ spec:
     - port: ops
       scheme: https
       tlsConfig:
-        # Prometheus connects to the pod's IP address, which the certificate doesn't have.
+        # Prometheus connects to the pod's IP address, which isn't in the certificate.
         serverName: consentd
         ca:
           secret:
@@ -36,7 +36,7 @@ spec:
       {{- end }}
 {{- if dig "sidecars" true .Values.podMonitor }}
 ---
-# The sidecars of all applications share a job, because their alerts are about a share of it.
+# All sidecars share a job, because their alerts fire on a percentage of the fleet.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -66,7 +66,8 @@ spec:
         - action: keep
           sourceLabels: [__meta_kubernetes_pod_container_name]
           regex: consentd.*
-        # A pending pod has no checks yet. Its sidecar may wait for minutes behind another init container, and isn't down.
+        # A pending pod serves no checks yet. Its sidecar may wait minutes for another init container, which isn't an
+        # outage.
         - action: drop
           sourceLabels: [__meta_kubernetes_pod_phase]
           regex: Pending

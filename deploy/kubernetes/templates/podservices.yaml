@@ -5,7 +5,7 @@
 {{- range until (int .replicas) }}
 {{- $pod := printf "%s-%d" $pool.name . }}
 ---
-# One replica's address for replicas in other Kubernetes clusters.
+# Exposes one replica to the replicas in other Kubernetes clusters.
 apiVersion: v1
 kind: Service
 metadata:
@@ -19,7 +19,7 @@ metadata:
 spec:
   type: {{ $type }}
   {{- if eq $type "LoadBalancer" }}
-  # The network policy needs the caller's own address.
+  # Preserves the source address for the network policy.
   externalTrafficPolicy: Local
   {{- with $services.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}

@@ -1,6 +1,6 @@
 {{- range include "consentd.pools" . | fromJsonArray }}
 ---
-# The names of single replicas, such as {{ .name }}-0.{{ .name }}-members.
+# DNS names of individual replicas, such as {{ .name }}-0.{{ .name }}-members.
 apiVersion: v1
 kind: Service
 metadata:
@@ -19,7 +19,7 @@ spec:
     - name: peers
       port: 7435
 ---
-# Where applications ask: only replicas that are ready.
+# The endpoint for applications. It routes only to ready replicas.
 apiVersion: v1
 kind: Service
 metadata:

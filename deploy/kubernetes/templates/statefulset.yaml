@@ -3,7 +3,7 @@
 {{- /* Only the leader writes backups, and a learner never leads. */}}
 {{- $hasBackups := and $.Values.backups.enabled (not $isLearner) }}
 ---
-# Every pod gets the same flags. Its own name is the node's id, and part of its address.
+# All pods get the same flags. The pod name is the node id, and part of the advertised address.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -13,15 +13,14 @@ metadata:
 spec:
   serviceName: {{ .name }}-members
   replicas: {{ int .replicas }}
-  # The first replica isn't ready before it has found the others: they have to start together.
+  # No replica is ready until it has found the others, so they must start in parallel.
   podManagementPolicy: Parallel
-  # Pods are replaced one by one, each once the one before is ready. But an update that begins while a pod
-  # is down replaces another one all the same, which leaves one of three: look at "consentd cluster status"
-  # first. The disruption budget doesn't hold for updates.
+  # A rolling update waits for each pod to be ready before it replaces the next. However, an update that starts while a
+  # pod is down still replaces another one, which loses the quorum, and the disruption budget doesn't apply to updates.
+  # Check "consentd cluster status" first.
   updateStrategy:
     type: {{ $.Values.updateStrategy }}
-  # Clients that a replica refused wait some seconds before they try it again. The next replica goes away
-  # once they are back.
+  # Clients back off from a restarting replica for a few seconds. Let them return before the next one restarts.
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -39,7 +38,7 @@ spec:
       serviceAccountName: {{ quote . }}
       {{- end }}
       automountServiceAccountToken: {{ ($.Values.serviceAccount | default dict).automount | default false }}
-      # 5 s of --shutdown-delay, 5 s to hand over leadership, 30 s for calls that run, and 15 s to close.
+      # 5 s of --shutdown-delay, 5 s to transfer leadership, 30 s for in-flight calls, and 15 s to shut down.
       terminationGracePeriodSeconds: 60
       {{- with .priorityClassName }}
       priorityClassName: {{ quote . }}
@@ -100,7 +99,7 @@ spec:
             - --peer-tls-cert=/etc/consentd/tls/tls.crt
             - --peer-tls-key=/etc/consentd/tls/tls.key
             - --peer-tls-ca=/etc/consentd/tls/ca.crt
-            # Kubernetes goes on sending calls to a pod for a moment after it has told it to stop.
+            # Kubernetes keeps routing calls to a pod for a moment after it sends SIGTERM.
             - --shutdown-delay=5s
             {{- if $hasBackups }}
             - --backup-to=/backups

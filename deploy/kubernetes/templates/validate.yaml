@@ -1,4 +1,4 @@
-{{- /* The rules about values that the schema can't explain. This file renders no object. */}}
+{{- /* Validation that needs a clearer message than the schema can give. This file renders no object. */}}
 {{- $name := include "consentd.fullname" . }}
 {{- $learners := .Values.learners | default dict }}
 {{- $account := .Values.serviceAccount | default dict }}
@@ -46,7 +46,7 @@ Under another name, the voters would start a new cluster on empty volumes, witho
 A parent chart's release may have other StatefulSets, also those of an alias of this chart.
 */}}
 {{- if .Release.IsUpgrade }}
-  {{- /* Helm itself needs no right to list StatefulSets. So only a changed name leads to a list. */}}
+  {{- /* Helm itself needs no permission to list StatefulSets, so list them only if the name has changed. */}}
   {{- $voters := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
   {{- $pool := $voters | default (lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-learner" $name)) }}
   {{- $installed := list $pool }}
