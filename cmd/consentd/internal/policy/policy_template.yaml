@@ -1,11 +1,11 @@
-# A policy for {{range $i, $_ := .Countries}}{{if $i}}, {{end}}{{.Name}}{{end}}: read it, and change what doesn't fit. This is no legal advice.
+# A policy for {{range $i, $_ := .Countries}}{{if $i}}, {{end}}{{.Name}}{{end}}. Review it, and adapt it to your business. This is not legal advice.
 #
 #   consentd policy validate policy.yaml
 #   consentd policy apply policy.yaml
 #
-# Where a # has no space behind it, a basis needs something from you. Do that first, then remove the #.
+# Lines that start with # and no space need input from you. Complete them before you uncomment them.
 
-# Under this age, a consent needs a guardian's authorisation (Art. 8 GDPR).
+# Below this age, a consent needs a guardian's authorization (Art. 8 GDPR).
 age_of_consent:
   default: 16 # for all other countries, and for people without a recorded one
   by_country:
@@ -13,14 +13,14 @@ age_of_consent:
     {{.Code}}: {{.Age}}
 {{- end}}
 
-# On which bases advertising is allowed without consent, by the country that is recorded for a person.
-# Whatever isn't listed needs consent: also faxes, automated calls, messengers and push messages.
-# "businesses" are companies. Record sole traders as consumers: many of these laws treat them so.
+# The bases that allow advertising without consent, by the person's recorded country.
+# Anything not listed needs consent, including faxes, automated calls, messengers and push notifications.
+# "businesses" means companies. Record sole traders as consumers, as many of these laws treat them that way.
 marketing_without_consent:
 {{- if .Default}}
   default: {{.Default}} # for people without a recorded country
 {{- else}}
-  # People without a recorded country need consent, unless you know where they live:
+  # People without a recorded country need consent. If you know where they live, set a default:
   #default: {{(index .Countries 0).Code}}
 {{- end}}
   by_country:
@@ -51,14 +51,14 @@ purposes:
         double_opt_in: true # German courts expect it as proof, and elsewhere it is good practice
 {{- end}}
 {{- if .Has "existing_customer"}}
-        customer_for: 1y # after the last sale: Irish law says a year, the French authority three
+        customer_for: 1y # since the last sale: one year under Irish law, three according to the French authority
 {{- end}}
 {{- if .Has "presumed_consent"}}
         #presumed_consent_grounds: Why businesses would agree to these calls
 {{- end}}
 {{- if .Has "legitimate_interest"}}
-        #assessment: Where you filed why your interest outweighs theirs
-        #notice_at_collection: true # if people were told, also how to object
+        #assessment: Where your legitimate interest assessment is filed
+        #notice_at_collection: true # if people were informed, including how to object
 {{- end}}
 {{- end}}
 

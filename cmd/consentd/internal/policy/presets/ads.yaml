@@ -1,19 +1,19 @@
-# Personalized ads, for people who agreed: consentd check ID ad_personalization
-# Where a # has no space behind it, the line is optional: remove the # to use it.
+# Personalized ads, based on consent. Check with: consentd check ID ad_personalization
+# Lines that start with # and no space are optional settings. Uncomment them to use them.
 
-# For a banner that makes TC strings (IAB TCF), uncomment both lines with tcf. Without them, a
-# string can refuse, but not allow. Replace 755 by your own id in the Global Vendor List.
-# To check bidders, then add their registrations: consentd policy vendors --help
+# If you use a TCF CMP, uncomment both tcf lines. Without them, a TC string can deny, but never
+# allow. Replace 755 with your own id in the Global Vendor List. To check bidders as well, add
+# their registrations: see consentd policy vendors --help
 #tcf: {vendor: 755, consent: [1, 3, 4]}
 
-# For visitors from the US, uncomment the two lines with channels, the line "eu:", and the whole
-# block "us:". The names change then: check ad_personalization/eu or ad_personalization/us. Consents
-# to the old name no longer apply. Opt-outs still do, and a refusal in Europe denies both.
+# For US visitors, uncomment both channels lines, the "eu:" line and the whole "us:" block. This
+# renames the permission to ad_personalization/eu and ad_personalization/us. Consents to the old
+# name no longer apply, but opt-outs do. A refusal in Europe denies both permissions.
 #channels: {eu: web, us: web}
 
-# If you record cookies, forget_after keeps the memory from growing. Read docs/retention.md first:
-# each consent then needs its own time, and you can't add tcf or "us:" after a deletion. With either
-# of these, refusals and withdrawals stay.
+# If you record cookie ids, forget_after limits memory growth. Read docs/retention.md first: every
+# consent then needs its own time, and you can't add tcf or "us:" once ids have been deleted. If
+# you use tcf or "us:", ids with a refusal or withdrawal are never deleted.
 
 purposes:
   ad_personalization:
@@ -21,17 +21,17 @@ purposes:
       #eu:
         direct_marketing: true
         profiling_for_marketing: true
-        gpc: objection # Global Privacy Control and "do not sell" are objections
-        terminal_equipment: true # reads a cookie or a device's id
+        gpc: objection # treat Global Privacy Control and "do not sell" as objections
+        terminal_equipment: true # reads a cookie or device id
         bases: [consent]
         expires_after: 13mo # 390 days
-        #forget_after: 13mo # deletes old ids
-        #tcf: [1, 3, 4] # access to the device, profiles for ads, ads chosen by profiles
-        #profiled_ads_online: true # on an online platform, minors get no such ads (Art. 28 DSA)
+        #forget_after: 13mo # deletes expired ids
+        #tcf: [1, 3, 4] # device access, creating ad profiles, using them to select ads
+        #profiled_ads_online: true # for online platforms: no profile-based ads for minors (Art. 28 DSA)
       #us: # most states allow targeted ads until the person opts out
         #direct_marketing: true
         #profiling_for_marketing: true
         #gpc: objection
         #bases: [legitimate_interest]
-        #assessment: Where you filed why your interest outweighs theirs
-        #notice_at_collection: true # if people were told, also how to opt out
+        #assessment: Where your legitimate interest assessment is filed
+        #notice_at_collection: true # if people were informed, including how to opt out

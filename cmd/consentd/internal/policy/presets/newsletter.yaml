@@ -1,4 +1,4 @@
-# A newsletter, for people who agreed and clicked the link in a mail: consentd check ID newsletter/email
+# A newsletter with double opt-in. Check with: consentd check ID newsletter/email
 purposes:
   newsletter:
     direct_marketing: true

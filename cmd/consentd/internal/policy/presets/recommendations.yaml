@@ -1,17 +1,17 @@
-# Recommendations by what people looked at, for those who agreed: consentd check ID recommendations
-# Where a # has no space behind it, the line is optional: remove the # to use it.
+# Recommendations from browsing history, based on consent. Check with: consentd check ID recommendations
+# Lines that start with # and no space are optional settings. Uncomment them to use them.
 
-# For a banner that makes TC strings (IAB TCF), uncomment both lines with tcf. Without them, a
-# string can refuse, but not allow. Replace 755 by your own id in the Global Vendor List. If you
-# have none, write {publisher: true}, and have the banner fill the segment "Publisher TC".
+# If you use a TCF CMP, uncomment both tcf lines. Without them, a TC string can deny, but never
+# allow. Replace 755 with your own id in the Global Vendor List. If you have no id, write
+# {publisher: true} instead, and make sure that the CMP fills the Publisher TC segment.
 #tcf: {vendor: 755, consent: [1, 5, 6]}
 
 purposes:
   recommendations:
-    profiling_for_marketing: true # a shop promotes its goods by them; a news site may write false
-    gpc: objection # Global Privacy Control and "do not sell" are objections
-    terminal_equipment: true # remembers what was looked at by a cookie or a device's id
+    profiling_for_marketing: true # a shop uses them to promote goods; a news site may set false
+    gpc: objection # treat Global Privacy Control and "do not sell" as objections
+    terminal_equipment: true # tracks views with a cookie or device id
     bases: [consent]
     expires_after: 13mo
-    #tcf: [1, 5, 6] # access to the device, profiles for content, content chosen by profiles
-    #profiled_ads_online: true # if an online platform is paid for them, minors get none (Art. 28 DSA)
+    #tcf: [1, 5, 6] # device access, creating content profiles, using them to select content
+    #profiled_ads_online: true # for paid placements on online platforms: none for minors (Art. 28 DSA)

@@ -1,9 +1,9 @@
-# What a shop does with its customers' data. Advertising and profiles need consent, order mails a contract.
-# Where a # has no space behind it, the line is optional: remove the # to use it.
+# A policy for a shop. Advertising and profiling need consent, and order emails need a contract.
+# Lines that start with # and no space are optional settings. Uncomment them to use them.
 
-# For a banner that makes TC strings (IAB TCF), uncomment all lines with tcf. Without them, a
-# string can refuse, but not allow. Replace 755 by your own id in the Global Vendor List. If you
-# have none, write {publisher: true}, and have the banner fill the segment "Publisher TC".
+# If you use a TCF CMP, uncomment all tcf lines. Without them, a TC string can deny, but never
+# allow. Replace 755 with your own id in the Global Vendor List. If you have no id, write
+# {publisher: true} instead, and make sure that the CMP fills the Publisher TC segment.
 #tcf: {vendor: 755, consent: [1, 3, 4, 5, 6]}
 
 purposes:
@@ -12,14 +12,14 @@ purposes:
     bases: [consent]
     double_opt_in: true
     channels: {email: }
-  order_mails: # order_mails/email: not a line of advertising
+  order_mails: # order_mails/email: must not contain any advertising
     direct_marketing: false
     bases: [contract]
     necessary_for_contract: true
     channels: {email: }
   recommendations:
-    profiling_for_marketing: true # they promote the shop's goods by a profile
-    gpc: objection # Global Privacy Control and "do not sell" are objections
+    profiling_for_marketing: true # uses a profile to promote the shop's goods
+    gpc: objection # treat Global Privacy Control and "do not sell" as objections
     terminal_equipment: true
     bases: [consent]
     expires_after: 13mo
@@ -31,4 +31,4 @@ purposes:
     bases: [consent]
     expires_after: 13mo
     #tcf: [1, 3, 4]
-    #profiled_ads_online: true # on an online platform, minors get no such ads (Art. 28 DSA)
+    #profiled_ads_online: true # for online platforms: no profile-based ads for minors (Art. 28 DSA)
