@@ -128,7 +128,7 @@
 //
 // # Terms
 //
-// The code has a few terms that the manual doesn't have:
+// The code uses these terms:
 //
 //	subject      one id of a person
 //	denial       in names such as IsDenial, a blocking event

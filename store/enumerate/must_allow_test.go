@@ -135,7 +135,7 @@ func (v *view) isFirstOfSync(fact *step) bool {
 }
 
 // mayRuleOutBasis reports whether a step may be a reason to deny the basis beside consent. It
-// follows the table "What allows a use again" of docs/decisions.md.
+// follows the table "Revoking an opt-out" of docs/decisions.md.
 func (v *view) mayRuleOutBasis(q question, s *step) bool {
 	isOwn := s.id == q.id
 
