@@ -42,7 +42,7 @@ func TestAdsPage(t *testing.T) {
 	text = strings.ReplaceAll(text, "127.0.0.1:7436", httpAddr)
 	env := append(slices.Clip(program.Env), "CONSENTD_ADDR="+addr)
 
-	_, examples, _ := strings.Cut(text, "\n## From the banner")
+	_, examples, _ := strings.Cut(text, "\n## TCF consent strings")
 	lines := regexp.MustCompile(`(?m)^    \S.*(\n        .*)*`).FindAllString(examples, -1)
 	compared := 0
 	for _, line := range lines {
