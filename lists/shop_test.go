@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/people"
 )
 
-var update = flag.Bool("update", false, "write testdata/shop.golden anew")
+var update = flag.Bool("update", false, "rewrite testdata/shop.golden")
 
 const shop = "../examples/shop/"
 
@@ -116,7 +116,7 @@ func TestShopREADME(t *testing.T) {
 			consent.Question{SimilarGoods: file == "kunden.csv"}, consent.TimeOf(shopNow))
 	}
 	for text := range strings.Lines(readme) {
-		if heading, found := strings.CutPrefix(text, "## What to expect: `"); found {
+		if heading, found := strings.CutPrefix(text, "## Expected results: `"); found {
 			file, _, _ = strings.Cut(heading, "`")
 			counts := map[string]int{}
 			for _, subject := range readShopList(t, file, history) {
@@ -128,7 +128,7 @@ func TestShopREADME(t *testing.T) {
 					parts = append(parts, fmt.Sprintf("%s %d", reason, counts[reason]))
 				}
 				hasText(t, "the README", strings.ReplaceAll(readme, "\n", " "),
-					"Of the subjects: "+strings.Join(parts, ", ")+".")
+					"Decisions by reason: "+strings.Join(parts, ", ")+".")
 			}
 		}
 		cells := strings.Split(text, "|")
@@ -172,7 +172,7 @@ func readShopList(t *testing.T, file string, history map[string][]consent.Event)
 		}
 		return found
 	}
-	t.Fatalf("the README speaks of %s, which no test reads", file)
+	t.Fatalf("the README mentions %s, which no test reads", file)
 	return nil
 }
 

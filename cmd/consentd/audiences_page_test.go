@@ -111,6 +111,11 @@ func TestAudiencesPage(t *testing.T) {
 			t.Errorf("printed %q, want %q", out, want)
 		}
 		job.wantChecked(t, "checked.csv")
+
+		allowed := job.run(t, "cut", "-d,", "-f1", "allowed.csv")
+		if want := "name\nanna\ndora\n"; allowed != want {
+			t.Errorf("allowed.csv has %q, want %q", allowed, want)
+		}
 	})
 
 	t.Run("function for Spark", func(t *testing.T) {
@@ -123,6 +128,28 @@ func TestAudiencesPage(t *testing.T) {
 			t.Errorf("a whole DataFrame has the reasons %s", out)
 		}
 	})
+}
+
+// TestAudiencesPageServer starts the server as docs/audiences.md does, and filters the page's first
+// audience there.
+func TestAudiencesPageServer(t *testing.T) {
+	t.Parallel()
+	const page = "docs/audiences.md"
+	addr := testnet.FreeAddress(t)
+	script := "set -e\ntrap 'kill $(jobs -p); wait' EXIT\n" +
+		audienceRecipe(t, "## Start a test server") +
+		"until consentd check 16 recommendations 2>&1 | grep -q NO_CONSENT; do\n" +
+		"kill -0 %1; sleep 0.1; done\n" +
+		pageBlocks(t, page, "record grant")[0] + pageBlocks(t, page, "--out answers.csv")[0]
+	script = strings.NewReplacer(
+		"127.0.0.1:7433", addr, "127.0.0.1:7436", testnet.FreeAddress(t),
+	).Replace(script)
+
+	out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+addr)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	wantInOrder(t, out, "16,ALLOW,CONSENT", "17,DENY,NO_CONSENT")
 }
 
 // audienceRecipe returns the first program below a heading of the page.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs a cluster of three replicas on this machine: found it, write on one replica and read on another, kill the leader, bring it back,
-# take a backup, and restore it into a new cluster. Needs consentd in $CONSENTD; leaves nothing behind. $PORT (7440) is where its ports
-# begin.
+# Runs a local cluster of three replicas: bootstraps it, writes to one replica and reads from another, kills and restarts
+# the leader, takes a backup, and restores it into a new cluster. Needs the binary in $CONSENTD, and uses the ports above
+# $PORT (default: 7440). Cleans up on exit.
 set -euo pipefail
 
 consentd=$(realpath "$(command -v "${CONSENTD:?set CONSENTD to the binary, or run make demo-cluster}")")
@@ -26,7 +26,7 @@ if [ -t 1 ]; then
 fi
 say() { printf '\n%s== %s%s\n' "$bold" "$*" "$plain"; }
 
-# run COMMAND...: shows a command and runs it. A check that is denied ends with status 3, which is an answer like any other.
+# run COMMAND...: prints a command and runs it. Exit code 3 is a denial, not a failure.
 run() {
 	printf '\n$ consentd'
 	printf ' %s' "${@@Q}" | sed "s/'\([a-zA-Z0-9_./:@=,-]*\)'/\1/g"
@@ -38,7 +38,7 @@ run() {
 api() { echo "127.0.0.1:$((port + $1))"; }
 peers() { echo "127.0.0.1:$((port + 10 + $1))"; }
 
-# start N FLAG...: starts replica N in the background. What it says goes to a file.
+# start N FLAG...: starts replica N in the background. Its log goes to a file.
 start() {
 	local n=$1
 	shift
@@ -49,7 +49,7 @@ start() {
 	server[n$n]=$!
 }
 
-# ready N...: waits until replicas answer.
+# ready N...: waits until the replicas are ready.
 ready() {
 	for n in "$@"; do
 		for _ in $(seq 300); do
@@ -64,7 +64,7 @@ ready() {
 	done
 }
 
-# expect REASON SUBJECT PERMISSION FLAG...: asks, shows the answer, and stops the demo if it is another one.
+# expect REASON SUBJECT PERMISSION FLAG...: runs a check, and stops the demo if its reason differs.
 expect() {
 	local reason=$1
 	shift
@@ -75,13 +75,13 @@ expect() {
 	fi
 }
 
-# field NAME: the first value of a member of a JSON object on standard input.
+# field NAME: prints the first value of a JSON field from standard input.
 field() { sed -n "s/^ *\"$1\": \"\([^\"]*\)\".*/\1/p" | head -n 1; }
 
-say 'One key for all replicas: it turns the ids of subjects into pseudonyms'
+say 'Create the key that all replicas use to pseudonymize ids'
 run keys new "$scratch/pseudonym.key"
 
-say 'Three replicas with the same flags found a cluster'
+say 'Bootstrap a cluster of three replicas, all with the same join flags'
 all=$(api 1),$(api 2),$(api 3)
 for n in 1 2 3; do
 	start $n --join "$all" --bootstrap-expect 3
@@ -89,19 +89,19 @@ done
 ready 1 2 3
 run cluster status --addr "$(api 1)"
 
-say 'A policy and a withdrawal, written on one replica'
+say 'Apply a policy and record a withdrawal on one replica'
 run policy apply ../shop/policy.yaml --addr "$(api 1)"
 run record withdraw anna@example.com newsletter/email -o json --addr "$(api 1)" | tee "$scratch/written"
 revision=$(field revision <"$scratch/written")
 
-say 'Read on another one, at least as new as that write'
+say 'Read your write from another replica, by passing its revision'
 expect WITHDRAWN anna@example.com newsletter/email --at-least "$revision" --addr "$(api 2)"
 
 leader=$("$consentd" cluster status -o json --addr "$(api 1)" | field leader)
 lost=${leader#n}
 others=$(printf '%s\n' 1 2 3 | grep -v "$lost")
 alive=$(head -n 1 <<<"$others")
-say "The leader, $leader, is killed: the other two go on"
+say "Kill the leader, $leader: the other two replicas elect a new one and keep serving"
 kill -KILL "${server[$leader]}"
 { wait "${server[$leader]}"; } 2>/dev/null || true
 rm -f "$scratch/$leader.ready"
@@ -109,17 +109,17 @@ run record withdraw berta@example.com newsletter/email --addr "$(api "$alive")"
 expect WITHDRAWN anna@example.com newsletter/email --addr "$(api "$alive")"
 run cluster status --addr "$(api "$alive")"
 
-say "$leader comes back, with the same flags"
+say "Restart $leader with the same flags: it rejoins and catches up"
 start "$lost" --join "$all" --bootstrap-expect 3
 ready "$lost"
 expect WITHDRAWN berta@example.com newsletter/email --fully-consistent --addr "$(api "$lost")"
 run cluster status --addr "$(api "$lost")"
 
-say 'A backup of the running cluster, verified while it is taken and without a server'
+say 'Back up the running cluster: the backup is verified as it is taken, and again offline'
 run cluster backup "$scratch/consentd.backup" --addr "$(api "$alive")"
 run cluster inspect "$scratch/consentd.backup"
 
-say 'Restored into a new cluster, which has the same key'
+say 'Restore the backup into a new cluster with the same pseudonym key'
 start 4
 ready 4
 run cluster restore "$scratch/consentd.backup" --addr "$(api 4)"

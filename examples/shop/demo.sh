@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Walks through the main job with the lists of an example shop: start a replica, put a policy, import and audit old lists, record a
-# double opt-in, withdraw it. Needs consentd in $CONSENTD, and Go for the last step; leaves nothing behind.
+# Migrates the mailing lists of an example shop: starts a replica, applies a policy, audits and imports the lists, and
+# records a double opt-in and its withdrawal. Needs the binary in $CONSENTD, and Go for the last step. Cleans up on exit.
 set -euo pipefail
 
 consentd=$(realpath "$(command -v "${CONSENTD:?set CONSENTD to the binary, or run make demo-lists}")")
@@ -23,7 +23,7 @@ if [ -t 1 ]; then
 fi
 say() { printf '\n%s== %s%s\n' "$bold" "$*" "$plain"; }
 
-# run COMMAND...: shows a command and runs it. A check that is denied ends with status 3, which is an answer like any other.
+# run COMMAND...: prints a command and runs it. Exit code 3 is a denial, not a failure.
 run() {
 	printf '\n$ consentd'
 	printf ' %s' "${@@Q}" | sed "s/'\([a-zA-Z0-9_./:@=-]*\)'/\1/g"
@@ -36,7 +36,7 @@ brief() {
 	run "$@" 2>&1 | sed -e '/, an export of Mailchimp$/,/^the list says: /{/^the list says: /!d}' -e '/: rejected: /d'
 }
 
-# expect REASON SUBJECT PERMISSION: asks, shows the answer, and stops the demo if it is another one.
+# expect REASON SUBJECT PERMISSION: runs a check, and stops the demo if its reason differs.
 expect() {
 	local reason=$1
 	shift
@@ -47,7 +47,7 @@ expect() {
 	fi
 }
 
-say 'A replica: one process, its data in a temporary directory'
+say 'Start a single replica with a temporary data directory'
 "$consentd" serve --data-dir "$scratch/data" --listen "$CONSENTD_ADDR" --ops-listen 127.0.0.1:0 --ready-file "$scratch/ready" \
 	2>"$scratch/log" &
 server=$!
@@ -62,28 +62,28 @@ done
 [ -e "$scratch/ready" ] || { cat "$scratch/log" >&2; exit 1; }
 echo "listening on $CONSENTD_ADDR"
 
-say 'The policy: which permissions exist, and what each rests on'
+say 'Apply the policy, which defines the permissions and their legal bases'
 run policy validate policy.yaml
 run policy apply policy.yaml
 
-say 'Before anything is imported: who on these old lists may still be written to?'
+say 'Audit the Mailchimp export before importing it: who may still be contacted?'
 run audit mailchimp.zip --format mailchimp --permission newsletter/email --notice-version 3 --out "$scratch/audit.csv"
 echo
-echo 'audit.csv is the list with its own columns and these more, to sort and filter by:'
+echo 'audit.csv contains the original columns, plus these for sorting and filtering:'
 head -n 1 "$scratch/audit.csv" | tr -d '\r' | sed 's/.*,\(decision,.*\)/\1/'
 echo
 
-say 'Import the lists as they were exported; the second time, nothing changes'
-echo '(without the columns and rejected rows, which are as above)'
+say 'Import the export twice: the import is idempotent'
+echo '(columns and rejected rows are the same as above, and omitted here)'
 brief import mailchimp.zip --format mailchimp --permission newsletter/email --notice-version 3
 brief import mailchimp.zip --format mailchimp --permission newsletter/email --notice-version 3
 
-say 'Any other tool: what its columns mean is found out, and whoever said no stays out'
+say 'Import from an unknown tool: consentd detects the columns and keeps the opt-outs'
 run import newsletter.csv --permission newsletter/email --notice-version 3
 expect CONSENT ute.falk@example.com newsletter/email
 expect WITHDRAWN rita.boehm@example.org newsletter/email
 
-say 'Nobody asked: denied. A grant without proof: denied. Proven, but not confirmed: denied. Confirmed: allowed'
+say 'Double opt-in: email is denied until the consent is recorded, proven and confirmed'
 expect NO_CONSENT demo@example.com newsletter/email
 run record grant demo@example.com newsletter/email --at 2026-01-10T09:00:00Z --notice-version 3
 expect UNPROVEN demo@example.com newsletter/email
@@ -92,34 +92,34 @@ expect UNCONFIRMED demo@example.com newsletter/email
 run record confirm demo@example.com newsletter/email --at 2026-01-10T09:05:00Z --proof forms/8812
 expect CONSENT demo@example.com newsletter/email
 
-say 'Why? The legal source and the proof. --steps shows the whole decision table'
+say 'Explain the decision, with its legal source and proof (--steps shows the whole decision table)'
 run check demo@example.com newsletter/email --explain
 
-say 'An address is the same in any spelling, and a withdrawal takes effect at once'
+say 'Withdraw the consent: email addresses are normalized, and the withdrawal applies immediately'
 run record withdraw '  Demo@Example.COM ' newsletter/email
 expect WITHDRAWN demo@example.com newsletter/email
 
-say 'Post to customers needs no opt-in, but an objection ends it'
+say 'Postal mail to customers needs no opt-in, but stops after an objection'
 run record set demo@example.com relationship=customer
 expect LEGITIMATE_INTEREST demo@example.com newsletter/post
 run record object demo@example.com --marketing --all
 expect OBJECTED_MARKETING demo@example.com newsletter/post
 
-say 'E-mail to an existing customer: similar goods, an address from a sale, and a notice how to object'
+say 'Email to an existing customer requires similar goods, an address from a sale, and an opt-out notice'
 run record set kunde@example.com relationship=customer address_from_sale=true opt_out_notice_given=true
 expect EXISTING_CUSTOMER kunde@example.com newsletter/email --similar-goods
 expect NO_CONSENT kunde@example.com newsletter/email
 
-say 'A recommender asks for everything at once; the history proves it'
+say 'Check all permissions at once, and show the history behind the answers'
 run check demo@example.com
 run subject history demo@example.com
 
-say 'Ten thousand checks, the client on the same machine'
+say 'Measure the latency of 10,000 checks from a local client'
 (cd ../.. && "${GO:-go}" run ./examples/latency --addr "$CONSENTD_ADDR" --subject demo@example.com --checks 10000)
 
 if [ -t 1 ]; then
-	say 'The same people and lists in the browser: look for demo@example.com, or drop mailchimp.zip. Ctrl-C ends it'
-	set -m # Ctrl-C then ends the console alone, and not make
+	say 'Open the web console: search for demo@example.com, or upload mailchimp.zip. Press Ctrl-C to stop'
+	set -m # so that Ctrl-C stops only the console, not make
 	run console --timezone Europe/Berlin
 	set +m
 fi

@@ -1,5 +1,5 @@
-// Demo starts consentd and the ad server on this machine, sends bid requests of made-up people, and
-// prints which personal data bidders got, and how long the checks took. It leaves nothing behind.
+// Demo starts consentd and the ad server locally, sends synthetic bid requests, and prints the
+// personal data that bidders received and the check latency. It removes its files when it exits.
 package main
 
 import (
@@ -23,12 +23,12 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.consentd, "consentd", "bin/consentd", "the program consentd")
-	flag.StringVar(&o.adserver, "adserver", "bin/adserver", "the ad server's program")
-	flag.StringVar(&o.policy, "policy", "examples/adserver/policy.yaml", "the policy")
-	flag.IntVar(&o.requests, "requests", 10_000, "how many bid requests to send")
-	flag.IntVar(&o.people, "people", 2_000, "how many people view pages")
-	flag.Uint64Var(&o.seed, "seed", 1, "the same seed makes the same people and requests")
+	flag.StringVar(&o.consentd, "consentd", "bin/consentd", "path of the consentd binary")
+	flag.StringVar(&o.adserver, "adserver", "bin/adserver", "path of the ad server's binary")
+	flag.StringVar(&o.policy, "policy", "examples/adserver/policy.yaml", "policy file")
+	flag.IntVar(&o.requests, "requests", 10_000, "number of bid requests")
+	flag.IntVar(&o.people, "people", 2_000, "number of simulated people")
+	flag.Uint64Var(&o.seed, "seed", 1, "random seed for the people and requests")
 	flag.Parse()
 	demo.Main(func(ctx context.Context, out io.Writer) error { return run(ctx, o, out) })
 }

@@ -36,8 +36,8 @@ func TestDemo(t *testing.T) {
 
 	// No bidder gets any kind of personal data unless the string allows the ad server too.
 	for _, row := range []string{
-		`agreed to the bidders, not the ad server +[1-9]\d*( +0){4} .*\bSIGNAL_REFUSED\b`,
-		`agreed, but the ad server wasn't listed +[1-9]\d*( +0){4} .*\bSIGNAL_INVALID\b`,
+		`accepted the bidders, not the ad server +[1-9]\d*( +0){4} .*\bSIGNAL_REFUSED\b`,
+		`accepted, but the ad server wasn't listed +[1-9]\d*( +0){4} .*\bSIGNAL_INVALID\b`,
 	} {
 		if !regexp.MustCompile(row).Match(out.Bytes()) {
 			t.Errorf("the report has no row that matches %s:\n%s", row, out.String())

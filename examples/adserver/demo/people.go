@@ -100,46 +100,46 @@ func (c choice) made(ago time.Duration) string {
 
 var answers = []answer{
 	{
-		words: "agreed to everything", percent: 24, consent: everything.made(0),
+		words: "accepted everything", percent: 24, consent: everything.made(0),
 		personalized: withProfiles(withIDs), measured: withIDs,
 	},
 	{
-		words: "agreed, but not to the precise location", percent: 14,
+		words: "accepted all but precise location", percent: 14,
 		consent: withoutLocation.made(0), personalized: withProfiles(withIDs), measured: withIDs,
 	},
 	{
-		words: "agreed to measurement only", percent: 10, consent: measurementOnly.made(0),
+		words: "accepted measurement only", percent: 10, consent: measurementOnly.made(0),
 		measured: withIDs,
 	},
-	{words: "refused everything", percent: 18, consent: nothing.made(0)},
+	{words: "rejected everything", percent: 18, consent: nothing.made(0)},
 	{
-		words: "agreed to 20 of the bidders", percent: 3,
+		words: "accepted 20 of the bidders", percent: 3,
 		consent:      everything.with(20 * vendorsPerBidder).made(0),
 		personalized: withProfiles(20), measured: 20,
 	},
 	{
-		words: "agreed to the bidders, not the ad server", percent: 2,
+		words: "accepted the bidders, not the ad server", percent: 2,
 		consent: everything.refusingAdServer().made(0),
 	},
 	{
-		words: "agreed, but the ad server wasn't listed", percent: 2,
+		words: "accepted, but the ad server wasn't listed", percent: 2,
 		consent: everything.omittingAdServer().made(0),
 	},
-	{words: "agreed more than 13 months ago", percent: 4, consent: everything.made(tooOld)},
-	{words: "nothing: no consent string", percent: 6},
-	{words: "something unreadable", percent: 3, consent: everything.made(0)[:cutAt]},
+	{words: "accepted more than 13 months ago", percent: 4, consent: everything.made(tooOld)},
+	{words: "no consent string", percent: 6},
+	{words: "malformed consent string", percent: 3, consent: everything.made(0)[:cutAt]},
 	{
-		words: "agreed, but the browser objects (GPC)", percent: 4, consent: everything.made(0),
+		words: "accepted, but the browser sends GPC", percent: 4, consent: everything.made(0),
 		gpc: true,
 	},
 	{
-		words: "withdrew as a customer", percent: 3, consent: everything.made(0),
+		words: "withdrew under the customer id", percent: 3, consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{withdrawal(p.customer())}
 		},
 	},
 	{
-		words: "objected to advertising, by letter", percent: 2, consent: everything.made(0),
+		words: "objected to advertising by letter", percent: 2, consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{{
 				Subject: p.customer(), Kind: consentv1.EventKind_EVENT_KIND_OBJECTED,
@@ -155,7 +155,7 @@ var answers = []answer{
 		},
 	},
 	{
-		words: "withdrew by e-mail, a linked id", percent: 2,
+		words: "withdrew under a linked email address", percent: 2,
 		consent: everything.made(0),
 		record: func(p *person) []*consentv1.Event {
 			return []*consentv1.Event{withdrawal(p.email), {

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestTakingItOver runs the first commands of "Taking it over" in the README, in an empty folder,
-// with these sources in place of a clone.
-func TestTakingItOver(t *testing.T) {
+// TestAdaptTheExample runs the first commands of the README's "Adapt the example" in an empty
+// directory, with this checkout in place of a clone.
+func TestAdaptTheExample(t *testing.T) {
 	page, err := os.ReadFile("../README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -20,7 +20,7 @@ func TestTakingItOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(page), "\n## Taking it over\n")
+	_, section, _ := strings.Cut(string(page), "\n## Adapt the example\n")
 	commands := regexp.MustCompile(`(?m)^(    .*\n)+`).FindString(section)
 	const clone = "git clone https://github.com/consentd/consentd\n"
 	if !strings.Contains(commands, clone) {
@@ -29,7 +29,7 @@ func TestTakingItOver(t *testing.T) {
 	commands = strings.Replace(commands, clone, "ln -s '"+sources+"' consentd\n", 1)
 	shell := exec.CommandContext(t.Context(), "sh", "-ec", commands)
 	shell.Dir = t.TempDir()
-	// So that Go's build cache serves every run: the folder is always another one.
+	// The directory differs in each run, so Go's build cache only helps with -trimpath.
 	shell.Env = append(os.Environ(), "GOFLAGS=-trimpath", "GOWORK=off")
 	if out, err := shell.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)

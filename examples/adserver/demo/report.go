@@ -64,13 +64,13 @@ func columnWidth(kind string) int { return max(len(kind), len("50")) + 2 }
 
 // printKept prints a row for everything that people may say.
 func printKept(views []view, results []reply, out io.Writer) {
-	fmt.Fprintf(out, "How many of %d bidders see personal data in %d bid requests, of made-up "+
-		"people:\n\n", bidderCount, len(views))
-	fmt.Fprintf(out, "%-42s%8s", "What the person said", "requests")
+	fmt.Fprintf(out, "Number of bidders (out of %d) that receive personal data, in %d synthetic "+
+		"bid requests:\n\n", bidderCount, len(views))
+	fmt.Fprintf(out, "%-42s%8s", "Person's choice", "requests")
 	for _, kind := range columns {
 		fmt.Fprintf(out, "%*s", columnWidth(kind), kind)
 	}
-	fmt.Fprintf(out, "  %-*s  %s\n", reasonWidth, "why ids, profile", "why IP address")
+	fmt.Fprintf(out, "  %-*s  %s\n", reasonWidth, "reason: ids", "reason: IP address")
 
 	for i := range answers {
 		a := &answers[i]
@@ -104,11 +104,11 @@ const reasonWidth = len("OBJECTED_MARKETING")
 
 // notes explain what the table can't.
 const notes = `
-One bidder has no id in the Global Vendor List, so it never gets personal data. Every fifth hasn't
-registered the purposes for profiles, so it gets no ids. If only some bidders are denied, the reason
-is theirs. SIGNAL_INVALID is no error: the consent string is missing, damaged or too old, or doesn't
-cover a vendor. The location needs the permission for ids, and its own opt-in in the string.
-docs/decisions.md explains all reasons.
+One bidder has no id in the Global Vendor List, so it never receives personal data. Every fifth
+bidder isn't registered for the profiling purposes, so it receives no ids. If only some bidders are
+denied, the table shows their reason. SIGNAL_INVALID isn't an error: the consent string is missing,
+malformed or expired, or doesn't cover a vendor. The profile requires the same permission as ids,
+and the location also needs its own opt-in in the string. See docs/decisions.md for all reasons.
 
 `
 
@@ -124,7 +124,7 @@ const noAnswer = "NO_ANSWER"
 
 // compare sends all requests again, each with a check and without, and the next one the other way
 // round. So the machine's load is the same for both, and the ad server has all records in its
-// memory. Three rounds are enough for a stable difference between the slowest hundredths.
+// memory. Three rounds are enough for a stable difference at p99.
 func compare(
 	ctx context.Context, server string, views []view, first demo.Times, out io.Writer,
 ) error {
@@ -149,20 +149,19 @@ func compare(
 		}
 	}
 
-	fmt.Fprintf(out, "%-52s%12s%18s\n", "How long it takes, in milliseconds", "half within",
-		"99 of 100 within")
+	fmt.Fprintf(out, "%-52s%9s%9s\n", "Latency in ms", "p50", "p99")
 	row := func(words string, percentile func(percent int) time.Duration) {
-		fmt.Fprintf(out, "%-52s%12s%18s\n", words, demo.Milliseconds(percentile(50)),
+		fmt.Fprintf(out, "%-52s%9s%9s\n", words, demo.Milliseconds(percentile(50)),
 			demo.Milliseconds(percentile(99)))
 	}
 
-	row("an answer without checks", times[unchecked].Percentile)
-	row("an answer with checks", times[checked].Percentile)
-	row("what the checks add", func(percent int) time.Duration {
+	row("response without checks", times[unchecked].Percentile)
+	row("response with checks", times[checked].Percentile)
+	row("overhead of the checks", func(percent int) time.Duration {
 		return times[checked].Percentile(percent) - times[unchecked].Percentile(percent)
 	})
-	row("the check alone, from a cache in the ad server", checks.Percentile)
-	row("the first check of each person", first.Percentile)
+	row("check only, from the in-process cache", checks.Percentile)
+	row("first check of each person (cache miss)", first.Percentile)
 	return nil
 }
 

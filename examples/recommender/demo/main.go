@@ -1,5 +1,5 @@
-// Demo starts consentd and the shop on this machine, and shows what visitors get before and after
-// they say no, and how long that takes. It leaves nothing behind.
+// Demo starts consentd and the shop locally, shows the pages that visitors get before and after an
+// opt-out, and measures their latency. It removes its files when it exits.
 package main
 
 import (
@@ -22,12 +22,12 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.consentd, "consentd", "bin/consentd", "the program consentd")
-	flag.StringVar(&o.shop, "shop", "bin/recommender", "the shop's program")
-	flag.StringVar(&o.policy, "policy", "examples/shop/policy.yaml", "the policy")
-	flag.IntVar(&o.visitors, "visitors", 1_000, "how many visitors to measure pages with")
-	flag.IntVar(&o.withdrawals, "withdrawals", 100, "how many of them withdraw in the end")
-	flag.DurationVar(&o.duration, "duration", 6*time.Second, "how long to measure pages")
+	flag.StringVar(&o.consentd, "consentd", "bin/consentd", "path of the consentd binary")
+	flag.StringVar(&o.shop, "shop", "bin/recommender", "path of the shop's binary")
+	flag.StringVar(&o.policy, "policy", "examples/shop/policy.yaml", "policy file")
+	flag.IntVar(&o.visitors, "visitors", 1_000, "number of visitors in the measurement")
+	flag.IntVar(&o.withdrawals, "withdrawals", 100, "number of visitors who withdraw consent")
+	flag.DurationVar(&o.duration, "duration", 6*time.Second, "duration of the measurement")
 	flag.Parse()
 	demo.Main(func(ctx context.Context, out io.Writer) error { return run(ctx, o, out) })
 }
@@ -82,7 +82,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	return s.end(ctx)
 }
 
-// scope has the permissions that the shop asks for.
+// scope has the permissions that the shop checks.
 var scope = &consentv1.Scope{Permissions: []string{"recommendations/web", "ad_personalization/web"}}
 
 // consent returns the event of a visitor who agreed before the demo.

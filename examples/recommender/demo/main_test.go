@@ -74,15 +74,15 @@ func TestWrongPagesAreFound(t *testing.T) {
 		{"bestsellers", "bestsellers", "contextual", []string{"REFUSED", "REFUSED"}, "REFUSED", ""},
 		{"without a check", "bestsellers", "contextual", nil, "", ""},
 		{
-			"the no isn't known yet", "recommended for you", "personalized",
+			"the opt-out hasn't arrived yet", "recommended for you", "personalized",
 			[]string{agreed, agreed}, "REFUSED", "wrong page for anna",
 		},
 		{
-			"a personalized ad in spite of the no", "bestsellers", "personalized",
+			"a personalized ad despite the opt-out", "bestsellers", "personalized",
 			[]string{"REFUSED", "REFUSED"}, "REFUSED", "wrong page for anna",
 		},
 		{
-			"a no to one of them", "bestsellers", "contextual", []string{"REFUSED", agreed},
+			"one opt-out of two", "bestsellers", "contextual", []string{"REFUSED", agreed},
 			"REFUSED", "wrong page for anna",
 		},
 	} {

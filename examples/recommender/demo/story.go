@@ -13,14 +13,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// story shows requests of visitors, and the shop's answers.
+// story prints the visitors' requests and the shop's responses.
 type story struct {
 	shop   *browser
-	office *client.Client // customer service, which calls the replica itself
+	office *client.Client // customer support, which calls the replica directly
 	out    io.Writer
 }
 
-// The reasons for an ALLOW, and without an answer of consentd.
+// The reason for an ALLOW, and the shop's reason when consentd doesn't answer.
 const (
 	agreed   = "CONSENT"
 	noAnswer = "NO_ANSWER"
@@ -28,11 +28,10 @@ const (
 
 func (s *story) tell(ctx context.Context) error {
 	s.say(`
-A shop picks products and an ad for each request. First it asks consentd, in a
-sidecar beside it, whether it may use what it knows of the visitor. The last
-column has consentd's reason.
+Before it personalizes a page, this shop checks the visitor's consent with a
+local consentd sidecar. The last column shows the reason for each decision.
 
-Carl was never asked. Anna agrees, and then says no. The next request knows it:`)
+Carl has never consented. Anna opts in and then out, which applies immediately:`)
 	if err := s.show(ctx, "carl", "NO_CONSENT"); err != nil {
 		return err
 	}
@@ -48,8 +47,8 @@ Carl was never asked. Anna agrees, and then says no. The next request knows it:`
 	}
 
 	s.say(`
-Ben agreed too. While he loads page after page, customer service records his
-withdrawal elsewhere, at the replica:`)
+Ben has consented. While he keeps browsing, customer support records his
+withdrawal on the replica, which streams it to the sidecar:`)
 	if err := s.show(ctx, "ben", agreed); err != nil {
 		return err
 	}
@@ -62,23 +61,23 @@ withdrawal elsewhere, at the replica:`)
 	}
 
 	if late <= 0 {
-		s.say("  Once the withdrawal was acknowledged, no personalized page came.")
+		s.say("  No personalized page was served after the withdrawal was acknowledged.")
 		return nil
 	}
-	s.say("  His last personalized page came %s ms after the acknowledgement.",
+	s.say("  His last personalized page was served %s ms after the acknowledgment.",
 		demo.Milliseconds(late))
 	return nil
 }
 
-// end shows an answer without consentd.
+// end shows a page while the sidecar is down.
 func (s *story) end(ctx context.Context) error {
-	s.say("\nDora agreed, but now consentd's sidecar is stopped. No answer means no:")
+	s.say("\nDora has consented, but the sidecar is now down, so the shop fails closed:")
 	if err := s.show(ctx, "dora", noAnswer); err != nil {
 		return err
 	}
 	s.say(`
-The shop's source is in examples/recommender. Other demos: make demo-ads (an ad
-server and its bidders), demo-lists (mailing lists), demo-cluster (failover).`)
+The source code is in examples/recommender. More demos: make demo-ads (ad server
+with TCF), make demo-cluster (failover), make demo-lists (mailing lists).`)
 	return nil
 }
 
@@ -200,7 +199,7 @@ func (l *latencies) loadPage(ctx context.Context, visitor string, isFirst bool) 
 		l.check = append(l.check, p.Check)
 	}
 
-	// A check may get no answer in time. Then the page has to be one for everybody.
+	// A check may get no answer in time. The page must not be personalized then.
 	expected := l.reason
 	if p.reason() == noAnswer && expected != "" {
 		l.unanswered++
@@ -209,7 +208,7 @@ func (l *latencies) loadPage(ctx context.Context, visitor string, isFirst bool) 
 	return p.verify(visitor, expected)
 }
 
-// measure prints how long pages take with and without a check, and how soon a withdrawal counts.
+// measure prints how long pages take with and without a check, and how soon a withdrawal applies.
 // The kinds of pages take turns, so that the machine's load is the same for all.
 func (s *story) measure(
 	ctx context.Context, cachingShop *browser, visitors []string, o options,
@@ -241,25 +240,25 @@ func (s *story) measure(
 		effect = append(effect, max(late, 0))
 	}
 
-	s.say("\n%-60s%9s%9s", "Milliseconds, with one request at a time", "p50", "p99")
+	s.say("\n%-60s%9s%9s", "Latency in ms, one request at a time", "p50", "p99")
 	for _, row := range []struct {
 		words string
 		times demo.Times
 	}{
 		{"page without a check", plain.whole},
-		{"page with a check, by the sidecar", sidecar.whole},
-		{"  the check alone", sidecar.check},
-		{"  the check alone, on a visitor's first page", sidecar.first},
-		{"page with a check, from a cache in the shop's process", near.whole},
-		{"  the check alone", near.check},
-		{"withdrawal elsewhere, until the last personalized page*", effect},
+		{"page with a check through the sidecar", sidecar.whole},
+		{"  check only", sidecar.check},
+		{"  check only, on a visitor's first page (cache miss)", sidecar.first},
+		{"page with a check from the in-process cache", near.whole},
+		{"  check only", near.check},
+		{"opt-out propagation*", effect},
 	} {
 		s.say("  %-58s%9s%9s", row.words, demo.Milliseconds(row.times.Percentile(50)),
 			demo.Milliseconds(row.times.Percentile(99)))
 	}
-	s.say("  * from its acknowledgement; 0 if no personalized page came later")
+	s.say("  * from the acknowledgment to the last personalized page; 0 if none followed")
 	if n := sidecar.unanswered + near.unanswered; n > 0 {
-		s.say("  On %d pages there was no answer in time, so nothing was personalized.", n)
+		s.say("  %d checks missed their deadline, so those pages were not personalized.", n)
 	}
 	return nil
 }
