@@ -82,9 +82,9 @@ func memoryMetrics() []Metric {
 
 	free := memlimit.Tightest(root).Headroom()
 	return []Metric{
-		{"memory_limit_bytes", "Memory limit of the process in bytes: that of its cgroup, or the " +
-			"machine's memory.", limit},
-		{"memory_free_bytes", "Memory that the process may still use in bytes: the least that " +
-			"its cgroups, its resource limits and the machine leave.", free},
+		{"memory_limit_bytes", "Memory limit of the process in bytes: its cgroup limit, or the " +
+			"machine's total memory.", limit},
+		{"memory_free_bytes", "Memory still available to the process in bytes: the smallest " +
+			"headroom under its cgroups, its resource limits and the machine's memory.", free},
 	}
 }

@@ -144,15 +144,17 @@ func (s Security) Metrics() []Metric {
 	}
 
 	return []Metric{
-		{"callers_file_current", "1 while the newest content of the callers file is in force, 0 " +
-			"while it can't be used.", callersCurrent},
+		{"callers_file_current", "Whether the latest version of the callers file is loaded (1 " +
+			"for yes, 0 if it is unusable).", callersCurrent},
 		{"caller_expiry_timestamp_seconds", "Unix time in seconds at which a caller expires. " +
 			"Absent for callers without an expiry date.", callerExpiry},
-		{"tls_files_current", "1 while the newest content of the files for TLS is in use, 0 " +
-			"while it can't be.", filesCurrent},
-		{"tls_certificate_expiry_timestamp_seconds", "Unix time in seconds at which this " +
-			"server's certificate expires for callers. Absent without TLS.", expires},
+		{"tls_files_current", "Whether the latest versions of the TLS files are loaded (1 for " +
+			"yes, 0 if they are unusable).", filesCurrent},
+		{"tls_certificate_expiry_timestamp_seconds", "Unix time in seconds at which the " +
+			"certificate that this server presents to callers expires. Absent without " +
+			"TLS.", expires},
 		{"upstream_certificate_expiry_timestamp_seconds", "Unix time in seconds at which this " +
-			"sidecar's certificate expires for replicas. Absent without one.", upstreamExpires},
+			"sidecar's upstream client certificate expires. Absent if it has " +
+			"none.", upstreamExpires},
 	}
 }

@@ -126,12 +126,12 @@ func newCallerLoads() *callerLoads {
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "consentd_caller_requests_total",
 			Help: "Total number of requests, by caller. Each check in a stream, batch or segment " +
-				"is a request, and so is each event and imported row.",
+				"counts as one request, as does each event and imported row.",
 		}, []string{"caller"}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "consentd_caller_overloads_total",
-			Help: "Total number of calls and checks refused because their caller would have " +
-				"crowded out others, by caller.",
+			Help: "Total number of calls and checks rejected by a caller's concurrency limit or " +
+				"rate limit, by caller.",
 		}, []string{"caller"}),
 	}
 }

@@ -72,8 +72,8 @@ func NewGate(o Options) *Gate {
 		logLimiter:    logs.NewLimiter(refusalInterval, o.Now),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "consentd_calls_refused_total",
-			Help: "Total number of calls refused for authentication or a missing role, by caller " +
-				"and required role. The role \"extra\" is for optional calls.",
+			Help: "Total number of calls that failed authentication or authorization, by caller " +
+				"and required role. The role \"extra\" marks optional calls.",
 		}, []string{"caller", "role"}),
 		admission: admission{capacity: o.Capacity},
 	}

@@ -223,8 +223,8 @@ func newMetrics() *metrics {
 		}),
 		resets: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "consentd_change_resets_total",
-			Help: "Total number of sidecars and other caches told to empty themselves, by " +
-				"reason: start, position_gone or epoch.",
+			Help: "Total number of cache flushes sent to sidecars and other caches, by reason: " +
+				"start, position_gone or epoch.",
 		}, []string{"reason"}),
 	}
 }

@@ -136,9 +136,9 @@ func (c *Counter) Rejected(ctx context.Context, method string, err error) {
 func (c *Counter) RejectedVisitor(reason string) { c.direct[callCheck].addUnanswered(reason, 1) }
 
 var checksDesc = prometheus.NewDesc("consentd_checks_total",
-	"Total number of checks, each about one person. The outcome is answered, failed (consentd was "+
-		"unavailable or too late) or rejected (the caller's error). Checks without an answer have "+
-		"a reason. A forwarded check is also counted by its sidecar.",
+	"Total number of checks, each for one person. The outcome is answered, failed (consentd was "+
+		"unavailable or timed out) or rejected (client error). Unanswered checks have a reason "+
+		"label. A forwarded check is also counted by its sidecar.",
 	[]string{"call", "forwarded", "outcome", "reason"}, nil)
 
 // Describe implements prometheus.Collector.

@@ -222,12 +222,12 @@ func (c *Comparisons) AddUnanswered(n uint64) { c.unanswered.Add(n) }
 
 var (
 	comparisonsDesc = prometheus.NewDesc("consentd_comparisons_total",
-		"Total number of decisions on questions that applications have decided themselves, by "+
-			"decision, reason, permission and the application's own decision.", []string{
+		"Total number of shadow-mode comparisons, by decision, reason, permission and the "+
+			"application's own decision.", []string{
 			"decision", "reason", "permission", "own",
 		}, nil)
 	unansweredDesc = prometheus.NewDesc("consentd_comparisons_unanswered_total",
-		"Total number of own decisions of applications that consentd had no decision for.",
+		"Total number of shadow-mode comparisons for which consentd had no decision.",
 		nil, nil)
 )
 

@@ -8,10 +8,11 @@ import (
 // memoryMetrics returns the metrics of a replica's admission control for memory.
 func memoryMetrics(s cluster.Stats) []daemon.Metric {
 	return []daemon.Metric{
-		{"memory_full", "Whether this replica leads and writes at most blocking events, because " +
-			"the memory of a member is nearly full (1 for yes, 0 for no).", s.MemoryFull},
-		{"memory_too_small_for_restore", "Whether the records no longer fit into memory twice, " +
-			"as a restore needs (1 for yes, 0 for no).", s.MemoryTooSmallForRestore},
+		{"memory_full", "Whether this replica is the leader and rejects all writes except " +
+			"blocking events because a member is low on memory (1 for yes, 0 for " +
+			"no).", s.MemoryFull},
+		{"memory_too_small_for_restore", "Whether memory is too small to hold two copies of the " +
+			"records, which a restore requires (1 for yes, 0 for no).", s.MemoryTooSmallForRestore},
 		{"memory_reserve_bytes", "Value of consentd_memory_free_bytes at which writes that add " +
 			"data are rejected, or 0 if the limit is unknown.", s.MemoryReserveBytes},
 	}
