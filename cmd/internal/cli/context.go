@@ -73,19 +73,21 @@ type Context struct {
 // AddFlags adds the flags that all commands share.
 func (c *Context) AddFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&c.Addr, "addr", DefaultAddr,
-		"server addresses, separated by commas: host:port or unix:///path")
-	flags.StringVar(&c.TenantSetting, "tenant", "", "tenant: the company or brand")
+		"comma-separated server addresses, each host:port or unix:///path")
+	flags.StringVar(&c.TenantSetting, "tenant", "", "tenant (company or brand) to use")
 	flags.Lookup("tenant").DefValue = DefaultTenant // for the help
 	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second,
-		"time limit of a call, such as 500ms or 1m")
-	flags.StringVar(&c.Credentials.files.CA, "ca", "", "CA certificates for TLS, a PEM `FILE`")
+		"timeout for each request, such as 500ms or 1m")
+	flags.StringVar(&c.Credentials.files.CA, "ca", "",
+		"verify the server's TLS certificate with the CAs in this PEM `FILE`")
 	flags.StringVar(&c.Credentials.files.Cert, "cert", "",
-		"client certificate for TLS, a PEM `FILE`")
-	flags.StringVar(&c.Credentials.files.Key, "cert-key", "", "private key of --cert, a PEM `FILE`")
+		"authenticate with the client certificate in this PEM `FILE` (mTLS)")
+	flags.StringVar(&c.Credentials.files.Key, "cert-key", "",
+		"PEM `FILE` with the private key for --cert")
 	flags.StringVar(&c.Credentials.files.ServerName, "server-name", "",
-		"`NAME` in the server's certificate (default: the host of --addr)")
+		"`NAME` to expect in the server's certificate (default: the host of --addr)")
 	flags.StringVar(&c.Credentials.Token, "token-file", "",
-		"`FILE` with the caller's token; connections to other machines then use TLS")
+		"`FILE` with the bearer token for authentication; enables TLS for remote servers")
 	c.Format = FormatTable
 	flags.VarP(&c.Format, "output", "o", "output format: table, json, yaml or ndjson")
 }

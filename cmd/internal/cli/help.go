@@ -18,7 +18,7 @@ type FlagGroup struct {
 }
 
 var (
-	freshnessFlags = FlagGroup{"Freshness flags", []string{"at-least", "fully-consistent"}}
+	freshnessFlags = FlagGroup{"Consistency flags", []string{"at-least", "fully-consistent"}}
 	evidenceFlags  = FlagGroup{
 		"Evidence flags", []string{"method", "notice-version", "proof", "source"},
 	}
@@ -29,10 +29,10 @@ var (
 	monitoringFlags = FlagGroup{"Monitoring flags", []string{
 		"log-level", "ops-listen", "pprof", "ready-file", "trace-endpoint", "trace-sample-ratio",
 	}}
-	limitFlags = FlagGroup{"Limit flags", []string{
+	limitFlags = FlagGroup{"Limit and shutdown flags", []string{
 		"drain-timeout", "max-connection-age", "max-in-flight", "max-staleness", "shutdown-delay",
 	}}
-	listFormatFlags = FlagGroup{"List format flags", []string{
+	listFormatFlags = FlagGroup{"Input format flags", []string{
 		"all-rows", "answers", "column", "column-means", "country", "date-order", "delimiter",
 		"encoding", "format", "map", "status", "timezone",
 	}}
@@ -45,7 +45,8 @@ var FlagGroups = map[string][]FlagGroup{
 		freshnessFlags,
 	},
 	"subject": {
-		{"List flags", []string{"also-column", "column", "country", "ids", "skip"}}, freshnessFlags,
+		{"Bulk export " +
+			"flags", []string{"also-column", "column", "country", "ids", "skip"}}, freshnessFlags,
 	},
 	"segment": {freshnessFlags},
 	"record": {
@@ -63,7 +64,7 @@ var FlagGroups = map[string][]FlagGroup{
 		securityFlags, monitoringFlags, limitFlags,
 	},
 	"sidecar": {
-		{"Replica flags", []string{
+		{"Upstream flags", []string{
 			"allow-plaintext-upstream", "upstream-tls-ca", "upstream-tls-cert", "upstream-tls-key",
 			"upstream-tls-server-name", "upstream-token-file",
 		}},

@@ -32,24 +32,26 @@ type CheckFlags struct {
 
 // AddConsistency adds --at-least and --fully-consistent.
 func (q *CheckFlags) AddConsistency(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&q.atLeast, "at-least", "", "answer from data at least as new as "+
-		"`REVISION`, such as the revision that 'record' printed")
-	cmd.Flags().BoolVar(&q.fullyConsistent, "fully-consistent", false, "answer from data that "+
-		"includes all writes acknowledged before the call")
+	cmd.Flags().StringVar(&q.atLeast, "at-least", "",
+		"read data that is at least as new as this `REVISION`, such as one printed by 'record' "+
+			"(read-your-writes)")
+	cmd.Flags().BoolVar(&q.fullyConsistent, "fully-consistent", false,
+		"read data that includes every write acknowledged before the request")
 	cmd.MarkFlagsMutuallyExclusive("at-least", "fully-consistent")
 }
 
 // AddSubject adds --business and --similar-goods.
 func (q *CheckFlags) AddSubject(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&q.Business, "business", false,
-		"check the person as a business, not as a consumer (Sec. 7(2) no. 1 UWG)")
+		"treat the person as a business rather than a consumer (Sec. 7(2) no. 1 UWG)")
 	q.AddSimilarGoods(cmd)
 }
 
 // AddSimilarGoods adds --similar-goods.
 func (q *CheckFlags) AddSimilarGoods(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&q.SimilarGoods, "similar-goods", false, "the advertised goods are "+
-		"similar to those that the customer bought (Sec. 7(3) no. 2 UWG)")
+	cmd.Flags().BoolVar(&q.SimilarGoods, "similar-goods", false,
+		"declare that the advertised goods are similar to those the customer bought (Sec. 7(3) "+
+			"no. 2 UWG)")
 }
 
 // Question returns the question about a subject, without a permission.
@@ -108,8 +110,9 @@ type SignalFlags struct {
 // Add adds the flags for what a request says of the person.
 func (f *SignalFlags) Add(cmd *cobra.Command) {
 	f.AddChoices(cmd)
-	AddVendorFlag(cmd, &f.vendors, "check these `VENDORS` of the consent string, such as 12,755; "+
-		"none is allowed if the policy's own isn't; repeatable")
+	AddVendorFlag(cmd, &f.vendors,
+		"TCF `VENDORS` to check in the consent string, such as 12,755; all are denied if the "+
+			"policy's own vendor is denied; repeatable")
 }
 
 // AddVendorFlag adds the flag --vendor, for ids of the Global Vendor List.
@@ -136,11 +139,12 @@ func SignalFlagNames(set wire.SignalSet) string {
 func (f *SignalFlags) AddChoices(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.gpc, "gpc", false,
-		"the browser sent Global Privacy Control: the header Sec-GPC: 1")
+		"the browser sent the Global Privacy Control header (Sec-GPC: 1)")
 	flags.StringVar(&f.tcString, "tc-string", "",
-		"IAB TCF consent string `TEXT`, or - for standard input")
-	flags.StringVar(&f.gpp, "gpp", "", "IAB GPP string `TEXT`, or - for standard input")
-	flags.Func("gpp-sid", "`SECTIONS` of --gpp that apply, such as 2,7 (default: all)",
+		"`TEXT` of an IAB TCF consent string, or - for standard input")
+	flags.StringVar(&f.gpp, "gpp", "",
+		"`TEXT` of an IAB GPP string, which can carry US opt-outs (CCPA), or - for standard input")
+	flags.Func("gpp-sid", "applicable `SECTIONS` of the GPP string, such as 2,7 (default: all)",
 		func(text string) error {
 			// with commas, as in URLs, or with underscores, as apps store them
 			ids := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(",_ ", r) })

@@ -44,7 +44,7 @@ func (c *Context) Prepare(root *cobra.Command) {
 		return nil
 	}
 
-	root.PersistentFlags().StringVar(&c.Config, "config", "", "YAML `FILE` with settings")
+	root.PersistentFlags().StringVar(&c.Config, "config", "", "YAML configuration `FILE`")
 	setHelp(root)
 }
 

@@ -58,45 +58,49 @@ type EndpointConfig struct {
 func (f *EndpointConfig) Add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.Listen, "listen", []string{cli.DefaultAddr},
-		"listen address of the gRPC API: host:port (0: any) or unix:///path (mode 0660); repeatable")
+		"listen address of the gRPC API: host:port (port 0 picks a free port) or unix:///path "+
+			"(mode 0660); repeatable")
 	flags.StringVar(&f.OpsListen, opsFlag, defaultOps,
 		"listen address of /metrics, /livez and /readyz")
 
 	flags.DurationVar(&f.DrainTimeout, "drain-timeout", 30*time.Second,
-		"time for calls in progress to finish after SIGTERM and --shutdown-delay")
+		"time for in-flight requests to finish after SIGTERM and --shutdown-delay")
 	flags.DurationVar(&f.ShutdownDelay, "shutdown-delay", 0,
-		"time to keep serving after SIGTERM while /readyz already fails, for load balancers and "+
-			"applications that stop at the same time")
+		"time to keep serving after SIGTERM while /readyz fails, for load balancers and for "+
+			"applications that shut down at the same time")
 	flags.StringVar(&f.readyFile, "ready-file", "",
-		"`FILE` that is created when the server is ready, and removed at the end: JSON with "+
-			"listen, ops_listen, http_listen and pid")
+		"JSON `FILE` to create when the server is ready and remove on exit; contains listen, "+
+			"ops_listen, http_listen and pid")
 
-	flags.TextVar(&f.LogLevel, "log-level", slog.LevelInfo, "log level: debug, info, warn or error")
-	flags.BoolVar(&f.pprof, "pprof", false, "serve profiles at /debug/pprof/ of --ops-listen")
+	flags.TextVar(&f.LogLevel, "log-level", slog.LevelInfo,
+		"log level: debug, info, warn or error; replicas write the audit log of record reads at "+
+			"every level")
+	flags.BoolVar(&f.pprof, "pprof", false, "serve Go profiles at /debug/pprof/ on --ops-listen")
 	flags.IntVar(&f.maxInFlight, "max-in-flight", server.DefaultInFlight,
-		"maximum number of concurrent calls; more are refused with OVERLOADED, large batches first")
+		"concurrency limit; excess requests are rejected with OVERLOADED, large batches first")
 	flags.BoolVar(&f.RequireTenant, "require-tenant", false,
-		"refuse calls without a tenant; set it on all servers (default: they use \"default\")")
+		"reject requests without a tenant; set this on all servers (default: such requests use "+
+			"the tenant \"default\")")
 
 	flags.BoolVar(&f.AllowNetwork, AllowNetworkFlag, false,
-		"allow --listen addresses that other machines can reach without --callers: anybody who "+
-			"reaches them can read and change every record")
+		"allow non-loopback --listen addresses without --callers; anyone who can connect can "+
+			"then read and change every record")
 
 	flags.StringVar(&f.HTTPListen, "http-listen", "",
 		"listen address of the HTTP/JSON API, such as 127.0.0.1:7436 or unix:///path (default: "+
 			"off)")
 	flags.StringSliceVar(&f.httpOrigins, "http-allow-origin", nil,
-		"`URL` of a site whose pages may call the HTTP API (CORS), such as "+
+		"origin `URL` that may call the HTTP API from a browser (CORS), such as "+
 			"https://shop.example; repeatable")
 
 	flags.StringVar(&f.Cert, "tls-cert", "",
-		"server certificate `FILE` with its intermediates; turns TLS on for callers on other "+
-			"machines")
-	flags.StringVar(&f.key, "tls-key", "", "private key `FILE` of the certificate")
+		"server certificate `FILE`, including intermediates; enables TLS for remote callers")
+	flags.StringVar(&f.key, "tls-key", "", "private key `FILE` for --tls-cert")
 	flags.StringVar(&f.clientCA, "tls-client-ca", "",
-		"CA certificate `FILE` for client certificates of callers")
+		"CA certificate `FILE` for verifying callers' client certificates (mTLS)")
 	flags.StringVar(&f.Callers, "callers", "",
-		"`FILE` with callers and their roles (default: no authentication)")
+		"`FILE` with callers, their roles and rate limits; enables authentication and "+
+			"authorization (default: no authentication)")
 
 	f.tracing.add(cmd)
 }

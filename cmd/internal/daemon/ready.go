@@ -21,16 +21,19 @@ import (
 func NewReadyCommand(c *cli.Context) *cobra.Command {
 	opsListen := ""
 	cmd := &cobra.Command{
-		Use: "ready [ADDR]", Short: "Check whether a server is ready, for health checks of containers",
-		Long: `Ask the server with the address ADDR of --ops-listen whether its data is fresh. The exit code is 0 if it
-is, and else 1, with the reason. Without ADDR, it is the server with the same settings. The
-health check of an image doesn't see the container's arguments: set CONSENTD_OPS_LISTEN or CONSENTD_CONFIG there.`,
+		Use: "ready [ADDR]", Short: "Check whether a server is ready, for container health checks",
+		Long: `Check whether a server is ready, which means that its data is fresh. The command
+exits with 0 if it is. Otherwise, it prints the reason and exits with 1.
+
+ADDR is the server's --ops-listen address. If you omit it, the address is taken from the same
+configuration that the server reads. An image's health check can't see the container's arguments,
+so set CONSENTD_OPS_LISTEN or CONSENTD_CONFIG in the container.`,
 		Example: "  consentd ready 127.0.0.1:7434", Args: cobra.MaximumNArgs(1),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			return CheckReady(cmd.Context(), append(args, opsListen)[0])
 		}),
 	}
-	cmd.Flags().StringVar(&opsListen, opsFlag, defaultOps, "the address, as a setting")
+	cmd.Flags().StringVar(&opsListen, opsFlag, defaultOps, "address to check if ADDR is omitted")
 	return cmd
 }
 

@@ -51,9 +51,9 @@ func (t *tracingConfig) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&t.endpoint, "trace-endpoint", "",
 		"`URL` of an OpenTelemetry collector (OTLP over gRPC), such as http://127.0.0.1:4317 "+
-			"(default: no traces)")
+			"(default: tracing is off)")
 	flags.Float64Var(&t.ratio, "trace-sample-ratio", defaultSampleRatio,
-		"share of calls to trace, from 0 to 1, unless the caller has decided")
+		"fraction of requests to trace, from 0 to 1; a client's sampling decision takes precedence")
 }
 
 func (t *tracingConfig) validate() error {

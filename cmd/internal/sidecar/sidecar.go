@@ -29,16 +29,18 @@ import (
 func NewCommand(c *cli.Context) *cobra.Command {
 	var s sidecarConfig
 	cmd := &cobra.Command{
-		Use: "sidecar", Short: "Run a sidecar: a cache that answers an application's checks",
-		Long: `Run a sidecar: a cache beside an application that answers checks as a replica does, from records that
-are never older than the staleness bound. It asks the replicas of --upstream for records that it doesn't
-have, and forwards writes and explanations to them. It stores nothing on disk, and needs no pseudonym key.
+		Use: "sidecar", Short: "Run a sidecar that answers checks from a local cache",
+		Long: `Run a sidecar that answers an application's checks from a local cache. It gives the
+same answers as a replica, from records that are never older than the staleness bound.
 
-If no replica can be reached, it answers from memory until the staleness bound has passed, and then
-with STALE.
+On a cache miss, the sidecar fetches the record from a replica in --upstream. It also forwards
+writes and explanations to the replicas. It stores nothing on disk, and needs no pseudonym key.
 
-SIGTERM or Ctrl-C shuts it down after the calls in progress. Set --shutdown-delay if the application
-gets the signal at the same time.`,
+If no replica is reachable, the sidecar keeps answering from its cache until the staleness bound
+expires. After that, it fails closed: checks fail with STALE.
+
+On SIGTERM or Ctrl-C, it drains in-flight requests and exits. Set --shutdown-delay if the
+application receives the signal at the same time.`,
 		Example: `  consentd sidecar --upstream 127.0.0.1:7433 --listen unix:///run/consentd-sidecar/consentd.sock --ops-listen 127.0.0.1:7444
   consentd sidecar --upstream n1:7433,n2:7433,n3:7433 --upstream-tls-ca ca.pem --cache-size 1GiB --max-staleness 1s`,
 		Args: cli.NoArguments,
@@ -298,28 +300,33 @@ type sidecarConfig struct {
 func (s *sidecarConfig) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&s.upstream, "upstream", nil,
-		"addresses `ADDR,...` of the replicas: host:port, unix:///path, or dns:///host:port "+
-			"for all addresses of a name; repeatable")
+		"replica addresses, as `ADDR,...`: host:port, unix:///path, or dns:///host:port for "+
+			"every address of a DNS name; repeatable")
 	flags.StringVar(&s.ca, "upstream-tls-ca", "",
-		"CA certificate `FILE` for the replicas; turns TLS on. Each connection reads the files anew")
-	flags.StringVar(&s.cert, "upstream-tls-cert", "", "client certificate `FILE` for the replicas")
-	flags.StringVar(&s.key, "upstream-tls-key", "", "private key `FILE` of the certificate")
+		"CA certificate `FILE` for verifying replicas; enables TLS. The TLS files are reloaded "+
+			"for each new connection")
+	flags.StringVar(&s.cert, "upstream-tls-cert", "",
+		"client certificate `FILE` for authenticating to replicas (mTLS)")
+	flags.StringVar(&s.key, "upstream-tls-key", "", "private key `FILE` for --upstream-tls-cert")
 	flags.StringVar(&s.serverName, "upstream-tls-server-name", "",
-		"`NAME` in the certificates of the replicas (default: the host of --upstream)")
+		"`NAME` to expect in the replicas' certificates (default: the host of --upstream)")
 	flags.StringVar(&s.tokenFile, "upstream-token-file", "",
-		"`FILE` with the sidecar's token, with the roles check and follow; read again on changes")
+		"`FILE` with the sidecar's token, which needs the check and follow roles; reloaded when "+
+			"it changes")
 	flags.BoolVar(&s.plaintext, plaintextUpstreamFlag, false,
-		"allow replicas on other machines without TLS: anybody on the network path can read "+
-			"and forge answers")
+		"allow remote replicas without TLS; anyone on the network path can then read and forge "+
+			"answers")
 	s.cacheSize = defaultCacheSize
 	flags.Var(&s.cacheSize, "cache-size", "memory for cached records")
 	flags.DurationVar(&s.maxStaleness, "max-staleness", 0,
-		"maximum time until a withdrawal takes effect here (default: the cluster's staleness "+
-			"bound, which is also the maximum)")
+		"maximum time for a withdrawal to take effect on this sidecar; can't exceed the "+
+			"cluster's staleness bound (default: the cluster's bound)")
 	flags.StringSliceVar(&s.tenants, "tenants", nil,
-		"tenants `NAME,...` to cache (default: all); checks of other tenants go to the replicas")
-	flags.BoolVar(&s.checkReady, "check-ready", false, "start nothing, and ask the sidecar with the "+
-		"same settings whether it can answer: the exit code is 0 or 1")
+		"tenants to cache, as `NAME,...`; checks for other tenants are forwarded to the replicas "+
+			"(default: all)")
+	flags.BoolVar(&s.checkReady, "check-ready", false,
+		"instead of starting a sidecar, check whether the one with this configuration is ready; "+
+			"exit with 0 if it is, otherwise 1")
 	cobra.CheckErr(flags.SetAnnotation("check-ready", cli.OfOneCall, []string{}))
 	s.endpoints.Add(cmd)
 }
@@ -416,10 +423,10 @@ func nearMetrics(s client.NearStats, position uint64, v consent.View) []daemon.M
 	return []daemon.Metric{
 		{"fresh", "Whether the data is fresh enough to answer checks (1 for yes, 0 for no).",
 			isFresh},
-		{"freshness_age_seconds", "Seconds since the data was last proven to be current, or -1 " +
-			"before the first proof.", age},
-		{"staleness_bound_seconds", "Staleness bound in seconds, or 0 before the first proof of " +
-			"fresh data.", v.Bound},
+		{"freshness_age_seconds", "Seconds since the data was last confirmed to be current, or " +
+			"-1 before the first confirmation.", age},
+		{"staleness_bound_seconds", "Staleness bound in seconds, or 0 until the data is first " +
+			"confirmed to be current.", v.Bound},
 		{"applied_index", "Index of the newest Raft entry whose changes the cache has received.",
 			position},
 		{"near_hits_total", "Total number of cache hits.", s.Hits},
@@ -430,13 +437,13 @@ func nearMetrics(s client.NearStats, position uint64, v consent.View) []daemon.M
 			"are requested less often than the cached ones.", s.Rejected},
 		{"near_entries", "Number of cached records, including empty ones.", s.Entries},
 		{"near_bytes", "Memory used by the cache in bytes.", s.Bytes},
-		{"watch_streams_total", "Total number of attempts to open a change stream, at the start " +
-			"or after a failure.", s.Streams},
-		{"watch_moves_total", "Total number of times a working change stream was replaced, to " +
-			"reach a nearer replica or to rebalance.", s.Moves},
+		{"watch_streams_total", "Total number of attempts to open a change stream, at startup or " +
+			"after a failure.", s.Streams},
+		{"watch_moves_total", "Total number of times a healthy change stream was replaced, to " +
+			"reach a closer replica or to rebalance.", s.Moves},
 		{"watch_round_trip_seconds", "Round-trip time in seconds to the replica that the cache " +
-			"follows. A miss takes at least as long.", s.RoundTrip},
-		{"watch_resets_total", "Total number of times the cache was emptied: at the start, after " +
-			"a gap in the change stream, or after a restore.", s.Resets},
+			"follows. This is the minimum latency of a cache miss.", s.RoundTrip},
+		{"watch_resets_total", "Total number of cache flushes: at startup, after a gap in the " +
+			"change stream, or after a restore.", s.Resets},
 	}
 }

@@ -14,19 +14,21 @@ import (
 // Add adds --column, --delimiter and --no-header, which set the options.
 func Add(flags *pflag.FlagSet, o *lists.Options) {
 	flags.StringVar(&o.Column, "column", "",
-		"`COLUMN` with the ids: its name, or its position from 1 (default: detected)")
-	flags.Func("delimiter", "`TEXT` between the columns, such as ';' or '::', or tab, or "+
-		"whitespace for runs of spaces and tabs (default: detected)", func(text string) error {
-		o.Separator = parseDelimiter(text)
-		return nil
-	})
-	flags.BoolVar(&o.NoHeader, "no-header", false, "the first row is data (default: detected)")
+		"id `COLUMN`, by name or 1-based position (default: auto-detect)")
+	flags.Func("delimiter",
+		"`TEXT` that separates columns, such as ';' or '::'; also accepts tab, and whitespace "+
+			"for runs of spaces and tabs (default: auto-detect)", func(text string) error {
+			o.Separator = parseDelimiter(text)
+			return nil
+		})
+	flags.BoolVar(&o.NoHeader, "no-header", false,
+		"treat the first row as data (default: auto-detect)")
 }
 
 // AddFurther adds --also-column, which sets the options.
 func AddFurther(flags *pflag.FlagSet, o *lists.Options) {
 	flags.StringArrayVar(&o.FurtherColumns, "also-column", nil,
-		"`COLUMN` with aliases: other ids of the same people; repeatable")
+		"`COLUMN` with aliases (other ids of the same person); repeatable")
 }
 
 // parseDelimiter resolves the names of delimiters that are hard to type.

@@ -97,27 +97,29 @@ func NewCheckCommand(c *cli.Context) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "check SUBJECT [PERMISSION ...]",
-		Short: "Check a person's permissions, with the reasons",
-		Long: `Check a person's permissions, with the reasons. SUBJECT is the person's id, such as an
-e-mail address. Without a PERMISSION, all permissions of the policy are checked. Nothing is
-recorded.
+		Short: "Check a person's permissions",
+		Long: `Check a person's permissions, and print each decision with its reason. SUBJECT is
+the person's id, such as a user id or an email address. If you omit PERMISSION, every permission
+in the policy is checked. A check records nothing.
 
-If a person has several ids, name the others with --also. An opt-out under any of them applies. Only
-consents that are recorded under SUBJECT apply. Consent strings and Global Privacy Control apply to
-purposes with tcf or gpc in the policy. A string that refuses access to the device also denies those
-with terminal_equipment. With several --vendor, the answer is ALLOW only if all vendors are allowed.
+Use --also to pass the person's aliases. An opt-out applies if it was recorded under any of the
+ids, but a consent applies only if it was recorded under SUBJECT.
 
-With --at, you get the answer that a check gave at that time. Events that were recorded later about
-that time are listed separately. Before the tenant's first policy, the newest policy decides by
-everything that is recorded today about that time.
+Consent strings and Global Privacy Control apply to purposes that have tcf or gpc in the policy. A
+string that refuses device access also denies purposes that have terminal_equipment. If you pass
+several vendors, the answer is ALLOW only if all of them are allowed.
 
-The exit code is 0 if every answer is ALLOW, 3 if any is DENY, 1 after an error, and 2 for invalid
-arguments. Treat every code but 0 as a denial.`,
-		Example: `  consentd check anna@example.com newsletter/email
-  consentd check anna@example.com --explain
-  consentd check anna@example.com newsletter/email newsletter/post -o json
-  consentd check anna@example.com newsletter/email --also customer-1001 --also +491713920001
-  consentd check anna@example.com newsletter/email --at "2026-03-15 10:00" --timezone Europe/Berlin`,
+Use --at to see the answer that a check would have returned at a past time. Backdated events that
+were recorded after that time are listed separately. If the tenant had no policy yet, the newest
+policy is applied to everything that is now known about that time.
+
+The exit code is 0 if every answer is ALLOW, 3 if any is DENY, 1 on an error, and 2 for invalid
+arguments. To fail closed, treat every nonzero code as a denial.`,
+		Example: `  consentd check user-42 recommendations/web
+  consentd check user-42 --explain
+  consentd check user-42 recommendations/web statistics -o json
+  consentd check user-42 recommendations/web --also anna@example.com --also +491713920001
+  consentd check user-42 recommendations/web --at "2026-03-15 10:00" --timezone Europe/Berlin`,
 		Args: cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) (err error) {
 			if err := cli.CheckFurtherIDs(q.Also); err != nil {
@@ -148,22 +150,23 @@ arguments. Treat every code but 0 as a denial.`,
 	}
 
 	cmd.Flags().BoolVar(&out.explain, "explain", false,
-		"show the reason, with date, source and proof")
+		"explain each decision, with its date, source and proof")
 	cmd.Flags().BoolVar(&out.steps, "steps", false,
-		"like --explain, and also show the events and each evaluated condition")
+		"like --explain, but also show the events and every evaluated condition")
 	cmd.Flags().BoolVar(&out.wide, "wide", false,
 		"also show when each answer may change, how long it may be cached, and the revision "+
-			"(default: on if the output isn't a terminal, except with --vendor)")
+			"(default: on unless the output is a terminal or --vendor is set)")
 
 	q.AddConsistency(cmd)
 	q.AddSubject(cmd)
 	cmd.Flags().StringArrayVar(&q.Also, "also", nil, fmt.Sprintf(
-		"another `ID` of the same person, whose opt-outs apply too; up to %d times",
+		"alias `ID` of the person, whose opt-outs also apply; repeatable up to %d times",
 		answers.MaxFurtherIDs))
 	signals.Add(cmd)
 
-	cmd.Flags().Func("at", "show the answer at this past `time`, such as \"2026-03-15 10:00\"; a "+
-		"date means its start (default: now)", at.Set)
+	cmd.Flags().Func("at",
+		"show the answer as of this past `time`, such as \"2026-03-15 10:00\"; a date means the "+
+			"start of that day (default: now)", at.Set)
 	times.AddFlag(cmd.Flags(), "UTC")
 	return cmd
 }

@@ -30,14 +30,14 @@ func NewWatchCommand(c *cli.Context) *cobra.Command {
 	}}
 
 	cmd := &cobra.Command{
-		Use: "watch PERMISSION", Short: "Print the answers for a list of people, and each change",
-		Long: `Print the answer for each id of a list, and then each change. An answer changes
-because of an event such as a withdrawal, because time has passed, or because of a new policy.
+		Use: "watch PERMISSION", Short: "Stream the answers for an audience as they change",
+		Long: `Print the current answer for each id in a file, then stream changes. An answer can
+change because of an event such as a withdrawal, the passage of time, or a new policy.
 
-The latest line about an id is its current answer. All answers are printed again after the list has
-changed, and after an interruption such as a lost connection. Treat every answer as a denial during
-an interruption, and once the command has ended.`,
-		Example: `  consentd watch newsletter/email --ids subscribers.txt
+The most recent line for an id is its current answer. All answers are printed again when the file
+changes, and after an interruption such as a lost connection. To fail closed, treat every id as
+denied during an interruption and after the command exits.`,
+		Example: `  consentd watch recommendations/web --ids audience.txt
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
 		Args: cli.ExactArgs(1, "name one permission, such as newsletter/email"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
@@ -45,8 +45,8 @@ an interruption, and once the command has ended.`,
 		}),
 	}
 
-	cmd.Flags().StringVar(&list.path, "ids", "", "list `FILE` of ids, one per line or in a CSV "+
-		"column, or - for standard input")
+	cmd.Flags().StringVar(&list.path, "ids", "",
+		"`FILE` of ids, one per line or in a CSV column, or - for standard input")
 	tableflags.Add(cmd.Flags(), &list.options)
 	cobra.CheckErr(cmd.MarkFlagRequired("ids"))
 	q.AddSubject(cmd)

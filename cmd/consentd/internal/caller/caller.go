@@ -27,19 +27,22 @@ type callerFlags struct {
 // NewCommand returns the command caller.
 func NewCommand(c *cli.Context) *cobra.Command {
 	f := &callerFlags{Context: c}
-	group := cli.NewGroup("caller", "Manage callers, their tokens and roles", f.addCommand(),
+	group := cli.NewGroup("caller", "Manage callers and roles (authentication, authorization)",
+		f.addCommand(),
 		f.command(cobra.Command{
-			Use: "list", Short: "List the callers",
-			Long:    "List the callers. A token is shown as the first eight digits of its SHA-256.",
+			Use: "list", Short: "List callers",
+			Long: "List the callers in the callers file. Each token is shown as the first " +
+				"eight hex digits of its SHA-256 hash.",
 			Example: "  consentd caller list --callers /etc/consentd/callers.yaml",
 			Args:    cli.NoArguments,
 		}, f.list), f.rotateCommand(),
 		f.command(cobra.Command{
 			Use: "remove NAME", Short: "Remove a caller",
-			Long:    "Remove a caller, and the comment directly above it. Servers refuse it within a second.",
+			Long: "Remove a caller from the callers file. The comment directly above its " +
+				"entry is also removed. Servers reject the caller within a second.",
 			Example: "  consentd caller remove shop-web", Args: callerName,
 		}, f.remove))
-	group.PersistentFlags().StringVar(&f.file, "callers", "", "callers `FILE` of the servers")
+	group.PersistentFlags().StringVar(&f.file, "callers", "", "callers `FILE` that the servers use")
 	return group
 }
 
@@ -63,30 +66,29 @@ func (f *callerFlags) command(cmd cobra.Command, run func(name string) error) *c
 
 func (f *callerFlags) addCommand() *cobra.Command {
 	cmd := f.command(cobra.Command{
-		Use: "add NAME", Short: "Add a caller, and print its token",
-		Long: `Add a caller to the callers file, and print its token. The token can't be shown again,
-because the file only stores its hash. Servers that use the file accept the caller within a second.
-The file is created if it doesn't exist.
+		Use: "add NAME", Short: "Add a caller and print its token",
+		Long: `Add a caller to the callers file and print its token. Save the token now: the file
+stores only its hash, so it can't be shown again. The file is created if it doesn't exist, and
+servers that use it accept the new caller within a second.
 
-With --certificate, the caller gets no token. It authenticates with a certificate that has this
-name.
+With --certificate, no token is created. The caller instead authenticates with a client
+certificate that contains the given name (mTLS).
 
 Roles:
-  check    checks, and the RPC RecordUses
-  record   events and imports, except for erasures
-  refuse   blocking events only: withdrawals, objections and the like
-  read     records, histories, explanations and policies
-  erase    erasures
-  policy   policies
-  operate  the cluster and its backups
-  observe  the status of the cluster, and metrics
-  back-up  backups
-  follow   the stream of changes, for sidecars and caches in programs
+  check    run checks, and call RecordUses
+  record   record and import events, except erasures
+  refuse   record only blocking events, such as withdrawals and objections
+  read     read records, histories, explanations and policies
+  erase    erase people
+  policy   read and apply policies
+  operate  manage the cluster and its backups (for operators)
+  observe  read the cluster status and metrics
+  back-up  take backups
+  follow   follow the change stream (for sidecars and in-process caches)
 
-Users of the console need several roles. These names are short for them:
+Two shorthands expand to the roles that console users need:
   officer    ` + strings.Join(jobs["officer"], ", ") + `
-  marketing  ` + strings.Join(jobs["marketing"], ", ") + `
-Operators have the role operate.`,
+  marketing  ` + strings.Join(jobs["marketing"], ", "),
 		Example: `  consentd caller add shop-web --role check --callers callers.yaml > shop-web.token
   consentd caller add mara --role officer
   consentd caller add sidecar-7 --role check,follow --expires 2027-06-30
@@ -96,17 +98,17 @@ Operators have the role operate.`,
 
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.entry.Roles, "role", nil,
-		"roles of the caller: `ROLE,...` of "+strings.Join(callers.RoleNames(), ", ")+
+		"roles to grant, as `ROLE,...`: "+strings.Join(callers.RoleNames(), ", ")+
 			", officer, marketing")
 	flags.StringSliceVar(&f.entry.Tenants, "tenants", nil,
-		"tenants `NAME,...` that the caller may use (default: all)")
+		"restrict the caller to these tenants, as `NAME,...` (default: all tenants)")
 	cobra.CheckErr(flags.SetAnnotation("tenants", cli.OfOneCall, []string{}))
 	flags.StringVar(&f.entry.Expires, "expires", "",
 		"`TIME` at which the token expires, such as 2027-06-30 (default: never)")
 	flags.StringVar(&f.entry.Certificate, "certificate", "",
-		"URI or DNS `NAME` in the caller's certificate")
+		"URI or DNS `NAME` in the caller's client certificate, for mTLS")
 	flags.Int64Var(&f.entry.MaxChecksPerSecond, "max-checks-per-second", 0,
-		"maximum checks per second of this caller on each server (default: no limit)")
+		"rate limit for this caller, enforced separately by each server (default: no limit)")
 	return cmd
 }
 
@@ -118,19 +120,21 @@ var jobs = map[string][]string{
 
 func (f *callerFlags) rotateCommand() *cobra.Command {
 	cmd := f.command(cobra.Command{
-		Use: "rotate NAME", Short: "Give a caller a new token",
-		Long: `Give a caller a new token, and print it. Old tokens stay valid, so the application
-can switch without an outage. Write the new token to a second file. Once all servers have the
-changed callers file, rename it to the application's token file. Then run the command with
---revoke-old, which removes all tokens but the newest and creates none.`,
+		Use: "rotate NAME", Short: "Rotate a caller's token",
+		Long: `Create a new token for a caller and print it. The old tokens remain valid, so you
+can rotate without downtime:
+
+  1. Write the new token to a temporary file.
+  2. Once every server has the new callers file, move the token to the application's token file.
+  3. Run the command again with --revoke-old, which keeps only the newest token and creates none.`,
 		Example: `  consentd caller rotate shop-web > new.token
-  mv new.token shop-web.token                      # a second later, or once all servers have the file
+  mv new.token shop-web.token   # after a second, or once every server has the callers file
   consentd caller rotate shop-web --revoke-old`,
 		Args: callerName,
 	}, f.rotate)
 
 	cmd.Flags().BoolVar(&f.revokeOld, "revoke-old", false,
-		"remove all tokens but the newest; do this when the application uses the new token")
+		"revoke all tokens except the newest; use once the application has switched to it")
 	return cmd
 }
 

@@ -22,9 +22,10 @@ func NewCommand(c *cli.Context) *cobra.Command {
 		newClusterBackupCommand(c), newClusterRestoreCommand(c), newClusterInspectCommand(c),
 		newClusterForceNewCommand(c),
 		clusterCommand(c, cobra.Command{
-			Use: "join ADDR ...", Short: "Connect a new replica to a cluster",
-			Long: `Connect a new replica that was started without --join to a cluster. --addr is the new replica's address,
-and the arguments are --listen addresses of members. One reachable member is enough.`,
+			Use: "join ADDR ...", Short: "Join a new replica to a cluster",
+			Long: `Join a replica that was started without --join to an existing cluster. Set
+--addr to the new replica, and pass the --listen addresses of existing members as arguments. One
+reachable member is enough.`,
 			Example: "  consentd cluster join 10.0.0.1:7433 10.0.0.2:7433 --addr 10.0.0.4:7433",
 			Args: func(_ *cobra.Command, args []string) error {
 				if len(args) == 0 {
@@ -39,16 +40,16 @@ and the arguments are --listen addresses of members. One reachable member is eno
 			return cli.Object{{Name: "cluster_id", Value: id}}, "belongs to cluster " + id, err
 		}),
 		clusterCommand(c, cobra.Command{
-			Use: "promote ID", Short: "Make a learner a voter",
-			Long: `Make a learner that has caught up a voter. Learners are promoted by themselves, unless they were started
-with --learner or demoted by hand.`,
+			Use: "promote ID", Short: "Promote a learner to voter",
+			Long: `Promote a learner to voter. The learner must have caught up. Learners are
+promoted automatically unless they were started with --learner or demoted manually.`,
 			Example: "  consentd cluster promote n4", Args: oneMember,
 		}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 			_, err := s.PromoteMember(ctx, &consentv1.PromoteMemberRequest{Id: args[0]})
 			return cli.Object{{Name: "id", Value: args[0]}}, args[0] + " votes", err
 		}),
 		clusterCommand(c, cobra.Command{
-			Use: "demote ID", Short: "Make a voter a learner",
+			Use: "demote ID", Short: "Demote a voter to learner",
 			Example: "  consentd cluster demote n3", Args: oneMember,
 		}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 			_, err := s.DemoteMember(ctx, &consentv1.DemoteMemberRequest{Id: args[0]})
@@ -72,9 +73,9 @@ with --learner or demoted by hand.`,
 				reply.GetLeader() + " leads", err
 		}),
 		clusterCommand(c, cobra.Command{
-			Use: "snapshot", Short: "Take a snapshot of a replica now",
-			Long: `Take a snapshot of the replica at --addr, and shorten its log. Replicas also do this by themselves. For a
-backup, use 'consentd cluster backup'.`,
+			Use: "snapshot", Short: "Take a Raft snapshot on one replica",
+			Long: `Take a Raft snapshot on the replica at --addr, and compact its log. Replicas
+also do this automatically. To create a backup, use 'consentd cluster backup' instead.`,
 			Example: "  consentd cluster snapshot --addr 10.0.0.2:7433", Args: cli.NoArguments,
 		}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 			reply, err := s.TakeSnapshot(ctx, &consentv1.TakeSnapshotRequest{})
@@ -82,9 +83,11 @@ backup, use 'consentd cluster backup'.`,
 				fmt.Sprintf("a snapshot covers the log up to %d", reply.GetIndex()), err
 		}),
 	)
-	group.Long = `Manage a cluster: members, backups, restores. --addr may name any replica, which forwards changes to
-the leader. Exceptions: 'snapshot' runs on the replica at --addr, 'join' needs the address of the new
-replica, and 'inspect' and 'force-new' work without a server.`
+	group.Long = `Manage a cluster's members, backups and restores.
+
+You can point --addr at any replica, because replicas forward changes to the leader. The
+exceptions are 'snapshot', which runs on the replica at --addr; 'join', which needs the new
+replica's address; and 'inspect' and 'force-new', which run without a server.`
 	return group
 }
 
@@ -94,11 +97,13 @@ func newClusterSetCommand(c *cli.Context) *cobra.Command {
 	var maxStaleness time.Duration
 	cmd := clusterCommand(c, cobra.Command{
 		Use:   "set --max-staleness DURATION",
-		Short: "Change the staleness bound of the running cluster",
-		Long: `Change the staleness bound of the running cluster: the maximum time until a withdrawal takes effect on
-every replica and sidecar, and for which they answer without a majority of the voters.
+		Short: "Change the cluster's staleness bound",
+		Long: `Change the staleness bound of a running cluster. The bound is the maximum time for
+a withdrawal to take effect on every replica and sidecar. It is also how long they keep answering
+checks after a loss of quorum.
 
-A higher bound applies at once. A lower one is promised to writers once the former bound has passed.`,
+An increase takes effect immediately. After a decrease, writers can rely on the new bound only
+once the previous bound has elapsed.`,
 		Example: "  consentd cluster set --max-staleness 30s", Args: cli.NoArguments,
 	}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 		reply, err := s.SetMaxStaleness(ctx, &consentv1.SetMaxStalenessRequest{
@@ -124,8 +129,8 @@ A higher bound applies at once. A lower one is promised to writers once the form
 		}, text, err
 	})
 	cmd.Flags().DurationVar(&maxStaleness, "max-staleness", 0,
-		"new staleness bound, such as 30s: 1s to 1h, and at least four times the longest "+
-			"--election-timeout")
+		"new staleness bound, such as 30s; must be between 1s and 1h, and at least four times "+
+			"the longest --election-timeout")
 	cobra.CheckErr(cmd.MarkFlagRequired("max-staleness"))
 	return cmd
 }
@@ -134,13 +139,15 @@ func newClusterRemoveCommand(c *cli.Context) *cobra.Command {
 	var goneForGood bool
 	remove := clusterCommand(c, cobra.Command{
 		Use: "remove ID", Short: "Remove a replica from the cluster",
-		Long: `Remove a replica from the cluster. Its process exits, and its data directory can't be used again. To add
-it again, start it with an empty data directory.
+		Long: `Remove a replica from the cluster. The replica's process exits, and its data
+directory can't be reused. To add the replica back, start it with an empty data directory.
 
-A replica that has stopped and may have the last copy of acknowledged writes isn't removed until they are
-restored. The error has the commands. If its disk is lost, --gone-for-good removes it all the same. That
-gives the writes up, and a cluster that has stopped answering checks because of them answers again.
-So first record the missing withdrawals again: 'consentd cluster status' says since when.`,
+If a stopped replica may hold the only copy of acknowledged writes, the command refuses to remove
+it until those writes are restored. The error message lists the commands for that.
+
+If that replica's disk is lost, --gone-for-good forces the removal and abandons the writes. A
+cluster that stopped answering checks because of them then resumes, so record the missing
+withdrawals again first. 'consentd cluster status' shows the time from which writes are missing.`,
 		Example: "  consentd cluster remove n3", Args: oneMember,
 	}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 		reply, err := s.RemoveMember(ctx, &consentv1.RemoveMemberRequest{
@@ -161,7 +168,7 @@ So first record the missing withdrawals again: 'consentd cluster status' says si
 		return out, sentence, err
 	})
 	remove.Flags().BoolVar(&goneForGood, "gone-for-good", false,
-		"remove the replica even if it may have the last copy of acknowledged writes")
+		"remove the replica even if it may hold the only copy of acknowledged writes")
 	return remove
 }
 

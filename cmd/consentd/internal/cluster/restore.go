@@ -27,15 +27,16 @@ func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
 	first := &consentv1.RestoreRequest{} // message, which has the options
 	cmd := &cobra.Command{
 		Use: "restore FILE", Short: "Restore a backup into a cluster",
-		Long: `Restore a backup from a file, or from standard input with -, into a running cluster that is empty, or has
-only blocking events, which stay. The cluster needs the pseudonym key of the backup. A damaged file, or
-one with another key, changes nothing. Neither does a backup that doesn't fit into the memory or onto the
-disk of a replica.
+		Long: `Restore a backup into a running cluster. If FILE is -, the backup is read from
+standard input. The cluster must be empty or contain only blocking events, which are preserved.
 
-With --replace, the cluster may contain data. Everything written since the backup is lost, except for what
-restricts: opt-outs, birth dates, countries, ended contracts and newer policies. So opt-outs still
-apply. In rare cases the loss of a consent allows somebody something: the output names these people.
-Earlier revisions are refused.`,
+The cluster must use the same pseudonym key as the backup. Nothing is changed if the keys differ,
+if the file is corrupt, or if the backup doesn't fit in a replica's memory or on its disk.
+
+Use --replace to restore into a cluster that has data. Writes made since the backup are lost,
+except those that restrict processing: opt-outs, birth dates, countries, ended contracts and newer
+policies. In rare cases, losing a consent turns a DENY into an ALLOW; the output lists the people
+affected. Revisions from before the restore are rejected.`,
 		Example: `  consentd cluster restore consentd-2026-01-10.backup
   consentd cluster restore consentd-2026-01-10.backup --replace`,
 		Args: cli.ExactArgs(1, "name one file, or -"),
@@ -47,10 +48,10 @@ Earlier revisions are refused.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&first.Replace, "replace", false,
-		"replace the data of a cluster that isn't empty; opt-outs and other restrictions stay")
+		"replace the data in a non-empty cluster, preserving opt-outs and other restrictions")
 	cmd.Flags().BoolVar(&first.DropDenials, "drop-denials", false,
-		"with --replace: also drop the opt-outs, other restrictions and policies since the "+
-			"backup, so that these people may be contacted again")
+		"with --replace, also discard the opt-outs, other restrictions and policies recorded "+
+			"since the backup; people who opted out may then be contacted again")
 	return cmd
 }
 

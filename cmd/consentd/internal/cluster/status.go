@@ -23,15 +23,16 @@ func newClusterStatusCommand(c *cli.Context) *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show members and their health",
-		Long: `Show the cluster's members and their health, as seen by the replica at --addr. A member that it can't
-reach has no last contact, and isn't healthy.
+		Long: `Show the cluster's members and their health, as seen by the replica at --addr. A
+member that this replica can't reach is shown as unhealthy, with no last contact.
 
---addr may name several replicas, separated by commas. The output then also lists replicas that don't
-answer or have another view of the cluster.
+If you pass several comma-separated replicas to --addr, the output also lists those that don't
+respond or that have a different view of the cluster.
 
-The exit code is 0 whatever the members' health. With --wait-healthy, it is 0 when there is a leader and
-all members are healthy. It is 1 once no replica has made progress with its start or its
-catch-up for a minute, or after --wait-timeout if that is set.`,
+By default, the exit code is 0 regardless of the members' health. With --wait-healthy, which is
+useful between the steps of a rolling upgrade, the command exits with 0 once there is a leader and
+all members are healthy. It exits with 1 after --wait-timeout or, if that isn't set, after a
+minute in which no replica has made progress starting up or catching up.`,
 		Example: `  consentd cluster status
   consentd cluster status --addr 10.0.0.1:7433,10.0.0.2:7433,10.0.0.3:7433
   consentd cluster status --wait-healthy --wait-timeout 2m && echo "the next replica may be restarted"
@@ -52,9 +53,9 @@ catch-up for a minute, or after --wait-timeout if that is set.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&waits, "wait-healthy", false,
-		"wait until all members are healthy; exit with 1 if they aren't in time")
+		"wait until all members are healthy, and exit with 1 on timeout")
 	cmd.Flags().DurationVar(&wait, "wait-timeout", 0,
-		"time limit of --wait-healthy (default: 1m without progress of a replica)")
+		"timeout for --wait-healthy (default: 1m without progress on any replica)")
 	return cmd
 }
 

@@ -40,14 +40,16 @@ func NewCommand(c *cli.Context) *cobra.Command {
 	f := &consoleFlags{}
 	cmd := &cobra.Command{
 		Use: "console", Short: "Open the web console to look up people and check lists",
-		Long: `Open the web console in the browser. It shows who on a mailing list may be contacted, and
-what a person may be contacted for and why. It has forms to record what people say, such as "stop
-this" or "I have a new address".
+		Long: `Start the web console and open it in a browser. The console shows who on a mailing
+list may be contacted, and what each person may be contacted for and why. It also has forms for
+recording events such as an opt-out or a change of address.
 
-The console runs until Ctrl-C, and acts for the caller of --token-file. Only this machine can reach it.
+By default, the console is reachable only from this machine, and acts as the caller of
+--token-file. It runs until you press Ctrl-C.
 
-With --tls-cert and --tls-key, several people can use it. Each signs in with a token of the callers
-file, and may do what the token's roles allow. They reach it under the names in the certificate.`,
+To share the console, set --tls-cert and --tls-key. Users reach it at the names in the
+certificate, sign in with their own token from the callers file, and are limited to that token's
+roles.`,
 		Example: `  consentd console --addr n1:7433 --token-file me.token
   consentd console --addr n1:7433 --listen 10.0.0.5:7440 --tls-cert console.pem --tls-key console.key`,
 		Args: cli.NoArguments,
@@ -62,21 +64,23 @@ file, and may do what the token's roles allow. They reach it under the names in 
 
 	flags := cmd.Flags()
 	flags.StringVar(&f.listen, "listen", "127.0.0.1:0",
-		"listen `address` of the pages; port 0 chooses a free one")
+		"listen `address` of the console; port 0 picks a free port")
 	flags.StringVar(&f.cert, "tls-cert", "",
-		"server certificate `FILE` with its intermediates; everybody then signs in")
-	flags.StringVar(&f.key, "tls-key", "", "private key `FILE` of the certificate")
-	flags.Func("timezone", "time `zone` of the pages, such as Europe/Berlin (default: UTC)", f.zone.Set)
-	flags.Func("country", "country of phone numbers without a country `code`, such as DE (default: "+
-		"the pages ask)", func(code string) error {
-		code = strings.ToUpper(strings.TrimSpace(code))
-		f.options.Country = code
-		if lists.CallingCode(code) == "" {
-			return fmt.Errorf("%q is not a country code: use two letters, such as DE", code)
-		}
-		return nil
-	})
-	flags.BoolVar(&f.noBrowser, "no-browser", false, "print the link instead of opening a browser")
+		"TLS certificate `FILE`, including intermediates; requires every user to sign in")
+	flags.StringVar(&f.key, "tls-key", "", "private key `FILE` for --tls-cert")
+	flags.Func("timezone",
+		"time `zone` of the console, such as Europe/Berlin (default: UTC)", f.zone.Set)
+	flags.Func("country",
+		"default country `code` for phone numbers, such as DE (default: the console "+
+			"asks)", func(code string) error {
+			code = strings.ToUpper(strings.TrimSpace(code))
+			f.options.Country = code
+			if lists.CallingCode(code) == "" {
+				return fmt.Errorf("%q is not a country code: use two letters, such as DE", code)
+			}
+			return nil
+		})
+	flags.BoolVar(&f.noBrowser, "no-browser", false, "print the URL instead of opening a browser")
 	return cmd
 }
 

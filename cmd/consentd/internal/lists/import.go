@@ -33,25 +33,30 @@ type importFlags struct {
 func NewImportCommand(c *cli.Context) *cobra.Command {
 	var f importFlags
 	cmd := &cobra.Command{
-		Use: "import FILE ...", Short: "Import mailing lists",
-		Long: `Import mailing lists, as any mailing tool exports them. import first prints how it reads each
-column. Files may be CSV, Excel workbooks (.xlsx), ZIPs, folders, or - for standard input.
+		Use: "import FILE ...", Short: "Import consents and opt-outs from files or a stream",
+		Long: `Import consents and opt-outs from a mailing tool's export, a table or a stream of
+events. Each FILE can be a CSV file, an Excel workbook (.xlsx), a ZIP archive, a directory, or -
+for standard input. The command starts by printing how it interprets each column.
 
-On a terminal, import asks about each value that it doesn't understand. It keeps the answers in
-` + answersName + `, in the folder of the list, and applies them to later lists. Without a
-terminal, it writes the questions to that file. Their rows wait until you have filled it in.
+On a terminal, import prompts for the meaning of each unrecognized value. It saves your answers in
+` + answersName + ` in the list's directory, and reuses them for later imports.
+Without a terminal, it writes the prompts to that file, and skips the affected rows until you fill
+in the answers.
 
-An unusable row is reported with its line and reason, and the import goes on. Repeat an interrupted
-import: the same list changes nothing, unless an opt-out in it is dated in the future. The exit code
-is 1 if an opt-out may be lost, if rows wait for an answer, or if no row could be used.
+Unusable rows are reported with their line number and reason, and the import continues. Imports
+are idempotent unless an opt-out is dated in the future, so you can rerun an interrupted import.
+The exit code is 1 if an opt-out may have been lost, if rows are waiting for your answers, or if
+no row was usable.
 
---follow records events from standard input, one JSON object a line. It prints each line's position
-once the line is stored. After SIGTERM, it records what it has read. Consents wait while the server
-has no policy or accepts only blocking events, and opt-outs don't wait behind them. An opt-out
-without a time applies from its arrival. The line {"error": "text"} stops the command. So does an
-opt-out with a name that no policy has: it is recorded, and the exit code is 4.
+With --follow, import reads events from standard input, one JSON object per line, and prints each
+line's position once it is stored. On SIGTERM, it records the lines that it has already read.
+While the server has no policy or accepts only blocking events, consents are held back, but they
+don't delay opt-outs. An opt-out without a time takes effect when it arrives. An opt-out with a name
+that no policy defines is recorded, and then stops the command with exit code 4. The input line
+{"error":"text"} also stops it.
 
---format csv reads only the columns that --map names, and the opt-outs in others. The fields are:
+With --format csv, import reads only the columns given in --map, plus any opt-outs in other
+columns. You can map these fields:
 ` + strings.Join(lists.Fields(), ", ") + `.`,
 		Example: `  consentd import subscribers.csv --permission newsletter/email
   consentd import unsubscribed.csv --permission newsletter/email --all-rows withdrawn
@@ -76,21 +81,22 @@ opt-out with a name that no policy has: it is recorded, and the exit code is 4.
 
 	flags := cmd.Flags()
 	flags.StringVar(&f.format, "format", "",
-		"auto, mailchimp, csv or ndjson (default: auto; csv with --map)")
+		"input format: auto, mailchimp, csv or ndjson (default: auto, or csv with --map)")
 	f.add(flags)
-	flags.StringArrayVar(&f.columns, "map", nil, "read only this `field=column` of a CSV file; "+
-		"repeatable")
+	flags.StringArrayVar(&f.columns, "map", nil,
+		"map a CSV column to a field, as `field=column`; repeatable")
 	flags.StringVar(&f.options.Encoding, "encoding", "",
-		"utf-8, windows-1252 or utf-16 (default: detected)")
+		"input encoding: utf-8, windows-1252 or utf-16 (default: auto-detect)")
 
 	flags.BoolVar(&f.dryRun, "dry-run", false,
-		"show what would be recorded and which answers would change, and record nothing")
-	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if no policy has a name in "+
-		"an event; always on for blocking events")
-	flags.BoolVar(&f.follow, "follow", false, "record events as they arrive on standard input, and "+
-		"print the position of each that is recorded")
+		"show what would be recorded and which answers would change, without writing")
+	flags.BoolVar(&f.strict, "strict", false,
+		"exit with code 4 if an event uses a name that no policy defines; always on for blocking "+
+			"events")
+	flags.BoolVar(&f.follow, "follow", false,
+		"stream events from standard input, and print each position once it is recorded")
 	flags.StringVar(&f.undo, "undo", "",
-		"undo the import with this `number`; events that were also recorded elsewhere stay")
+		"undo the import with this `number`, keeping events that were also recorded elsewhere")
 	return cmd
 }
 

@@ -29,59 +29,67 @@ type listFlags struct {
 
 func (f *listFlags) add(flags *pflag.FlagSet) {
 	o := &f.options
-	flags.StringVar(&o.Permission, "permission", "", "permission that the list is about, such "+
-		"as newsletter/email")
+	flags.StringVar(&o.Permission, "permission", "",
+		"permission that the list applies to, such as newsletter/email")
 	tableflags.Add(flags, o)
 
 	flags.Uint32Var(&o.NoticeVersion, "notice-version", 0,
-		"version of the notice that was shown, for rows without one")
-	flags.Func("at", "latest `time` of consents that have none in the list; without it, they get "+
-		"their row's last change, or are skipped", f.at.Set)
-	f.times.AddFlag(flags, "UTC for flags, and unknown for lists")
-	flags.Func("all-rows", "`kind` of event for everybody on a list that has only "+
-		"addresses: "+allRowsNames+". 'NAME=withdrawn' is for one file or sheet; may be repeated",
+		"notice version for rows that don't have one")
+	flags.Func("at",
+		"latest possible `time` of undated consents (default: the row's last change; the consent "+
+			"is skipped if there is none)", f.at.Set)
+	f.times.AddFlag(flags, "UTC for flags, unknown for lists")
+	flags.Func("all-rows",
+		"`kind` of event for every row of a list that has only "+
+			"addresses: "+allRowsNames+"; use NAME=kind for a single file or sheet; repeatable",
 		func(text string) error { return setAllRows(o, text) })
 
-	flags.BoolVar(&o.NewConsents, "new-consents", false, "consents without a time were given at "+
-		"the time of --at, and override earlier opt-outs")
-	flags.Func("method", "`method` by which the consents were obtained, where the list doesn't say: "+
+	flags.BoolVar(&o.NewConsents, "new-consents", false,
+		"treat undated consents as given at --at, so that they override earlier opt-outs")
+	flags.Func("method", "consent collection `method` for rows that don't have one: "+
 		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", ")+
-		". With bought_list, only the list's opt-outs apply, also to your own subscribers",
+		"; with bought_list, only the list's opt-outs apply, including to your own subscribers",
 		(*cli.Method)(&o.Method).Set)
-	flags.StringVar(&o.Source, "source", "", "source of the consents, such as checkout, for rows "+
-		"without one")
-	flags.StringVar(&o.Proof, "proof", "", "reference of the proof, such as forms/2024, for rows "+
-		"without one")
+	flags.StringVar(&o.Source, "source", "",
+		"consent source for rows that don't have one, such as checkout")
+	flags.StringVar(&o.Proof, "proof", "",
+		"proof reference for rows that don't have one, such as forms/2024")
 
 	flags.Func("date-order",
-		"`order` of day and month in dates such as 05/06/2024: dmy (5 June) or mdy (6 May) "+
-			"(default: detected if the list shows it)", func(name string) (err error) {
+		"`order` of day and month in dates such as 05/06/2024: dmy (June 5) or mdy (May 6) "+
+			"(default: auto-detect if unambiguous)", func(name string) (err error) {
 			o.DateOrder, err = lists.ParseDateOrder(strings.TrimSpace(name))
 			return err
 		})
-	flags.Func("country", "country of phone numbers without a country `code`, such as "+
-		"DE", func(code string) error {
-		o.Country = strings.ToUpper(strings.TrimSpace(code))
-		if lists.CallingCode(o.Country) == "" {
-			return fmt.Errorf("%q is not a country code: use two letters, such as DE", o.Country)
-		}
-		return nil
-	})
-	flags.BoolVar(&o.Confirmed, "confirmed", false, "everybody who consented also confirmed the "+
-		"address, because the mailing tool requires it")
+	flags.Func("country", "default country `code` for phone numbers, such as DE",
+		func(code string) error {
+			o.Country = strings.ToUpper(strings.TrimSpace(code))
+			if lists.CallingCode(o.Country) == "" {
+				return fmt.Errorf("%q is not a country code: use two letters, such as DE",
+					o.Country)
+			}
+			return nil
+		})
+	flags.BoolVar(&o.Confirmed, "confirmed", false,
+		"treat every consent as confirmed, because the mailing tool enforces double opt-in")
 
-	flags.StringVar(&f.answers, "answers", "", "`FILE` with your answers about values that aren't "+
-		"understood (default: "+answersName+" in the folder of the list)")
-	flags.Func("status", "meaning of a word in a status column, as `word=meaning`: "+
-		"subscribed, pending, unsubscribed, bounced, complained or none; may be repeated",
+	flags.StringVar(&f.answers, "answers", "",
+		"`FILE` that stores your answers about unrecognized values "+
+			"(default: "+answersName+" in the list's directory)")
+	flags.Func("status",
+		"define a status value, as `word=meaning`, where meaning is subscribed, pending, "+
+			"unsubscribed, bounced, complained or none; repeatable",
 		func(text string) error {
 			return setMeaning(&o.Statuses, text, "Archived=unsubscribed",
 				"subscribed", "pending", "unsubscribed", "bounced", "complained", "none")
 		})
-	flags.Func("column-means", "meaning of a column with an unknown name, as "+
-		"`column=meaning`: consent, denial or nothing; may be repeated", func(text string) error {
-		return setMeaning(&o.ColumnMeanings, text, "Aktiv=consent", "consent", "denial", "nothing")
-	})
+	flags.Func("column-means",
+		"define an unrecognized column, as `column=meaning`, where meaning is consent, denial or "+
+			"nothing; repeatable",
+		func(text string) error {
+			return setMeaning(&o.ColumnMeanings, text, "Aktiv=consent",
+				"consent", "denial", "nothing")
+		})
 }
 
 // confirmColumn returns an error if the id column was guessed, and the guess is doubtful.

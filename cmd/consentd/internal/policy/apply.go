@@ -26,14 +26,14 @@ func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
 	var f policyFlags
 	cmd := &cobra.Command{
 		Use: "apply FILE", Short: "Apply a policy",
-		Long: `Make a policy the tenant's current one. It takes effect at once. Applying the current policy again
-changes nothing.
+		Long: `Apply a policy to the tenant, effective immediately. The command is idempotent:
+reapplying the current policy changes nothing.
 
-The output shows for how many people a decision changes. A warning says how many of them go from
-DENY to ALLOW. The version keeps these numbers. With --dry-run, nothing is written.
+The output shows how many people get a different decision, and warns if any change from DENY to
+ALLOW. These counts are stored with the policy version. Use --dry-run to preview them.
 
-If --timeout is too short to examine all ids, the numbers are estimated from a random sample, and
-labeled as estimates. A sample may miss a change that affects few people.`,
+If --timeout is too short to examine every id, the counts are estimated from a random sample and
+labeled as estimates. A sample can miss a change that affects only a few people.`,
 		Example: `  consentd policy apply policy.yaml --dry-run
   consentd policy apply policy.yaml`,
 		Args: cli.ExactArgs(1, "name one file, or - for standard input"),
@@ -42,10 +42,12 @@ labeled as estimates. A sample may miss a change that affects few people.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false,
-		"write nothing, and count the decisions that would change")
+		"count the decisions that would change, without applying the policy")
 	cmd.Flags().StringVar(&f.etag, "etag", "",
-		"fail unless `ETAG` is the newest version's; \"none\": fail if there is a version")
-	cmd.Flags().StringVar(&f.reason, "reason", "", "why the policy changes; stored with the version")
+		"apply only if the newest version has this `ETAG`, or with \"none\", only if there is no "+
+			"policy yet")
+	cmd.Flags().StringVar(&f.reason, "reason", "",
+		"reason for the change, stored with the policy version")
 	f.AddSubject(cmd)
 	return cmd
 }

@@ -36,8 +36,9 @@ type validateOutput struct {
 func newPolicyValidateCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
 		Use: "validate FILE", Short: "Validate a policy file",
-		Long: `Validate a policy file, without a server. Errors are printed as FILE:LINE: message, and the exit code is
-1 if there is any. Warnings point out lines that are valid but probably not intended.`,
+		Long: `Validate a policy file without contacting a server. Errors are printed as
+FILE:LINE: message, and make the command exit with 1. Warnings point out lines that are valid but
+probably unintended.`,
 		Example: "  consentd policy validate policy.yaml",
 		Args:    cli.ExactArgs(1, "name one file, or - for standard input"),
 		RunE: c.WrapRun(func(_ *cobra.Command, args []string) error {
@@ -93,7 +94,7 @@ func (out *validateOutput) table(w io.Writer) {
 func newPolicyShowCommand(c *cli.Context) *cobra.Command {
 	var version int64
 	cmd := &cobra.Command{
-		Use: "show", Short: "Print a version of the policy",
+		Use: "show", Short: "Print the current policy or an earlier version",
 		Example: "  consentd policy show --version 2", Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
 			if version < 0 {
@@ -111,13 +112,13 @@ func newPolicyShowCommand(c *cli.Context) *cobra.Command {
 			return c.Print(cli.MessageOutput(policy), nil)
 		}),
 	}
-	cmd.Flags().Int64Var(&version, "version", 0, "policy `VERSION` (default: the newest)")
+	cmd.Flags().Int64Var(&version, "version", 0, "policy `VERSION` to print (default: the newest)")
 	return cmd
 }
 
 func newPolicyListCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List the versions of the policy, newest first",
+		Use: "list", Short: "List policy versions, newest first",
 		Example: "  consentd policy list", Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
 			ctx, policies := cmd.Context(), []*consentv1.Policy(nil)
@@ -149,17 +150,19 @@ func newPolicyListCommand(c *cli.Context) *cobra.Command {
 func NewTenantCommand(c *cli.Context) *cobra.Command {
 	var yes, purge bool
 	cmd := &cobra.Command{
-		Use: "remove NAME", Short: "Erase all people of a tenant",
-		Long: `Erase all people of a tenant, as 'consentd record erase' does for one. The command
-shows what it will erase and what the law requires you to keep, and asks for confirmation. This
-can't be undone: make a backup first.
+		Use: "remove NAME", Short: "Erase everyone in a tenant",
+		Long: `Erase everyone in a tenant, as 'consentd record erase' does for one person. The
+command shows what it will erase and what the law requires you to keep, then asks for
+confirmation. This can't be undone, so take a backup first.
 
-Opt-outs stay, so that these people aren't contacted again. Proofs of consent stay until their
-retention period ends. The policy stays too. Stop the tenant's applications first, because data that
-they write meanwhile may stay. If the removal is interrupted, run it again.
+Stop the tenant's applications before you start, because data written during the removal may
+survive it. If the removal is interrupted, run it again.
 
-With --purge, nothing stays: not the opt-outs, the proofs or the policy. Use it for test data, or
-when no application will ever ask about these people again. It needs the role operate.`,
+Opt-outs are kept so that these people aren't contacted again. The policy is also kept, as are
+proofs of consent until their retention period ends.
+
+With --purge, everything is deleted, including opt-outs, proofs and the policy. Use it for test
+data, or when no application will ever check these people again. It requires the operate role.`,
 		Example: `  consentd tenant remove old_shop
   consentd tenant remove old_shop --yes
   consentd tenant remove staging --purge`,
@@ -174,10 +177,10 @@ when no application will ever ask about these people again. It needs the role op
 			return removeTenant(cmd.Context(), c, args[0], yes)
 		}),
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
+	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
 	cmd.Flags().BoolVar(&purge, "purge", false,
 		"delete the tenant completely, including its opt-outs and its policy")
-	return cli.NewGroup("tenant", "Erase the people of a tenant, or purge it", cmd)
+	return cli.NewGroup("tenant", "Erase or purge a tenant", cmd)
 }
 
 type removalOutput struct {

@@ -30,12 +30,13 @@ func newPolicyTemplateCommand(c *cli.Context) *cobra.Command {
 	var countries []string
 	var fallback, preset string
 	cmd := &cobra.Command{
-		Use: "template", Short: "Print a starter policy, for a use case or for some countries",
-		Long: `Print a starter policy. With --for, it is the shortest one for a common use case, and rests
-on consent.
+		Use: "template", Short: "Print a starter policy for a use case or a set of countries",
+		Long: `Print a starter policy. Use --for to get a minimal, consent-based policy for a
+common use case.
 
-With --country, its comments say what the law on advertising allows in each country, and whether
-that was checked against the law. Have a lawyer check the lines that you need.`,
+Use --country to get a policy whose comments summarize what each country's advertising law allows,
+and whether that summary was verified against the law. Have a lawyer review the lines that you
+use.`,
 		Example: `  consentd policy template --for newsletter > policy.yaml
   consentd policy template --country DE,AT,FR > policy.yaml`,
 		Args: cli.NoArguments,
@@ -65,11 +66,11 @@ that was checked against the law. Have a lawyer check the lines that you need.`,
 	}
 
 	cmd.Flags().StringSliceVar(&countries, "country", nil,
-		"countries of your customers, such as `DE,AT`")
+		"your customers' countries, such as `DE,AT`")
 	cmd.Flags().StringVar(&fallback, "default", "",
-		"`COUNTRY` whose law applies to people without a recorded country (default: the only "+
-			"country, or none)")
-	cmd.Flags().StringVar(&preset, "for", "", "`CASE`: "+strings.Join(presetNames, ", "))
+		"`COUNTRY` whose law applies to people with no recorded country (default: the value of "+
+			"--country if it names just one, otherwise none)")
+	cmd.Flags().StringVar(&preset, "for", "", "use `CASE`: "+strings.Join(presetNames, ", "))
 	return cmd
 }
 

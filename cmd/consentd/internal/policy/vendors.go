@@ -29,16 +29,18 @@ func newPolicyVendorsCommand(c *cli.Context) *cobra.Command {
 	var f vendorsFlags
 	cmd := &cobra.Command{
 		Use: "vendors POLICY LIST", Short: "Update a policy file from the IAB Global Vendor List",
-		Long: `Write or update the key tcf.vendors in the file POLICY, and show what
-changed. LIST is the Global Vendor List:
+		Long: `Add or update tcf.vendors in the file POLICY, and show what changed.
+LIST is the IAB Global Vendor List, which is updated weekly. To get it,
 ` + downloadAdvice + `
 
-With tcf.vendors, a vendor may pursue only the purposes that it has registered, on the registered
-legal basis. Unlisted and deleted vendors are denied. The IAB updates the list weekly.
+With tcf.vendors, a vendor is allowed only the purposes that it has registered, on the legal basis
+that it has registered. Unlisted and deleted vendors are denied.
 
-All vendors are copied, unless you select some with --vendor or --listed. A selected vendor that
-LIST lacks is removed. A list that is older than the last one is refused. No server is contacted: run
-'consentd policy apply' afterwards. If POLICY is -, the updated policy goes to standard output.`,
+All vendors are copied unless you select some with --vendor or --listed. A selected vendor that is
+missing from LIST is removed from the policy. A LIST that is older than the one last used is
+rejected. If POLICY is -, the updated policy is written to standard output.
+
+The command doesn't contact a server, so run 'consentd policy apply' afterward.`,
 		Example: `  consentd policy vendors policy.yaml vendor-list.json
   consentd policy vendors policy.yaml vendor-list.json --vendor 32,52
   consentd policy vendors policy.yaml vendor-list.json --listed --dry-run`,
@@ -49,8 +51,8 @@ LIST lacks is removed. A list that is older than the last one is refused. No ser
 	}
 	cli.AddVendorFlag(cmd, &f.ids, "add or update only these `VENDORS`, such as 32,52; repeatable")
 	cmd.Flags().BoolVar(&f.listed, "listed", false,
-		"update only the vendors that the policy lists, and those of --vendor")
-	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "show the changes, and write nothing")
+		"update only the vendors already in the policy, plus those in --vendor")
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "show the changes without writing them")
 	return cmd
 }
 

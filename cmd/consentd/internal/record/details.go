@@ -33,7 +33,7 @@ func details(v verb) (all []detail) {
 	const boolean = "true|false"
 	if v.scope == anyScope {
 		all = []detail{
-			{"purposes", "newsletter,ads", "these purposes, over every channel", "scope"},
+			{"purposes", "newsletter,ads", "these purposes, on every channel", "scope"},
 			{"channels", "email,post", "these channels, for every purpose", "scope"},
 		}
 	}
@@ -41,32 +41,38 @@ func details(v verb) (all []detail) {
 	switch v.kind {
 	case consentv1.EventKind_EVENT_KIND_GRANTED:
 		return []detail{
-			{"valid_from", "TIME", "start of the consent; a date means its start", "terms"},
-			{"expires_at", "TIME", "end of the consent; a date means its start", "terms"},
-			{"overrides_restriction", boolean, "valid despite a restriction: Art. 18(2) GDPR", "terms"},
+			{"valid_from", "TIME",
+				"when the consent takes effect; a date means the start of that day", "terms"},
+			{"expires_at", "TIME",
+				"when the consent expires; a date means the start of that day", "terms"},
+			{"overrides_restriction", boolean,
+				"applies despite a restriction (Art. 18(2) GDPR)", "terms"},
 			noticeHash,
 		}
 	case consentv1.EventKind_EVENT_KIND_REQUESTED:
 		return []detail{noticeHash}
 	case consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED:
 		return []detail{noticeHash,
-			{"grant_at", "TIME", "time of the consent that it proves (default: the latest)", ""}}
+			{"grant_at", "TIME",
+				"time of the consent to attach the proof to (default: the latest consent)", ""}}
 	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
 		return []detail{
-			{"relationship", "customer", "or former_customer, none", "attributes"},
+			{"relationship", "customer", "customer, former_customer or none", "attributes"},
 			{"address_from_sale", boolean, "the address was obtained in a sale", "attributes"},
 			{"opt_out_notice_given", boolean, "the person was told how to object", "attributes"},
 			{"contract_active", boolean, "a contract is in force", "attributes"},
-			{"business", boolean, "acts for a business: Sec. 7(2) no. 1 UWG", "attributes"},
-			{"guardian_authorised", boolean, "a guardian authorised the child's consents: Art. 8 " +
-				"GDPR", "attributes"},
-			{"last_sale", "2026-07-24", "the day of the newest sale, or none", "attributes"},
-			{"birth_date", "2011-07-24", "or none", "attributes"},
-			{"country", "DE", "or none; UK means GB", "attributes"},
+			{"business", boolean,
+				"the person acts for a business (Sec. 7(2) no. 1 UWG)", "attributes"},
+			{"guardian_authorised", boolean,
+				"a guardian authorized the child's consents (Art. 8 GDPR)", "attributes"},
+			{"last_sale", "2026-07-24", "date of the most recent sale, or none", "attributes"},
+			{"birth_date", "2011-07-24", "date of birth, or none", "attributes"},
+			{"country", "DE", "country code (UK is read as GB), or none", "attributes"},
 		}
 	case consentv1.EventKind_EVENT_KIND_OBJECTED, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED:
-		return append(all, detail{"objection", "marketing", "or profiling, only for marketing " +
-			"(Art. 21(2) GDPR), or processing (Art. 21(1) GDPR)", ""})
+		return append(all, detail{"objection", "marketing",
+			"marketing or profiling (both for direct marketing, Art. 21(2) GDPR), " +
+				"or processing (Art. 21(1) GDPR)", ""})
 	}
 	return all
 }

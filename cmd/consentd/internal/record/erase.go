@@ -22,11 +22,11 @@ func newEraseCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &recordFlags{}
 	cmd := &cobra.Command{
 		Use: v.name + " ID ...", Short: v.short,
-		Long: `Erase the data of one or several ids, and print a receipt. It says what was erased, and
-what stays, on which legal ground and until when. Opt-outs stay, so that nobody contacts the person
-again.
+		Long: `Erase the data of one or more ids, and print a receipt. The receipt lists what was
+erased and what is retained, on which legal ground and until when. Opt-outs are retained so that
+the person isn't contacted again.
 
-The data of linked ids stays too: name each id of the person.`,
+Linked ids aren't erased automatically, so list all of the person's ids.`,
 		Example: v.example(), Args: cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, ids []string) error {
 			events, err := flags.erasures(v, ids)

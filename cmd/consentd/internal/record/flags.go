@@ -45,14 +45,16 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	f.times.AddFlag(flags, "UTC")
 	flags.Uint32Var(&f.noticeVersion, "notice-version", 0, "version of the notice that was shown")
 	flags.Func("method",
-		"`method` by which the person gave it: "+
+		"collection `method`: "+
 			strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", "), f.method.Set)
 	flags.StringVar(&f.source, "source", "", "source of the event, such as checkout")
 	flags.StringVar(&f.proof, "proof", "",
-		"reference of the proof, such as forms/8812; unique for each consent, without personal data")
+		"reference to the proof, such as forms/8812; must be unique per consent and contain no "+
+			"personal data")
 	f.addWrite(flags)
-	flags.BoolVar(&f.strict, "strict", false, "exit with code 4 if the event names something "+
-		"that isn't in the policy; always on for blocking events")
+	flags.BoolVar(&f.strict, "strict", false,
+		"exit with code 4 if the event uses a name that the policy doesn't define; always on for "+
+			"blocking events")
 
 	if v.scope != permissionsOnly && v.scope != otherIDs {
 		flags.BoolVar(&f.all, "all", false, "apply to all permissions")
@@ -63,27 +65,29 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 
 	switch v.kind {
 	case consentv1.EventKind_EVENT_KIND_WITHDRAWN:
-		flags.BoolVar(&f.consentsOnly, "consents-only", false, "withdraw all consents, but don't "+
-			"object to uses on another basis")
+		flags.BoolVar(&f.consentsOnly, "consents-only", false,
+			"withdraw all consents, without objecting to uses on other legal bases")
 	case consentv1.EventKind_EVENT_KIND_GRANTED:
-		flags.BoolVar(&f.explicit, "explicit", false, "explicit consent (Art. 9(2)(a), 22(2)(c) "+
-			"GDPR)")
+		flags.BoolVar(&f.explicit, "explicit", false,
+			"mark the consent as explicit (Art. 9(2)(a), 22(2)(c) GDPR)")
 	case consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED:
-		flags.BoolVar(&f.marketing, "marketing", false, "lift only an objection to direct "+
-			"marketing, like objection=marketing (default: objections of all kinds)")
+		flags.BoolVar(&f.marketing, "marketing", false,
+			"revoke only an objection to direct marketing; same as objection=marketing (default: "+
+				"all kinds)")
 	case consentv1.EventKind_EVENT_KIND_OBJECTED:
-		flags.BoolVar(&f.marketing, "marketing", false, "object only to direct marketing, like "+
-			"objection=marketing (default: to all kinds)")
+		flags.BoolVar(&f.marketing, "marketing", false,
+			"object only to direct marketing; same as objection=marketing (default: all kinds)")
 	}
 }
 
 // addWrite adds the flags that every write has.
 func (f *recordFlags) addWrite(flags *pflag.FlagSet) {
 	flags.StringVar(&f.requestID, "request-id", "",
-		"idempotency key of this write, a UUIDv7: a repeated request isn't written twice")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would change, and write nothing")
-	flags.BoolVar(&f.everywhere, "everywhere", false, "wait until the event is in effect on "+
-		"every server; may exceed --timeout by the staleness bound")
+		"UUIDv7 that makes the write idempotent; reuse this idempotency key when you retry")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would change, without writing")
+	flags.BoolVar(&f.everywhere, "everywhere", false,
+		"wait until the event is in effect on every server; can exceed --timeout by up to the "+
+			"staleness bound")
 }
 
 // event returns the event that the arguments and flags describe.

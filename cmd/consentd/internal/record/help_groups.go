@@ -11,10 +11,11 @@ var helpGroups = []struct {
 	title    string
 	commands []string
 }{
-	{"The four that most applications need", []string{"grant", "withdraw", "object", "erase"}},
-	{"More about consent", []string{"request", "refuse", "confirm", "evidence", "signal", "use"}},
-	{"Facts, ids and delivery", []string{"set", "link", "unlink", "undeliverable", "deliverable"}},
-	{"Further blocks, and their ends", []string{
+	{"Common events", []string{"grant", "withdraw", "object", "erase"}},
+	{"Other consent events", []string{"request", "refuse", "confirm", "evidence", "signal", "use"}},
+	{"Attributes, ids and " +
+		"deliverability", []string{"set", "link", "unlink", "undeliverable", "deliverable"}},
+	{"Suppressions, restrictions and overrides", []string{
 		"suppress", "unsuppress", "restrict", "unrestrict", "lift-objection", "grounds",
 	}},
 	{"Corrections", []string{"retract", "invalidate"}},

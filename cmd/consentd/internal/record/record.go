@@ -33,74 +33,76 @@ type verb struct {
 }
 
 func verbs() []verb {
-	const subject, permission = "anna@example.com", "anna@example.com newsletter/email"
+	const subject, permission = "user-42", "user-42 recommendations/web"
+	const bounce = "anna@example.com channels=email"
 	return []verb{
 		{"grant", consentv1.EventKind_EVENT_KIND_GRANTED, permissionsOnly,
-			"Consent was given",
-			[]string{permission + " --notice-version 3 --method web_form --source checkout " +
+			"Record a consent",
+			[]string{permission + " --notice-version 3 --method web_form --source signup " +
 				"--proof forms/8812"}},
 		{"request", consentv1.EventKind_EVENT_KIND_REQUESTED, permissionsOnly,
-			"Consent was asked for", []string{permission}},
+			"Record that the person was asked for consent", []string{permission}},
 		{"confirm", consentv1.EventKind_EVENT_KIND_CONFIRMED, permissionsOnly,
-			"The double opt-in was confirmed", []string{
-				permission + " --method email --proof forms/8812",
+			"Record a double opt-in confirmation", []string{
+				"anna@example.com newsletter/email --method email --proof forms/8812",
 				"+491713920001 newsletter/phone --method sms --proof forms/8812",
 			}},
 		{"refuse", consentv1.EventKind_EVENT_KIND_REFUSED, permissionsOnly,
-			"Consent was refused", []string{permission}},
+			"Record a refusal to consent", []string{permission}},
 		{"withdraw", consentv1.EventKind_EVENT_KIND_WITHDRAWN, anyScope,
-			"The person unsubscribed, or withdrew consent (Art. 7(3) GDPR)", []string{
+			"Record a withdrawal of consent, such as an unsubscribe (Art. 7(3) GDPR)", []string{
 				permission,
 				permission + ` --at "10.07.2026 09:00" --timezone Europe/Berlin`,
 				subject + " --consents-only",
 			}},
 		{"object", consentv1.EventKind_EVENT_KIND_OBJECTED, anyScope,
-			"The person objected (Art. 21 GDPR)", []string{
+			"Record an objection (Art. 21 GDPR)", []string{
 				subject + " --marketing --all",
 				subject + " objection=profiling --all",
 			}},
 		{"lift-objection", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, anyScope,
-			"The person took an objection back", []string{permission}},
+			"Record that the person revoked an objection", []string{permission}},
 		{"invalidate", consentv1.EventKind_EVENT_KIND_INVALIDATED, anyScope,
-			"The consent is invalid, for example after an audit", []string{permission}},
+			"Mark a consent as invalid, for example after an audit", []string{permission}},
 		{"evidence", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, permissionsOnly,
-			"A proof of an earlier consent was found",
+			"Attach proof to an earlier consent",
 			[]string{permission + " --method paper --source fair --proof scans/17"}},
 		{"use", consentv1.EventKind_EVENT_KIND_USED, permissionsOnly,
-			"The permission was used", []string{permission}},
+			"Record that a permission was used", []string{permission}},
 		{"suppress", consentv1.EventKind_EVENT_KIND_SUPPRESSED, wholeSubject,
-			"The person was put on the suppression list", []string{subject}},
+			"Add the person to the suppression list", []string{subject}},
 		{"unsuppress", consentv1.EventKind_EVENT_KIND_UNSUPPRESSED, wholeSubject,
-			"The person was taken off the suppression list", []string{subject}},
+			"Remove the person from the suppression list", []string{subject}},
 		{"undeliverable", consentv1.EventKind_EVENT_KIND_UNDELIVERABLE, anyScope,
-			"Messages bounce", []string{subject + " channels=email"}},
+			"Record that messages to the person bounce", []string{bounce}},
 		{"deliverable", consentv1.EventKind_EVENT_KIND_DELIVERABLE, anyScope,
-			"Messages arrive again", []string{subject + " channels=email"}},
+			"Record that messages can be delivered again", []string{bounce}},
 		{"restrict", consentv1.EventKind_EVENT_KIND_RESTRICTED, wholeSubject,
-			"Processing was restricted (Art. 18 GDPR)", []string{subject}},
+			"Record a restriction of processing (Art. 18 GDPR)", []string{subject}},
 		{"unrestrict", consentv1.EventKind_EVENT_KIND_UNRESTRICTED, wholeSubject,
-			"Processing is no longer restricted", []string{subject}},
+			"Lift a restriction of processing", []string{subject}},
 		{"set", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, wholeSubject,
-			"Facts about the person were learned", []string{
-				subject + " relationship=customer address_from_sale=true opt_out_notice_given=true",
+			"Set attributes of the person, such as country or customer status", []string{
+				"anna@example.com relationship=customer address_from_sale=true " +
+					"opt_out_notice_given=true",
 				subject + " last_sale=2026-07-24",
-				"lena@example.com newsletter/email guardian_authorised=true",
+				permission + " guardian_authorised=true",
 			}},
 		{"grounds", consentv1.EventKind_EVENT_KIND_GROUNDS_RECORDED, anyScope,
-			"Grounds that override an objection were found (Art. 21(1) GDPR)",
+			"Record compelling grounds that override an objection (Art. 21(1) GDPR)",
 			[]string{permission}},
 		{"erase", consentv1.EventKind_EVENT_KIND_ERASED, wholeSubject,
-			"The person's data was erased (Art. 17 GDPR)", []string{
+			"Erase a person's data (Art. 17 GDPR)", []string{
 				subject,
-				subject + " customer-1001 --dry-run",
+				subject + " anna@example.com --dry-run",
 			}},
 		{"link", consentv1.EventKind_EVENT_KIND_LINKED, otherIDs,
-			"Several ids belong to one person", []string{
+			"Link ids that belong to the same person", []string{
 				"customer-1001 anna@example.com +491713920001",
 				"anna.new@example.com anna.old@example.com",
 			}},
 		{"unlink", consentv1.EventKind_EVENT_KIND_UNLINKED, wholeSubject,
-			"An id is no longer linked with other ids", []string{
+			"Unlink an id, or retract a mistaken link", []string{
 				"customer-1001 customer-1002",
 				"+491713920001",
 			}},
@@ -154,24 +156,24 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 func (v verb) arguments() (operands, help string) {
 	switch {
 	case v.scope == permissionsOnly && len(details(v)) == 0:
-		return "PERMISSION ...", "Name one or more permissions."
+		return "PERMISSION ...", "Specify one or more permissions."
 	case v.scope == permissionsOnly:
-		return "PERMISSION ... [key=value ...]", "Name one or more permissions."
+		return "PERMISSION ... [key=value ...]", "Specify one or more permissions."
 	case v.scope == anyScope:
-		return "[PERMISSION ...] [key=value ...]", "Name the permissions, or whole purposes or " +
-			"channels\n(purposes=newsletter channels=email,post), or use --all."
+		return "[PERMISSION ...] [key=value ...]", "Specify permissions, entire purposes or " +
+			"channels (see below), or --all."
 	case v.scope == otherIDs:
-		return "ID ...", fmt.Sprintf("Name up to %d other permanent ids of the person, such as a "+
-			"customer number or an address.\n", answers.MaxFurtherIDs) +
-			"An opt-out under any of them applies to all, whether it came before or after the " +
-			"link.\nA consent only applies to its own id. For cookies and other short-lived ids, " +
-			"use\n'consentd check --also'."
+		return "ID ...", fmt.Sprintf("Specify up to %d other permanent ids of the person, such "+
+			"as a customer number or an address.\n", answers.MaxFurtherIDs) +
+			"Linked ids share opt-outs, including those recorded before the link, but never " +
+			"share consents. For cookies and other short-lived ids, use 'consentd check " +
+			"--also' instead."
 	case v.kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
-		return "[PERMISSION ...] key=value ...", "This applies to the whole person. A guardian's " +
-			"authorisation may name permissions.\nWithout them, it applies to all consents given " +
-			"until then."
+		return "[PERMISSION ...] key=value ...", "Attributes apply to the person as a whole. " +
+			"Only guardian_authorised can be limited to specific permissions; otherwise it " +
+			"covers all consents given so far."
 	}
-	return "", "This applies to the whole person."
+	return "", "This event applies to the person as a whole, so it takes no permissions."
 }
 
 func (v verb) example() string {

@@ -28,15 +28,16 @@ func newRetractCommand(c *cli.Context) *cobra.Command {
 	flags := &retractFlags{}
 	cmd := &cobra.Command{
 		Use:   "retract SUBJECT REVISION/POSITION --reason TEXT",
-		Short: "An event was recorded by mistake",
-		Long: "An event was recorded by mistake: the record is then as if it had never " +
-			"happened.\n\n'consentd subject history SUBJECT' lists REVISION/POSITION of each " +
-			"event. The position\nmay be left out if the id has a single event at the revision. " +
-			"The history keeps the\nevent and its retraction, which can be retracted too. " +
-			"Retracting an erasure lifts its\nsuppression. What the erasure removed is gone: " +
-			"record it again.",
-		Example: "  consentd record retract anna@example.com AQAAAAAAAAAFAAAAAAAAAAc/0 " +
-			"--reason \"it was another Anna\"",
+		Short: "Retract an event that was recorded by mistake",
+		Long: `Retract an event that was recorded by mistake, as if it had never happened. To find
+the event's REVISION/POSITION, run 'consentd subject history SUBJECT'. You can omit the position
+if the id has only one event at that revision.
+
+The history keeps both the event and its retraction, and a retraction can itself be retracted.
+Retracting an erasure lifts its suppression but doesn't restore the erased data, which you must
+record again.`,
+		Example: "  consentd record retract user-42 AQAAAAAAAAAFAAAAAAAAAAc/0 --reason \"wrong " +
+			"user\"",
 		Args: requireSubjectAndEvent,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			retraction, err := flags.retraction(args[1])
@@ -51,11 +52,12 @@ func newRetractCommand(c *cli.Context) *cobra.Command {
 	}
 
 	cmd.Flags().StringVar(&flags.reason, "reason", "",
-		"what was wrong with the event: no personal data")
+		"reason for the retraction; must not contain personal data")
 	cmd.Flags().StringVar(&flags.author, "author", "",
-		"who retracts it, such as \"service desk\" (default: your user name)")
-	cmd.Flags().Func("event-at", "`time` of the event; needed if several have the same revision "+
-		"and position", flags.eventAt.Set)
+		"author of the retraction, such as \"service desk\" (default: your user name)")
+	cmd.Flags().Func("event-at",
+		"`time` of the event; required if several events have the same revision and "+
+			"position", flags.eventAt.Set)
 	flags.times.AddFlag(cmd.Flags(), "UTC")
 	flags.addWrite(cmd.Flags())
 	return cmd
@@ -108,14 +110,18 @@ func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 	flags := &retractFlags{}
 	cmd := &cobra.Command{
 		Use: "unlink SUBJECT [ID ...]", Short: v.short,
-		Long: `Without further ids, SUBJECT is no longer linked, for example because a phone number
-was given up. Opt-outs until now still apply to all ids that were linked, until they are lifted
-under the id that has them. The other ids stay linked with each other. If the id passes to somebody
-else, first record 'invalidate --all', and unlink it within five minutes: its opt-outs then stay
-only with the other ids, if it was still linked at the invalidation.
+		Long: `Unlink an id from a person's other ids, or retract a mistaken link. Pass SUBJECT
+alone if the person no longer uses that id, such as an old phone number. The other ids stay linked
+to each other. Existing opt-outs still apply to all formerly linked ids, until they are revoked
+under the id that they were recorded for.
 
-With further ids, you say that they never belonged to the same person as SUBJECT. Links that name
-both are retracted, and opt-outs only apply to their own id. All other links of SUBJECT stay.`,
+If the id is reassigned to someone else, record 'invalidate --all' first, and unlink the id within
+five minutes. Its opt-outs then stay with the previous owner's other ids only, provided that it
+was still linked at the time of the invalidation.
+
+Pass additional ids to declare that they never belonged to the same person as SUBJECT. The links
+between them and SUBJECT are retracted, so each opt-out applies only to its own id. All other
+links of SUBJECT are kept.`,
 		Example: v.example(), Args: cli.RequireSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
@@ -133,9 +139,10 @@ both are retracted, and opt-outs only apply to their own id. All other links of 
 	}
 	flags.add(cmd, v)
 	cmd.Flags().StringVar(&flags.reason, "reason", "",
-		"with ids: what was wrong with the link, without personal data")
+		"reason for retracting the link, if you pass additional ids; must not contain personal "+
+			"data")
 	cmd.Flags().StringVar(&flags.author, "author", "",
-		"with ids: who retracts the link (default: your user name)")
+		"author of the retraction, if you pass additional ids (default: your user name)")
 	return cmd
 }
 

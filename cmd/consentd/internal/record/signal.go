@@ -42,18 +42,18 @@ type recordedSignal struct {
 func newSignalCommand(c *cli.Context) *cobra.Command {
 	flags, given := &recordFlags{}, &cli.SignalFlags{}
 	cmd := &cobra.Command{
-		Use: "signal SUBJECT", Short: "A consent dialog was answered, or a browser objects",
-		Long: `A consent dialog was answered, or a browser objects.
+		Use:   "signal SUBJECT",
+		Short: "Record a TCF or GPP consent string, or Global Privacy Control",
+		Long: `Record a consent string from a CMP, or a browser's Global Privacy Control signal. A
+TC string is recorded as a consent or a refusal for each permission that has tcf in the policy. If
+it refuses device access, it also refuses the permissions that have terminal_equipment. Only a
+hash of the string is stored.
 
-A TC string is a consent or a refusal for each permission with tcf in the policy. If it refuses
-access to the device, it also refuses the permissions with terminal_equipment. Only the hash of the
-string is stored.
-
-Global Privacy Control and "do not sell" are an objection to each permission with gpc: objection.
-No TC string lifts it.`,
-		Example: "  consentd record signal anna@example.com --tc-string CQSbk4AQSbk4ANwAAAEN...\n" +
-			"  consentd record signal anna@example.com --tc-string - < consent.txt\n" +
-			"  consentd record signal anna@example.com --gpc",
+Global Privacy Control and "do not sell" signals (CCPA) are recorded as an objection to each
+permission that has "gpc: objection". A TC string never revokes that objection.`,
+		Example: `  consentd record signal user-42 --tc-string CQSbk4AQSbk4ANwAAAEN...
+  consentd record signal user-42 --tc-string - < consent.txt
+  consentd record signal user-42 --gpc`,
 		Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			sent, err := given.Signals(c, cmd)
@@ -83,9 +83,10 @@ No TC string lifts it.`,
 	}
 	given.AddChoices(cmd)
 	flags.addWrite(cmd.Flags())
-	cmd.Flags().Func("at", "`time` of the person's answer, such as \"2026-01-10 09:00\"; without "+
-		"it, a consent only undoes the refusal in a string of an earlier day, and a refusal is "+
-		"dated at the end of the string's day", flags.at.Set)
+	cmd.Flags().Func("at",
+		"`time` of the person's choice, such as \"2026-01-10 09:00\"; if omitted, a refusal is "+
+			"dated at the end of the string's day, and a consent overrides only refusals in "+
+			"strings from earlier days", flags.at.Set)
 	flags.times.AddFlag(cmd.Flags(), "UTC")
 	return cmd
 }

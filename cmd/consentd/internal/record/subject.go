@@ -24,9 +24,9 @@ func newSubjectShowCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	cmd := &cobra.Command{
 		Use: "show SUBJECT", Short: "Show the current record of an id",
-		Long: `Show the current record of an id. If the id is linked with others, also show their
-opt-outs, and what is allowed under them.`,
-		Example: "  consentd subject show anna@example.com", Args: oneSubject,
+		Long: `Show the current record of an id. If the id is linked to other ids, the output also
+shows their opt-outs and what is allowed under each of them.`,
+		Example: "  consentd subject show user-42", Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			return showSubject(cmd.Context(), c, args[0], q.Consistency())
 		}),
@@ -150,8 +150,9 @@ func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
 	var retained bool
 	var q cli.CheckFlags
 	cmd := &cobra.Command{
-		Use: "history SUBJECT", Short: "Show every event, oldest first",
-		Example: "  consentd subject history anna@example.com -o json", Args: oneSubject,
+		Use:     "history SUBJECT",
+		Short:   "Show an id's events, oldest first (the audit log of writes)",
+		Example: "  consentd subject history user-42 -o json", Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			events, revision, err := timeline.History(cmd.Context(), c, args[0], q.Consistency(), retained)
 			if err != nil {
@@ -168,7 +169,7 @@ func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVar(&retained, "include-retained", false,
-		"also show records that an erasure had to keep (Sec. 7a UWG)")
+		"include records that were retained after an erasure (Sec. 7a UWG)")
 	q.AddConsistency(cmd)
 	return cmd
 }

@@ -45,15 +45,16 @@ func newSubjectExportCommand(c *cli.Context) *cobra.Command {
 	}}
 	cmd := &cobra.Command{
 		Use:   "export SUBJECT",
-		Short: "Export what is stored about a person, for that person or another tenant",
-		Long: `Export what is stored about a person: a page that answers their request (Art. 15 and
-20 GDPR), or a document that 'consentd import' reads into another tenant or cluster.
+		Short: "Export a person's data for a data subject request (DSAR) or a migration",
+		Long: `Export the data that is stored about a person. The HTML format answers a data
+subject request (DSAR, Art. 15 and 20 GDPR), and names neither callers nor authors.
 
-If the person has several ids, name the others with --also. The page names neither callers nor
-authors. The document includes the opt-outs of linked and other ids, so that nobody who is denied
-here is allowed after the import.
+The JSON format can be loaded into another tenant or cluster with 'consentd import'. It includes
+the opt-outs of linked ids and aliases, so that nobody who is denied here is allowed after the
+import.
 
---ids exports many people, each as one line of JSON.`,
+Use --also to pass the person's aliases. To export many people, use --ids, which writes one line
+of JSON per person.`,
 		Example: `  consentd subject export anna@example.com --also customer-1001 > anna.html
   consentd subject export anna@example.com --language de --timezone Europe/Berlin > anna.html
   consentd subject export anna@example.com -o json > anna.json
@@ -70,7 +71,7 @@ here is allowed after the import.
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.also, "also", nil, "another `ID` of the person; repeatable")
+	flags.StringArrayVar(&f.also, "also", nil, "alias `ID` of the person; repeatable")
 	flags.FuncP("output", "o", "output `format`: html or json (default html; json with --ids)",
 		func(name string) error {
 			switch name {
@@ -83,17 +84,17 @@ here is allowed after the import.
 			return nil
 		})
 	flags.StringVar(&f.language, "language", f.language,
-		"`language` of the page: "+strings.Join(people.Languages(), " or "))
-	flags.Func("timezone", "time `zone` of the page, such as Europe/Berlin (default: UTC)",
+		"`language` of the HTML export: "+strings.Join(people.Languages(), " or "))
+	flags.Func("timezone", "time `zone` of the HTML export, such as Europe/Berlin (default: UTC)",
 		f.zone.Set)
-	flags.StringVar(&f.ids, "ids", "", "list `FILE` of ids, one per line or in a CSV column, or "+
-		"- for standard input")
-	flags.StringVar(&f.options.Column, "column", "", "CSV column with the ids")
+	flags.StringVar(&f.ids, "ids", "",
+		"`FILE` of ids, one per line or in a CSV column, or - for standard input")
+	flags.StringVar(&f.options.Column, "column", "", "id column of the CSV file")
 	flags.StringArrayVar(&f.options.FurtherColumns, "also-column", nil,
-		"CSV `COLUMN` with further ids of the same people; repeatable")
+		"CSV `COLUMN` with aliases (other ids of the same person); repeatable")
 	flags.StringVar(&f.options.Country, "country", "",
-		"country of phone numbers in --also-column without a country code, such as DE")
-	flags.IntVar(&f.skip, "skip", 0, "`number` of rows of --ids to skip, to continue an export")
+		"default country for phone numbers in --also-column, such as DE")
+	flags.IntVar(&f.skip, "skip", 0, "`number` of rows in --ids to skip, to resume an export")
 	f.AddConsistency(cmd)
 	return cmd
 }

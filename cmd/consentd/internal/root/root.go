@@ -41,21 +41,19 @@ func Run(
 // NewCommand builds the command tree.
 func NewCommand(c *cli.Context) *cobra.Command {
 	root := &cobra.Command{
-		Use: "consentd",
-		Short: "May we use this person's data for this purpose, over this channel, right now, " +
-			"and why?",
-		Long: `consentd answers on every request: may we use this person's data for this purpose, over this
-channel, right now, and why?
+		Use:   "consentd",
+		Short: "Store consents and opt-outs, and check them on every request",
+		Long: `consentd stores consents and opt-outs, and checks whether you may use a person's
+data for a purpose. Each check is about a permission: a purpose and a channel, such as
+recommendations/web, or just the purpose if the policy defines no channels for it, such as
+statistics.
 
-A permission is a purpose over a channel, such as newsletter/email, or a purpose alone if the policy
-gives it no channels, such as crm_storage.
-
-Flags override environment variables (CONSENTD_ADDR for --addr), which override the settings file
-(--config).`,
-		Example: `  consentd serve --data-dir ./data --policy policy.yaml
-  consentd record grant anna@example.com newsletter/email --notice-version 3 \
-      --method web_form --source checkout --proof forms/8812
-  consentd check anna@example.com newsletter/email --explain`,
+Flags take precedence over environment variables (CONSENTD_ADDR for --addr), which take precedence
+over the configuration file (--config). See docs/cli.md for exit codes and JSON output.`,
+		Example: `  consentd serve --dev --listen 127.0.0.1:7433
+  consentd record grant user-42 recommendations/web \
+      --method web_form --source signup --proof forms/8812
+  consentd check user-42 recommendations/web --explain`,
 		Version: c.Version.Version,
 		Args:    cli.UnknownCommand,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
@@ -71,18 +69,18 @@ Flags override environment variables (CONSENTD_ADDR for --addr), which override 
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Ask and record", []*cobra.Command{
+		{"Checks and events", []*cobra.Command{
 			ask.NewCheckCommand(c), record.NewCommand(c), record.NewSubjectCommand(c),
 			console.NewCommand(c),
 		}},
-		{"Run", []*cobra.Command{
+		{"Servers", []*cobra.Command{
 			serve.NewCommand(c), sidecar.NewCommand(c), daemon.NewReadyCommand(c),
 		}},
-		{"Lists", []*cobra.Command{
+		{"Audiences and mailing lists", []*cobra.Command{
 			lists.NewAuditCommand(c), lists.NewImportCommand(c), ask.NewSegmentCommand(c),
 			ask.NewWatchCommand(c),
 		}},
-		{"Operate", []*cobra.Command{
+		{"Administration", []*cobra.Command{
 			policy.NewCommand(c), cluster.NewCommand(c), caller.NewCommand(c),
 			cluster.NewKeysCommand(c), policy.NewTenantCommand(c), bench.NewCommand(c),
 		}},

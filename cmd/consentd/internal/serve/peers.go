@@ -35,26 +35,29 @@ type peersConfig struct {
 func (p *peersConfig) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&p.nodeID, "node-id", "",
-		"permanent `NAME` of this replica (default: generated for a new data directory)")
+		"permanent `NAME` of this replica: up to 64 letters, digits, dots, hyphens and "+
+			"underscores (default: generated for a new data directory)")
 	flags.StringVar(&p.listen, "raft-listen", "",
-		"listen address `HOST:PORT` for other replicas (default: a single replica)")
+		"`HOST:PORT` to listen on for Raft traffic (default: run as a single replica)")
 	flags.StringVar(&p.advertise, "advertise", "",
-		"`HOST:PORT` at which other replicas reach --raft-listen (default: --raft-listen)")
+		"`HOST:PORT` that other replicas use to reach this one (default: --raft-listen)")
 	flags.StringSliceVar(&p.join, "join", nil,
-		"--listen addresses `ADDR,...` of the cluster's replicas, with or without this one; "+
+		"--listen addresses of the cluster's replicas, as `ADDR,...`; may include this one; "+
 			"repeatable")
 	flags.IntVar(&p.bootstrapExpect, "bootstrap-expect", 0,
-		"create a new cluster when `N` replicas have found each other; the same number on each")
+		"bootstrap a new cluster once `N` replicas have discovered each other; must be the same "+
+			"on all of them")
 	flags.BoolVar(&p.learner, "learner", false,
-		"join as a learner, which never votes: for reads near the traffic. It demotes no voter")
+		"join as a learner, which serves local reads but doesn't count toward the quorum; "+
+			"doesn't demote an existing voter")
 	flags.StringVar(&p.tls.Cert, "peer-tls-cert", "",
-		"certificate `FILE` of this replica for other replicas; it contains the node id")
-	flags.StringVar(&p.tls.Key, "peer-tls-key", "", "private key `FILE` of the certificate")
+		"certificate `FILE` for mTLS between replicas; must contain the --node-id")
+	flags.StringVar(&p.tls.Key, "peer-tls-key", "", "private key `FILE` for --peer-tls-cert")
 	flags.StringVar(&p.tls.CA, "peer-tls-ca", "",
-		"CA certificate `FILE` for replicas; use a CA for nothing else")
+		"CA certificate `FILE` for verifying other replicas; use a dedicated CA")
 	flags.BoolVar(&p.plaintext, plaintextPeersFlag, false,
-		"allow replicas on other machines without TLS: anybody who reaches --raft-listen can "+
-			"read and replace every record")
+		"allow remote replicas without TLS; anyone who can reach --raft-listen can then read and "+
+			"replace every record")
 }
 
 // standalone reports whether the replica works without others.

@@ -25,17 +25,20 @@ func NewCommand(c *cli.Context) *cobra.Command {
 	var s serveConfig
 	cmd := &cobra.Command{
 		Use: "serve", Short: "Run a replica",
-		Long: `Run a replica. It stores everything in --data-dir, which only one process can use at a time.
+		Long: `Run a replica. All data is stored in --data-dir, which only one process can use at
+a time.
 
-The first start of a single replica creates pseudonym.key in the data directory. Keep a copy of it
-elsewhere: without this key, no record can be found again.
+On its first start, a single replica creates pseudonym.key in the data directory. Keep a copy
+elsewhere: without this key, no record can be looked up.
 
-For a cluster, start each replica with --raft-listen, --join and --bootstrap-expect, and keep these
-flags for later starts. All replicas share one pseudonym key: create it with 'consentd keys new FILE'.
+For high availability, run a cluster: start each replica with --raft-listen, --join and
+--bootstrap-expect, and keep these flags on restarts. All replicas must share one pseudonym key,
+which you create with 'consentd keys new FILE'. See docs/cluster.md for quorum and failover, and
+docs/security.md for authentication, mTLS, rate limits and the audit log.
 
-SIGTERM or Ctrl-C shuts the replica down: it hands over leadership, finishes calls in progress, and
-exits. A second signal exits at once. Acknowledged writes are never lost. Behind a load balancer, set
---shutdown-delay.`,
+On SIGTERM or Ctrl-C, the replica shuts down gracefully: it transfers leadership, drains in-flight
+requests, and exits. A second signal makes it exit immediately. Acknowledged writes are never
+lost. Behind a load balancer, set --shutdown-delay.`,
 		Example: `  consentd serve --dev
   consentd serve --data-dir ./data --policy policy.yaml
   consentd serve --data-dir /var/lib/consentd --listen 127.0.0.1:7433 --listen unix:///run/consentd/consentd.sock
@@ -270,37 +273,39 @@ const minConnectionAge = time.Second
 
 func (s *serveConfig) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVar(&s.dev, "dev", false, "run a server for development and tests: it prints its "+
-		"addresses, has free ports, and keeps its data in memory until it ends")
+	flags.BoolVar(&s.dev, "dev", false,
+		"run an in-memory server for development and tests; picks free ports and prints its "+
+			"addresses")
 	// No file or variable may set it, because a replica would lose its data.
 	cobra.CheckErr(flags.SetAnnotation("dev", cli.OfOneCall, []string{}))
 
-	flags.StringVar(&s.dataDir, "data-dir", "", "data directory `DIR`; created if missing")
+	flags.StringVar(&s.dataDir, "data-dir", "", "`DIR` to store data in; created if missing")
 	flags.StringVar(&s.policy, "policy", "",
-		"policy `FILE` of --tenant; applied if the tenant has no policy, or if the file has "+
-			"changed since the last start")
+		"policy `FILE` for --tenant; applied if the tenant has no policy or the file has changed "+
+			"since the last start")
 	flags.StringVar(&s.keyFile, "pseudonym-key-file", "",
 		"pseudonym key `FILE` (default: pseudonym.key in --data-dir)")
 
 	flags.DurationVar(&s.maxStaleness, "max-staleness", 0,
-		"staleness bound: maximum time until a withdrawal takes effect on every replica "+
-			"(default: the cluster's, which is also the maximum; 2s for a new one)")
+		"staleness bound: maximum time for a withdrawal to take effect on every replica; can't "+
+			"exceed the cluster's bound (default: the cluster's bound, or 2s for a new cluster)")
 	flags.DurationVar(&s.maxConnectionAge, "max-connection-age", 10*time.Minute,
-		"age, ±10 %, at which a client is asked to reconnect, which fails no call; 0 for no limit")
+		"ask clients to reconnect gracefully after this time, with ±10% jitter; 0 for no limit")
 	s.logRetention = 256 << 20
 	flags.Var(&s.logRetention, "raft-log-retention",
-		"disk space for old log entries, which bring replicas up to date that were offline")
+		"disk space for old Raft log entries, which let replicas catch up after downtime")
 	flags.DurationVar(&s.electionTimeout, "election-timeout", 250*time.Millisecond,
-		"time without a heartbeat until a new leader is elected; the same on all replicas, "+
-			"at least two round trips between them, and at most a quarter of the staleness bound")
+		"time without a heartbeat before leader failover; must be the same on all replicas, at "+
+			"least two round trips between them, and at most a quarter of the staleness bound")
 
 	s.endpoints.Add(cmd)
 	s.peers.add(cmd)
 
 	flags.StringVar(&s.backups.Dir, "backup-to", "",
-		"existing `DIR` for scheduled backups, which the leader makes (default: none)")
+		"existing `DIR` that the leader writes scheduled backups to (default: no scheduled "+
+			"backups)")
 	flags.DurationVar(&s.backups.Every, "backup-every", defaultBackupInterval,
-		"time between two scheduled backups")
+		"interval between scheduled backups")
 	flags.IntVar(&s.backups.Keep, "backup-keep", defaultBackupsKept,
 		"number of scheduled backups to keep in --backup-to; older ones are deleted")
 }

@@ -68,8 +68,9 @@ type TimeParser struct {
 
 // AddFlag adds --timezone. Its help names the default.
 func (r *TimeParser) AddFlag(flags *pflag.FlagSet, unset string) {
-	flags.Func("timezone", "time `zone` of times without one, such as Europe/Berlin "+
-		"(default: "+unset+")", r.zone.Set)
+	flags.Func("timezone",
+		"time `zone` for times that don't specify one, such as Europe/Berlin "+
+			"(default: "+unset+")", r.zone.Set)
 }
 
 // timeRounding selects an instant if a time is ambiguous, such as a date or an hour that the clock
