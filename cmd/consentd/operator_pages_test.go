@@ -84,7 +84,7 @@ func TestCertificatesOfPages(t *testing.T) {
 		blocks := pageBlocks(t, page, "openssl")
 		if page == "deploy/README.md" {
 			// The certificates have to stay valid with the CA that an upgrade makes anew.
-			blocks = append(blocks, pageBlocks(t, "docs/upgrading.md", "openssl")...)
+			blocks = append(blocks, pageBlocks(t, "docs/upgrading-older.md", "openssl")...)
 		}
 
 		for _, block := range blocks {
