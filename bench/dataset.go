@@ -24,14 +24,14 @@ purposes:
         double_opt_in: true
 `
 
-// IsPolicy reports whether a document is the policy that Run gives its tenant.
+// IsPolicy reports whether a document is the policy that Run installs in its tenant.
 func IsPolicy(document string) bool { return document == policy }
 
 // createdReason is the reason of the policy with which Run creates a tenant.
 const createdReason = "consentd bench created this tenant for test data"
 
-// CreatedTenant reports whether a tenant's newest policy shows that Run has created the tenant, and
-// that it has had no other policy. Any other tenant may have real opt-outs.
+// CreatedTenant reports whether a tenant's latest policy shows that Run created the tenant, and
+// that the policy has never changed. Any other tenant may hold real opt-outs.
 func CreatedTenant(newest *consentv1.Policy) bool {
 	return IsPolicy(newest.GetDocument()) && newest.GetVersion() == 1 &&
 		newest.GetReason() == createdReason

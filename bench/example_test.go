@@ -61,7 +61,7 @@ func ExampleParseThresholds() {
 	// false
 	// p99<1ms: true 812 ""
 	// errors=0: true 0 ""
-	// cpu<5us: false 0 "it wasn't measured"
+	// cpu<5us: false 0 "not measured"
 	// threshold "p99<1": "1" isn't a value for it: say a time with its unit, as 1ms or 200us
 }
 

@@ -44,18 +44,18 @@ type search struct {
 	notes  []string
 }
 
-// FindMax finds the highest rate of an open loop that meets the thresholds, in about two minutes.
-// It returns the report of a run at that rate, with the verdicts and the figures "max-rate" and
-// "peak-rate". After an interruption it returns the report of the last trial.
+// FindMax searches for the maximum open-loop rate that meets the thresholds, which takes about two
+// minutes. It returns the report of a run at that rate, with the verdicts and the metrics
+// "max-rate" and "peak-rate". After an interruption it returns the report of the last trial.
 //
-// The rate follows the speed of the machine, which may vary by a factor of two within minutes. With
-// Options.Empty, the search measures an empty handler in turns with the server. The figure
-// "beside-empty" is the server's rate relative to the handler's, and is the one to compare.
+// The result depends on the speed of the machine, which may vary by a factor of two within minutes.
+// With Options.Empty, the search alternates between the server and an empty handler. The metric
+// "beside-empty" is the ratio of their maximum rates: use it to compare searches.
 //
-// Pauses of the machine don't decide: percentiles of the latency are judged by Result.Usual, unless
-// an empty handler at Options.Empty shows that the server itself pauses. If no rate meets the
-// thresholds, or a trial would have too few requests to judge them, "max-rate" is 0 and a note says
-// why: the server, or the generator's machine.
+// To exclude the machine's pauses, latency percentiles are judged by Result.Usual, unless the empty
+// handler shows that the pauses are the server's. If no rate meets the thresholds, or a trial would
+// have too few requests to judge them, "max-rate" is 0. A note then says whether the server or the
+// generator's machine is the cause.
 func FindMax(ctx context.Context, o Options, slo []Threshold) (*Report, error) {
 	scenario, err := findScenario(o.Scenario)
 	switch {
@@ -100,7 +100,7 @@ func (s *search) completeReport(rate float64) {
 		s.last.Verdicts = nil
 		for _, t := range s.slo {
 			s.last.Verdicts = append(s.last.Verdicts, Verdict{
-				Threshold: t.String(), Why: "no rate met it",
+				Threshold: t.String(), Why: "not met at any rate",
 			})
 		}
 	}
@@ -235,7 +235,8 @@ func (s *search) whyTooLow(rate float64) string {
 		needed := float64(t.MinRequests())
 		if rate*s.full.Duration.Seconds() < needed {
 			return fmt.Sprintf(
-				"the search stopped at %s requests/s: %s needs %s requests, more than %s have",
+				"the search stopped at %s requests/s: %s needs %s requests, and a run of %s "+
+					"has fewer",
 				report.FormatNumber(rate), t.Figure, report.FormatNumber(needed), s.full.Duration,
 			)
 		}

@@ -87,8 +87,8 @@ func TestSearch(t *testing.T) {
 		note          string
 	}{
 		{"no pauses", 0, 0, 0, 1, "p99<1ms", 5500, 7000, ""},
-		{"the machine pauses", 40, 30, 0, 1, "p99<1ms", 5500, 7000, "of an empty gRPC handler"},
-		{"only the server pauses", 40, 10, 0, 1, "p99<1ms", 1100, 1500, "they are the server's"},
+		{"the machine pauses", 40, 30, 0, 1, "p99<1ms", 5500, 7000, "for an empty gRPC handler"},
+		{"only the server pauses", 40, 10, 0, 1, "p99<1ms", 1100, 1500, "server causes the pauses"},
 		{"nothing but pauses", 99, 99, 2, 1, "p99<1ms", 0, 0, "because of this machine"},
 		{"a slow server", 0, 0, 0, 1000, "p99<1ms", 0, 0, "because of the server"},
 		{"a slow server, and pauses", 99, 99, 2, 1000, "p99<1ms", 0, 0, "because of the server"},

@@ -202,7 +202,7 @@ func addWrites(result, writes *Result) {
 	result.Extra = append(result.Extra, newFigure("failed-writes", float64(writes.Errors), ""))
 
 	if !reachedRate(writes) {
-		addNote(result, "only %.1f %% of the write rate was reached",
+		addNote(result, "write throughput was only %.1f %% of the target rate",
 			100*writes.Rate/writes.Offered)
 	}
 	if writes.Errors > 0 {
@@ -243,8 +243,9 @@ func (r *run) addFleetUsage(result *Result) {
 		followers += after.followers
 	}
 	if len(r.o.Ops) > 0 && followers < float64(r.o.Caches) {
-		addNote(result, "the servers of --ops have only %.0f of the %d caches, so "+
-			"all-replicas-cpu is incomplete: list all replicas of --addr", followers, r.o.Caches)
+		addNote(result, "the replicas in --ops serve only %.0f of the %d caches, so "+
+			"all-replicas-cpu is incomplete: add every replica in --addr to --ops",
+			followers, r.o.Caches)
 	}
 	if len(r.o.Ops) == 0 {
 		addNote(result, "the replicas' CPU time and followers weren't measured: pass their "+
@@ -260,9 +261,9 @@ func (r *run) addFleetUsage(result *Result) {
 
 	cores := float64(runtime.GOMAXPROCS(0))
 	if used := generatorCores + replicaCores; r.o.local() && used > maxCPUShare*cores {
-		addNote(result, "generator and replicas used %s of this machine's %.0f cores, so the "+
-			"latencies are too high and the CPU times too low: use fewer caches, or another "+
-			"machine for the generator", report.FormatNumber(used), cores)
+		addNote(result, "the load generator and the replicas used %s of this machine's %.0f "+
+			"cores, so latency is overstated and CPU time is understated: use fewer caches, or "+
+			"run the load generator on another machine", report.FormatNumber(used), cores)
 	}
 }
 

@@ -214,12 +214,12 @@ func (p *withdrawalProbe) addTo(result *Result) {
 		newFigure("withdrawal-overdue", float64(p.overdue), ""))
 
 	if p.checks.Wrong > 0 {
-		addNote(result, "%d answers before or after a withdrawal are wrong: ignore the other "+
-			"figures", p.checks.Wrong)
+		addNote(result, "%d answers before or after a withdrawal are wrong, so the other "+
+			"results are invalid", p.checks.Wrong)
 	}
 	if p.overdue > 0 {
-		addNote(result, "%d times, a withdrawal didn't reach a cache within the staleness bound: "+
-			"the real delays may be longer than reported", p.overdue)
+		addNote(result, "in %d cases, a withdrawal didn't reach a cache within the staleness "+
+			"bound: the real delays may be longer than reported", p.overdue)
 	}
 	if p.failure != nil {
 		addNote(result, "some withdrawals weren't verified: a write failed with %s",

@@ -128,15 +128,15 @@ func usualP99(r bench.Result) float64 {
 	return median(all)
 }
 
-// BenchmarkLatencyByRate measures single calls and the SDK's stream at three rates, beside an empty
-// handler. It draws the whole-run p99 into the file that CHART names.
+// BenchmarkLatencyByRate compares unary calls and the SDK's stream with an empty handler, at three
+// rates. It writes a chart of the whole-run p99 to the file in $CHART.
 func BenchmarkLatencyByRate(b *testing.B) {
 	replica, g := startWithDataset(b)
 	empty, _ := startEmptyHandler(b, replica.Program)
 
 	var curves []report.RateCurve
 	for _, way := range []struct{ scenario, name string }{
-		{"check", "single calls"}, {"check-stream", "the Go SDK's stream"},
+		{"check", "unary gRPC"}, {"check-stream", "Go SDK stream"},
 	} {
 		own, baseline := map[float64]float64{}, map[float64]float64{}
 		for _, rate := range []float64{1000, 10_000, 30_000} {
@@ -157,13 +157,15 @@ func BenchmarkLatencyByRate(b *testing.B) {
 				own[rate], baseline[rate] = median(f["p99-µs"]), median(f["empty-p99-µs"])
 			})
 		}
-		curves = append(curves, report.RateCurve{Name: way.name, Micros: own},
-			report.RateCurve{Name: "the same to an empty handler", IsBaseline: true, Micros: baseline})
+		curves = append(curves, report.RateCurve{Name: way.name + ": consentd", Micros: own},
+			report.RateCurve{
+				Name: way.name + ": empty handler", IsBaseline: true, Micros: baseline,
+			})
 	}
 
 	if path := os.Getenv("CHART"); path != "" {
 		var chart bytes.Buffer
-		if err := report.WriteRateChart(&chart, "p99 of a check, by rate", curves); err != nil {
+		if err := report.WriteRateChart(&chart, "p99 check latency by rate", curves); err != nil {
 			b.Fatal(err)
 		}
 		if err := os.WriteFile(path, chart.Bytes(), 0o600); err != nil {

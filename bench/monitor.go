@@ -113,7 +113,7 @@ func (r *run) result(figures []Figure) (*Result, error) {
 	r.addNotes(result)
 	if r.profileDone != nil {
 		if err := <-r.profileDone; err != nil {
-			result.Notes = append(result.Notes, "profiles couldn't be fetched: "+err.Error())
+			result.Notes = append(result.Notes, "failed to fetch profiles: "+err.Error())
 		}
 	}
 	return result, nil
@@ -155,23 +155,24 @@ func (r *run) addNotes(result *Result) {
 	say := func(text string, args ...any) { addNote(result, text, args...) }
 
 	if result.Wrong > 0 {
-		say("%d of %d answers are wrong: ignore the other figures", result.Wrong, result.Checked)
+		say("%d of %d answers are wrong, so the other results are invalid",
+			result.Wrong, result.Checked)
 	}
 	if result.Requests == 0 {
-		say("no request was due within the run")
+		say("no request was scheduled during the run")
 		return
 	}
 
 	if !reachedRate(result) {
-		say("only %.1f %% of the rate was reached", 100*result.Rate/result.Offered)
+		say("throughput was only %.1f %% of the target rate", 100*result.Rate/result.Offered)
 	}
 	if result.Dropped > 0 {
-		say("requests never sent: %d. %d were in flight and %d queued, or the run ended",
-			result.Dropped, r.o.Callers, cap(r.queue))
+		say("dropped requests: %d. The load generator was at its limit of %d in flight and %d "+
+			"queued, or the run ended first", result.Dropped, r.o.Callers, cap(r.queue))
 	}
 	held := float64(r.total.counters.late - r.total.counters.generatorLate)
 	if held > maxLateShare*float64(result.Requests) {
-		say("%.1f %% of the requests were sent late, because %d others were in flight",
+		say("%.1f %% of requests were sent late because the in-flight limit of %d was reached",
 			100*held/float64(result.Requests), r.o.Callers)
 	}
 
@@ -188,16 +189,16 @@ func (r *run) noteOnGenerator(result *Result) string {
 
 	switch {
 	case result.Client.Share > maxCPUShare:
-		return fmt.Sprintf("the generator was the bottleneck: it used %.0f %% of its processors",
+		return fmt.Sprintf("the load generator was the bottleneck: its CPU utilization was %.0f %%",
 			100*result.Client.Share)
 	case wasOftenLate && r.o.local():
-		return fmt.Sprintf("%.1f %% of the requests were sent late (p99 %s), because the "+
-			"generator shares the processors with the server", 100*late, report.FormatMicros(lag))
+		return fmt.Sprintf("%.1f %% of requests were sent late (p99 delay %s) because the load "+
+			"generator shares CPUs with the server", 100*late, report.FormatMicros(lag))
 	case wasOftenLate:
-		return fmt.Sprintf("the generator was the bottleneck: %.1f %% of the requests were sent "+
-			"late (p99 %s)", 100*late, report.FormatMicros(lag))
+		return fmt.Sprintf("the load generator was the bottleneck: %.1f %% of requests were sent "+
+			"late (p99 delay %s)", 100*late, report.FormatMicros(lag))
 	case !r.o.Closed && lag > maxLagShare*result.Latency.P99:
-		return fmt.Sprintf("up to %s of the p99 passed before the request was sent",
+		return fmt.Sprintf("up to %s of the p99 latency is send delay in the load generator",
 			report.FormatMicros(lag))
 	default:
 		return ""

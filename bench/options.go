@@ -20,33 +20,34 @@ type Options struct {
 	Target   string // in the form that client.Connect takes
 	Called   string // name of the target in reports. Empty: Target
 	Conn     client.ConnOptions
-	// Address of a server by ServeEmpty on the generator's machine. FindMax compares the server
-	// with it, to tell its pauses from those of the machine. Empty: none.
+	// Address of an empty handler (see ServeEmpty) on the generator's machine. FindMax uses it as
+	// a baseline, to tell the server's pauses from the machine's. Empty: none.
 	Empty string
-	// Each run is followed by one of the server at Empty. The figures usual-p50 and usual-p99 are
-	// the server's latency of checks without the machine's pauses, empty-p50 and empty-p99 that of
-	// the handler, and added-p99 is the difference.
+	// BesideEmpty follows each run with a run against Empty, and adds five metrics. usual-p50 and
+	// usual-p99 are the medians of the per-interval percentiles of the server's checks, empty-p50
+	// and empty-p99 are the same for the handler, and added-p99 is the difference of the p99s.
 	BesideEmpty bool
-	// "bench" if empty. Run gives it a policy of its own, and writes to it
+	// Tenant for the test data, in which Run installs its own policy. Empty: "bench".
 	Tenant  string
-	Ops     []string // addresses of the servers' /metrics, for processor time and profiles
-	Reach   []string // addresses that withdrawals have to reach. Empty: those of Target
+	Ops     []string // addresses of the servers' /metrics, for CPU time and profiles
+	Reach   []string // addresses that withdrawals must reach. Empty: the addresses of Target
 	Cluster Cluster  // for scenarios that kill processes
 
-	// Callers wait for an answer before the next request; otherwise requests follow a schedule.
+	// Closed selects a closed loop, in which each worker waits for a response before it sends its
+	// next request. The default is an open loop, in which requests follow a schedule.
 	Closed   bool
-	Rate     float64  // requests/s of the schedule. 0: the scenario's default
+	Rate     float64  // target requests/s. 0: the scenario's default
 	Arrivals Arrivals // distribution of the schedule. Empty: Even
-	// Callers of a closed loop, or requests in flight of an open one. 0: 64 or 256.
+	// Maximum number of requests in flight. 0: 64 in a closed loop, 256 in an open loop.
 	Callers int
-	Conns   int // connections that the callers share. 0: 1
+	Conns   int // connections that the workers share. 0: 1
 
 	// Only for ScenarioFleet, whose Rate is the rate of checks in all caches together.
 	Caches    int     // near caches, each with its own connections. 0: 100
 	WriteRate float64 // writes/s. 0: 10; negative: none
 
 	Duration time.Duration // of a run. 0: 10 s
-	Warmup   time.Duration // not counted. 0: a fifth of Duration, at most 5 s; negative: none
+	Warmup   time.Duration // not measured. 0: a fifth of Duration, at most 5 s; negative: none
 	Timeout  time.Duration // of a request. 0: 5 s
 	Repeats  int           // number of runs. 0: 1
 
@@ -55,7 +56,7 @@ type Options struct {
 	Allowed  float64 // share of subjects whose answer is ALLOW. 0: 0.5; negative: none
 	Seed     uint64  // of the data set and the order of requests
 
-	Profiles string // folder for profiles of the measured window. Empty: none
+	Profiles string // directory for profiles of the measured window. Empty: none
 
 	slo   []Threshold // of a search, which measures Result.Usual
 	usual bool        // measure Result.Usual of the checks alone
@@ -78,8 +79,8 @@ const (
 
 // Cluster controls the processes of a cluster.
 type Cluster interface {
-	// KillLeader kills the leader's process like a crash, and returns its name and the processor
-	// time that it had used.
+	// KillLeader kills the leader's process like a crash, and returns its name and the CPU time
+	// that it had used.
 	KillLeader() (name string, used time.Duration, err error)
 	// Restart starts the process again at the same addresses, and waits until it is ready.
 	Restart(name string) error

@@ -121,13 +121,13 @@ func secondsToRecover(after, before *Result) (seconds float64) {
 func overloadNotes(r *Result) (notes []string) {
 	timesSent := 10 * (1 - ratio(float64(r.Dropped), float64(r.Requests)))
 	if timesSent < 5 {
-		notes = append(notes, fmt.Sprintf("of 10 times the peak, %.1f times were sent: "+
-			"the connections were full with what the server hadn't "+
-			"answered, so the rest waited with the callers, as it would with clients", timesSent))
+		notes = append(notes, fmt.Sprintf("the load reached only %.1fx of the intended 10x peak "+
+			"throughput: requests in flight saturated the connections, so the rest backed up in "+
+			"the load generator, as they would in real clients", timesSent))
 	}
 	if r.Wrong > 0 {
-		notes = append(notes, fmt.Sprintf("%d of %d answers are wrong: nothing else "+
-			"here counts", r.Wrong, r.Checked))
+		notes = append(notes, fmt.Sprintf("%d of %d answers are wrong, so the other results are "+
+			"invalid", r.Wrong, r.Checked))
 	}
 	return notes
 }

@@ -14,16 +14,17 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// ServeEmpty serves a handler that answers Checks without deciding anything, until the context
-// ends. It is for Options.Empty, and belongs into a process of its own, like the server.
+// ServeEmpty serves an empty gRPC handler, which returns a fixed response to every Check, until the
+// context is canceled. It is the baseline for Options.Empty. Run it in its own process, like the
+// server.
 func ServeEmpty(ctx context.Context, l net.Listener) error {
 	srv := empty.NewServer(permission)
 	defer context.AfterFunc(ctx, srv.Stop)()
 	return srv.Serve(l)
 }
 
-// RunEmpty measures the handler at o.Empty with the rate of a run. What it misses is due to the
-// generator's machine, and not to the server at o.Target.
+// RunEmpty measures the empty handler at o.Empty, at the rate of o. Its latency is the baseline of
+// the generator's machine, and doesn't depend on the server at o.Target.
 func RunEmpty(ctx context.Context, o Options) (*Report, error) { return runEmpty(ctx, o, Run) }
 
 func runEmpty(
@@ -53,9 +54,10 @@ func runEmpty(
 // maxMachineFactor is how much slower than an empty handler a server may be by chance.
 const maxMachineFactor = 2
 
-// DueToMachine reports whether a server misses thresholds on percentiles because of the generator's
-// machine. An empty handler there misses them too, and the server's p99 is at most twice as high.
-// So is its median, if that misses them.
+// DueToMachine reports whether the generator's machine explains why a server misses percentile
+// thresholds. That is the case if the empty handler misses them too, and the server's p99 is at
+// most twice the handler's. If even the server's median misses them, it must also be at most twice
+// the handler's median.
 func DueToMachine(slo []Threshold, server, empty Latency) bool {
 	meets := func(l Latency) bool {
 		return (&Report{Runs: []Result{{Rate: 1, Latency: l}}}).Judge(slo)
@@ -104,9 +106,9 @@ func (s *search) explainMiss(ctx context.Context) error {
 		reason = "this machine"
 	}
 
-	s.notes = append(s.notes, fmt.Sprintf("no rate met the objective, because of %s: at %s "+
-		"requests/s, the p99 of the server is %s, and that of an empty gRPC handler on this "+
-		"machine %s", reason, report.FormatNumber(math.Round(rate)),
+	s.notes = append(s.notes, fmt.Sprintf("no rate met the SLO because of %s: at %s "+
+		"requests/s, p99 is %s for the server and %s for an empty gRPC handler on this "+
+		"machine", reason, report.FormatNumber(math.Round(rate)),
 		report.FormatMicros(server.P99), report.FormatMicros(empty.P99)))
 	return nil
 }
@@ -120,7 +122,8 @@ func (s *search) explainPauses(ctx context.Context, rate float64) error {
 
 	run := &s.last.Runs[0]
 	leftOut := extraFigure(run, figureLeftOut)
-	text := fmt.Sprintf("pauses are left out, %.0f %% of the time. With them, the p99 is %s",
+	text := fmt.Sprintf("the search used the median of per-interval percentiles, which excludes "+
+		"pauses: %.0f %% of the intervals missed the SLO, and the whole-run p99 is %s",
 		leftOut, report.FormatMicros(run.Latency.P99))
 	if s.full.Empty == "" {
 		s.notes = append(s.notes, text)
@@ -137,14 +140,14 @@ func (s *search) explainPauses(ctx context.Context, rate float64) error {
 	p99 := report.FormatMicros(r.Runs[0].Latency.P99)
 	machinePausesToo := extraFigure(&r.Runs[0], figureLeftOut) >= leftOut/2
 	if machinePausesToo {
-		s.notes = append(s.notes, text+", and that of an empty gRPC handler on this machine "+p99)
+		s.notes = append(s.notes, text+", compared with "+p99+" for an empty gRPC handler")
 		return nil
 	}
 
 	s.withPauses = true
-	s.notes = append(s.notes, fmt.Sprintf("pauses count, because they are the server's: an empty "+
-		"gRPC handler on this machine has a p99 of %s at %s requests/s", p99,
-		report.FormatNumber(math.Round(rate))))
+	s.notes = append(s.notes, fmt.Sprintf("the search used whole-run percentiles, because the "+
+		"server causes the pauses: an empty gRPC handler on this machine has a p99 of %s at %s "+
+		"requests/s", p99, report.FormatNumber(math.Round(rate))))
 	s.trial.Message("the server pauses, and an empty gRPC handler doesn't: searching again")
 	return nil
 }

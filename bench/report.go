@@ -23,33 +23,33 @@ type (
 	Report = report.Report
 	// Settings are the options of the measurement.
 	Settings = report.Settings
-	// Environment describes the generator's program and machine.
+	// Environment describes the load generator's build and machine.
 	Environment = report.Environment
-	// Result holds the figures of one run, without its warm-up.
+	// Result holds the metrics of one run, excluding the warm-up.
 	Result = report.Result
-	// Latency is in microseconds, of requests answered without an error.
+	// Latency summarizes the latency of successful requests, in microseconds.
 	Latency = report.Latency
-	// Usage is processor time.
+	// Usage is the CPU time that was used during a run.
 	Usage = report.Usage
-	// Moment holds the figures of one interval of a run.
+	// Moment holds the metrics of one interval of a run.
 	Moment = report.Moment
-	// Figure is specific to a scenario.
+	// Figure is a scenario-specific metric.
 	Figure = report.Figure
-	// A Spread summarizes a figure over the runs of a report.
+	// A Spread summarizes a metric over the runs of a report.
 	Spread = report.Spread
 )
 
-// Judgements of results.
+// Thresholds and comparisons.
 type (
-	// A Threshold is a requirement on a figure.
+	// A Threshold is a pass/fail condition on a metric, such as p99<1ms.
 	Threshold = report.Threshold
 	// Verdict is the result of one threshold.
 	Verdict = report.Verdict
-	// A Regress limits by how much a figure may get worse.
+	// A Regress is the largest tolerated regression of a metric.
 	Regress = report.Regress
-	// A Comparison holds the changes of all figures from one report to another.
+	// A Comparison holds the change in each metric between two reports.
 	Comparison = report.Comparison
-	// A Change is a figure's change between two reports.
+	// A Change is the change in one metric between two reports.
 	Change = report.Change
 )
 
@@ -60,13 +60,13 @@ const (
 )
 
 var (
-	// ErrSchema is returned when this program can't read a report's schema version.
+	// ErrSchema is returned when a report has an unsupported schema version.
 	ErrSchema = report.ErrSchema
-	// ErrIncomparable is returned by Compare for reports of different loads or without figures.
+	// ErrIncomparable is returned by Compare when the reports have different loads or no results.
 	ErrIncomparable = report.ErrIncomparable
 )
 
-// Figures returns the names of the figures that thresholds and comparisons accept in every
+// Figures returns the names of the metrics that thresholds and comparisons accept in every
 // scenario.
 func Figures() []string { return report.Figures() }
 
@@ -76,7 +76,7 @@ func ParseThresholds(list string) ([]Threshold, error) { return report.ParseThre
 // ParseRegress parses a list such as "p99=5%,rate=3%", as report.ParseRegress does.
 func ParseRegress(list string) ([]Regress, error) { return report.ParseRegress(list) }
 
-// Compare returns the change of each figure that both reports have, as report.Compare does.
+// Compare returns the change in each metric that both reports have, as report.Compare does.
 func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 	return report.Compare(before, after, limits)
 }
@@ -174,7 +174,7 @@ func (l *load) serverInfo(ctx context.Context) string {
 	)
 	if status.Code(err) == codes.PermissionDenied {
 		// A token that is limited to a tenant can't have the role, so this is no failure.
-		return "version not shown without the role observe"
+		return "version not shown (requires the observe role)"
 	}
 	if err != nil {
 		return "version unknown: " + errorKind(err)
@@ -187,7 +187,7 @@ func (l *load) serverInfo(ctx context.Context) string {
 		}
 	}
 	return fmt.Sprintf(
-		"version %s, %d in the cluster, staleness bound %s", version, len(cluster.GetMembers()),
+		"version %s, cluster size %d, staleness bound %s", version, len(cluster.GetMembers()),
 		cluster.GetMaxStaleness().AsDuration(),
 	)
 }

@@ -1,14 +1,14 @@
-// Package bench is a load generator for consentd, and measures it from a client's point of view.
+// Package bench is a load generator that measures consentd from a client's point of view.
 //
-// Run puts the load of one Scenario on a server and returns a Report. The load is an open loop by
-// default: each request is due at a time of a precomputed schedule, and its latency counts from
-// that time, even if it could only be sent later. A stall of the server thus counts for every
-// request that was due during it (no coordinated omission). Requests that were sent late or not at
-// all are counted, and a run that reached less than 99 % of its rate has a note about it. In a
-// closed loop each caller sends its next request after the answer to the last: this finds the
-// highest throughput, and hides waiting times.
+// Run sends the load of one Scenario to a server and returns a Report. The default is an open loop:
+// requests follow a precomputed schedule, and latency is measured from each request's scheduled
+// start, even if it was sent later. A server stall therefore affects every request that was
+// scheduled during it, which avoids coordinated omission. The report counts late and dropped
+// requests, and has a note if throughput was below 99 % of the target rate. In a closed loop, each
+// worker waits for a response before it sends its next request. That finds the peak throughput, but
+// hides queueing delay.
 //
-// Answers are compared with the data set. One wrong answer fails the run.
+// Every answer is verified against the data set, and one wrong answer fails the run.
 //
 // A Report can be written as a table, JSON, CSV, Go benchmark lines, a percentile distribution or
 // an HTML page. Compare finds regressions between two reports.
@@ -28,9 +28,9 @@ import (
 )
 
 // Run measures a server and returns the report. It writes the data set first, unless it exists.
-// When the context ends, Run returns the results so far with Interrupted set and no error. It
-// returns ErrOptions, or the error that prevented the measurement. Errors that the server returns
-// to the load are counted in the report.
+// If the context is canceled, Run returns the results so far, with Interrupted set and no error.
+// It returns ErrOptions for invalid options, or the error that prevented the measurement. Failed
+// requests of the load are only counted in the report.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	scenario, err := findScenario(o.Scenario)
 	if err != nil {

@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Scenario is a kind of load.
+// Scenario is a workload that Run can generate.
 type Scenario struct {
 	Name string
-	Doc  string // description of a request
+	Doc  string // one-line description for --help
 	Unit string // unit of Result.Units
 
 	defaultRate float64                                  // requests/s without Options.Rate
@@ -40,7 +40,7 @@ const (
 
 var scenarios = []Scenario{
 	{
-		Name: "check", Doc: "single checks, each in its own call", Unit: "checks",
+		Name: "check", Doc: "one check per unary call", Unit: "checks",
 		defaultRate: 2000, newCaller: newCheckCaller,
 	},
 	{
@@ -68,11 +68,11 @@ var scenarios = []Scenario{
 		Unit: "decisions", defaultRate: 2, newCaller: newSegmentCaller(100_000),
 	},
 	{
-		Name: "write", Doc: "consents of new people, each in its own call", Unit: "events",
+		Name: "write", Doc: "one consent per call, each for a new id", Unit: "events",
 		defaultRate: 200, newCaller: newWriteCaller,
 	},
 	{
-		Name: "import", Doc: "import of 1,000 rows at a time", Unit: "events",
+		Name: "import", Doc: "imports of 1,000 rows", Unit: "events",
 		defaultRate: 20, newCaller: newImportCaller,
 	},
 	{
@@ -81,25 +81,25 @@ var scenarios = []Scenario{
 	},
 	{
 		Name: "withdraw",
-		Doc:  "checks during withdrawals; measures how long ALLOW comes after an acknowledgement",
+		Doc:  "checks and withdrawals; time from acknowledgment to the last ALLOW (last-allow)",
 		Unit: "checks", defaultRate: 1000, newCaller: newCheckCaller,
 		sideTask: measureWithdrawals,
 	},
 	{
 		Name: "leader-kill",
-		Doc:  "writes and checks; kills the leader, and measures the time to the next write",
+		Doc:  "leader failover under mixed load; time to the next write (first-write)",
 		Unit: "requests", defaultRate: 200, newCaller: newMixedCaller, sideTask: killLeader,
 		needsCluster: true,
 	},
 	{
 		Name: scenarioOverload,
-		Doc:  "checks and batches of 100 at 2 and 10 times the highest throughput",
+		Doc:  "checks and batches of 100 at 2x and 10x peak throughput (2x-goodput, 10x-goodput)",
 		Unit: "requests", defaultRate: 1, newCaller: newCheckAndBatchCaller,
 		runPhases: measureOverload,
 	},
 	{
 		Name: ScenarioFleet,
-		Doc:  "misses and writes with many caches; measures replica CPU and withdrawal delays",
+		Doc:  "many simulated sidecars; replica CPU use and withdrawal propagation",
 		Unit: "checks", defaultRate: 500, newCaller: newFleetCaller,
 	},
 }

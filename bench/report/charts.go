@@ -78,7 +78,7 @@ func (r *Report) percentileChart() plot {
 	}
 
 	p := plot{ID: "by-percentile", Title: "Latency by percentile", XLabel: "percentile"}
-	return r.draw(p, "Latency up to each percentile", "p99", x, logScale(bounds(curves)), curves)
+	return r.draw(p, "Latency distribution", "p99", x, logScale(bounds(curves)), curves)
 }
 
 // percentilePoints returns a run's points in the percentile chart. A run without a histogram has
@@ -136,7 +136,7 @@ func (r *Report) momentCharts() []plot {
 // latencyOverTime plots one percentile of each moment.
 func (r *Report) latencyOverTime(figure string, x scale, valueOf func(Moment) float64) plot {
 	curves := r.momentCurves(valueOf)
-	title := figure + " over time"
+	title := figure + " latency over time"
 	return r.draw(plotOverTime(figure, title), title, figure, x, logScale(bounds(curves)), curves)
 }
 
@@ -144,16 +144,16 @@ func (r *Report) latencyOverTime(figure string, x scale, valueOf func(Moment) fl
 func (r *Report) rateOverTime(x scale, seconds float64) plot {
 	curves := r.momentCurves(func(m Moment) float64 { return m.Rate })
 	_, largest := bounds(curves)
-	title := "Rate over time"
+	title := "Throughput over time"
 
 	if offered := r.Settings.Rate; offered > 0 && r.Settings.Loop != "closed" {
-		title += "; dotted: what was asked for"
+		title += " (dotted line: target rate)"
 		largest = max(largest, offered)
-		asked := curve{"asked for", "asked", []point{{0, offered}, {seconds, offered}}}
-		curves = slices.Insert(curves, 0, asked)
+		target := curve{"target rate", "asked", []point{{0, offered}, {seconds, offered}}}
+		curves = slices.Insert(curves, 0, target)
 	}
 
-	const description = "Requests that were answered without an error in a second"
+	const description = "Successful requests per second"
 	y := linearScale(largest, maxYTicks)
 	return r.draw(plotOverTime("rate", title), description, "rate", x, y, curves)
 }
@@ -161,7 +161,7 @@ func (r *Report) rateOverTime(x scale, seconds float64) plot {
 // plotOverTime returns the empty plot of a figure over time.
 func plotOverTime(figure, title string) plot {
 	return plot{
-		ID: figure + "-over-time", Title: title, XLabel: "seconds from the end of the warm-up",
+		ID: figure + "-over-time", Title: title, XLabel: "seconds after warm-up",
 	}
 }
 
@@ -258,8 +258,8 @@ func (r *Report) draw(p plot, what, figure string, x, y scale, curves []curve) p
 	if s, unit, found := r.Spread(figure); found && s.Runs == 1 {
 		p.Desc += fmt.Sprintf(" The run's %s is %s.", figure, quantityText(s.Median, unit))
 	} else if found {
-		p.Desc = fmt.Sprintf("%s, a line for each of %d runs. Their %s is %s in the median, from "+
-			"%s to %s.", what, s.Runs, figure, quantityText(s.Median, unit),
+		p.Desc = fmt.Sprintf("%s, with one line for each of %d runs. Their median %s is %s, and "+
+			"the range is %s to %s.", what, s.Runs, figure, quantityText(s.Median, unit),
 			quantityText(s.Min, unit), quantityText(s.Max, unit))
 	}
 	return p

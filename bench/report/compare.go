@@ -11,13 +11,13 @@ import (
 	"strings"
 )
 
-// ErrIncomparable is returned by Compare for reports of different loads or without figures.
+// ErrIncomparable is returned by Compare when the reports have different loads or no results.
 var ErrIncomparable = errors.New("the reports can't be compared")
 
-// ComparisonSchema is the JSON schema of a Comparison, as Schema is for a Report.
+// ComparisonSchema identifies the JSON schema of a Comparison.
 const ComparisonSchema = "consentd.bench.comparison/1"
 
-// A Comparison holds the changes of all figures from one report to another.
+// A Comparison holds the change in each metric between two reports.
 type Comparison struct {
 	Schema   string   `json:"schema"`
 	Old      string   `json:"old"` // version and time of the measurement
@@ -26,7 +26,7 @@ type Comparison struct {
 	Changes  []Change `json:"changes"`
 }
 
-// A Change is a figure's change between two reports.
+// A Change is the change in one metric between two reports.
 type Change struct {
 	Figure string `json:"figure"`
 	Unit   string `json:"unit"`
@@ -34,23 +34,23 @@ type Change struct {
 	New    Spread `json:"new"`
 	// 0.05: the median rose by 5 %; nil if the old one is 0
 	Relative  *float64 `json:"relative,omitempty"`
-	Limit     *float64 `json:"limit,omitempty"` // allowed worsening as a share; nil without a limit
+	Limit     *float64 `json:"limit,omitempty"` // tolerated regression, such as 0.05; nil: none set
 	Regressed bool     `json:"regressed"`
-	Why       string   `json:"why,omitempty"` // reason for the judgement, unless it is obvious
-	// Percentage of the new requests without an answer, if that is the reason.
+	Why       string   `json:"why,omitempty"` // reason for the verdict, unless it is obvious
+	// Percentage of failed and dropped requests in the new report, if they caused the regression.
 	Unanswered float64 `json:"unanswered_percent,omitempty"`
 }
 
-// A Regress limits by how much a figure may get worse.
+// A Regress is the largest tolerated regression of a metric.
 type Regress struct {
 	Figure string
-	Limit  float64 // as a share of the old median
+	Limit  float64 // as a fraction of the old median
 }
 
 var regressPattern = regexp.MustCompile(`^([a-z][a-z0-9.-]*)\s*=\s*(\S+)%$`)
 
-// ParseRegress parses a list such as "p99=5%,rate=3%". Figures have the names that ParseThresholds
-// takes. The error names the faulty part and the accepted form.
+// ParseRegress parses a list such as "p99=5%,rate=3%". It accepts the same metric names as
+// ParseThresholds. An error names the invalid part and the expected form.
 func ParseRegress(list string) ([]Regress, error) {
 	limits, err := parseList(list, parseRegress)
 	if err != nil {
@@ -82,16 +82,16 @@ func parseRegress(text string) (Regress, error) {
 	return Regress{parts[1], value / 100}, nil
 }
 
-// Compare returns the change of each figure that both reports have. A figure has regressed if its
-// median got worse by more than its limit and, where both reports have at least three runs, lies
-// outside the range of the old runs: variation that the old runs showed too is no regression. With
-// fewer runs the limit alone decides. Rates and goodput are better when higher, all other figures
-// when lower. A figure with a limit that is missing in the new report has regressed. So has a
-// latency if more of the new requests failed or were never sent than it leaves out.
+// Compare returns the change in each metric that both reports have. A metric has regressed if its
+// median is worse by more than its limit. If both reports have at least three runs, the new median
+// must also lie outside the range of the old runs, so that noise isn't reported as a regression.
+// Higher is better for rates and goodput, and lower is better for all other metrics.
 //
-// Compare returns ErrIncomparable if scenario, client, loop, rate or data set differ, or if a
-// figure with a limit is missing in the old report. Other differences, such as another machine,
-// become warnings.
+// A metric with a limit has also regressed if the new report lacks it. So has a latency percentile
+// if more of the new requests failed or were dropped than the percentile excludes.
+//
+// Compare returns ErrIncomparable if scenario, client, loop, rate or data set differ, or if the old
+// report lacks a metric with a limit. Other differences, such as the machine, become warnings.
 func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 	if all := loadDifferences(before.Settings, after.Settings); len(all) > 0 {
 		return nil, fmt.Errorf("%w: they differ in %s: measure again with the same settings and "+
@@ -145,7 +145,7 @@ func loadDifferences(before, after Settings) []string {
 	if before.Loop == "closed" {
 		load = append(load, difference{"callers", before.Callers, after.Callers})
 	}
-	return differing(load)
+	return differing("%s (%v, then %v)", load)
 }
 
 // title returns the version that was measured, and when.
@@ -167,7 +167,7 @@ func (c *Comparison) applyLimit(limit Regress, before, after *Report) error {
 		}
 		c.Changes = append(c.Changes, Change{
 			Figure: limit.Figure, Unit: unit, Old: was, Limit: &limit.Limit, Regressed: true,
-			Why: "the new runs didn't measure it",
+			Why: "not measured in the new report",
 		})
 		return nil
 	}
@@ -199,22 +199,20 @@ func (c *Change) judge(limit Regress, failedPercent float64) {
 	case failedPercent > (Threshold{Figure: limit.Figure}).toleratedPercent():
 		c.Regressed = true
 		c.Unanswered = failedPercent
-		c.Why = fmt.Sprintf("%.3g %% of the requests failed or were never sent, and count as "+
-			"slower than any limit", failedPercent)
+		c.Why = fmt.Sprintf("%.3g %% of requests failed or were dropped", failedPercent)
 	case worseBy <= limit.Limit*math.Abs(was.Median):
 		// The limit holds.
 	case min(was.Runs, is.Runs) < minRuns:
 		c.Regressed = true
-		c.Why = fmt.Sprintf("judged by the limit alone, as one run says nothing of how far "+
-			"they differ by themselves: measure with --repeats %d", minRuns)
+		c.Why = fmt.Sprintf("too few runs to rule out noise: use --repeats %d", minRuns)
 	case isInOldRange:
-		c.Why = "within the spread of the old runs"
+		c.Why = "within the range of the old runs"
 	default:
 		c.Regressed = true
 	}
 }
 
-// Regressed reports whether any figure got worse by more than its limit.
+// Regressed reports whether any metric has regressed beyond its limit.
 func (c *Comparison) Regressed() bool {
 	return slices.ContainsFunc(c.Changes, func(change Change) bool { return change.Regressed })
 }
@@ -244,11 +242,11 @@ func (c *Comparison) Summary() string {
 	case len(worse) > 0:
 		return "FAIL: regressed: " + strings.Join(worse, "; ")
 	case limits == 0:
-		return "No limit was given, so nothing is judged."
+		return "No verdict: set limits with --max-regress."
 	case limits == 1:
-		return "PASS: the limit holds."
+		return "PASS: the limit is met."
 	}
-	return fmt.Sprintf("PASS: %d of %d limits hold.", limits, limits)
+	return fmt.Sprintf("PASS: %d of %d limits are met.", limits, limits)
 }
 
 func (c *Change) relativeText() string {
@@ -320,12 +318,15 @@ type difference struct {
 	old, new any
 }
 
-// differing describes the settings with different values.
-func differing(of []difference) []string {
+// differenceWarning is the format of a warning about a difference.
+const differenceWarning = "%s changed from %v to %v"
+
+// differing formats the name, old value and new value of each setting that differs.
+func differing(format string, of []difference) []string {
 	var all []string
 	for _, d := range of {
 		if d.old != d.new {
-			all = append(all, sanitize(fmt.Sprintf("%s (%v, then %v)", d.name, d.old, d.new)))
+			all = append(all, sanitize(fmt.Sprintf(format, d.name, d.old, d.new)))
 		}
 	}
 	return all
@@ -333,26 +334,24 @@ func differing(of []difference) []string {
 
 // comparisonWarnings lists why figures of the same load may differ, other than by the server.
 func comparisonWarnings(before, after *Report) []string {
-	var warnings []string
-	for _, text := range slices.Concat(
+	return slices.Concat(
 		environmentDifferences(before.Environment, after.Environment),
 		methodDifferences(before.Settings, after.Settings),
-	) {
-		warnings = append(warnings, "another "+text)
-	}
-	return slices.Concat(warnings, before.flaws("old"), after.flaws("new"))
+		before.flaws("old"), after.flaws("new"),
+	)
 }
 
 // environmentDifferences lists how the machines of two reports differ.
 func environmentDifferences(before, after Environment) []string {
-	return differing([]difference{
-		{"processor", before.Processor, after.Processor},
-		{"number of processors", before.Processors, after.Processors},
-		{"size of memory in GiB", math.Round(before.MemoryGiB), math.Round(after.MemoryGiB)},
+	placement := map[bool]string{true: "the server's host", false: "a separate host"}
+	return differing(differenceWarning, []difference{
+		{"CPU model", before.Processor, after.Processor},
+		{"CPU count", before.Processors, after.Processors},
+		{"memory in GiB", math.Round(before.MemoryGiB), math.Round(after.MemoryGiB)},
 		{"kernel", before.Kernel, after.Kernel},
 		{"toolchain", before.Toolchain, after.Toolchain},
-		{"set of limits", before.Limits, after.Limits},
-		{"place of the generator: beside the server", before.SameHost, after.SameHost},
+		{"resource limits", before.Limits, after.Limits},
+		{"load generator placement", placement[before.SameHost], placement[after.SameHost]},
 	})
 }
 
@@ -367,10 +366,10 @@ func methodDifferences(before, after Settings) []string {
 		{"seed", before.Seed, after.Seed},
 	}
 	if before.Loop != "closed" {
-		inFlight := difference{"limit of requests on their way", before.Callers, after.Callers}
+		inFlight := difference{"in-flight limit", before.Callers, after.Callers}
 		method = append(method, inFlight)
 	}
-	return differing(method)
+	return differing(differenceWarning, method)
 }
 
 // flaws lists why the figures of the old or the new report are unreliable.
@@ -380,8 +379,8 @@ func (r *Report) flaws(name string) (flaws []string) {
 	}
 	for n, run := range r.Runs {
 		if run.Wrong > 0 {
-			flaws = append(flaws, fmt.Sprintf("run %d of the %s report has wrong answers: its "+
-				"figures are worth nothing", n+1, name))
+			flaws = append(flaws, fmt.Sprintf("run %d of the %s report has wrong answers, so its "+
+				"results are invalid", n+1, name))
 		}
 	}
 	return flaws

@@ -45,7 +45,7 @@ func TestCompareJudges(t *testing.T) {
 	}{
 		{
 			"the same", reportWithP99(100, 100, 100), reportWithP99(100, 100, 100), "p99=5%", false,
-			"PASS: the limit holds.",
+			"PASS: the limit is met.",
 		},
 		{
 			"worse, within the limit", reportWithP99(100, 100, 100), reportWithP99(105, 105, 105),
@@ -85,22 +85,22 @@ func TestCompareJudges(t *testing.T) {
 			"errors where there were none", sampleReport(1), reportWithErrors(1), "errors=1000%",
 			true, "FAIL: regressed: errors from 0 to 7 (limit 1,000 %)",
 		},
-		{"no limit", reportWithP99(100), reportWithP99(1000), "", false, "No limit was given"},
+		{"no limit", reportWithP99(100), reportWithP99(1000), "", false, "No verdict"},
 		{
 			"two limits", reportWithP99(100), reportWithP99(100), "p99=5%,rate=3%", false,
-			"PASS: 2 of 2 limits hold.",
+			"PASS: 2 of 2 limits are met.",
 		},
 		{
 			"no longer measured", reportWithP99(100, 100, 100), failing, "p99=5%", true,
-			"FAIL: regressed: p99 (the new runs didn't measure it)",
+			"FAIL: regressed: p99 (not measured in the new report)",
 		},
 		{
 			"failed requests", reportWithP99(100, 100, 100), unanswered(114_000, 0), "p99=2000%", true,
-			"FAIL: regressed: p99 (38 % of the requests failed or were never sent",
+			"FAIL: regressed: p99 (38 % of requests failed or were dropped",
 		},
 		{
 			"unsent requests", reportWithP99(100, 100, 100), unanswered(0, 6000), "p99=2000%", true,
-			"FAIL: regressed: p99 (2 % of the requests failed or were never sent",
+			"FAIL: regressed: p99 (2 % of requests failed or were dropped",
 		},
 		{
 			"fewer failed than the percentile leaves out", reportWithP99(100, 100, 100),
@@ -199,12 +199,12 @@ func TestCompareWarns(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{
-		"another processor (Example 9000 @ 3.00GHz, then Another 1)",
-		"another place of the generator: beside the server (true, then false)",
-		"another seed (7, then 8)",
-		"another limit of requests on their way (256, then 64)",
+		"CPU model changed from Example 9000 @ 3.00GHz to Another 1",
+		"load generator placement changed from the server's host to a separate host",
+		"seed changed from 7 to 8",
+		"in-flight limit changed from 256 to 64",
 		"the new report was interrupted",
-		"run 2 of the new report has wrong answers: its figures are worth nothing",
+		"run 2 of the new report has wrong answers, so its results are invalid",
 	}
 	if diff := cmp.Diff(want, got.Warnings); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)

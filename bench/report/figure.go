@@ -60,7 +60,7 @@ func (r Result) standardFigures() []standardFigure {
 	}
 }
 
-// Figures returns the names of the figures that thresholds and comparisons accept in every
+// Figures returns the names of the metrics that thresholds and comparisons accept in every
 // scenario.
 func Figures() []string {
 	var names []string
@@ -114,7 +114,7 @@ func (r *Report) extraNames() []string {
 	return names
 }
 
-// A Spread summarizes a figure over the runs of a report.
+// A Spread summarizes a metric over the runs of a report.
 type Spread struct {
 	Median float64 `json:"median"` // mean of the middle two for an even number of runs
 	Min    float64 `json:"min"`
@@ -122,8 +122,8 @@ type Spread struct {
 	Runs   int     `json:"runs"`
 }
 
-// Spread returns a figure's spread with its unit: "µs" for times, none for counts of requests. It
-// returns false if there is no run or a run didn't measure the figure.
+// Spread returns a metric's spread and its unit, which is "µs" for durations and empty for request
+// counts. It returns false if the report has no runs, or if any run didn't measure the metric.
 func (r *Report) Spread(figure string) (s Spread, unit string, found bool) {
 	var values []float64
 	for _, run := range r.Runs {
@@ -149,7 +149,7 @@ func spreadOf(values []float64) Spread {
 	return Spread{Median: median, Min: sorted[0], Max: sorted[len(sorted)-1], Runs: len(sorted)}
 }
 
-// Relative returns half of the range as a share of the median: 0.01 means ± 1 %. It returns 0 if
+// Relative returns half the range as a fraction of the median: 0.01 means ± 1 %. It returns 0 if
 // the median is 0.
 func (s Spread) Relative() float64 {
 	if s.Median == 0 {

@@ -220,10 +220,10 @@ func oneWord(text string) string {
 	}, text)
 }
 
-// ErrSchema is returned when this program can't read a report's schema version.
+// ErrSchema is returned when a report has an unsupported schema version.
 var ErrSchema = errors.New("unknown form of report")
 
-// WriteJSON writes a report in the form that ReadReport reads, with a summary of each figure over
+// WriteJSON writes a report in the form that ReadReport reads, with a summary of each metric over
 // the runs, which ReadReport ignores. Times are in microseconds.
 func WriteJSON(w io.Writer, r *Report) error {
 	summary := map[string]Spread{}
@@ -307,8 +307,8 @@ func checkSchema(text []byte) error {
 // perMicro is the number of histogram units, each 100 ns, in a microsecond.
 const perMicro = 10
 
-// SetLatencies sets Latency and Encoded from a histogram in units of 100 ns, which the charts and
-// the percentile distribution use too.
+// SetLatencies sets Latency and Encoded from a histogram in units of 100 ns. It keeps the histogram
+// for the charts and the percentile distribution.
 func (r *Result) SetLatencies(h *hdrhistogram.Histogram) error {
 	encoded, err := h.Encode(hdrhistogram.V2CompressedEncodingCookieBase)
 	if err != nil {

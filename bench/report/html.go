@@ -30,9 +30,9 @@ var (
 	}).Parse(pageText))
 )
 
-// WriteHTML writes a report as a self-contained HTML page without scripts: settings, figures, and
-// charts with a table of the same data beside each. Strings from other sources, such as the
-// server's name, are escaped.
+// WriteHTML writes a report as a self-contained HTML page without scripts: settings, metrics, and
+// charts, each with a table of the same data. Untrusted strings, such as the server's name, are
+// escaped.
 func WriteHTML(w io.Writer, r *Report) error {
 	var text bytes.Buffer
 	page := struct {
@@ -87,15 +87,15 @@ func (s Settings) rows() [][2]string {
 	return [][2]string{
 		{"scenario", s.Scenario}, {"load", s.loadText()},
 		{"client", s.clientText()}, {"duration", s.durationText()},
-		{"target", s.Target}, {"transport", s.Transport}, {"data set", s.datasetText()},
+		{"target", s.targetText()}, {"transport", s.Transport}, {"test data", s.datasetText()},
 	}
 }
 
 func (e Environment) rows() [][2]string {
 	return [][2]string{
 		{"consentd", e.program()}, {"toolchain", e.Toolchain}, {"kernel", e.Kernel},
-		{"processor", joinNonEmpty(", ", e.Processor, e.processors())}, {"memory", e.memory()},
-		{"load before", e.Load}, {"limits", e.Limits}, {"place", e.placeText()},
+		{"CPU", joinNonEmpty(", ", e.Processor, e.processors())}, {"memory", e.memory()},
+		{"load average at start", e.Load}, {"limits", e.Limits}, {"placement", e.placeText()},
 		{"server", e.ServerInfo},
 	}
 }

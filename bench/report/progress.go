@@ -36,9 +36,9 @@ func NewProgress(w io.Writer, style ProgressStyle, width func() int) *Progress {
 	return &Progress{w: w, style: style, width: width, last: time.Now()}
 }
 
-// Show displays a moment and the remaining time. It rewrites a live line each time, and writes
-// plain lines at least 5 seconds apart. Times up to 0 belong to the warm-up. A time before the last
-// one starts the next run and resets the error count.
+// Show displays an interval's results and the remaining time. LiveProgress rewrites its line on
+// each call, and PlainProgress writes a line at most every 5 seconds. A Moment.At up to 0 belongs
+// to the warm-up. A Moment.At before the previous one starts a new run and resets the error count.
 func (p *Progress) Show(m Moment, left time.Duration) {
 	if m.At < p.at {
 		p.errors = 0

@@ -8,14 +8,14 @@ import (
 	"slices"
 )
 
-// RateCurve is a latency at several rates.
+// RateCurve is one line of a chart of latency by request rate.
 type RateCurve struct {
 	Name       string
-	IsBaseline bool                // it is dashed, in the color of the curve before it
-	Micros     map[float64]float64 // by requests a second
+	IsBaseline bool                // drawn dashed, in the color of the previous curve
+	Micros     map[float64]float64 // latency in microseconds, by requests/s
 }
 
-// WriteRateChart draws latency by rate as an SVG file. Rates have to be positive.
+// WriteRateChart draws latency by rate as an SVG file. Rates must be positive.
 func WriteRateChart(w io.Writer, title string, all []RateCurve) error {
 	var rates []float64
 	for _, c := range all {
@@ -48,7 +48,7 @@ func WriteRateChart(w io.Writer, title string, all []RateCurve) error {
 		ticks: rates, from: rates[0], to: rates[len(rates)-1],
 		text: FormatNumber, position: math.Log10,
 	}
-	p := plot{Title: title, XLabel: "checks a second"}
+	p := plot{Title: title, XLabel: "target rate (checks/s)"}
 	return rateChartTemplate.Execute(w, p.with(x, logScale(bounds(curves)), curves))
 }
 

@@ -1,6 +1,6 @@
-// Package report holds the results of a load test: figures with their spread over several runs,
-// thresholds that judge them, comparisons of two reports, and the formats in which they are
-// written. Package bench measures them.
+// Package report holds the results of a load test. It summarizes metrics over several runs, checks
+// them against thresholds, compares two reports, and writes the output formats. The API calls a
+// metric a Figure. Package bench produces the reports.
 package report
 
 import (
@@ -12,8 +12,8 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Schema is the JSON schema of a Report. Its number changes when a field changes its meaning; new
-// fields don't change it.
+// Schema identifies the JSON schema of a Report. Its version changes when a field changes its
+// meaning, but not when a field is added.
 const Schema = "consentd.bench/1"
 
 // Report holds the results of a measurement, with its settings and environment.
@@ -38,9 +38,9 @@ type Settings struct {
 	Loop     string  `json:"loop"`     // "open" or "closed"
 	Rate     float64 `json:"rate"`     // requests/s of an open loop
 	Arrivals string  `json:"arrivals"` // "even" or "poisson", of an open loop
-	// Callers of a closed loop; limit of requests in flight of an open one.
+	// Number of workers in a closed loop, or the limit of requests in flight in an open loop.
 	Callers     int     `json:"callers"`
-	Connections int     `json:"connections"` // shared by the callers
+	Connections int     `json:"connections"` // shared by the workers
 	Seconds     float64 `json:"seconds"`
 	Warmup      float64 `json:"warmup_seconds"`
 	Repeats     int     `json:"repeats"`
@@ -54,7 +54,7 @@ type Settings struct {
 	WriteRate float64 `json:"write_rate,omitempty"` // writes/s
 }
 
-// Environment describes the generator's program and machine.
+// Environment describes the load generator's build and machine.
 type Environment struct {
 	Version    string  `json:"version"`
 	Commit     string  `json:"commit"`
@@ -65,41 +65,41 @@ type Environment struct {
 	MemoryGiB  float64 `json:"memory_gib"`
 	Load       string  `json:"load"`        // load averages before the run
 	Limits     string  `json:"limits"`      // of the generator's cgroup, and of open files
-	SameHost   bool    `json:"same_host"`   // server and generator share the processors
+	SameHost   bool    `json:"same_host"`   // the generator runs on the server's host
 	ServerInfo string  `json:"server_info"` // the server's description of itself
 }
 
-// Result holds the figures of one run, without its warm-up.
+// Result holds the metrics of one run, excluding the warm-up.
 type Result struct {
 	Seconds  float64           `json:"seconds"`
-	Offered  float64           `json:"offered"`  // requests/s of the schedule; 0 in a closed loop
-	Rate     float64           `json:"rate"`     // requests/s answered without an error
+	Offered  float64           `json:"offered"`  // target requests/s; 0 in a closed loop
+	Rate     float64           `json:"rate"`     // throughput: successful requests/s
 	Unit     string            `json:"unit"`     // "checks", "decisions" or "events"
 	Units    float64           `json:"units"`    // units/s
-	Requests uint64            `json:"requests"` // due within the window
-	Late     uint64            `json:"late"`     // sent more than a millisecond after they were due
+	Requests uint64            `json:"requests"` // scheduled within the measured window
+	Late     uint64            `json:"late"`     // sent more than 1 ms behind schedule
 	Dropped  uint64            `json:"dropped"`  // never sent: too many were in flight
 	Errors   uint64            `json:"errors"`
 	ErrorsBy map[string]uint64 `json:"errors_by,omitempty"` // by code, and reason if there is one
 	Wrong    uint64            `json:"wrong"`               // answers that differ from the data set
 	Checked  uint64            `json:"checked"`             // answers compared with the data set
 	Latency  Latency           `json:"latency"`
-	// Latency without short pauses, of a search for the highest rate; nil otherwise. Each
-	// percentile is the median of those of short intervals.
+	// Medians of per-interval percentiles, which exclude short pauses. Set only by a search for the
+	// maximum rate, and by a comparison with an empty handler.
 	Usual  *Latency `json:"usual_latency,omitempty"`
 	Server *Usage   `json:"server,omitempty"` // nil if unknown
 	Client Usage    `json:"generator"`
 	Series []Moment `json:"series"`
 	Extra  []Figure `json:"extra,omitempty"`
-	// Remarks on validity, for example that the generator was the bottleneck.
+	// Warnings about the validity of the run, for example that the generator was the bottleneck.
 	Notes   []string `json:"notes,omitempty"`
 	Encoded string   `json:"histogram"` // in 100 ns: HdrHistogram V2, compressed, base64
 
 	histogram *hdrhistogram.Histogram
 }
 
-// Latency is in microseconds, of requests answered without an error. Only the maximum includes the
-// others: failed ones until their error, and unsent ones until the end of the run.
+// Latency summarizes the latency of successful requests, in microseconds. Only Max also covers
+// failed requests (until their error) and dropped requests (until the end of the run).
 type Latency struct {
 	Mean  float64 `json:"mean_us"`
 	P50   float64 `json:"p50_us"`
@@ -110,14 +110,14 @@ type Latency struct {
 	Max   float64 `json:"max_us"`
 }
 
-// Usage is processor time.
+// Usage is the CPU time that was used during a run.
 type Usage struct {
 	CPUSeconds float64 `json:"cpu_seconds"`
 	PerUnit    float64 `json:"cpu_us_per_unit"` // microseconds
-	Share      float64 `json:"share"`           // share of the available processors; 0 if unknown
+	Share      float64 `json:"share"`           // fraction of the available CPUs; 0 if unknown
 }
 
-// Moment holds the figures of one interval of a run.
+// Moment holds the metrics of one interval of a run.
 type Moment struct {
 	At     float64 `json:"at_seconds"` // end of the interval, from the end of the warm-up
 	Rate   float64 `json:"rate"`
@@ -126,10 +126,10 @@ type Moment struct {
 	Errors uint64  `json:"errors"`
 }
 
-// Figure is specific to a scenario.
+// Figure is a scenario-specific metric.
 type Figure struct {
-	// Words joined by dashes, such as "last-allow". The dash distinguishes it from a misspelt
-	// standard figure.
+	// Words joined by dashes, such as "last-allow". The dash distinguishes it from a misspelled
+	// standard metric.
 	Name  string  `json:"name"`
 	Value float64 `json:"value"`
 	Unit  string  `json:"unit"`
@@ -143,7 +143,7 @@ type Verdict struct {
 	Why       string  `json:"why,omitempty"` // reason for a missing value
 }
 
-// Met reports whether all thresholds that the report was judged by are met.
+// Met reports whether all of the report's verdicts are met.
 func (r *Report) Met() bool {
 	return !slices.ContainsFunc(r.Verdicts, func(v Verdict) bool { return !v.Met })
 }
@@ -156,10 +156,10 @@ func (r *Report) Wrong() (n uint64) {
 	return n
 }
 
-// Clients that send the load, by Settings.Client.
+// Values of Settings.Client.
 const (
-	ClientGRPC = "grpc" // grpc-go, as in applications
-	ClientLean = "lean" // one of version 0.1.0, which took less processor time
+	ClientGRPC = "grpc" // the standard grpc-go client
+	ClientLean = "lean" // the minimal client of version 0.1.0, which used less CPU time
 	ClientSDK  = "sdk"  // consentd's Go SDK
 
 	ClientCaches = "caches" // near caches, each with its own connections
@@ -169,13 +169,13 @@ const (
 func (s Settings) clientText() string {
 	switch s.Client {
 	case ClientGRPC:
-		return "grpc-go, as in applications"
+		return "standard grpc-go"
 	case ClientLean:
-		return "lean: it takes less processor time than those of applications, so they get less"
+		return "lean (uses less CPU time than an application's client, so results are optimistic)"
 	case ClientSDK:
-		return "the Go SDK"
+		return "Go SDK"
 	case ClientCaches:
-		return "near caches, each with its own connections like a sidecar"
+		return "in-process caches, each with its own connections, like a sidecar"
 	}
 	return s.Client
 }

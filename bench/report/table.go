@@ -12,7 +12,7 @@ import (
 	"text/tabwriter"
 )
 
-// WriteTable writes a report as a text table: settings, environment, figures, errors, notes and
+// WriteTable writes a report as a text table: settings, environment, metrics, errors, notes and
 // verdicts. Several runs are summarized by median, minimum and maximum.
 func WriteTable(w io.Writer, r *Report) error {
 	var lines []string
@@ -40,7 +40,8 @@ func (r *Report) settingsLines() []string {
 	s := r.Settings
 	return []string{
 		joinNonEmpty(", ", s.Scenario+": "+s.loadText(), s.durationText()),
-		joinNonEmpty(", ", "of "+s.Target+" ("+s.Transport+")", s.datasetText()),
+		sanitize("target: " + s.targetText() + " (" + s.Transport + ")"),
+		"test data: " + s.datasetText(),
 		ifSet("client: %s", sanitize(s.clientText())),
 	}
 }
@@ -50,9 +51,8 @@ func (r *Report) environmentLines() []string {
 	return []string{
 		joinNonEmpty(", ", "consentd "+e.program(), e.Toolchain, began(r)),
 		joinNonEmpty(", ", e.Processor, e.processors(), e.memory(), e.Kernel),
-		joinNonEmpty(
-			"; ", ifSet("load before: %s", e.Load), ifSet("limits: %s", e.Limits), e.placeText(),
-		),
+		joinNonEmpty("; ", ifSet("load average at start: %s", e.Load),
+			ifSet("limits: %s", e.Limits), e.placeText()),
 		ifSet("server: %s", sanitize(e.ServerInfo)),
 	}
 }
@@ -60,7 +60,7 @@ func (r *Report) environmentLines() []string {
 func (r *Report) figureLines() []string {
 	rows := r.shownFigures()
 	if len(rows) == 0 {
-		return []string{"No run was finished: there is nothing to show."}
+		return []string{"No results: no run completed."}
 	}
 
 	hasSpread := len(r.Runs) > 1
@@ -90,7 +90,7 @@ func (r *Report) errorLines() []string {
 			fmt.Fprintf(w, "  %s\t%s\n", row[0], row[1])
 		}
 	})
-	return append([]string{"Errors of all runs:"}, table...)
+	return append([]string{"Errors in all runs:"}, table...)
 }
 
 func (r *Report) noteLines() (lines []string) {
@@ -129,35 +129,42 @@ func (s Settings) loopText() string {
 		connections = fmt.Sprintf(" over %d connections", s.Connections)
 	}
 	if s.Loop == "closed" {
-		callers := FormatNumber(float64(s.Callers))
-		return "a closed loop of " + callers + " callers" + connections
+		workers := FormatNumber(float64(s.Callers)) + " " + plural("worker", s.Callers)
+		return "closed loop with " + workers + connections
 	}
-	load := fmt.Sprintf("an open loop of %s requests/s", FormatNumber(s.Rate))
+	load := fmt.Sprintf("open loop at %s requests/s", FormatNumber(s.Rate))
 	if s.Rate == 0 {
-		load = "open loops of what the server answers at most, and multiples of it"
+		load = "open loop at multiples of the peak throughput"
 	}
-	limit := fmt.Sprintf("at most %d on their way%s", s.Callers, connections)
-	return load + " (" + joinNonEmpty(", ", s.Arrivals, limit) + ")"
+	limit := fmt.Sprintf("at most %d in flight%s", s.Callers, connections)
+	return load + " (" + joinNonEmpty(", ", ifSet("%s arrivals", s.Arrivals), limit) + ")"
+}
+
+// targetText describes the target. Settings.Target keeps its released wording, because Compare
+// matches it with the target of older reports.
+func (s Settings) targetText() string {
+	return strings.NewReplacer(" beside ", " and ", " of its own", " started by bench").
+		Replace(s.Target)
 }
 
 func (s Settings) durationText() string {
 	length := secondsText(s.Seconds)
-	if s.Warmup > 0 {
-		length += " after a warm-up of " + secondsText(s.Warmup)
-	}
 	if s.Repeats > 1 {
-		length += fmt.Sprintf(", %d times", s.Repeats)
+		length = fmt.Sprintf("%d runs of %s", s.Repeats, length)
+	}
+	if s.Warmup > 0 {
+		length += " after " + secondsText(s.Warmup) + " of warm-up"
 	}
 	return length
 }
 
 func (s Settings) datasetText() string {
-	drawn := "drawn evenly"
+	distribution := "uniform distribution"
 	if s.Skew > 0 {
-		drawn = "drawn by Zipf's law with " + FormatNumber(s.Skew)
+		distribution = "Zipf distribution with exponent " + FormatNumber(s.Skew)
 	}
-	return fmt.Sprintf("%s subjects %s, %s of them allowed, seed %d",
-		FormatNumber(float64(s.Subjects)), drawn, shareText(s.Allowed), s.Seed)
+	return fmt.Sprintf("%s ids, %s, %s allowed, seed %d",
+		FormatNumber(float64(s.Subjects)), distribution, shareText(s.Allowed), s.Seed)
 }
 
 func began(r *Report) string {
@@ -173,7 +180,7 @@ func (e Environment) program() string {
 }
 
 func (e Environment) processors() string {
-	return ifSet("%d "+plural("processor", e.Processors), e.Processors)
+	return ifSet("%d "+plural("CPU", e.Processors), e.Processors)
 }
 
 func (e Environment) memory() string {
@@ -185,7 +192,7 @@ func (e Environment) memory() string {
 
 func (e Environment) placeText() string {
 	if e.SameHost {
-		return "server and generator share the processors"
+		return "load generator and server on the same host"
 	}
 	return ""
 }
@@ -280,8 +287,8 @@ func (r *Report) notes() (all []string) {
 	}
 
 	if r.Interrupted {
-		all = append(all, fmt.Sprintf("It was interrupted: %d of %d runs are here, the last may "+
-			"be short.", len(r.Runs), max(r.Settings.Repeats, len(r.Runs))))
+		all = append(all, fmt.Sprintf("interrupted: the report has %d of %d runs, and the last "+
+			"may be incomplete", len(r.Runs), max(r.Settings.Repeats, len(r.Runs))))
 	}
 
 	for _, note := range order {
@@ -326,7 +333,7 @@ func (r *Report) verdictSummary() string {
 
 	switch {
 	case r.Interrupted:
-		return "It was interrupted, so this is no verdict."
+		return "No verdict: the benchmark was interrupted."
 	case missed == 0 && maxRate > 0:
 		return fmt.Sprintf("PASS: up to %s requests/s.", FormatNumber(maxRate))
 	case missed == 0 && all == 1:

@@ -38,6 +38,18 @@ func TestTable(t *testing.T) {
 	}
 }
 
+func TestTargetText(t *testing.T) {
+	for target, want := range map[string]string{
+		"n1:7433,n2:7433":                        "n1:7433,n2:7433",
+		"a replica of its own, GOMAXPROCS 1":     "a replica started by bench, GOMAXPROCS 1",
+		"a sidecar beside 3 replicas of its own": "a sidecar and 3 replicas started by bench",
+	} {
+		if got := (Settings{Target: target}).targetText(); got != want {
+			t.Errorf("%q: got %q, want %q", target, got, want)
+		}
+	}
+}
+
 // A server's strings can't send control characters to the terminal.
 func TestTableHasNoControlCharacters(t *testing.T) {
 	r := sampleReport(1)

@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-// A Threshold is a requirement on a figure.
+// A Threshold is a pass/fail condition on a metric, such as p99<1ms.
 type Threshold struct {
 	Figure  string
 	Compare string  // "<", "<=", ">", ">=" or "="
 	Value   float64 // in microseconds if Unit is "µs"
-	Unit    string  // "µs"; "%" of the requests, for wrong answers of the compared ones; or empty
+	Unit    string  // "µs", empty, or "%" of all requests (for "wrong": of verified answers)
 
 	text string
 }
@@ -28,11 +28,10 @@ func (t Threshold) String() string { return t.text }
 // Figure, comparator and value. Longer comparators come first.
 var thresholdPattern = regexp.MustCompile(`^([a-z][a-z0-9.-]*)\s*(<=|>=|<|>|=)\s*(\S+)$`)
 
-// ParseThresholds parses a list such as "p99<1ms,errors=0,late<1%,last-allow<20ms". A figure is one
-// of Figures, or specific to a scenario, with a dash in its name. Times need a unit, such as 1ms or
-// 200us. Counts of requests are a number or a percentage of the requests, and rates are numbers per
-// second. An empty or blank list has no thresholds. The error names the faulty part and the
-// accepted form.
+// ParseThresholds parses a list such as "p99<1ms,errors=0,late<1%,last-allow<20ms". Each metric is
+// one of Figures, or a scenario-specific metric, whose name contains a dash. Durations need a unit,
+// as in 1ms or 200us. Request counts are numbers or percentages of all requests, and rates are per
+// second. A blank list has no thresholds. An error names the invalid part and the expected form.
 func ParseThresholds(list string) ([]Threshold, error) {
 	return parseList(list, parseThreshold)
 }
@@ -128,9 +127,12 @@ func parseNumber(text string) (value float64, valid bool) {
 	return value, err == nil && value >= 0 && !math.IsInf(value, 0)
 }
 
-// Judge replaces the report's verdicts by one for each threshold, in their order, and reports
-// whether all are met. A figure is judged by the median of the runs, a count of requests by the
-// worst run. A threshold on a figure that a run didn't measure isn't met.
+// Judge replaces the report's verdicts with one per threshold, in order, and reports whether all
+// are met. Request counts are judged by the worst run, and other metrics by the median of the runs.
+//
+// A threshold fails if any run didn't measure its metric. A threshold on a percentile also fails
+// if, in any run, more requests failed or were dropped than the percentile excludes: over 1 % for
+// p99. Thresholds on max and mean tolerate no such requests.
 func (r *Report) Judge(thresholds []Threshold) bool {
 	r.Verdicts = nil
 	for _, t := range thresholds {
@@ -143,7 +145,7 @@ func (r *Report) Judge(thresholds []Threshold) bool {
 func (t Threshold) judge(runs []Result) Verdict {
 	verdict := Verdict{Threshold: t.String()}
 	if len(runs) == 0 {
-		verdict.Why = "no run was finished"
+		verdict.Why = "no run completed"
 		return verdict
 	}
 
@@ -189,17 +191,17 @@ func (t Threshold) valueOf(run Result) (float64, error) {
 	}
 	switch failed := run.failedPercent(); {
 	case !found:
-		return 0, errors.New("it wasn't measured")
+		return 0, errors.New("not measured")
 	case failed > t.toleratedPercent():
-		return 0, fmt.Errorf("%.3g %% of the requests failed or were never sent, and it speaks "+
-			"of all but %.3g %%", failed, t.toleratedPercent())
+		return 0, fmt.Errorf("%.3g %% of requests failed or were dropped, and this threshold "+
+			"tolerates %.3g %%", failed, t.toleratedPercent())
 	case t.Unit == unitPercent && unit == unitRequests && t.isCount():
 		return 100 * value / float64(max(1, total)), nil
 	case t.Unit == unit, t.Unit == "" && unit != unitMicros:
 		return value, nil
 	}
 	unit = cmp.Or(unit, "plain numbers")
-	return 0, fmt.Errorf("it was measured in %s: say the threshold so", unit)
+	return 0, fmt.Errorf("measured in %s: use that unit in the threshold", unit)
 }
 
 // failedPercent returns the share of the requests that failed or were never sent.
@@ -207,8 +209,8 @@ func (r Result) failedPercent() float64 {
 	return 100 * float64(r.Errors+r.Dropped) / float64(max(1, r.Requests))
 }
 
-// Percentile returns the percentile of the latency that the threshold limits, such as 99.9. It
-// returns false for other figures.
+// Percentile returns the latency percentile that the threshold limits, such as 99.9. It returns
+// false for other metrics.
 func (t Threshold) Percentile() (percentile float64, found bool) {
 	digits, found := strings.CutPrefix(t.Figure, "p")
 	percentile, err := strconv.ParseFloat(digits, 64)
@@ -216,7 +218,7 @@ func (t Threshold) Percentile() (percentile float64, found bool) {
 }
 
 // MinRequests returns how many requests a run needs to judge the threshold: ten beyond the
-// percentile, so 1,000 for a p99. It returns 1 for other figures.
+// percentile, so 1,000 for a p99. It returns 1 for other metrics.
 func (t Threshold) MinRequests() int {
 	if percentile, found := t.Percentile(); found {
 		return int(math.Round(10 * 100 / (100 - percentile)))
@@ -224,8 +226,8 @@ func (t Threshold) MinRequests() int {
 	return 1
 }
 
-// toleratedPercent returns the share of requests, in percent, that may fail without affecting the
-// threshold. A failed request counts as slower than any limit.
+// toleratedPercent returns the share of requests, in percent, that may fail or be dropped before
+// the threshold fails. Without this limit, a server could pass by rejecting its slow requests.
 func (t Threshold) toleratedPercent() float64 {
 	if percentile, found := t.Percentile(); found {
 		return 100 - percentile + 1e-9 // 99.9 has no exact representation

@@ -100,8 +100,8 @@ func TestJudge(t *testing.T) {
 			Verdict{Got: 19_000, Met: true},
 		},
 		{"the scenario's own, a rate", "max-rate>71", runs(as), Verdict{Got: 70}},
-		{"a time isn't a number", "last-allow<20", runs(as), Verdict{Why: "it was measured in " +
-			"µs: say the threshold so"}},
+		{"a time isn't a number", "last-allow<20", runs(as), Verdict{Why: "measured in " +
+			"µs: use that unit in the threshold"}},
 		{"the median tells", "p99<1ms", runs(as, func(r *Result) {
 			r.Latency.P99 = 2000
 		}, func(r *Result) { r.Latency.P99 = 950 }), Verdict{Got: 950, Met: true}},
@@ -117,20 +117,20 @@ func TestJudge(t *testing.T) {
 		{"a count that has to be reached", "errors>1", runs(func(r *Result) {
 			r.Errors = 5
 		}, as), Verdict{Got: 0}},
-		{"no run", "errors=0", nil, Verdict{Why: "no run was finished"}},
+		{"no run", "errors=0", nil, Verdict{Why: "no run completed"}},
 		{"no request", "errors=0", runs(func(r *Result) {
 			r.Requests = 0
-		}), Verdict{Why: "it wasn't measured"}},
+		}), Verdict{Why: "not measured"}},
 		{"no answer", "p99<1ms", runs(func(r *Result) {
 			r.Rate, r.Latency.P99 = 0, 0
-		}), Verdict{Why: "it wasn't measured"}},
+		}), Verdict{Why: "not measured"}},
 		{"no answer compared", "wrong=0", runs(func(r *Result) {
 			r.Checked = 0
-		}), Verdict{Why: "it wasn't measured"}},
+		}), Verdict{Why: "not measured"}},
 		{"no server asked", "cpu<5us", runs(as, func(r *Result) {
 			r.Server = nil
-		}), Verdict{Why: "it wasn't measured"}},
-		{"unknown to the scenario", "first-write<1s", runs(as), Verdict{Why: "it wasn't measured"}},
+		}), Verdict{Why: "not measured"}},
+		{"unknown to the scenario", "first-write<1s", runs(as), Verdict{Why: "not measured"}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -173,8 +173,8 @@ func FuzzParseThresholds(f *testing.F) {
 	})
 }
 
-// Failed and unsent requests count as slower than any limit, so a server that dies during a run
-// doesn't pass by its earlier answers.
+// Too many failed or dropped requests fail a latency threshold, so a server that crashes during a
+// run can't pass on its earlier responses.
 func TestFailuresExceedThresholds(t *testing.T) {
 	for _, test := range []struct {
 		threshold       string
