@@ -152,30 +152,52 @@ done`
 	}
 }
 
-// TestMeasuringByThePage runs the commands of docs/performance.md with little load, at a replica
-// that admits only the page's caller.
+// TestMeasuringByThePage runs the commands of docs/benchmarking.md with little load, against a
+// replica with authentication and a sidecar. Both get only the page's token.
 func TestMeasuringByThePage(t *testing.T) {
 	t.Parallel()
-	const page = "docs/performance.md"
+	const page = "docs/benchmarking.md"
 	folder := clitest.ShortDir(t)
-	if out, err := runScript(t, folder, pageBlocks(t, page, "caller add")[0]); err != nil {
+	addSidecar := "consentd caller add sidecar --role check,follow --callers callers.yaml " +
+		"> sidecar.token"
+	addCallers := pageBlocks(t, page, "caller add")[0] + addSidecar
+	if out, err := runScript(t, folder, addCallers); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"),
 		"--callers", filepath.Join(folder, "callers.yaml"))
+	sidecar := clitest.Plain.Sidecar(t, replica.Addr,
+		"--upstream-token-file", filepath.Join(folder, "sidecar.token"))
 
-	const brief = " --subjects 100 --duration 100ms"
-	local := strings.NewReplacer("10.0.0.1:7433", replica.Addr+" --token-file bench.token",
+	const token = " --token-file bench.token"
+	const brief = "--subjects 100 --duration 100ms "
+	local := strings.NewReplacer(
+		"10.0.0.1:7433", replica.Addr+token,
+		"unix:///run/consentd-sidecar/consentd.sock", sidecar.Addr+token,
 		"verdict", "verdict --subjects 100 --rate 2000 --duration 1s", // a p99 needs 1,000 checks
-		"--rate", brief+" --rate", "--closed", "--closed --callers 1"+brief)
+		"--rate", brief+"--rate",
+		"--closed", brief+"--closed --callers 1",
+		"--find-max", brief+"--rate 200 --find-max", // too few checks, so the search ends early
+		"--sidecars", brief+"--sidecars",
+		"--repeats 5", brief+"--rate 200 --repeats 3",
+		"# Upgrade the servers.\n", "",
+	)
 	script := local.Replace(strings.Join(pageBlocks(t, page, "consentd bench"), ""))
 	commands := strings.Split(strings.TrimSpace(script), "\n")
 
-	// A busy machine changes the verdict, the figures and the exit codes. So the test asks only that
-	// each command reaches its report, and that the token has all the roles for it.
+	// A busy machine changes the verdicts, the results and the exit codes. So the test requires
+	// only that each command reaches its report, and that the token has all the roles for it.
 	const report = "requests answered"
-	wants := []string{"PASS|FAIL|UNDECIDED", report, report, `(?i)erased|removed`}
-	refusals := regexp.MustCompile(`(PermissionDenied|Unauthenticated) +\d`)
+	wants := []string{
+		"PASS|FAIL|UNDECIDED",
+		report, report, // cluster
+		report, // sidecar
+		"max-rate",
+		"(met|MET) +p99<5ms", "(met|MET) +last-allow<50ms",
+		"", "", "PASS|FAIL", // compare reads the output of the two commands before it
+		`(?i)erased|removed`,
+	}
+	refusals := regexp.MustCompile(`(PermissionDenied|Unauthenticated)[A-Z_ ]* +\d`)
 	if len(commands) != len(wants) {
 		t.Fatalf("%s has %d commands, want %d: %q", page, len(commands), len(wants), commands)
 	}
@@ -187,6 +209,10 @@ func TestMeasuringByThePage(t *testing.T) {
 		if refusals.MatchString(out) {
 			t.Errorf("%s: the page's token is refused:\n%s", command, out)
 		}
+	}
+
+	if _, err := os.Stat(filepath.Join(folder, "report.html")); err != nil {
+		t.Errorf("no HTML report: %v", err)
 	}
 }
 
