@@ -1,4 +1,4 @@
-# /etc/consentd/consentd.yaml, identical on all three replicas. 'consentd serve --help' describes each setting.
+# /etc/consentd/consentd.yaml, the same on every node of a cluster of three. 'consentd serve --help' explains each setting.
 data_dir: /var/lib/consentd
 listen:
   - 0.0.0.0:7433
@@ -13,11 +13,11 @@ join:
 bootstrap_expect: 3
 pseudonym_key_file: /etc/consentd/pseudonym.key
 
-# Authentication and authorization. Edit this file with "consentd caller".
+# Who may do what: "consentd caller add" writes this file.
 callers: /etc/consentd/callers.yaml
 
-# One certificate identifies the replica to both callers and other replicas. It contains the hostname, which is the node
-# id. Use this CA for replicas only, because any certificate from it grants read and write access to every record.
+# One certificate proves the replica to callers and to the other replicas. It names the host, which is the node's id. Only replicas
+# may have a certificate of this CA: with it, they read and change every record.
 tls_cert: /etc/consentd/replica.pem
 tls_key: /etc/consentd/replica.key
 peer_tls_cert: /etc/consentd/replica.pem

@@ -7,12 +7,12 @@ upstream_tls_ca: /etc/consentd/ca.pem
 # The token of a caller with the roles check and follow.
 upstream_token_file: /etc/consentd/sidecar.token
 
-# Anyone with access to the socket can run checks. All other calls require the application's own token.
+# Whoever may use the socket gets checks answered. Everything else needs a token of the caller's own.
 listen: unix:///run/consentd-sidecar/consentd.sock
 ops_listen: 127.0.0.1:7444
 cache_size: 256MiB
 
-# HTTP API, for any language. Every local user can run checks on this port. To restrict access to the group consentd,
-# use a socket instead: unix:///run/consentd-sidecar/http.sock. The Python, JavaScript and PHP clients accept either
-# address.
+# HTTP for all languages. Every user of this machine can ask here, and gets checks answered. To let only the group
+# consentd ask, use a socket: unix:///run/consentd-sidecar/http.sock. The packages for Python, JavaScript and PHP take
+# this address, too.
 http_listen: 127.0.0.1:7446
