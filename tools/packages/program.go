@@ -100,7 +100,8 @@ func outputOf(ctx context.Context, program string, args []string) ([]byte, error
 }
 
 var (
-	commandList = regexp.MustCompile(`(?ms)^Available Commands:\n(.*?)\n\n`)
+	// commandList matches the groups of subcommands, between a command's usage and its flags.
+	commandList = regexp.MustCompile(`(?ms) \[command\]\n\n(.*?)^Flags:`)
 	commandName = regexp.MustCompile(`(?m)^  ([a-z-]+) `)
 	roff        = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'")
 )
