@@ -43,7 +43,7 @@ The handlers are in this package. Each stage around them is a package in the fol
  3. telemetry counts and times the call.
  4. auth identifies the caller, checks its roles, tenants and rate limit, and reserves capacity.
  5. The handler validates the request with convert, loads a view from views, and answers.
- 6. rpcerror turns an error into a status. docs/grpc.md lists the errors.
+ 6. rpcerror turns an error into a status. docs/errors.md lists the errors.
  7. propagation delays the response to a write that has to be in effect everywhere.
 
 The interceptor in interceptor.go connects stages 3 to 7. An HTTP request passes through the same

@@ -22,7 +22,7 @@ func httpError(reason consentv1.ErrorReason, message string) error {
 	return rpcerror.NewStatus(reason, message).Err()
 }
 
-// The errors of the HTTP API. docs/http.md lists them. None quotes the URL, which may have an id.
+// The errors of the HTTP API. docs/errors.md lists them. None quotes the URL, which may have an id.
 var (
 	errUnknownPath = httpError(consentv1.ErrorReason_UNKNOWN_PATH,
 		"unknown path: GET /openapi.yaml lists all paths")
