@@ -80,7 +80,7 @@ var errorsByCode = map[codes.Code]error{
 // itself, with the same reason and status as a replica gives. It wraps the corresponding error of
 // this package, of package consent or of package context, for errors.Is.
 type Error struct {
-	// Reason is one of docs/grpc.md, or UNCOVERED, see Withdraw. It is empty if no replica was
+	// Reason is one of docs/errors.md, or UNCOVERED, see Withdraw. It is empty if no replica was
 	// reached, its answer was lost, or the client is closed.
 	Reason     string
 	RetryAfter time.Duration // delay before the next attempt, if it isn't 0

@@ -116,7 +116,7 @@ func TestCheckSegment(t *testing.T) {
 	}
 }
 
-// TestSegmentsInPython runs the lines in docs/grpc.md on a reply of each form.
+// TestSegmentsInPython runs the lines in docs/grpc.md on a response of each form.
 func TestSegmentsInPython(t *testing.T) {
 	python, err := exec.LookPath("python3")
 	if err != nil {
@@ -151,7 +151,7 @@ func TestSegmentsInPython(t *testing.T) {
 		}, packed(ids...)))
 		variable, _, _ := strings.Cut(line, ":")
 		program = append(program,
-			fmt.Sprintf("reply = SimpleNamespace(allowed=%s, answers=bytes(%s))",
+			fmt.Sprintf("response = SimpleNamespace(allowed=%s, answers=bytes(%s))",
 				pythonList(reply.GetAllowed()), pythonList(reply.GetAnswers())),
 			line, fmt.Sprintf("print(*%s)", variable))
 	}

@@ -65,7 +65,11 @@ func (p clientProgram) install(t *testing.T, api string) (folder string) {
 	t.Helper()
 	folder = t.TempDir()
 	installClient(t, p.language, folder)
-	writeProgram(t, folder, p.name, strings.ReplaceAll(p.text, "127.0.0.1:7436", api))
+
+	// A busy machine can exceed the 50 ms that the READMEs give a check.
+	local := strings.NewReplacer("127.0.0.1:7436", api,
+		"timeout=0.05", "timeout=5", "timeout: 0.05", "timeout: 5", "timeout: 50 ", "timeout: 5000 ")
+	writeProgram(t, folder, p.name, local.Replace(p.text))
 	return folder
 }
 
@@ -108,7 +112,7 @@ func installClient(t *testing.T, language, folder string) {
 func TestFirstProgramsOfReadmes(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ language, command, want string }{
-		{"python", "/usr/bin/python3", "customer-1002\n"},
+		{"python", "/usr/bin/python3", "Chosen for you\n"},
 		{"javascript", "node", "Chosen for you\n"},
 		{"php", "php", "Chosen for you\n"},
 	} {
@@ -125,10 +129,16 @@ func TestFirstProgramsOfReadmes(t *testing.T) {
 	}
 }
 
-// TestServerForTests runs the program that docs/sdk.md has for tests in other languages.
+// TestServerForTests runs the program that docs/checks.md has for tests in other languages.
 func TestServerForTests(t *testing.T) {
 	t.Parallel()
-	runPage(t, "sdk.md", "**In other languages**", "\nAlso test", "", "http://127.0.0.1:")
+	lookRuntime(t, "python3")
+	command := pageBlocks(t, "docs/checks.md", "start_server.py")[0]
+
+	out, err := runScript(t, t.TempDir(), "set -e\n"+command, "CONSENTD="+checkout(t))
+	if err != nil || !strings.Contains(out, "http://127.0.0.1:") {
+		t.Errorf("%s: %v\n%s", command, err, out)
+	}
 }
 
 func TestPreferencePageInJavaScript(t *testing.T) {

@@ -64,6 +64,28 @@ func TestTypesOfPythonExamples(t *testing.T) {
 	checkPythonTypes(t, "../../examples/comparing", "../../examples/packages/python", folder)
 }
 
+// TestLinesOfPythonReadme runs the README's lines after its first program.
+func TestLinesOfPythonReadme(t *testing.T) {
+	t.Parallel()
+	python, program := lookRuntime(t, "/usr/bin/python3"), firstProgram(t, "python")
+	for _, lines := range fragments(t, "clients/python/README.md", "python")[1:] {
+		needsRemoteReplicas := strings.Contains(lines, "fallbacks=")
+		needsOtherPolicy := strings.Contains(lines, "newsletter/email")
+		if !needsRemoteReplicas && !needsOtherPolicy {
+			program.text += lines
+		}
+	}
+
+	got := mustRun(t, program.installWithServer(t), python, program.name)
+	const want = "Chosen for you\n" +
+		"Chosen for you, because of CONSENT\nNot counted: NO_CONSENT\n" + // checks
+		"user-42\n" + // the audience
+		"Chosen for you\nuser-42\n" // asyncio
+	if got != want {
+		t.Errorf("the program printed %q, want %q", got, want)
+	}
+}
+
 // javaScriptNames declares what the lines in the README take from the application.
 const javaScriptNames = `
 declare const consentd: import('consentd').Consentd, Consentd: typeof import('consentd').Consentd;
@@ -121,7 +143,7 @@ func TestTypesOfPHPExamples(t *testing.T) {
 // phpNames defines what the lines in the README take from the application. A warning fails the run.
 const phpNames = `
 set_error_handler(fn (int $level, string $text): never => throw new ErrorException($text));
-$customer = 'customer-1002';
+$customer = 'user-42';
 $customers = [$customer];
 function send(string $customer): void {}
 `
@@ -147,7 +169,7 @@ func TestLinesOfPHPReadme(t *testing.T) {
 
 // goNames declares what the lines in docs/sdk.md take from the application, or from each other.
 const goNames = `
-import ("context"; "net/http"; "slices")
+import ("context"; "net/http"; "slices"; "time")
 
 var (
 	ctx           context.Context
@@ -159,7 +181,8 @@ var (
 	r             *http.Request
 )
 
-func send(...string) {}
+func send(string) {}
+func personalize() {}
 `
 
 // TestTypesOfSDKPage checks the Go lines of docs/sdk.md against the SDK.

@@ -2,25 +2,34 @@ package apierrors
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
+// documentedError matches a row of docs/errors.md: the reason, the gRPC code, the first HTTP
+// status, and whether to retry.
+var documentedError = regexp.MustCompile(
+	"(?m)^\\| `([A-Z_]+)` \\| (`[A-Z_]+` \\| \\d+)(?:, \\d+)? \\| ([a-z ]+) \\|")
+
 // TestTableIsComplete compares the table with the enum, and both with the docs.
 func TestTableIsComplete(t *testing.T) {
-	pages := map[bool]string{}
-	for isHTTP, name := range map[bool]string{false: "grpc.md", true: "http.md"} {
-		page, err := os.ReadFile("../../docs/" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		pages[isHTTP] = string(page)
+	page, err := os.ReadFile("../../docs/errors.md")
+	if err != nil {
+		t.Fatal(err)
 	}
+	documented := map[string]string{}
+	for _, row := range documentedError.FindAllStringSubmatch(string(page), -1) {
+		if Named(row[1]) == nil {
+			t.Errorf("%s is documented, and never returned", row[1])
+		}
+		documented[row[1]] = row[2] + " | " + row[3]
+	}
+
 	for number, name := range consentv1.ErrorReason_name {
 		known := Named(name)
 		if known == nil {
@@ -29,21 +38,25 @@ func TestTableIsComplete(t *testing.T) {
 			}
 			continue
 		}
-		row := "(?m)^\\| `" + known.Code.String() + "` \\| .*`" + name + "`"
-		if known.Err == nil {
-			row = "`" + name + "`"
-		}
-		if !regexp.MustCompile(row).MatchString(pages[known.Err == nil]) {
-			t.Errorf("the docs lack %s, or its code %s", name, known.Code)
+
+		want := fmt.Sprintf("`%s` | %d | %s", known.Code, known.HTTP, retryAdvice(known.Repeat))
+		if got := documented[name]; got != want {
+			t.Errorf("docs/errors.md has %q for %s, want %q", got, name, want)
 		}
 	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `[A-Z_]+` \\| (.*) \\|$").FindAllStringSubmatch(
-		pages[false], -1) {
-		for name := range strings.SplitSeq(row[1], ", ") {
-			if Named(strings.Trim(name, "`")) == nil {
-				t.Errorf("%s is documented, and never returned", name)
-			}
-		}
+}
+
+// retryAdvice returns the value of the Retry column in docs/errors.md.
+func retryAdvice(repeat Repeat) string {
+	switch {
+	case repeat&Doubt != 0:
+		return "same id"
+	case repeat&Write != 0:
+		return "yes"
+	case repeat&Question != 0:
+		return "checks"
+	default:
+		return "no"
 	}
 }
 

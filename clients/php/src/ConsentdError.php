@@ -8,7 +8,7 @@ namespace Consentd;
 final class ConsentdError extends \RuntimeException
 {
     /**
-     * @param string $reason one of docs/grpc.md, or empty if consentd gave none
+     * @param string $reason one of docs/errors.md, or empty if consentd gave none
      * @param int $code the gRPC code, or zero
      */
     public function __construct(

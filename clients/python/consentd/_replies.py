@@ -81,7 +81,7 @@ class ConsentdError(Exception):
 
     def __init__(self, message: str, reason: str = "") -> None:
         super().__init__(f"{reason}: {message}" if reason else message)
-        self.reason = reason  # one of docs/grpc.md, or empty if consentd gave none
+        self.reason = reason  # one of docs/errors.md, or empty if consentd gave none
         self._may_pass = False  # another try may succeed
 
 

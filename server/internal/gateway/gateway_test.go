@@ -154,9 +154,9 @@ func TestDocumentHasEveryRoute(t *testing.T) {
 	}
 }
 
-// TestHTTPIsDocumented compares docs/http.md with the errors. The OpenAPI document has the paths.
+// TestHTTPIsDocumented compares docs/errors.md with the errors. The OpenAPI document has the paths.
 func TestHTTPIsDocumented(t *testing.T) {
-	docs, err := os.ReadFile("../../../docs/http.md")
+	docs, err := os.ReadFile("../../../docs/errors.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +166,8 @@ func TestHTTPIsDocumented(t *testing.T) {
 		errSlowBody, errCutBody, errPlainToken,
 	} {
 		reason := rpcerror.Reason(rpcerror.Status(err))
-		row := regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \|.*\b%s\b`, httpStatus(err), reason))
+		row := regexp.MustCompile(
+			fmt.Sprintf(`(?m)^\| .%s. \|[^|]+\|[^|]*\b%d\b`, reason, httpStatus(err)))
 		if !row.Match(docs) {
 			t.Errorf("the docs lack %s or its status", reason)
 		}
