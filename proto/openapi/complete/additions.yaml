@@ -1,18 +1,18 @@
 info:
   description: |-
-    Checks, records, policies and the cluster of consentd as HTTP with JSON. docs/http.md describes it.
+    The HTTP/JSON API of consentd, for checks, records, policies and cluster administration. See docs/http.md.
 
-    **Contact nobody unless `allowed` is true.** A denial is an answer with the HTTP status 200, and so is
-    a permission that can't be answered: its result has a status instead of an answer.
+    **Use a person's data only if `allowed` is true.** A denial has HTTP status 200. So does a permission that
+    can't be decided, whose result has a status instead of an answer.
 
-    **Errors** are a google.rpc.Status. Its details have one google.rpc.ErrorInfo with a reason.
-    docs/grpc.md and docs/http.md list the reasons.
+    **Errors** are a google.rpc.Status whose details contain one google.rpc.ErrorInfo with a reason.
+    docs/errors.md lists the reasons.
 
-    **Streams** have a JSON object a line, in both directions. The last line of a reply has a status. Only
-    the code 0 means that the stream is complete.
+    **Streams** use newline-delimited JSON in both directions. The last line of a response is a status, and the
+    stream is complete only if its code is 0.
 
-    **Names** are written as here. Requests may also have them in lowerCamelCase. Unknown fields are errors.
-    64-bit numbers are strings in replies.
+    **Field names** are as shown here; requests may also use lowerCamelCase. Unknown fields are rejected.
+    64-bit integers are strings in responses.
   license:
     name: Apache-2.0
     url: https://www.apache.org/licenses/LICENSE-2.0
@@ -26,12 +26,12 @@ security:
 paths:
   /healthz:
     get:
-      description: GetHealth reports whether the server answers checks. NOT_READY means that it doesn't.
+      description: GetHealth reports whether the server is ready to answer checks. If not, it fails with NOT_READY.
       operationId: Health_GetHealth
       security: []
       responses:
         "200":
-          description: It does.
+          description: The server is ready.
           content:
             application/json:
               schema:
@@ -40,7 +40,7 @@ paths:
                   status:
                     type: string
         default:
-          description: It doesn't.
+          description: The server isn't ready.
           content:
             application/json:
               schema:
@@ -48,8 +48,8 @@ paths:
   /v1/forward-auth:
     get:
       description: |-
-        ForwardAuth answers reverse proxies by headers. A denial has the status 200, or 403 with enforce. Any
-        method will do. docs/proxies.md describes it.
+        ForwardAuth runs a check for a reverse proxy, and returns the answer in headers. A denial has status 200,
+        or 403 with enforce. Any HTTP method is accepted. See docs/proxies.md.
       operationId: Proxy_ForwardAuth
       parameters:
         - name: permission
@@ -62,7 +62,7 @@ paths:
               type: string
         - name: cookie
           in: query
-          description: The cookie with the visitor's id. Without it, the id is in Consent-Subject.
+          description: The name of the cookie that holds the visitor's id. If omitted, the id comes from Consent-Subject.
           schema:
             type: string
         - name: tenant
@@ -71,7 +71,7 @@ paths:
             type: string
         - name: enforce
           in: query
-          description: '"true" answers 403 unless everything is allowed. Omit it otherwise.'
+          description: 'Set to "true" to respond with 403 unless every permission is allowed. Otherwise, omit it.'
           schema:
             type: string
             enum: ["true"]
@@ -84,17 +84,17 @@ paths:
           description: The answer, which may be a denial.
           headers:
             Consent-Allowed:
-              description: The allowed permissions, separated by commas. Empty for none.
+              description: The allowed permissions, comma-separated. Empty if there are none.
               schema:
                 type: string
             Consent-Reason:
-              description: The reason for each permission, or one error for all.
+              description: The reason for each permission, or a single error reason.
               schema:
                 type: string
         "403":
-          description: With enforce, something isn't allowed, or the answer is unknown.
+          description: With enforce, a permission is denied or the check failed.
         default:
-          description: A parameter is wrong.
+          description: A parameter is invalid.
           content:
             application/json:
               schema:
@@ -104,16 +104,16 @@ components:
     token:
       type: http
       scheme: bearer
-      description: A token of the file of --callers. Other machines may send it over TLS only.
+      description: A caller's token, as configured in the --callers file. Remote clients must send it over TLS.
   schemas:
     Status:
-      description: An error, or the end of a stream. The code is one of gRPC, and 0 means success.
+      description: An error, or the final status of a stream. Code 0 means success.
       properties:
         code:
-          description: The gRPC code.
+          description: The gRPC status code.
         message:
-          description: The cause and the remedy. It may change, so compare the reason in the details.
+          description: The cause and the remedy. The text may change, so match on the reason in details.
         details:
-          description: One google.rpc.ErrorInfo, and for invalid fields a google.rpc.BadRequest.
+          description: One google.rpc.ErrorInfo, plus a google.rpc.BadRequest for invalid fields.
     GoogleProtobufAny:
-      description: A message, with its type as @type.
+      description: A message whose type is given in @type.

@@ -117,7 +117,7 @@ func describeReplies(paths *yaml.Node) error {
 		for j := 1; j < len(paths.Content[i].Content); j += 2 {
 			operation := paths.Content[i].Content[j]
 			failed := field(operation, "responses", "default", "description")
-			failed.SetString("An error, with its reason in the details.")
+			failed.SetString("An error. Its reason is in details.")
 
 			id := field(operation, "operationId").Value
 			method, streaming := streams[id]
@@ -160,7 +160,7 @@ func wrapLine(schema *yaml.Node) error {
 		Type, Description string
 		Properties        map[string]any
 	}{
-		"object", "A line with a message, or the last one, with the status.",
+		"object", "One line of the stream. The last line has a status instead of a result.",
 		map[string]any{
 			"result": &message, "status": map[string]string{"$ref": "#/components/schemas/Status"},
 		},
