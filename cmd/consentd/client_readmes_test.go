@@ -129,11 +129,11 @@ func TestFirstProgramsOfReadmes(t *testing.T) {
 	}
 }
 
-// TestServerForTests runs the program that docs/checks.md has for tests in other languages.
+// TestServerForTests runs the program that starts a server for tests in other languages.
 func TestServerForTests(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "python3")
-	command := pageBlocks(t, "docs/checks.md", "start_server.py")[0]
+	command := pageBlocks(t, "clients/python/README.md", "start_server.py")[0]
 
 	out, err := runScript(t, t.TempDir(), "set -e\n"+command, "CONSENTD="+checkout(t))
 	if err != nil || !strings.Contains(out, "http://127.0.0.1:") {
