@@ -25,19 +25,19 @@ type Answer struct {
 	// AllowedVendors are the allowed vendors among Signals.Vendors, ascending; nil for none.
 	// Allowed is true only if all vendors are allowed. AllowsVendor looks for one vendor.
 	AllowedVendors *Vendors
-	// MayAskFrom is since when the person may be asked for consent after a denial, where they come
-	// by themselves; zero for never. The policy has to set ask_again_after.
+	// MayAskFrom is the time from which you may ask a denied person for consent, but only when they
+	// visit on their own. Zero means never. It requires ask_again_after in the policy.
 	MayAskFrom consent.Time
-	// IgnoredSignals are the signals of the question that the policy can't use for this permission,
-	// because it lacks tcf or gpc: objection. Replicas of 0.4.0 and older name none.
+	// IgnoredSignals are the signals in the request that the policy can't use for this permission,
+	// because it lacks tcf or gpc: objection. Replicas of 0.4.0 and older report none.
 	IgnoredSignals SignalSet
 }
 
 // Vendors is a list of vendors, by their ids in the IAB's Global Vendor List.
 type Vendors []uint32
 
-// AllowsVendor reports whether a vendor is allowed. It is false for vendors that the question
-// didn't name in Signals.Vendors, whatever Allowed is.
+// AllowsVendor reports whether a vendor is allowed. It is false for a vendor that wasn't listed in
+// Signals.Vendors, regardless of Allowed.
 func (a Answer) AllowsVendor(id uint32) bool {
 	if a.AllowedVendors == nil {
 		return false

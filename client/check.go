@@ -65,13 +65,14 @@ func isMistake(err error) bool {
 		ErrUnauthenticated, ErrPermissionDenied, ErrUnimplemented)
 }
 
-// Check decides one permission of one subject. A denial is an answer. An error means that there is
-// no answer, and is never a permission. Check returns consent.ErrStale or consent.ErrNotReady (of
-// which ErrUnreachable is one) after it tried other replicas, ErrUnknownPermission,
-// consent.ErrUnknownTenant, consent.ErrOverloaded, consent.ErrEpoch for a revision in the question,
-// consent.ErrUpgrade if no server knows the question's aliases or signals, ErrInvalid,
-// ErrClosed, or the context's error. It returns consent.ErrLostWrites at once, which is an
-// ErrStale.
+// Check decides one permission for one subject. A denial is an answer, not an error. An error means
+// that there is no answer, and never allows anything.
+//
+// Check returns consent.ErrStale or consent.ErrNotReady (which ErrUnreachable matches) after it has
+// tried other replicas. It returns consent.ErrLostWrites, which matches ErrStale, immediately. The
+// other errors are ErrUnknownPermission, consent.ErrUnknownTenant, consent.ErrOverloaded,
+// consent.ErrEpoch for a revision in the request, consent.ErrUpgrade if no server supports the
+// request's aliases or signals, ErrInvalid, ErrClosed, and the context's error.
 func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 	answer, err := c.check(ctx, &q)
 	if err != nil {
@@ -117,9 +118,9 @@ func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
 	return answer.Answer, nil
 }
 
-// CheckAll decides 1 to 64 permissions of one subject with one lookup, and ignores the question's
-// Permission. It returns one result for each permission, in order. If CheckAll itself fails, with
-// an error as from Check, every result is denied and has that error too.
+// CheckAll decides 1 to 64 permissions for one subject with a single lookup, and ignores
+// Question.Permission. It returns one result per permission, in order. If the call itself fails,
+// with the same errors as Check, every result is denied and carries that error.
 func (c *Client) CheckAll(
 	ctx context.Context, q Question, permissions ...string,
 ) ([]Result, error) {

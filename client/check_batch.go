@@ -13,12 +13,12 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// BatchCheck decides 1 to 10,000 questions from one view of the data, which meets the strictest
-// consistency among them. It returns one result for each question, in order, with an answer or an
-// error. If BatchCheck itself fails, with an error as from Check, every result is denied and has an
-// error too. For whole segments, CheckSegment is cheaper.
+// BatchCheck runs 1 to 10,000 checks against one view of the data, which satisfies the strictest
+// consistency among them. It returns one result per check, in order, with an answer or an error. If
+// the call itself fails, with the same errors as Check, every result is denied and carries an
+// error. To filter an audience, CheckSegment is cheaper.
 //
-// A near cache answers a batch if it holds all of its subjects. Otherwise a replica does.
+// The in-process cache answers a batch if it holds all of its subjects. Otherwise, a replica does.
 func (c *Client) BatchCheck(ctx context.Context, questions []Question) ([]Result, error) {
 	ids, bad, err := checkBatch(c.requestTenant, questions)
 	if err != nil {

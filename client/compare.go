@@ -11,8 +11,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Difference is a question that consentd decides otherwise than the application. It is no
-// permission.
+// Difference is a check on which consentd and the application disagree. It never allows anything.
 type Difference struct {
 	Question Question
 	Own      bool           // how the application decided; consentd decides the opposite
@@ -58,14 +57,13 @@ type comparison struct {
 	Difference
 }
 
-// Compare is for applications that still decide by themselves: it asks consentd how it would have
-// decided. It returns at once, and nothing to decide by. The server's metrics count where both
-// agree, and each kind of difference: see docs/comparing.md. WithDifferences reports each
-// difference.
+// Compare implements shadow mode: it compares the application's own decision with consentd's in the
+// background. It returns immediately, without a result. The server's metrics count matches and each
+// kind of mismatch (see docs/comparing.md), and WithDifferences reports each mismatch.
 //
-// Comparisons go to a server, also those of a client with a near cache, and the question's
-// Consistency is ignored. If they get no answer, or are more than a server can answer, they are
-// counted as unanswered.
+// Comparisons always go to a server, even with an in-process cache, and Question.Consistency is
+// ignored. Comparisons that fail, or that exceed what the server can handle, are counted as
+// unanswered.
 func (c *Client) Compare(q Question, own bool) {
 	err := cmp.Or(q.check(), q.checkText(c.requestTenant, nil))
 

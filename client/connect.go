@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// ErrPlaintext is returned for a target on another machine without TLS, because others on the
-// network could read the questions and forge answers.
+// ErrPlaintext is returned for a remote target without TLS, because others on the network could
+// read requests and forge answers.
 var ErrPlaintext = errors.New("the target is on another machine, and the connection isn't " +
 	"encrypted: use TLS, or allow plaintext explicitly")
 

@@ -1,4 +1,4 @@
-// Package client is the Go SDK of consentd. It asks whether a person's data may be used for a
+// Package client is the Go SDK of consentd. It checks whether a person's data may be used for a
 // permission now, and records consents and opt-outs.
 //
 // # Usage
@@ -16,8 +16,8 @@
 //		personalize(page)
 //	}
 //
-// [Client.Check] also returns the reason and the obligations. [Client.CheckAll] asks for several
-// permissions of one person, and [Client.CheckSegment] for one permission of any number of people.
+// [Client.Check] also returns the reason and the obligations. [Client.CheckAll] checks several
+// permissions of one person, and [Client.CheckSegment] one permission for any number of people.
 // [Client.Withdraw], [Client.Grant] and [Client.Write] record events.
 //
 // # Failing closed
@@ -27,7 +27,7 @@
 // permissions or people that fails returns a denial for each, because callers test whether all are
 // allowed, which is true for an empty list.
 //
-// Only an ALLOW for this very question is a permission. A response that doesn't match the question,
+// Only an ALLOW for the exact request allows anything. A response that doesn't match the request,
 // or that ignores one of its aliases or signals, is an error. Every error of a check is an [*Error]
 // with a reason.
 //
@@ -35,7 +35,7 @@
 //
 //	Check ─▶ in-process cache, if there is one ─▶ decision in this process
 //	   └─▶ one stream, shared by all callers ─▶ sidecar or replica
-//	          └─▶ unary call, if no stream accepts the question
+//	          └─▶ unary call, if no stream accepts the check
 //
 // With [WithNearCache], the client follows a replica's change feed, and decides from cached
 // records. The cache holds records and not answers, so it needs no expiry: a change invalidates its

@@ -123,7 +123,7 @@ func ExampleQuestion() {
 	// ads false SIGNAL_REFUSED <nil>
 }
 
-// An ad exchange names its bidders in Signals.Vendors, and asks the answer about each of them.
+// An ad exchange lists its bidders in Signals.Vendors, and looks each one up in the answer.
 func ExampleAnswer_AllowsVendor() {
 	answer := client.Answer{AllowedVendors: &client.Vendors{2, 755}} // of a Check
 	for _, bidder := range []uint32{12, 755} {
@@ -221,8 +221,8 @@ func ExampleClient_BatchCheck() {
 	// false
 }
 
-// A segment of any length is read as needed, and answered chunk by chunk. AllowedSubjects asks
-// again if mails take longer than answers may be used.
+// An audience of any size is read lazily, and answered chunk by chunk. AllowedSubjects rechecks if
+// the answers expire while the loop is running.
 func ExampleClient_CheckSegment() {
 	ctx, target, stop := replica()
 	defer stop()
@@ -294,7 +294,7 @@ func ExampleClient_Retry() {
 	// [newsletter/email newsletter/post ads] <nil>
 }
 
-// A misspelt permission is an error, so that no withdrawal gets lost.
+// A misspelled permission is an error, so that no withdrawal gets lost.
 func ExampleClient_Withdraw() {
 	ctx, target, stop := ownReplica()
 	defer stop()

@@ -21,13 +21,13 @@ type fallback struct {
 	err       error                         // set for invalid arguments to WithFallback
 }
 
-// WithFallback adds a target that is asked while the first one doesn't answer, for example replicas
-// behind a sidecar. It may be used several times: the first target that answers is used. The
-// options configure its connection: WithTLS, WithTokenFile, WithToken and WithPlaintext. The first
-// target's options don't apply to it, so it is also asked if the first one refuses the caller.
+// WithFallback adds a target to use while the primary one is unavailable, such as the replicas
+// behind a sidecar. It can be repeated, and the first target that responds is used. The options
+// WithTLS, WithTokenFile, WithToken and WithPlaintext configure the fallback's connection. The
+// primary target's options don't apply to it, so it is also used if the primary rejects the caller.
 //
-// Answers never go back in time if another server gives them: each is at least as new as all before
-// it. With fallbacks, a name is one server in each target. So list replicas by their own names.
+// Reads stay monotonic across servers: each answer is at least as new as all earlier ones. With
+// fallbacks, a hostname in any target stands for a single server, so list replicas individually.
 func WithFallback(target string, opts ...Option) Option {
 	return func(o *options) {
 		var own options

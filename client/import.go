@@ -31,8 +31,8 @@ type ImportOptions struct {
 	ValidateOnly bool
 	// Interrupted is called before a broken import continues, with the cause. It may be nil.
 	Interrupted func(error)
-	// Number continues the import of an earlier reply, so that both are undone together. With 0,
-	// a new import begins.
+	// Number continues the import from an earlier response, so that both are undone together. 0
+	// starts a new import.
 	Number uint64
 	// Live is for rows that a running system sends in their order: see consentv1.Import.Live.
 	Live bool
@@ -56,18 +56,18 @@ func (e *ImportError) Unwrap() []error {
 	return (&WriteError{Unknown: e.Unknown, Err: e.Err}).Unwrap()
 }
 
-// Import writes the events of any number of rows. The events of a row are written together or not
-// at all, and an unusable row affects no other. Rows without a number are numbered from 1, and
-// other numbers have to ascend.
+// Import writes the events of any number of rows. Each row is written atomically, and an invalid
+// row doesn't affect the others. Rows without a number are numbered from 1; explicit numbers must
+// be ascending.
 //
-// The sequence has the results of a few hundred rows at a time, in order. Unlike Write, it rejects
-// an invalid blocking event: look at the status of each result. It ends after an error of rows,
-// which it returns unchanged, or an *ImportError.
+// The sequence yields the results of a few hundred rows at a time, in order. Unlike Write, Import
+// rejects an invalid blocking event, so inspect the status of each result. The sequence ends after
+// an error from rows, which is returned unchanged, or after an *ImportError.
 //
-// Rows are read as needed in another goroutine, while earlier ones are being written. If a replica
-// fails, the import continues with the first unacknowledged row. Rows that were written already are
-// then UNCHANGED. The import gives up if no row is acknowledged for the time of WithWriteTimeout,
-// or when the context ends. UndoImport takes it back, by the number in each reply.
+// Rows are read lazily in another goroutine while earlier ones are being written. If a replica
+// fails, the import resumes at the first unacknowledged row, and rows that were already written
+// report UNCHANGED. The import gives up if no row is acknowledged within WithWriteTimeout, or when
+// the context ends. UndoImport reverts it, given the number in any of its responses.
 func (c *Client) Import(
 	ctx context.Context, rows iter.Seq2[*consentv1.ImportRow, error], o ImportOptions,
 ) iter.Seq2[*consentv1.ImportEventsResponse, error] {

@@ -34,8 +34,9 @@ func WithTenant(name string) Option {
 	return func(o *options) { o.tenant = name }
 }
 
-// WithTimeout limits a question whose context has no deadline, including all retries. The default
-// is 5 s. It doesn't limit Dial, and jobs are retried for a minute at least: see CheckSegment.
+// WithTimeout limits a check whose context has no deadline, including all retries. The default is 5
+// s; use 50 ms in a request path. It doesn't limit Dial, and jobs are retried for at least a
+// minute: see CheckSegment.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithWriteTimeout limits a write whose context has no deadline, including all retries, and for how
@@ -73,10 +74,10 @@ func WithToken(token string) Option { return func(o *options) { o.conn.Token = t
 func WithPlaintext() Option { return func(o *options) { o.conn.Plaintext = true } }
 
 // WithLogger sets the client's logger. It receives errors that only a developer can fix: errors
-// hidden by Allowed, an address of the HTTP API while others answer, and names in written events
-// that no policy covers. While questions get no answer, it receives one line a minute, see
-// Client.Unanswered. The default for these is slog.Default(). It also receives interruptions of the
-// near cache's change stream, which aren't logged by default.
+// hidden by Allowed, an HTTP API address in a target whose other addresses work, and names in
+// written events that no policy declares. While checks are failing, it receives one line per
+// minute; see Client.Unanswered. These go to slog.Default() by default. It also receives
+// interruptions of the in-process cache's change stream, which aren't logged by default.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger, o.mistakes = l, l } }
 
 // WithDialOptions adds gRPC options to the connection, for example for tracing.

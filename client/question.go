@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protorange"
 )
 
-// Question asks for one permission of one subject.
+// Question is a request to check one permission for one subject.
 type Question struct {
 	Subject     string              // the caller's own id of the data subject, 1 to 256 bytes
 	Permission  string              // for example "newsletter/email" or "crm_storage"
@@ -29,8 +29,8 @@ type Question struct {
 	// customer number; nil for none. Their opt-outs apply as if they were recorded for Subject.
 	// Their consents are ignored. An advertising id of zeros is skipped.
 	AlsoKnownAs *IDs
-	// Signals are the consent strings and objections that the person's request carries; nil for
-	// none. They apply to this question only, and nothing is recorded.
+	// Signals are the consent strings and objections that came with the person's request, or nil.
+	// They apply only to this check, and aren't recorded.
 	Signals *Signals
 }
 
@@ -40,8 +40,8 @@ type IDs []string
 // NewIDs returns a list of subject ids, for Question.AlsoKnownAs.
 func NewIDs(ids ...string) *IDs { return (*IDs)(&ids) }
 
-// Signals are a person's choices as a web or ad request carries them: TCString, GPP with GPPSID,
-// GPC, and the Vendors to ask about. Answer.AllowsVendor has the answer for each vendor.
+// Signals are a person's choices as carried by a web or ad request: TCString, GPP with GPPSID, GPC,
+// and the Vendors to check. Answer.AllowsVendor returns the result for each vendor.
 type Signals = wire.Signals
 
 // SignalSet is a set of the kinds of signals, such as Answer.IgnoredSignals.

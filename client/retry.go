@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-// Retry makes a call until it succeeds, or fails with a permanent error. It is for calls that may
-// be retried, for example of an RPC over Conn, in a job that has to outlast elections and
-// restarts: a question gives up after a second. The limit is the context's deadline, or else
-// WithTimeout. Consecutive attempts go to different replicas. Errors are *Error.
+// Retry repeats a call until it succeeds or fails with a permanent error. Use it for calls that are
+// safe to retry, such as an RPC over Conn, in a job that must outlast elections and restarts; a
+// plain check gives up after a second. The limit is the context's deadline, or else WithTimeout.
+// Consecutive attempts go to different replicas. Errors are *Error.
 func (c *Client) Retry(ctx context.Context, call func(context.Context) error) error {
 	return c.retryFor(ctx, c.o.timeout, call)
 }

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** The answer is yes. */
+/** An ALLOW answer. */
 final class Answer
 {
     /**

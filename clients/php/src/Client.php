@@ -4,19 +4,19 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** The methods of Consentd, for applications that replace it in their tests. */
+/** The interface of Consentd, so that applications can mock it in tests. */
 interface Client
 {
     /**
-     * Returns whether the permission is allowed. Without an answer, that is false, and also for
-     * somebody without an id, such as a visitor who isn't logged in.
+     * Returns whether the permission is allowed. It returns false on an error, and if there is no
+     * id, as for a visitor who isn't logged in.
      *
      * @param string|int|null $subject
-     * @param string|int|list<string|int|null>|null $alsoKnownAs further ids of the person; null is
-     *     none
-     * @param array{tc_string?: string, gpp?: string, gpp_sid?: list<int>, gpc?: bool,
-     *     vendors?: list<int>} $signals what the person's browser sent
-     * @param bool $fullyConsistent include what other programs have just recorded
+     * @param string|int|list<string|int|null>|null $alsoKnownAs aliases of the person; null is
+     *     ignored
+     * @param array{tc_string?: string, gpp?: string, gpp_sid?: list<int>, gpc?: bool, vendors?:
+     *     list<int>} $signals consent strings and GPC from the person's browser
+     * @param bool $fullyConsistent include the latest writes of other processes
      */
     public function allowed(
         mixed $subject, string $permission, mixed $alsoKnownAs = null,
@@ -24,10 +24,9 @@ interface Client
     ): bool;
 
     /**
-     * Returns the answer if the permission is allowed, and null for a denial. The rest is as in
-     * allowed().
+     * Returns the answer if allowed, or null if denied. The parameters are as in allowed().
      *
-     * @throws ConsentdError without an answer
+     * @throws ConsentdError if the check fails
      */
     public function answer(
         mixed $subject, string $permission, mixed $alsoKnownAs = null,
@@ -35,12 +34,12 @@ interface Client
     ): ?Answer;
 
     /**
-     * Returns the answers if all of up to 64 permissions are allowed, and null if one of them is a
-     * no. The rest is as in allowed().
+     * Returns the answers if all of up to 64 permissions are allowed, or null if any is denied.
+     * Other parameters are as in allowed().
      *
      * @param list<string> $permissions
      * @return ?array<string, Answer> by permission
-     * @throws ConsentdError if one of them has no answer
+     * @throws ConsentdError if any check fails
      */
     public function answers(
         mixed $subject, array $permissions, mixed $alsoKnownAs = null,
@@ -48,11 +47,11 @@ interface Client
     ): ?array;
 
     /**
-     * Returns an allowing answer, and throws Denied for a denial. Its reason is NO_ID for somebody
-     * without an id. The rest is as in allowed().
+     * Returns the answer if allowed, and throws Denied if denied, with the reason NO_ID if there is
+     * no id. The parameters are as in allowed().
      *
      * @throws Denied
-     * @throws ConsentdError without an answer
+     * @throws ConsentdError if the check fails
      */
     public function check(
         mixed $subject, string $permission, mixed $alsoKnownAs = null,
@@ -60,13 +59,13 @@ interface Client
     ): Answer;
 
     /**
-     * Returns whether each of up to 64 permissions is allowed. The array is true in an if, also if
-     * all are denied, and isset() and count() find denials, too: use answers() there. The rest is
-     * as in allowed().
+     * Returns whether each of up to 64 permissions is allowed. The array is truthy even if
+     * everything is denied, and isset() and count() include denials, so use answers() in a
+     * condition. Other parameters are as in allowed().
      *
      * @param list<string> $permissions
      * @return array<string, bool> by permission
-     * @throws ConsentdError if one of them has no answer
+     * @throws ConsentdError if any check fails
      */
     public function checkAll(
         mixed $subject, array $permissions, mixed $alsoKnownAs = null,
@@ -74,14 +73,13 @@ interface Client
     ): array;
 
     /**
-     * Asks consentd how it would have decided, for an application that decides by itself. The
-     * server's metrics count where both agree, and each kind of difference. Comparisons are sent at
-     * the end of the page, or once there are 100, and nothing is thrown. The rest is as in
-     * allowed().
+     * Shadow mode: compares the application's own decision with consentd's. The server's metrics
+     * count matches and each kind of mismatch. Comparisons are sent at the end of the request, or
+     * once 100 are queued. It never throws. Other parameters are as in allowed().
      *
      * @param string $subject
      * @param string $permission
-     * @param mixed $own how the application decided: true or false, as in an if
+     * @param mixed $own the application's decision, converted to a boolean
      * @param string|string[]|null $alsoKnownAs
      * @param array<string, mixed> $signals
      * @param bool $similarGoods
@@ -92,40 +90,38 @@ interface Client
     ): void;
 
     /**
-     * Sends the comparisons that wait. It takes 0.1 seconds at most. Processes that never end may
-     * call it.
+     * Sends the queued comparisons, taking at most 0.1 seconds. Meant for long-running processes.
      */
     public function sendComparisons(): void;
 
     /**
-     * Returns the subjects that are allowed, for jobs over any number of people. It asks again when
-     * its answers are too old, or after a write of this client. Subjects without an id are left
-     * out, and counted in $withoutId.
+     * Yields the allowed subjects of an audience of any size. It rechecks when the answers expire,
+     * or after a write by this client. Subjects without an id are skipped, and counted in
+     * $withoutId.
      *
      * @param iterable<string|int|null> $subjects
-     * @param float $timeout for the answers about 5,000 subjects, in seconds: a job outlasts the
-     *     restart of a server. It is at least that of the client
+     * @param float $timeout seconds to wait for each chunk of 5,000 subjects, so that a job
+     *     survives a server restart; at least the client's timeout
      * @return \Generator<int, string>
-     * @throws ConsentdError where answers are missing
+     * @throws ConsentdError if a chunk gets no answer
      */
     public function segment(
         string $permission, iterable $subjects, bool $similarGoods = false, float $timeout = 60,
     ): \Generator;
 
     /**
-     * Records an event of docs/event-reference.md. An opt-out without permissions applies to
-     * everything.
-     * $onError gets a warning if a consent has no effect.
+     * Records an event (see docs/event-reference.md). An opt-out without permissions applies to all
+     * of them. If a consent has no effect, $onError receives a warning.
      *
      * @param string|int $subject
      * @param string $kind such as granted, confirmed or refused
      * @param string|list<string>|null $permissions
      * @param array{notice_version?: int, notice_hash?: string, method?: string, source?: string,
-     *     reference?: string} $evidence Each consent needs a new reference, such as the id of the
-     *     stored form; a confirmation has that of its form
-     * @param array<string, mixed> $fields further ones of event.proto, such as occurred_at, or
-     *     scope in place of permissions. Times may be a DateTimeInterface
-     * @throws ConsentdError if it may not be recorded
+     *     reference?: string} $evidence Each consent needs a unique reference, such as the stored
+     *     form's id; a confirmation uses the reference of its form
+     * @param array<string, mixed> $fields other fields of event.proto, such as occurred_at, or
+     *     scope instead of permissions. Times may be a DateTimeInterface
+     * @throws ConsentdError if the event may not have been recorded
      */
     public function record(
         mixed $subject, string $kind, string|array|null $permissions = null,
@@ -133,14 +129,14 @@ interface Client
     ): void;
 
     /**
-     * Records that the person wants this no more.
+     * Records a withdrawal of consent.
      *
      * @param string|int $subject
      * @param string|list<string> $permissions
-     * @throws ConsentdError if it may not be recorded
+     * @throws ConsentdError if the withdrawal may not have been recorded
      */
     public function withdraw(mixed $subject, string|array $permissions): void;
 
-    /** Sends waiting comparisons, and closes the connections. A later call opens a new one. */
+    /** Sends the queued comparisons, and closes the connections. Later calls reconnect. */
     public function close(): void;
 }

@@ -16,10 +16,10 @@ final class Consentd implements Client
     private const VOID_METHODS = ['METHOD_PRE_TICKED', 'METHOD_IMPLIED', 'METHOD_BOUGHT_LIST'];
     private const NOES = [false, 'RELATIONSHIP_NONE', 'RELATIONSHIP_FORMER_CUSTOMER'];
 
-    /** The number of questions without an answer, except for those of segment() */
+    /** The number of checks that got no answer, excluding those of segment() */
     public int $unanswered = 0;
 
-    /** The number of subjects that segment() has left out, because they had no usable id */
+    /** The number of subjects that segment() skipped because they had no valid id */
     public int $withoutId = 0;
 
     /** @var non-empty-list<Server> */
@@ -38,15 +38,13 @@ final class Consentd implements Client
     private int $behind = 0; // milliseconds by which this machine's clock is behind the leader's
 
     /**
-     * @param ?string $ca a PEM file with the authority that signed the server's certificate
-     * @param float $timeout of a question with its repetitions, in seconds
-     * @param ?callable(ConsentdError): void $onError gets the errors that allowed() answers with
-     *     false, and doubts about recorded events. By default, the log has one line a minute
-     *     about each kind
-     * @param ?float $writeTimeout that of a write. By default 5, or $timeout if it is longer
-     * @param list<self> $fallbacks clients of further servers, for calls that this one doesn't
-     *     answer
-     * @param ?callable(Difference): void $onDifference gets the differences that compare() finds
+     * @param ?string $ca a PEM file with the CA that signed the server's certificate
+     * @param float $timeout the timeout of a check in seconds, including retries
+     * @param ?callable(ConsentdError): void $onError receives the errors that make allowed() return
+     *     false, and warnings about recorded events. By default, each kind is logged once a minute
+     * @param ?float $writeTimeout the timeout of a write. Default: 5, or $timeout if that is longer
+     * @param list<self> $fallbacks clients for other servers, used when this one doesn't respond
+     * @param ?callable(Difference): void $onDifference receives the mismatches that compare() finds
      */
     public function __construct(
         string $url, ?string $tokenFile = null, ?string $ca = null,

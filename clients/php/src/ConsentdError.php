@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** There is no answer, or an event may not be recorded. */
+/** A check failed, or an event may not have been recorded. */
 final class ConsentdError extends \RuntimeException
 {
     /**

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** The answer is no. */
+/** A DENY answer. */
 final class Denied extends \Exception
 {
     /** @param list<string> $ignoredSignals as in Answer */

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** A question that consentd decides otherwise than the application. It is no permission. */
+/** A check on which consentd and the application disagree. It never allows anything. */
 final class Difference
 {
     /**

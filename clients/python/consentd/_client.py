@@ -237,15 +237,15 @@ class Client:
     ) -> None:
         """Takes the URL of a server, such as a sidecar. Times are in seconds.
 
-        timeout limits a question, and write_timeout an event: by default, that has at least 5 s.
+        timeout limits a check. write_timeout limits a write, and defaults to at least 5 s.
 
-        fallbacks are clients for further servers, each with its own URL, token_file and ca. They
-        are asked while the first server fails or refuses its token.
+        fallbacks are clients for other servers, each with its own URL, token_file and ca. They are
+        used while the first server is unavailable or rejects its token.
 
-        on_error gets the errors that allowed() answers with False, and doubts about recorded
-        events. Without it, unanswered questions are logged, at most once a minute.
+        on_error receives the errors that make allowed() return False, and warnings about recorded
+        events. Without it, failed checks are logged at most once a minute.
 
-        on_difference gets the differences that compare() finds, in a thread of the client.
+        on_difference receives the mismatches that compare() finds, in a background thread.
         """
         self._tenant, self._timeout = tenant, check_seconds("timeout", timeout)
         self._write_timeout = max(5, timeout)

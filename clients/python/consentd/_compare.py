@@ -43,10 +43,10 @@ def compare(
     client: ComparingClient, /, subject: Subject, permission: str, own: bool, *, also_known_as: Ids = (),
     signals: Signals | None = None, similar_goods: bool = False,
 ) -> None:
-    """Asks consentd how it would have decided, for an application that decides by itself.
+    """Shadow mode: compares the application's own decision with consentd's.
 
-    It returns at once, and raises nothing. The server's metrics count where both agree, each kind
-    of difference, and comparisons without an answer.
+    It returns immediately, and never raises. The server's metrics count matches, each kind of
+    mismatch, and unanswered comparisons.
     """
     comparisons = client._comparisons.setdefault(os.getpid(), Comparisons())
     try:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 @dataclass(frozen=True)
 class Answer:
-    """A decision. A denial is false."""
+    """A decision. A denial is falsy."""
 
     allowed: bool
     reason: str  # such as CONSENT or WITHDRAWN
@@ -31,7 +31,7 @@ class _Denied(str):
 
 
 class Answers(dict[str, Answer]):
-    """Answers by permission. They are true if all are allowed, and contain only allowed ones."""
+    """Answers by permission. Truthy if all are allowed; `in` matches only allowed permissions."""
 
     def __init__(
         self, answers: Mapping[str, Answer] | Iterable[tuple[str, Answer]] = (),
@@ -68,7 +68,7 @@ def _merge(first: object, second: object) -> dict[Any, Any]:
 
 @dataclass(frozen=True)
 class Difference:
-    """A question that consentd decides otherwise than the application. It is no permission."""
+    """A check on which consentd and the application disagree. It never allows anything."""
 
     subject: str
     permission: str
@@ -77,7 +77,7 @@ class Difference:
 
 
 class ConsentdError(Exception):
-    """There is no answer, or an event may not be recorded."""
+    """A check failed, or an event may not have been recorded."""
 
     def __init__(self, message: str, reason: str = "") -> None:
         super().__init__(f"{reason}: {message}" if reason else message)
