@@ -4,11 +4,11 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** There is no answer, or an event may not be recorded. */
+/** A check failed, or an event may not have been recorded. */
 final class ConsentdError extends \RuntimeException
 {
     /**
-     * @param string $reason one of docs/grpc.md, or empty if consentd gave none
+     * @param string $reason one of docs/errors.md, or empty if consentd gave none
      * @param int $code the gRPC code, or zero
      */
     public function __construct(
