@@ -100,10 +100,7 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 		t.Fatalf("the page lacks %q or %q", from, until)
 	}
 
-	// The reader starts each of these servers in a terminal of its own.
-	page = regexp.MustCompile(`(?m)^    consentd sidecar .*\d$`).ReplaceAllString(page,
-		"$0 --ready-file ready 2>sidecar.log &\n"+
-			"    until test -e ready; do kill -0 $$! || exit; sleep 0.1; done")
+	// The reader starts this server in a separate terminal.
 	page = regexp.MustCompile(`(?m)^    \S*consentd serve --dev .*`).ReplaceAllString(page,
 		"$0 >log 2>&1 &\n    until grep -qs 'is ready' log; do kill -0 $$! || exit; sleep 0.1; done")
 
