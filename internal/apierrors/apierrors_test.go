@@ -39,7 +39,7 @@ func TestTableIsComplete(t *testing.T) {
 			continue
 		}
 
-		want := fmt.Sprintf("`%s` | %d | %s", known.Code, known.HTTP, retryAdvice(known.Repeat))
+		want := fmt.Sprintf("%#q | %d | %s", known.Code, known.HTTP, retryAdvice(known.Repeat))
 		if got := documented[name]; got != want {
 			t.Errorf("docs/errors.md has %q for %s, want %q", got, name, want)
 		}
