@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** Asks consentd for permissions, and records what people say. README.md has examples. */
+/** Client for consentd: checks permissions and records events. See README.md for examples. */
 final class Consentd implements Client
 {
     /** Kinds of events that can allow something, unless they have a value of these: */

@@ -50,7 +50,7 @@ type ClusterServiceClient interface {
 	// with its old data. Removing a replica that may hold the last copy of acknowledged writes
 	// requires gone_for_good.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
-	// PromoteMember promotes a learner that has caught up to a voter.
+	// PromoteMember promotes a learner to a voter. The learner must have caught up.
 	PromoteMember(ctx context.Context, in *PromoteMemberRequest, opts ...grpc.CallOption) (*PromoteMemberResponse, error)
 	// DemoteMember demotes a voter to a learner until it is promoted again.
 	DemoteMember(ctx context.Context, in *DemoteMemberRequest, opts ...grpc.CallOption) (*DemoteMemberResponse, error)
@@ -231,7 +231,7 @@ type ClusterServiceServer interface {
 	// with its old data. Removing a replica that may hold the last copy of acknowledged writes
 	// requires gone_for_good.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
-	// PromoteMember promotes a learner that has caught up to a voter.
+	// PromoteMember promotes a learner to a voter. The learner must have caught up.
 	PromoteMember(context.Context, *PromoteMemberRequest) (*PromoteMemberResponse, error)
 	// DemoteMember demotes a voter to a learner until it is promoted again.
 	DemoteMember(context.Context, *DemoteMemberRequest) (*DemoteMemberResponse, error)
