@@ -302,7 +302,12 @@ func writeDetached[R any](
 	deadline, _ := caller.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), cmp.Or(deadline, end))
 	defer cancel()
-	stop := context.AfterFunc(caller, func() { time.AfterFunc(c.o.writeTimeout, cancel) })
+	stop := context.AfterFunc(caller, func() {
+		// An expired caller needs no cancellation, which would hide the timeout from it.
+		if errors.Is(caller.Err(), context.Canceled) {
+			time.AfterFunc(c.o.writeTimeout, cancel)
+		}
+	})
 	defer stop()
 
 	reply, err := write(ctx)

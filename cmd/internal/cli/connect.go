@@ -312,6 +312,9 @@ func (c *Context) unreachableText(message string) string {
 	switch {
 	case c.Credentials.usesTLS(servers) && slices.ContainsFunc(closedConnections, has):
 		return noHandshake(certificateRemedy)
+	case has("NOT_SERVING"):
+		return fmt.Sprintf("no server at %s is ready: 'consentd cluster status' shows why, "+
+			"such as a loss of quorum", c.Addr)
 	case has("server preface") || has("broken pipe"):
 		return fmt.Sprintf("the server at %s isn't the API of consentd: set --addr or "+
 			"CONSENTD_ADDR to a --listen address, not one of --raft-listen or --ops-listen. If "+

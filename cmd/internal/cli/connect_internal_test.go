@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/internal/address"
@@ -37,5 +38,16 @@ func TestUseOfTLS(t *testing.T) {
 			t.Errorf("%s: %t without credentials, %t with a token, %t with a CA", tt.addr,
 				none.usesTLS(servers), token.usesTLS(servers), ca.usesTLS(servers))
 		}
+	}
+}
+
+// A replica can lose its quorum after the command has found it ready.
+func TestUnreadyServerIsNotCalledAbsent(t *testing.T) {
+	c := &Context{Addr: "127.0.0.1:7513,127.0.0.1:7523"}
+	text := c.unreachableText("pickfirst: health check failure: connection active but health " +
+		"check failed. status=NOT_SERVING")
+
+	if !strings.Contains(text, "consentd cluster status") || strings.Contains(text, "Start one") {
+		t.Errorf("want the advice to read the status, got: %s", text)
 	}
 }
