@@ -7,6 +7,7 @@ consentd=$1
 dir=$(mktemp -d)
 replica=
 trap '[ -z "$replica" ] || { kill "$replica"; wait "$replica"; }; rm -rf "$dir"' EXIT
+trap 'exit 1' HUP INT PIPE TERM
 
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=consentd \
 	-addext subjectAltName=IP:127.0.0.1 -keyout "$dir/tls.key" -out "$dir/tls.pem" 2>/dev/null
