@@ -169,7 +169,9 @@ func TestDrainEndsIncompleteRestore(t *testing.T) {
 		return !isIdle(r.server.shared.gate)
 	})
 	r.server.shared.tasks.Drain()
-	_, err := stream.CloseAndRecv()
+
+	// The stream stays open, because closing it would complete the backup.
+	err := stream.RecvMsg(&consentv1.RestoreResponse{})
 	wantError(t, err, codes.Unavailable, "NOT_READY")
 	if r.replica.restored.Load() != nil {
 		t.Error("half a backup was restored")
