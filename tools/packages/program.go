@@ -101,7 +101,7 @@ func outputOf(ctx context.Context, program string, args []string) ([]byte, error
 
 var (
 	// commandList matches the groups of subcommands, between a command's usage and its flags.
-	commandList = regexp.MustCompile(`(?ms) \[command\]\n\n(.*?)^Flags:`)
+	commandList = regexp.MustCompile(`(?s) \[command\]\n\n(.*?)\nFlags:`)
 	commandName = regexp.MustCompile(`(?m)^  ([a-z-]+) `)
 	roff        = strings.NewReplacer(`\`, `\e`, "-", `\-`, "\n.", "\n\\&.", "\n'", "\n\\&'")
 )
