@@ -312,18 +312,22 @@ func (c *Context) unreachableText(message string) string {
 	switch {
 	case c.Credentials.usesTLS(servers) && slices.ContainsFunc(closedConnections, has):
 		return noHandshake(certificateRemedy)
-	case has("NOT_SERVING"):
-		return fmt.Sprintf("no server at %s is ready: 'consentd cluster status' shows why, "+
-			"such as a loss of quorum", c.Addr)
 	case has("server preface") || has("broken pipe"):
 		return fmt.Sprintf("the server at %s isn't the API of consentd: set --addr or "+
 			"CONSENTD_ADDR to a --listen address, not one of --raft-listen or --ops-listen. If "+
 			"the server uses TLS, set its CA with --ca. If its log says \"refusing "+
 			"connections\", follow the hint there", c.Addr)
 	}
-	return fmt.Sprintf("no consentd answers at %s (%s).\nStart one with 'consentd serve "+
-		"--data-dir DIR', or name another with --addr or "+
-		"CONSENTD_ADDR", c.Addr, from(strings.LastIndex(message, "dial ")))
+
+	// Several addresses are a cluster, and one of its replicas may be running without a quorum.
+	remedy := "Start one with 'consentd serve --data-dir DIR', or name another with --addr or " +
+		"CONSENTD_ADDR"
+	if len(servers) > 1 {
+		remedy = "The replicas are unreachable or have lost their quorum: check --addr, and see " +
+			"docs/repair.md"
+	}
+	cause := from(strings.LastIndex(message, "dial "))
+	return fmt.Sprintf("no consentd answers at %s (%s).\n%s", c.Addr, cause, remedy)
 }
 
 // AskCluster makes one call to the cluster service.

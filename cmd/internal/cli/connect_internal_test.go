@@ -41,13 +41,18 @@ func TestUseOfTLS(t *testing.T) {
 	}
 }
 
-// A replica can lose its quorum after the command has found it ready.
-func TestUnreadyServerIsNotCalledAbsent(t *testing.T) {
-	c := &Context{Addr: "127.0.0.1:7513,127.0.0.1:7523"}
-	text := c.unreachableText("pickfirst: health check failure: connection active but health " +
-		"check failed. status=NOT_SERVING")
+// After a loss of quorum, gRPC reports the error of any one replica: a dead or an unready one.
+func TestLostQuorumNeedsNoNewServer(t *testing.T) {
+	for _, message := range []string{
+		"pickfirst: health check failure: connection active but health check failed. " +
+			"status=NOT_SERVING",
+		"dial tcp 127.0.0.1:7513: connect: connection refused",
+	} {
+		c := &Context{Addr: "127.0.0.1:7513,127.0.0.1:7523"}
+		text := c.unreachableText(message)
 
-	if !strings.Contains(text, "consentd cluster status") || strings.Contains(text, "Start one") {
-		t.Errorf("want the advice to read the status, got: %s", text)
+		if !strings.Contains(text, "quorum") || strings.Contains(text, "Start one") {
+			t.Errorf("want a hint at the quorum, got: %s", text)
+		}
 	}
 }
