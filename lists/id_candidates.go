@@ -7,7 +7,7 @@ import (
 	"unicode"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 )
 
 // This file finds the rivals of a guessed id column. id_column.go compares them with the records.

@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/internal/strictjson"
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

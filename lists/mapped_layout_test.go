@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 )
 
 // TestMappedColumns maps each named field to a column with the cell behind it.

@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/lists/internal/dates"
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/dates"
+	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/lists/internal/dates"
+	"github.com/consentd/consentd/internal/dates"
 )
 
 // interval is a time with the precision of its text: a second, a minute, a day, or the range of
@@ -85,7 +85,7 @@ func ParseTime(text string, zone *time.Location) (TimeRange, error) {
 	if err != nil {
 		return TimeRange{}, timeError(text, err)
 	}
-	return timeRange(read, cmp.Or(zone, time.UTC)), nil
+	return TimeRange(read.Range(cmp.Or(zone, time.UTC))), nil
 }
 
 // timeColumn reads the times of a column.
@@ -112,7 +112,7 @@ func (c *timeColumn) read(cell string) (interval, error) {
 	if err != nil {
 		return interval{}, timeError(text, err)
 	}
-	at := timeRange(read, c.zone)
+	at := read.Range(c.zone)
 	if !isRecordable(at.Earliest) {
 		return interval{}, rowError(reasonUnreadableTime, "%s lies outside the years 1970 to 2248",
 			quoteValue(text))
@@ -132,43 +132,4 @@ func timeError(text string, err error) error {
 		missing = OptionDateOrder
 	}
 	return optionError(missing, reason, "%s%w", quoteValue(text), err)
-}
-
-// timeRange returns the instants at which a clock in a zone shows a time.
-func timeRange(read dates.Time, zone *time.Location) TimeRange {
-	zone = cmp.Or(read.Zone, zone)
-	first, last := instants(read.Clock, zone)
-	at := TimeRange{Earliest: first, Start: last, HasZone: read.Zone != nil}
-	if at.IsDate = read.Precision == 0; at.IsDate {
-		_, last = instants(read.Clock.AddDate(0, 0, 1), zone)
-	}
-	at.Latest = last.Add(read.Precision - time.Millisecond)
-	return at
-}
-
-// instants returns the earliest and the latest instant at which a clock in a zone may have shown a
-// time. They differ for the hour that is repeated when clocks are set back, and for the hour that
-// is skipped when clocks are set forward: a time in the skipped hour comes from a clock that was
-// wrong before or after the change. If the zone is unknown, they are those of the farthest zones.
-func instants(clock time.Time, zone *time.Location) (earliest, latest time.Time) {
-	if zone == nil {
-		return clock.Add(-14 * time.Hour), clock.Add(12 * time.Hour)
-	}
-	byOffsetOf := func(day time.Time) (at time.Time, exists bool) {
-		_, offset := day.In(zone).Zone()
-		at = clock.Add(-time.Duration(offset) * time.Second).In(zone)
-		_, actual := at.Zone()
-		return at, actual == offset
-	}
-	before, existsBefore := byOffsetOf(clock.AddDate(0, 0, -1))
-	after, existsAfter := byOffsetOf(clock.AddDate(0, 0, 1))
-	switch {
-	case existsBefore && !existsAfter:
-		return before, before
-	case existsAfter && !existsBefore:
-		return after, after
-	case after.Before(before):
-		return after, before
-	}
-	return before, after
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/lists/internal/dates"
+	"github.com/consentd/consentd/internal/dates"
 )
 
 // newTimes returns a reader for a column with these values.

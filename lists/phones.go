@@ -11,7 +11,7 @@ import (
 
 	"github.com/nyaruka/phonenumbers"
 
-	"github.com/consentd/consentd/lists/internal/dates"
+	"github.com/consentd/consentd/internal/dates"
 )
 
 // The errors for phone numbers don't quote the cell, because a phone number is an id.

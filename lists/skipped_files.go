@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/lists/internal/xlsx"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 )
 
 // recordStream lets the caller read standard input once beyond its buffered start. The returned

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

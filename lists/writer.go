@@ -13,7 +13,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 )
 
 // Writer writes a list back: its original columns, followed by additional ones. It uses the

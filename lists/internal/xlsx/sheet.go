@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/lists/internal/textfile"
+	"github.com/consentd/consentd/internal/textfile"
 )
 
 // maxColumns is the maximum number of columns in a sheet.
