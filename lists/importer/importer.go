@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"hash/crc32"
 	"io"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rownumber"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -173,7 +173,7 @@ func Import(
 
 // rows yields the rows of the list that have events to record.
 func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
-	var numbers rowNumbers
+	var numbers rownumber.Sequence
 	for {
 		row, err := r.list.Next() // without the lock, because standard input may block
 		if errors.Is(err, io.EOF) {
@@ -185,7 +185,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 		}
 
 		row.Fields = nil
-		number := numbers.next(&row)
+		number := numbers.Next(row.Number, row.Subject)
 		if r.o.RefusalsOnly {
 			row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
 				return !IsRefusal(e)
@@ -375,7 +375,7 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 		return rows, nil
 	}
 
-	var numbers rowNumbers
+	var numbers rownumber.Sequence
 	named := slices.Clone(rows)
 	for i := 0; i < len(sent); {
 		row, err := list.Next()
@@ -386,7 +386,7 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 			return rows, err
 		}
 
-		number := numbers.next(&row)
+		number := numbers.Next(row.Number, row.Subject)
 		if row.Number < named[i].Row {
 			continue
 		}
@@ -404,25 +404,5 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 var ErrOtherList = errors.New("nobody is named, because this isn't the list of that import, or was " +
 	"read with other flags: look up the rows in the right list")
 
-// rowNumbers numbers the rows of a list for the server. A number also has a checksum of all ids up
-// to its row, so that an undo recognises the list, though the server stores no ids. A checksum of
-// one id alone would reveal something about it.
-type rowNumbers struct{ checksum uint32 }
-
-const (
-	minRowNumber = 1 << 48 // other callers' numbers are lower
-	checksumBits = 16
-)
-
-func (n *rowNumbers) next(row *lists.Row) uint64 {
-	n.checksum = crc32.Update(n.checksum, crc32.IEEETable, []byte(row.Subject+"\n"))
-	return minRowNumber + row.Number<<checksumBits + uint64(n.checksum>>(32-checksumBits))
-}
-
 // RowOf returns the list's number of a row, given the one that the server has.
-func RowOf(sent uint64) uint64 {
-	if sent < minRowNumber {
-		return sent
-	}
-	return (sent - minRowNumber) >> checksumBits
-}
+func RowOf(sent uint64) uint64 { return rownumber.Position(sent) }

@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/undo"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/lists/importer"
 )
@@ -58,9 +59,9 @@ func TestUndoImport(t *testing.T) {
 			t.Errorf("%s is allowed: %t, want %t", name, got, want)
 		}
 	}
-	again := clitest.Decode[undoOutput](t, clitest.Must(t, addr, "import", "--undo", number, "-o",
+	again := clitest.Decode[undo.Output](t, clitest.Must(t, addr, "import", "--undo", number, "-o",
 		"json"))
-	want := undoOutput{Number: first.Number, Complete: true, Later: []importer.LaterRow{}}
+	want := undo.Output{Number: first.Number, Complete: true, Later: []importer.LaterRow{}}
 	if diff := cmp.Diff(want, again); diff != "" {
 		t.Errorf("undone again (-want +got):\n%s", diff)
 	}
@@ -98,7 +99,7 @@ func TestUndoWithAnotherList(t *testing.T) {
 				t.Errorf("%+v", got)
 			}
 			want := []importer.LaterRow{{Row: 2}}
-			if diff := cmp.Diff(want, clitest.Decode[undoOutput](t, got.Stdout).Later); diff != "" {
+			if diff := cmp.Diff(want, clitest.Decode[undo.Output](t, got.Stdout).Later); diff != "" {
 				t.Errorf("later events (-want +got):\n%s", diff)
 			}
 		})

@@ -1,0 +1,111 @@
+// Package undo implements the flag --undo of the import commands.
+package undo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/lists/importer"
+)
+
+const maxListed = 100 // rows in the table output
+
+// Output is the output of an undo.
+type Output struct {
+	Number     uint64 `json:"number"`
+	Complete   bool   `json:"complete"` // false if the undo broke off, and has to be repeated
+	Subjects   uint64 `json:"subjects"` // from whom something was taken back
+	NowAllowed uint64 `json:"now_allowed"`
+	NowDenied  uint64 `json:"now_denied"`
+	// Later are the people with events that were recorded after the import began. These still apply.
+	Later []importer.LaterRow `json:"later"`
+}
+
+// ParseNumber returns the import number in the value of --undo, or a usage error.
+func ParseNumber(text string, dryRun bool) (uint64, error) {
+	number, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
+	if err != nil || number == 0 {
+		return 0, cli.UsageErrorf("--undo %q is not an import number: 'consentd import' prints it. "+
+			"Imports by older versions can't be undone", text)
+	}
+	if dryRun {
+		return 0, cli.UsageErrorf("--undo and --dry-run can't be combined")
+	}
+	return number, nil
+}
+
+// Run undoes an import, and prints the result. The server knows no ids, so nameRows looks up the
+// rows of the people whose later events still apply.
+func Run(
+	ctx context.Context, c *cli.Context, number uint64,
+	nameRows func(rows []uint64) ([]importer.LaterRow, error),
+) error {
+	server, err := c.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+
+	progress := c.NewProgress()
+	progress.Wait("undoing the import")
+	undone, err := server.UndoImport(ctx, number, func(u client.UndoneImport) {
+		progress.Renew(0, 0, func() string { return cli.CountOf(u.Subjects, "id") + " undone" })
+	})
+	progress.Clear()
+	if err != nil && undone.Subjects == 0 {
+		return err
+	}
+
+	out := Output{
+		Number: number, Complete: err == nil, Subjects: undone.Subjects,
+		NowAllowed: undone.NowAllowed, NowDenied: undone.NowDenied,
+	}
+	var unnamed error
+	out.Later, unnamed = nameRows(undone.LaterRows)
+	err = errors.Join(err, unnamed)
+	return errors.Join(c.Print(out, out.table), err)
+}
+
+func (out *Output) table(w io.Writer) {
+	switch {
+	case out.Subjects == 0:
+		fmt.Fprintf(w, "import %d is undone, and changed nothing: events that earlier imports "+
+			"recorded too stay\n", out.Number)
+		return
+	case out.Complete:
+		fmt.Fprintf(w, "import %d is undone: %s\n", out.Number, cli.CountOf(out.Subjects, "id"))
+	default:
+		fmt.Fprintf(w, "import %d is undone for %s so far: run the command again for the rest\n",
+			out.Number, cli.CountOf(out.Subjects, "id"))
+	}
+	fmt.Fprintf(w, "%s changed: %d now ALLOW, %d now DENY\n",
+		cli.CountOf(out.NowAllowed+out.NowDenied, "answer"), out.NowAllowed, out.NowDenied)
+
+	if len(out.Later) == 0 {
+		return
+	}
+
+	rows := ""
+	if out.Later[0].Subject == "" {
+		rows = ", in these rows of the list (numbered without headers)"
+	}
+	fmt.Fprintf(w, "later events still apply to %s%s:\n", cli.CountOf(len(out.Later), "id"), rows)
+
+	for i, row := range out.Later {
+		if i == maxListed {
+			fmt.Fprintf(w, "  and %d more, which -o json names\n", len(out.Later)-i)
+			break
+		}
+		if row.Subject == "" {
+			fmt.Fprintf(w, "  row %d\n", row.Row)
+			continue
+		}
+		fmt.Fprintf(w, "  %s (%s:%d)\n", row.Subject, row.File, row.Line)
+	}
+}

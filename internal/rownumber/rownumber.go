@@ -1,0 +1,30 @@
+// Package rownumber numbers the rows of an import for the server.
+//
+// The server stores no ids, so an undo reports only row numbers. Each number includes a checksum of
+// all ids up to its row, which shows whether a file is the one that was imported. A checksum of a
+// single id would reveal something about that id.
+package rownumber
+
+import "hash/crc32"
+
+const (
+	minNumber    = 1 << 48 // the numbers of other callers are lower
+	checksumBits = 16
+)
+
+// Sequence numbers the rows of one pass over the input. The zero value is ready to use.
+type Sequence struct{ checksum uint32 }
+
+// Next returns the number of the next row, given its position from 1 and its id.
+func (s *Sequence) Next(position uint64, id string) uint64 {
+	s.checksum = crc32.Update(s.checksum, crc32.IEEETable, []byte(id+"\n"))
+	return minNumber + position<<checksumBits + uint64(s.checksum>>(32-checksumBits))
+}
+
+// Position returns the position of the row with a number.
+func Position(number uint64) uint64 {
+	if number < minNumber {
+		return number
+	}
+	return (number - minNumber) >> checksumBits
+}
