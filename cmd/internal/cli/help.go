@@ -54,6 +54,13 @@ var FlagGroups = map[string][]FlagGroup{
 	},
 	"import": {listFormatFlags, evidenceFlags},
 	"audit":  {listFormatFlags, evidenceFlags},
+	"import-table": {
+		{"Answer flags", []string{"answer", "map", "permission", "purpose", "skip", "value"}},
+		{"Time flags", []string{
+			"at", "chosen-at", "granted-at", "revoked-at", "timezone", "updated-at",
+		}},
+		{evidenceFlags.title, append([]string{"confirmed", "proof-column"}, evidenceFlags.Flags...)},
+	},
 	"serve": {
 		{"Cluster flags", []string{
 			"advertise", "allow-plaintext-peers", "bootstrap-expect", "election-timeout", "join",

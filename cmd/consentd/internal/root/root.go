@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/caller"
 	"github.com/consentd/consentd/cmd/consentd/internal/cluster"
 	"github.com/consentd/consentd/cmd/consentd/internal/console"
+	"github.com/consentd/consentd/cmd/consentd/internal/importtable"
 	"github.com/consentd/consentd/cmd/consentd/internal/lists"
 	"github.com/consentd/consentd/cmd/consentd/internal/policy"
 	"github.com/consentd/consentd/cmd/consentd/internal/record"
@@ -76,9 +77,9 @@ over the configuration file (--config). See docs/cli.md for exit codes and JSON 
 		{"Servers", []*cobra.Command{
 			serve.NewCommand(c), sidecar.NewCommand(c), daemon.NewReadyCommand(c),
 		}},
-		{"Audiences and mailing lists", []*cobra.Command{
-			lists.NewAuditCommand(c), lists.NewImportCommand(c), ask.NewSegmentCommand(c),
-			ask.NewWatchCommand(c),
+		{"Imports and audiences", []*cobra.Command{
+			lists.NewAuditCommand(c), lists.NewImportCommand(c), importtable.NewCommand(c),
+			ask.NewSegmentCommand(c), ask.NewWatchCommand(c),
 		}},
 		{"Administration", []*cobra.Command{
 			policy.NewCommand(c), cluster.NewCommand(c), caller.NewCommand(c),

@@ -1,0 +1,190 @@
+// Package importtable implements the command import-table, which migrates a consent table.
+package importtable
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/consenttable"
+	"github.com/consentd/consentd/cmd/internal/undo"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rownumber"
+	"github.com/consentd/consentd/lists/importer"
+	"github.com/consentd/consentd/people"
+)
+
+// heapGrowth is the allocation between two garbage collections. Little is live, so the default
+// would collect hundreds of times a second.
+const heapGrowth = 16 << 20
+
+// NewCommand returns the command import-table.
+func NewCommand(c *cli.Context) *cobra.Command {
+	var f flags
+	cmd := &cobra.Command{
+		Use: "import-table FILE ...", Short: "Migrate a consent table from your database",
+		Long: `Import the consents and opt-outs of a database table, using only the columns that you
+name. Each FILE is CSV or TSV with a header, or JSON Lines, and may be gzipped. - is standard input.
+
+A yes is recorded as a consent and a no as a withdrawal. NULL records nothing. With --updated-at, a
+yes never overrides an opt-out, because an unrelated change may have updated its row. Use
+--chosen-at if the column is the time of the answer, as in a log.
+
+All rows are validated first. If any is invalid, nothing is written and the exit code is 1. Opt-outs
+are written before consents, and imports are idempotent, so you can rerun an interrupted import. The
+caller needs the roles read and record. See docs/migrate.md.`,
+		Example: `  # One boolean column per permission
+  consentd import-table users.csv --id user_id --answer analytics,ads_ok=ads \
+      --updated-at updated_at --method web_form --source settings --proof exports/1
+
+  # One row per person and purpose, or a log of changes
+  consentd import-table log.csv --id user_id --purpose purpose --skip terms --answer consent \
+      --chosen-at created_at --method web_form --source settings --proof exports/1
+
+  # The times of the consent and of its withdrawal
+  consentd import-table grants.csv --id user_id --purpose purpose --granted-at granted_at \
+      --revoked-at revoked_at --method web_form --source settings --proof exports/1`,
+		RunE: c.WrapRun(func(cmd *cobra.Command, paths []string) error {
+			defer cli.SetMinHeap(heapGrowth)()
+
+			if cmd.Flags().Changed("undo") {
+				return undoImport(cmd, c, &f, paths)
+			}
+			return importTable(cmd, c, &f, paths)
+		}),
+	}
+
+	f.add(cmd.Flags())
+	return cmd
+}
+
+func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) error {
+	ctx := cmd.Context()
+	j, err := openJob(cmd, c, f, paths)
+	if err != nil {
+		return err
+	}
+	defer j.close()
+
+	if err := j.validate(ctx); err != nil {
+		return err
+	}
+	if !f.dryRun {
+		if err := j.write(ctx); err != nil {
+			return err
+		}
+	}
+
+	if err := c.Print(&j.out, j.out.table); err != nil {
+		return err
+	}
+	j.warn()
+	return nil
+}
+
+// openJob checks the flags against the policy, and opens the table.
+func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *job, err error) {
+	if len(paths) == 0 {
+		return nil, cli.UsageErrorf("missing FILE: name the exported table, or - for standard input")
+	}
+	layout, err := f.parseLayout(cmd.Flags())
+	if err != nil {
+		return nil, cli.UsageErrorf("%w", err)
+	}
+
+	ctx := cmd.Context()
+	server, err := c.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			server.Close()
+		}
+	}()
+
+	policy, err := readPolicy(ctx, c, server)
+	if err != nil {
+		return nil, err
+	}
+	if err := layout.CheckPermissions(policy); err != nil {
+		return nil, cli.UsageErrorf("%w", err)
+	}
+
+	progress := c.NewProgress()
+	if slices.Contains(paths, "-") && !cli.IsTerminal(c.Stdin) {
+		progress.Wait("reading standard input")
+	}
+	table, err := consenttable.Open(ctx, paths, c.Stdin, layout, policy)
+	progress.Clear()
+	if err != nil {
+		return nil, err
+	}
+
+	return &job{
+		cli: c, server: server, policy: policy, layout: layout, table: table,
+		out: output{DryRun: f.dryRun},
+	}, nil
+}
+
+func readPolicy(ctx context.Context, c *cli.Context, server *cli.Connection) (*consent.Policy, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+
+	tenant := people.Tenant{Client: server.Client, Name: c.NamedTenant()}
+	policy, err := tenant.ReadPolicy(ctx, 0)
+	if cli.IsDenied(err) {
+		c.Messagef("consentd: import-table validates the table against the policy, so the caller " +
+			"needs the role read in addition to record")
+	}
+	return policy, err
+}
+
+// undoImport undoes an import. With the files and flags of that import, it also names the people
+// whose later events still apply.
+func undoImport(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) error {
+	number, err := undo.ParseNumber(f.undo, f.dryRun)
+	if err != nil {
+		return err
+	}
+	if len(paths) == 0 {
+		return undo.Run(cmd.Context(), c, number, unnamedRows)
+	}
+
+	// The table is opened before the undo, so that a wrong file name changes nothing.
+	j, err := openJob(cmd, c, f, paths)
+	if err != nil {
+		return err
+	}
+	defer j.close()
+	return undo.Run(cmd.Context(), c, number, j.nameRows)
+}
+
+func unnamedRows(numbers []uint64) ([]importer.LaterRow, error) {
+	return importer.LaterRows(nil, numbers)
+}
+
+// nameRows returns the rows of an undo with their ids and lines.
+func (j *job) nameRows(numbers []uint64) ([]importer.LaterRow, error) {
+	places, err := j.table.Locate(numbers)
+	if err == nil && len(places) < len(numbers) {
+		err = errors.New("these aren't the files or flags of that import")
+	}
+	if err != nil {
+		rows, _ := unnamedRows(numbers) // without a list there is no error
+		return rows, fmt.Errorf("failed to look up the ids of the listed rows: %w", err)
+	}
+
+	rows := make([]importer.LaterRow, len(numbers))
+	for i, number := range slices.Sorted(slices.Values(numbers)) {
+		place := places[number]
+		rows[i] = importer.LaterRow{
+			Row: rownumber.Position(number), Subject: place.ID, File: place.File, Line: place.Line,
+		}
+	}
+	return rows, nil
+}

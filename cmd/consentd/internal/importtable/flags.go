@@ -1,0 +1,178 @@
+package importtable
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/consenttable"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/lists"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+type flags struct {
+	layout  consenttable.Layout // most flags write into it
+	answers []string
+	at      string
+	zone    timeline.Timezone
+	dryRun  bool
+	undo    string
+}
+
+func (f *flags) add(set *pflag.FlagSet) {
+	l := &f.layout
+
+	set.StringVar(&l.ID, "id", "", "`COLUMN` with the person's id")
+	set.StringSliceVar(&f.answers, "answer", nil,
+		"`COLUMN` with yes or no, or COLUMN=PERMISSION if the names differ; comma-separated or "+
+			"repeated")
+	set.StringVar(&l.Purpose, "purpose", "", "`COLUMN` with the permission of each row")
+	set.StringVar(&l.Permission, "permission", "", "`PERMISSION` of all rows, instead of --purpose")
+
+	set.StringVar(&l.UpdatedAt, "updated-at", "", "`COLUMN` with the time of the row's last change")
+	set.StringVar(&l.ChosenAt, "chosen-at", "", "`COLUMN` with the time of the person's answer")
+	set.StringVar(&l.GrantedAt, "granted-at", "",
+		"`COLUMN` with the time of the consent, instead of --answer")
+	set.StringVar(&l.RevokedAt, "revoked-at", "",
+		"`COLUMN` with the time of the withdrawal, instead of --answer")
+	set.StringVar(&f.at, "at", "", "`TIME` of the export, as the last change of rows without a time")
+	set.Func("timezone", "time `zone` of times that don't specify one, such as UTC or Europe/Berlin",
+		f.zone.Set)
+
+	set.Func("map", "map a value of the purpose column, as `VALUE=PERMISSION`; repeatable", f.setMap)
+	set.Func("skip", "ignore the rows with this `VALUE` in the purpose column; repeatable", f.setSkip)
+	set.Func("value",
+		"define a value of the answer columns, as `VALUE=yes`, =no or =none; repeatable "+
+			"(default: booleans)", f.setValue)
+
+	set.Func("method", "`method` by which the consents were collected, such as web_form, app or "+
+		"banner", f.setMethod)
+	set.StringVar(&l.Evidence.Source, "source", "", "source of the consents, such as settings")
+	set.StringVar(&l.Evidence.Proof, "proof", "",
+		"`REFERENCE` to the proof of all consents, such as the place where you archive the export")
+	set.StringVar(&l.ProofColumn, "proof-column", "",
+		"`COLUMN` with the proof reference of each row (default: --proof)")
+	set.Uint32Var(&l.Evidence.NoticeVersion, "notice-version", 0,
+		"version of the notice that the people saw")
+	set.BoolVar(&l.Confirmed, "confirmed", false,
+		"treat every consent as confirmed by a double opt-in")
+
+	set.BoolVar(&f.dryRun, "dry-run", false,
+		"validate the table and print the counts per permission, without writing")
+	set.StringVar(&f.undo, "undo", "",
+		"undo the import with this `number`, keeping events that were also recorded elsewhere")
+}
+
+// cutPair splits KEY=VALUE at its last equals sign, because only the key is the user's text.
+func cutPair(text string) (key, value string, found bool) {
+	at := strings.LastIndexByte(text, '=')
+	if at < 0 {
+		return strings.TrimSpace(text), "", false
+	}
+	return strings.TrimSpace(text[:at]), strings.TrimSpace(text[at+1:]), true
+}
+
+func (f *flags) setMap(text string) error {
+	value, permission, _ := cutPair(text)
+	if permission == "" {
+		return fmt.Errorf("invalid value %q: expected VALUE=PERMISSION", text)
+	}
+	return f.addPurpose(value, permission)
+}
+
+func (f *flags) setSkip(value string) error { return f.addPurpose(strings.TrimSpace(value)) }
+
+// addPurpose maps a value to further permissions, or skips it if there are none.
+func (f *flags) addPurpose(value string, permissions ...string) error {
+	if f.layout.Purposes == nil {
+		f.layout.Purposes = map[string][]string{}
+	}
+
+	before, isKnown := f.layout.Purposes[value]
+	if isKnown && (len(before) == 0) != (len(permissions) == 0) {
+		return fmt.Errorf("%q is both mapped and skipped: remove one of the two flags", value)
+	}
+	f.layout.Purposes[value] = append(before, permissions...)
+	return nil
+}
+
+var answerNames = map[string]consenttable.Answer{
+	"yes": consenttable.Yes, "no": consenttable.No, "none": consenttable.None,
+}
+
+func (f *flags) setValue(text string) error {
+	value, name, _ := cutPair(strings.ToLower(text))
+	answer, isKnown := answerNames[name]
+	if !isKnown || value == "" {
+		return fmt.Errorf("invalid value %q: expected VALUE=yes, VALUE=no or VALUE=none", text)
+	}
+
+	if f.layout.Values == nil {
+		f.layout.Values = map[string]consenttable.Answer{}
+	}
+	if before, isDefined := f.layout.Values[value]; isDefined && before != answer {
+		return fmt.Errorf("%q has two meanings: remove one of the two flags", value)
+	}
+	f.layout.Values[value] = answer
+	return nil
+}
+
+// setMethod rejects the methods that make a consent invalid. Each yes would be a blocking event,
+// and cancel the valid consents of the same person.
+func (f *flags) setMethod(name string) error {
+	method, err := cli.ParseEnum[consentv1.Method](name)
+	if err != nil {
+		return err
+	}
+
+	event := consent.Event{Kind: consent.Granted}
+	event.Evidence.Method = consent.Method(method)
+	if event.IsDenial() {
+		return fmt.Errorf("%s doesn't produce valid consents: to import only the opt-outs, use "+
+			"--value true=none --value false=no, in the spelling of your table", name)
+	}
+	f.layout.Evidence.Method = method
+	return nil
+}
+
+// parseLayout returns the layout that the flags describe.
+func (f *flags) parseLayout(set *pflag.FlagSet) (*consenttable.Layout, error) {
+	l := f.layout
+	l.Zone = f.zone.Location
+
+	for _, text := range f.answers {
+		name, permission, isMapped := cutPair(text)
+		if name == "" || isMapped && permission == "" {
+			return nil, fmt.Errorf("invalid --answer %q: expected COLUMN or COLUMN=PERMISSION", text)
+		}
+		l.Answers = append(l.Answers, consenttable.AnswerColumn{Name: name, Permission: permission})
+	}
+
+	if f.at != "" {
+		at, err := lists.ParseTime(f.at, l.Zone)
+		if err != nil {
+			return nil, fmt.Errorf("invalid --at: %w", err)
+		}
+		if at.Earliest.After(time.Now()) {
+			return nil, fmt.Errorf("invalid --at %q: it is in the future, so check --timezone", f.at)
+		}
+		l.At = consenttable.Interval{Earliest: at.Earliest, Latest: at.Latest}
+	}
+
+	if err := l.Validate(); err != nil {
+		return nil, err
+	}
+
+	// A forgotten flag must not allow everybody who has revoked a consent.
+	if l.GrantedAt != "" && !set.Changed("revoked-at") {
+		return nil, errors.New("missing --revoked-at: name the column with the withdrawals, or " +
+			"use --revoked-at '' if the table has none")
+	}
+	return &l, nil
+}

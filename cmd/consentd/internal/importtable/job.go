@@ -1,0 +1,186 @@
+package importtable
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/consenttable"
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// job is one run of the command.
+type job struct {
+	cli    *cli.Context
+	server *cli.Connection
+	policy *consent.Policy
+	layout *consenttable.Layout
+	table  *consenttable.Table
+
+	out   output
+	epoch uint64 // of the revisions so far; a restore changes it
+}
+
+func (j *job) close() {
+	j.table.Close()
+	j.server.Close()
+}
+
+// validate checks every row, and has the server check a sample, without writing.
+func (j *job) validate(ctx context.Context) error {
+	progress := j.cli.NewProgress()
+	contents, err := j.table.Validate(ctx, func(rows int) {
+		j.showProgress(progress, "validating", rows)
+	})
+	progress.Clear()
+
+	if err == nil {
+		j.out.Contents = contents
+		err = j.validateSamples(ctx)
+	}
+	if err != nil {
+		j.cli.Messagef("consentd: nothing was imported")
+	}
+	return err
+}
+
+// validateSamples finds the errors that only the server knows, such as a missing role.
+func (j *job) validateSamples(ctx context.Context) error {
+	// A row of the table may have two samples, which need different numbers.
+	samples := j.out.Samples
+	renumbered := func(yield func(*consentv1.ImportRow, error) bool) {
+		for _, sample := range samples {
+			if !yield(&consentv1.ImportRow{Events: sample.GetEvents()}, nil) {
+				return
+			}
+		}
+	}
+
+	var rejected rejections
+	for response, err := range j.server.Import(ctx, renumbered, client.ImportOptions{ValidateOnly: true}) {
+		if err != nil {
+			return err
+		}
+		for _, result := range response.GetResults() {
+			rejected.add(samples[result.GetRow()-1].GetRow(), result)
+		}
+	}
+	return rejected.err(j.table)
+}
+
+// write imports the opt-outs, and only then the consents.
+func (j *job) write(ctx context.Context) error {
+	j.out.OptOuts, j.out.Consents = &results{}, &results{}
+
+	err := j.writeRows(ctx, "opt-outs", j.table.Rows(consenttable.No), j.out.OptOuts)
+	if err == nil {
+		err = j.writeRows(ctx, "consents", j.table.Rows(consenttable.Yes), j.out.Consents)
+	}
+	if err == nil {
+		return nil
+	}
+
+	j.cli.Messagef("consentd: the import is incomplete, after writing %s with opt-outs and %d with "+
+		"consents. Run the command again: it is idempotent",
+		cli.CountOf(j.out.OptOuts.Written, "row"), j.out.Consents.Written)
+	if j.out.Number != 0 {
+		j.cli.Messagef("consentd: to undo it instead, add --undo %d", j.out.Number)
+	}
+	return err
+}
+
+// errRestored is returned if a restore may have removed rows that were acknowledged.
+var errRestored = errors.New("a backup was restored during the import, so rows may be missing")
+
+// writeRows imports one pass over the table. All passes have the same import number.
+func (j *job) writeRows(
+	ctx context.Context, name string, rows iter.Seq2[*consentv1.ImportRow, error], counts *results,
+) error {
+	progress := j.cli.NewProgress()
+	defer progress.Clear()
+
+	var rejected rejections
+	for response, err := range j.server.Import(ctx, rows, client.ImportOptions{
+		Number:      j.out.Number,
+		Interrupted: func(error) { progress.Messagef("consentd: connection lost, resuming") },
+	}) {
+		if failed, ok := errors.AsType[*client.ImportError](err); ok {
+			j.out.Number = cmp.Or(j.out.Number, failed.Number)
+			return failed.Err
+		}
+		if err != nil {
+			return err
+		}
+
+		if j.isRestored(response.GetRevision()) {
+			return errRestored
+		}
+		j.out.Number = cmp.Or(j.out.Number, response.GetNumber())
+		j.out.Revision = response.GetRevision()
+
+		for _, result := range response.GetResults() {
+			rejected.add(result.GetRow(), result)
+			counts.add(result)
+		}
+		j.showProgress(progress, "writing "+name, counts.rows())
+	}
+	return rejected.err(j.table)
+}
+
+// isRestored reports whether a revision has another epoch than the earlier ones.
+func (j *job) isRestored(token string) bool {
+	revision, err := consent.ParseRevision(token)
+	if err != nil {
+		return false
+	}
+	j.epoch = cmp.Or(j.epoch, revision.Epoch)
+	return revision.Epoch != j.epoch
+}
+
+func (j *job) showProgress(progress *cli.Progress, step string, rows int) {
+	done, total := j.table.Progress()
+	progress.Renew(done, total, func() string { return step + ": " + cli.CountOf(rows, "row") })
+}
+
+const maxListedRejections = 10
+
+// rejections are the rows that the server has rejected.
+type rejections struct {
+	count   int
+	numbers []uint64 // of the first rows
+	reasons []string
+}
+
+// add notes the result of a row, if it is a rejection.
+func (r *rejections) add(number uint64, result *consentv1.ImportRowResult) {
+	if result.GetStatus() == nil {
+		return
+	}
+
+	r.count++
+	if len(r.numbers) < maxListedRejections {
+		r.numbers = append(r.numbers, number)
+		r.reasons = append(r.reasons, cli.StatusText(result.GetStatus()))
+	}
+}
+
+// err returns an error that lists the first rejected rows, or nil if there are none.
+func (r *rejections) err(table *consenttable.Table) error {
+	if r.count == 0 {
+		return nil
+	}
+
+	places, err := table.Locate(r.numbers)
+	var text strings.Builder
+	for i, number := range r.numbers {
+		place := places[number]
+		fmt.Fprintf(&text, "\n  %s: line %d: %s", place.File, place.Line, r.reasons[i])
+	}
+	return errors.Join(fmt.Errorf("the server rejected %s:%s", cli.CountOf(r.count, "row"), &text), err)
+}

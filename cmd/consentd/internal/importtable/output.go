@@ -1,0 +1,107 @@
+package importtable
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/consenttable"
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// output is the output of the command. A dry run has only the contents of the table.
+type output struct {
+	DryRun bool `json:"dry_run"`
+	*consenttable.Contents
+
+	OptOuts  *results `json:"opt_outs,omitempty"`
+	Consents *results `json:"consents,omitempty"`
+	Revision string   `json:"revision,omitempty"`
+	Number   uint64   `json:"number,omitempty"` // for --undo
+}
+
+// results are the numbers of rows by their effect. A row is written if it changed the record for
+// any of its permissions.
+type results struct {
+	Written    int `json:"written"`
+	Unchanged  int `json:"unchanged"`
+	Superseded int `json:"superseded"`
+}
+
+func (r *results) add(result *consentv1.ImportRowResult) {
+	has := func(effect consentv1.Effect) bool { return slices.Contains(result.GetEffects(), effect) }
+
+	switch {
+	case result.GetStatus() != nil: // a rejection fails the import
+	case has(consentv1.Effect_EFFECT_APPLIED), has(consentv1.Effect_EFFECT_UNCOVERED):
+		r.Written++
+	case has(consentv1.Effect_EFFECT_SUPERSEDED):
+		r.Superseded++
+	default:
+		r.Unchanged++
+	}
+}
+
+func (r *results) rows() int { return r.Written + r.Unchanged + r.Superseded }
+
+func (r *results) String() string {
+	return fmt.Sprintf("%d written, %d unchanged, %d superseded", r.Written, r.Unchanged, r.Superseded)
+}
+
+func (out *output) table(w io.Writer) {
+	fmt.Fprintln(w, "PERMISSION\tCONSENTS\tOPT-OUTS\tUNANSWERED")
+	for _, p := range out.Permissions {
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\n", p.Permission, p.Consents, p.OptOuts, p.Unanswered)
+	}
+
+	fmt.Fprintf(w, "\nrows:\t%d (%d skipped)\n", out.Rows, out.Skipped)
+	if out.DryRun {
+		fmt.Fprintln(w, "dry run:\tthe table is valid, and nothing was written")
+		return
+	}
+
+	fmt.Fprintf(w, "rows with opt-outs:\t%s\nrows with consents:\t%s\n", out.OptOuts, out.Consents)
+	switch {
+	case out.Revision == "": // the table has no answers
+	case out.Number == 0:
+		fmt.Fprintf(w, "revision:\t%s\nimport:\tcan't be undone, because a disk is nearly full or a "+
+			"backup is being restored\n", out.Revision)
+	default:
+		fmt.Fprintf(w, "revision:\t%s\nimport:\t%d (to undo it, add --undo %[2]d)\n", out.Revision,
+			out.Number)
+	}
+}
+
+// warn names the consents that allow less than the user may expect.
+func (j *job) warn() {
+	for _, counts := range j.out.Permissions {
+		if reason := j.whyIneffective(counts.Permission); reason != "" && counts.Consents > 0 {
+			j.cli.Messagef("consentd: warning: %s to %s won't allow anything: %s",
+				cli.CountOf(counts.Consents, "consent"), counts.Permission, reason)
+		}
+	}
+
+	if j.out.Undated && j.layout.UpdatedAt != "" {
+		j.cli.Messagef("consentd: note: with --updated-at, a yes never overrides an opt-out. If %q "+
+			"is the time of the answer, as in a log, use --chosen-at instead", j.layout.UpdatedAt)
+	}
+}
+
+// whyIneffective returns the reason why the policy accepts none of the table's consents to a
+// permission, or "".
+func (j *job) whyIneffective(name string) string {
+	permission := j.policy.Permission(name)
+
+	switch {
+	case !slices.Contains(permission.Bases, consent.BasisConsent):
+		return "its bases in the policy don't include consent"
+	case j.layout.Evidence.NoticeVersion < permission.NoticeMin:
+		return fmt.Sprintf("the policy requires notice version %d or later. If the people saw such "+
+			"a version, give it with --notice-version", permission.NoticeMin)
+	case permission.DoubleOptIn && !j.layout.Confirmed:
+		return "the policy requires a double opt-in. If all of them were confirmed, add --confirmed"
+	}
+	return ""
+}

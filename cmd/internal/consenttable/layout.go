@@ -1,0 +1,161 @@
+package consenttable
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// Layout says what the columns of a table mean. Each field is set by the flag of the same name. An
+// empty column name means that the table has no such column.
+type Layout struct {
+	ID      string
+	Answers []AnswerColumn
+	// Values replace the boolean spellings in the answer columns. The keys are lowercase.
+	Values map[string]Answer
+
+	Purpose string
+	// Purposes maps values of the purpose column to permissions. A value that is mapped to none is
+	// skipped. Any other value has to be the name of a permission.
+	Purposes map[string][]string
+	// Permission is the permission of all rows, in a table without a purpose column.
+	Permission string
+
+	// UpdatedAt is the last change of a row, and ChosenAt the time of its answers.
+	UpdatedAt, ChosenAt string
+	// GrantedAt and RevokedAt take the place of an answer column and its time.
+	GrantedAt, RevokedAt string
+	// At is the last change of rows that have no time.
+	At   Interval
+	Zone *time.Location // of times without one; nil makes them an error
+
+	ProofColumn string
+	Evidence    Evidence
+	Confirmed   bool // all consents are confirmed by a double opt-in
+}
+
+// AnswerColumn is a column with yes or no.
+type AnswerColumn struct {
+	Name string
+	// Permission is empty if Layout.Purpose or Layout.Permission applies. Without these, it defaults
+	// to the name of the column.
+	Permission string
+}
+
+// Validate returns an error if the flags are incomplete or contradict each other.
+func (l *Layout) Validate() error {
+	hasAnswers := len(l.Answers) > 0
+	hasTimestamps := l.GrantedAt != "" || l.RevokedAt != ""
+	hasTimeColumn := l.UpdatedAt != "" || l.ChosenAt != ""
+	hasRowPermission := l.Purpose != "" || l.Permission != ""
+
+	switch {
+	case l.ID == "":
+		return errors.New("missing --id: name the column with the ids")
+	case !hasAnswers && !hasTimestamps:
+		return errors.New("missing --answer: name the columns with yes or no, or use " +
+			"--granted-at and --revoked-at")
+	case hasTimestamps && (hasAnswers || hasTimeColumn || l.Values != nil || !l.At.isZero()):
+		return errors.New("--granted-at and --revoked-at can't be combined with --answer, " +
+			"--value, --updated-at, --chosen-at or --at")
+	case hasTimestamps && !hasRowPermission:
+		return errors.New("missing --purpose: name the column with the purposes, or give the " +
+			"permission of all rows with --permission")
+
+	case l.UpdatedAt != "" && l.ChosenAt != "":
+		return errors.New("--updated-at and --chosen-at can't be combined: use --chosen-at if " +
+			"the table has the time of each answer")
+	case hasAnswers && !hasTimeColumn && l.At.isZero():
+		return errors.New("missing time column: use --chosen-at for the time of the answer, or " +
+			"--updated-at for the row's last change. If there is neither, give the time of the " +
+			"export with --at")
+
+	case l.Purpose != "" && l.Permission != "":
+		return errors.New("--purpose and --permission can't be combined: to import only some " +
+			"purposes, --skip the others")
+	case l.Purpose == "" && l.Purposes != nil:
+		return errors.New("--map and --skip require --purpose: to map a column, use " +
+			"--answer COLUMN=PERMISSION")
+	case hasRowPermission && hasAnswers && (len(l.Answers) > 1 || l.Answers[0].Permission != ""):
+		return errors.New("--purpose and --permission require a single --answer without " +
+			"=PERMISSION")
+	}
+	return nil
+}
+
+// unknownPermission returns an error if a flag names a permission that the policy lacks. The
+// remedy says how to write the flag, given a permission.
+func unknownPermission(policy *consent.Policy, name string, remedy func(string) string) error {
+	if policy.Permission(name) != nil {
+		return nil
+	}
+	return fmt.Errorf("unknown permission %q: use %s. The policy has: %s", name,
+		remedy(suggestPermission(policy, name)), strings.Join(permissionNames(policy), ", "))
+}
+
+// CheckPermissions returns an error if the layout names a permission that the policy lacks.
+func (l *Layout) CheckPermissions(policy *consent.Policy) error {
+	var errs []error
+	if l.Permission != "" {
+		errs = append(errs, unknownPermission(policy, l.Permission, func(meant string) string {
+			return "--permission " + meant
+		}))
+	}
+
+	for _, column := range l.Answers {
+		if name := l.permissionOf(column); name != "" && l.Permission == "" {
+			errs = append(errs, unknownPermission(policy, name, func(meant string) string {
+				return "--answer " + shellWord(column.Name+"="+meant)
+			}))
+		}
+	}
+
+	for _, value := range slices.Sorted(maps.Keys(l.Purposes)) {
+		for _, name := range l.Purposes[value] {
+			errs = append(errs, unknownPermission(policy, name, func(meant string) string {
+				return "--map " + shellWord(value+"="+meant)
+			}))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// permissionOf returns the permission of an answer column, or "" if the purpose column decides.
+func (l *Layout) permissionOf(column AnswerColumn) string {
+	switch {
+	case l.Purpose != "":
+		return ""
+	case l.Permission != "":
+		return l.Permission
+	case column.Permission != "":
+		return column.Permission
+	}
+	return column.Name
+}
+
+func permissionNames(policy *consent.Policy) []string {
+	names := make([]string, len(policy.Permissions))
+	for i := range policy.Permissions {
+		names[i] = policy.Permissions[i].Name
+	}
+	return names
+}
+
+// suggestPermission returns the permission that a name probably means, or a placeholder. It is only
+// for error messages.
+func suggestPermission(policy *consent.Policy, name string) string {
+	for i := range policy.Permissions {
+		if p := &policy.Permissions[i]; strings.EqualFold(p.Purpose, name) {
+			return p.Name
+		}
+	}
+	if nearest := consent.Nearest(name, permissionNames(policy)); nearest != "" {
+		return nearest
+	}
+	return "PERMISSION"
+}
