@@ -560,12 +560,21 @@ func parseOffset(text string) (seconds int, ok bool) {
 	if len(text) == len("+2") {
 		text = text[:1] + "0" + text[1:]
 	}
-	const farthest = 14 * 60 * 60
-	for _, layout := range []string{"-07:00", "-0700", "-07"} {
-		if at, err := time.Parse(layout, text); err == nil {
-			_, seconds = at.Zone()
-			return seconds, max(seconds, -seconds) <= farthest
-		}
+
+	// The layout is chosen by the length, because a failed time.Parse allocates its error.
+	layout := "-07:00"
+	switch len(text) {
+	case len("-07"):
+		layout = "-07"
+	case len("-0700"):
+		layout = "-0700"
 	}
-	return 0, false
+	at, err := time.Parse(layout, text)
+	if err != nil {
+		return 0, false
+	}
+
+	const farthest = 14 * 60 * 60
+	_, seconds = at.Zone()
+	return seconds, max(seconds, -seconds) <= farthest
 }

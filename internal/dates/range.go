@@ -28,9 +28,13 @@ func (t Time) Range(zone *time.Location) Range {
 // is skipped when clocks are set forward: a time in the skipped hour comes from a clock that was
 // wrong before or after the change. If the zone is unknown, they are those of the farthest zones.
 func instants(clock time.Time, zone *time.Location) (earliest, latest time.Time) {
-	if zone == nil {
+	switch zone {
+	case nil:
 		return clock.Add(-14 * time.Hour), clock.Add(12 * time.Hour)
+	case time.UTC:
+		return clock, clock
 	}
+
 	byOffsetOf := func(day time.Time) (at time.Time, exists bool) {
 		_, offset := day.In(zone).Zone()
 		at = clock.Add(-time.Duration(offset) * time.Second).In(zone)
