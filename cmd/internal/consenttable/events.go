@@ -109,7 +109,9 @@ func (l *Layout) referenceOf(r *row) string {
 	case r.isUndated || l.Evidence.Proof == "":
 		return l.Evidence.Proof
 	}
-	return l.Evidence.Proof + "#" + r.grantedAt.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano)
+
+	at := r.grantedAt.UTC().Truncate(time.Millisecond) // the resolution of events
+	return l.Evidence.Proof + "#" + at.Format(time.RFC3339Nano)
 }
 
 func scopeOf(permissions []*consent.Permission) *consentv1.Scope {

@@ -1,7 +1,6 @@
 package consenttable
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -240,7 +239,7 @@ func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []*consent.Per
 // maxProofBytes is the API's limit for the reference of a proof.
 const maxProofBytes = 512
 
-// parseProof reads the proof of a consent. It rejects a consent that would be denied as UNPROVEN.
+// parseProof reads the proof of a consent.
 func (p *rowParser) parseProof(r *row, cells []string) *problem {
 	if len(r.granted) == 0 {
 		return nil
@@ -256,13 +255,28 @@ func (p *rowParser) parseProof(r *row, cells []string) *problem {
 		})
 	}
 
+	return p.checkEvidence(r)
+}
+
+// checkEvidence rejects a consent that lacks evidence which the policy requires. A rerun with the
+// missing flag would be a replay, and wouldn't repair it.
+func (p *rowParser) checkEvidence(r *row) *problem {
 	evidence := &p.layout.Evidence
-	isProven := evidence.Method != 0 && evidence.Source != "" && cmp.Or(r.proof, evidence.Proof) != ""
-	needsProof := func(permission *consent.Permission) bool { return permission.ProofRequired }
-	if !isProven && slices.ContainsFunc(r.granted, needsProof) {
-		return p.in(p.proof, &problem{
-			what: "the policy requires a proof for this consent", remedy: evidence.missingFlags(),
-		})
+	hasReference := r.proof != "" || evidence.Proof != ""
+	isProven := evidence.Method != 0 && evidence.Source != "" && hasReference
+
+	for _, permission := range r.granted {
+		switch {
+		case permission.ProofRequired && !isProven:
+			return &problem{
+				what: "the policy requires a proof of each consent", remedy: evidence.missingFlags(),
+			}
+		case permission.NoticeMin > 0 && evidence.NoticeVersion == 0:
+			return &problem{
+				what:   "the policy requires the notice version of each consent",
+				remedy: "add --notice-version N, with the oldest version that these people saw",
+			}
+		}
 	}
 	return nil
 }

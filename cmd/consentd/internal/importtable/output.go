@@ -98,8 +98,7 @@ func (j *job) whyIneffective(name string) string {
 	case !slices.Contains(permission.Bases, consent.BasisConsent):
 		return "its bases in the policy don't include consent"
 	case j.layout.Evidence.NoticeVersion < permission.NoticeMin:
-		return fmt.Sprintf("the policy requires notice version %d or later. If the people saw such "+
-			"a version, give it with --notice-version", permission.NoticeMin)
+		return fmt.Sprintf("the policy requires notice version %d or later", permission.NoticeMin)
 	case permission.DoubleOptIn && !j.layout.Confirmed:
 		return "the policy requires a double opt-in. If all of them were confirmed, add --confirmed"
 	}

@@ -1,0 +1,398 @@
+package consenttable
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/text/encoding/unicode"
+
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+func testPolicy(tb testing.TB) *consent.Policy {
+	tb.Helper()
+	policy, err := consent.ParsePolicy([]byte(`purposes:
+  ads: {bases: [consent]}
+  analytics: {bases: [consent]}
+  news: {bases: [consent], direct_marketing: true, double_opt_in: true, channels: {email: }}`))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return policy
+}
+
+var testEvidence = Evidence{Method: consentv1.Method_METHOD_APP, Source: "app", Proof: "p"}
+
+// The three usual layouts.
+func wideLayout() *Layout {
+	return &Layout{
+		ID: "id", Answers: []AnswerColumn{{Name: "ads"}}, ChosenAt: "at", Evidence: testEvidence,
+	}
+}
+
+func purposeLayout() *Layout {
+	return &Layout{
+		ID: "id", Purpose: "purpose", Answers: []AnswerColumn{{Name: "ok"}}, ChosenAt: "at",
+		Evidence: testEvidence,
+	}
+}
+
+func timestampLayout() *Layout {
+	return &Layout{
+		ID: "id", Purpose: "purpose", GrantedAt: "from", RevokedAt: "until", Evidence: testEvidence,
+	}
+}
+
+func with(l *Layout, change func(*Layout)) *Layout {
+	change(l)
+	return l
+}
+
+func writeFiles(tb testing.TB, texts ...string) (paths []string) {
+	tb.Helper()
+	dir := tb.TempDir()
+	for i, text := range texts {
+		path := filepath.Join(dir, fmt.Sprint("part-", i))
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			tb.Fatal(err)
+		}
+		paths = append(paths, path)
+	}
+	return paths
+}
+
+func openFiles(tb testing.TB, l *Layout, paths []string) *Table {
+	tb.Helper()
+	table, err := Open(tb.Context(), paths, nil, l, testPolicy(tb))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(table.Close)
+	return table
+}
+
+// readEvents validates a table, and returns its events in the order of an import.
+func readEvents(table *Table) (events []*consentv1.Event, err error) {
+	if _, err := table.Validate(context.Background(), func(int) {}); err != nil {
+		return nil, err
+	}
+
+	for _, answer := range []Answer{No, Yes} {
+		for row, err := range table.Rows(answer) {
+			if err != nil {
+				return nil, fmt.Errorf("%w: %w", errAfterValidation, err)
+			}
+			events = append(events, row.GetEvents()...)
+		}
+	}
+	return events, nil
+}
+
+var errAfterValidation = errors.New("a valid table failed")
+
+// describe returns a line for each event.
+func describe(events []*consentv1.Event) (lines []string) {
+	for _, e := range events {
+		line := fmt.Sprintf("%s %s %s %s", e.GetSubject(),
+			strings.ToLower(strings.TrimPrefix(e.GetKind().String(), "EVENT_KIND_")),
+			strings.Join(e.GetScope().GetPermissions(), "+"),
+			e.GetOccurredAt().AsTime().Format("2006-01-02 15:04:05.999"))
+		if e.GetUndated() {
+			line += " undated"
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+func gzipped(text string) string {
+	var zipped bytes.Buffer
+	w := gzip.NewWriter(&zipped)
+	io.WriteString(w, text)
+	w.Close()
+	return zipped.String()
+}
+
+// TestExports reads the same three rows as each tool writes them.
+func TestExports(t *testing.T) {
+	const postgres = "id,ads,at\n7,t,2024-03-01 09:00:00.25+00\n8,f,2024-03-01 14:30:00.25+05:30\n9,,\n"
+	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(postgres)
+
+	for name, files := range map[string][]string{
+		"PostgreSQL CSV": {postgres},
+		"PostgreSQL text": {"id\tnote\tads\tat\n7\t5\" disk\\n\tt\t2024-03-01 09:00:00.25+00\n" +
+			"8\t\\N\tf\t2024-03-01 01:00:00.25-08\n9\t\\N\t\\N\t\\N\n"},
+		"PostgreSQL JSON": {`{"id":7,"ads":true,"at":"2024-03-01T09:00:00.25+00:00"}
+{"id":8,"ads":false,"at":"2024-03-01T10:00:00.25+01:00","more":{"ads":true}}
+{"id":9,"ads":null,"at":null}`},
+		"MySQL": {"id\tads\tat\n7\t1\t2024-03-01 10:00:00.250000\n8\t0\t2024-03-01 10:00:00.250000\n" +
+			"9\tNULL\t0000-00-00 00:00:00\n"},
+		"BigQuery CSV": {"id,ads,at\n7,true,2024-03-01 09:00:00.25 UTC\n" +
+			"8,false,2024-03-01 09:00:00.250000 UTC\n9,,\n"},
+		"BigQuery JSON": {`{"id":"9"}
+{"id":"7","ads":true,"at":"2024-03-01 09:00:00.25 UTC"}
+{"at":"2024-03-01T10:00:00.250","ads":false,"id":"8"}`},
+		"pandas CSV": {",id,ads,at\n0,7.0,True,2024-03-01 09:00:00.250000+00:00\n" +
+			"1,8.0,False,2024-03-01 09:00:00.250000+00:00\n2,9.0,<NA>,NaT\n"},
+		"pandas JSON": {`{"id":7.0,"ads":1.0,"at":1709283600250}
+{"id":8.0,"ads":0.0,"at":1709283600250}
+{"id":9.0,"ads":null,"at":null}`},
+		"spreadsheet": {"\ufeffID; Ads ;At;Note, long\r\n7;TRUE;1709283600.25;\"a\r\nb\"\r\n;;;\r\n" +
+			" 8 ;FALSE;1709283600250000;caf\xe9\r\n9;;;\r\n\r\n"},
+		"old Mac":    {strings.ReplaceAll(postgres, "\n", "\r")},
+		"PowerShell": {utf16},
+		"gzip":       {gzipped(postgres)},
+		"concatenated": {gzipped("id,ads,at\n7,t,1709283600250\n") +
+			gzipped("id,ads,at\n8,f,1709283600250\n")},
+		"several files": {"", "at,id,ads\n1709283600250,7,y\n", `{"id":8,"ads":"no","at":1709283600250}`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := with(wideLayout(), func(l *Layout) { l.Zone = time.FixedZone("", 3600) })
+			events, err := readEvents(openFiles(t, l, writeFiles(t, files...)))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			want := []string{
+				"8 withdrawn ads 2024-03-01 09:00:00.25", "7 granted ads 2024-03-01 09:00:00.25",
+			}
+			if diff := cmp.Diff(want, describe(events)); diff != "" {
+				t.Errorf("events (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestEvents(t *testing.T) {
+	exported := time.Date(2024, 5, 1, 0, 0, 0, 0, time.UTC)
+
+	for name, tt := range map[string]struct {
+		layout *Layout
+		text   string
+		want   []string
+	}{
+		"other columns mean nothing": {
+			wideLayout(),
+			"id,ads,at,status,unsubscribed,email_opt_in\n1,t,1709283600,inactive,true,\n" +
+				"2,,1709283600,,,true\n",
+			[]string{"1 granted ads 2024-03-01 09:00:00"},
+		},
+		"last change": {
+			with(wideLayout(), func(l *Layout) {
+				l.ChosenAt, l.UpdatedAt = "", "at"
+				l.Answers = []AnswerColumn{{Name: "ads"}, {"stats", "analytics"}}
+			}),
+			"id,ads,stats,at\n1,t,t,1709283600\n2,t,f,1709283600\n",
+			[]string{
+				"2 withdrawn analytics 2024-03-01 09:00:00",
+				"1 granted ads+analytics 2024-03-01 09:00:00 undated",
+				"2 granted ads 2024-03-01 09:00:00 undated",
+			},
+		},
+		"rows without a time": {
+			with(wideLayout(), func(l *Layout) { l.At = Interval{exported, exported.Add(time.Hour)} }),
+			"id,ads,at\n1,t,\n2,f,\n",
+			[]string{"2 withdrawn ads 2024-05-01 01:00:00", "1 granted ads 2024-05-01 00:00:00 undated"},
+		},
+		"an opt-out wins on its day": {
+			with(wideLayout(), func(l *Layout) { l.Zone = time.UTC }),
+			"id,ads,at\n1,f,2024-03-01\n1,t,2024-03-01\n",
+			[]string{"1 withdrawn ads 2024-03-01 23:59:59.999", "1 granted ads 2024-03-01 00:00:00"},
+		},
+		"mapped and skipped purposes": {
+			with(purposeLayout(), func(l *Layout) {
+				l.Purposes = map[string][]string{"all": {"ads", "analytics"}, "analytics": nil, "": nil}
+			}),
+			"id,purpose,ok,at\n1,all,f,1709283600\n2,analytics,maybe,never\n,NULL,,\n3,ads,t,1709283600\n",
+			[]string{"1 withdrawn ads+analytics 2024-03-01 09:00:00", "3 granted ads 2024-03-01 09:00:00"},
+		},
+		"a column of opt-outs": {
+			with(wideLayout(), func(l *Layout) { l.Values = map[string]Answer{"true": No, "false": None} }),
+			"id,ads,at\n1,True,1709283600\n2,false,1709283600\n3,NULL,1709283600\n",
+			[]string{"1 withdrawn ads 2024-03-01 09:00:00"},
+		},
+		"timestamps": {
+			timestampLayout(),
+			"id,purpose,from,until\n1,ads,1709283600,\n2,ads,1709283600,1709287200\n3,ads,,1709287200\n" +
+				"4,ads,,\n5,ads,1709283600,infinity\n6,ads,1709283600,9999-12-31 23:59:59\n",
+			[]string{
+				"2 withdrawn ads 2024-03-01 10:00:00", "3 withdrawn ads 2024-03-01 10:00:00",
+				"1 granted ads 2024-03-01 09:00:00", "2 granted ads 2024-03-01 09:00:00",
+				"5 granted ads 2024-03-01 09:00:00", "6 granted ads 2024-03-01 09:00:00",
+			},
+		},
+		"double opt-in": {
+			with(wideLayout(), func(l *Layout) {
+				l.Confirmed = true
+				l.Answers = []AnswerColumn{{Name: "ads"}, {"ads", "news/email"}}
+			}),
+			"id,ads,at\n1,t,1709283600\n",
+			[]string{
+				"1 granted ads+news/email 2024-03-01 09:00:00", "1 confirmed news/email 2024-03-01 09:00:00",
+			},
+		},
+		"large ids keep their digits": {
+			wideLayout(), `{"id":9007199254740993,"ads":false,"at":1709283600}`,
+			[]string{"9007199254740993 withdrawn ads 2024-03-01 09:00:00"},
+		},
+		"only a header": {wideLayout(), "id,ads,at\n", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			events, err := readEvents(openFiles(t, tt.layout, writeFiles(t, tt.text)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(tt.want, describe(events)); diff != "" {
+				t.Errorf("events (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestInvalidTables(t *testing.T) {
+	const wide, valid = "id,ads,at\n", "1,t,1709283600\n"
+	zipped := gzipped(wide + strings.Repeat(valid, 100))
+
+	for name, tt := range map[string]struct {
+		layout *Layout // nil for the wide one
+		text   string
+		want   string
+	}{
+		"empty":          {nil, "\n", "the input is empty"},
+		"no header":      {nil, valid, `line 1 has no column "id": correct --id`},
+		"missing column": {nil, "id;at;ad\n", `no column "ads": correct --answer, or add a header as the first line. Found: "id", "at", "ad"`},
+		"column twice":   {nil, "id,ads,ADS,at\n", `2 columns named "ads"`},
+		"short row":      {nil, wide + valid + "2,f", "line 3: the header has 3 columns, but the row has 2"},
+		"open quote":     {nil, wide + "\"1,t,1709283600\n", "line 2: a quote is opened"},
+		"truncated gzip": {nil, zipped[:len(zipped)-4], "truncated or corrupt gzip"},
+		"workbook":       {nil, "PK\x03\x04", "Excel"},
+
+		"TSV with quotes around rows": {
+			nil, "id\tads\tat\tnote\n1\tt\t1709283600\t\"a\n1\tf\t1709283601\tb\"\n",
+			"line 2: a quoted cell may contain further rows",
+		},
+		"TSV with an escaped id": {nil, "id\tads\tat\nEU\\\\bo\tf\t1709283600\n", "a backslash in the id"},
+
+		"JSON array":     {nil, `[{"id":1}]`, "JSON arrays aren't supported"},
+		"truncated JSON": {nil, `{"id":1,"ads":false,"at":17`, "line 1: invalid JSON object"},
+		"two objects":    {nil, `{"id":1}{"id":2,"ads":false}`, "line 1: invalid JSON object"},
+		"duplicate key":  {nil, `{"id":1,"ads":false,"ads":true}`, `column "ads": duplicate key`},
+		"nested id":      {nil, `{"id":{"$oid":"5f"},"ads":false}`, `column "id": nested value`},
+		"misspelled key": {
+			timestampLayout(), `{"id":1,"purpose":"ads","from":1709283600,"untill":1709283601}`,
+			`no row has the key "until"`,
+		},
+
+		"missing id":     {nil, wide + "NULL,f,1709283600\n", `line 2, column "id": missing id`},
+		"rounded id":     {nil, wide + "9.06123E+17,f,1709283600\n", "a number that a tool has rounded"},
+		"placeholder id": {nil, wide + "undefined,f,1709283600\n", `column "id": the id`},
+		"Latin-1 id":     {nil, wide + "j\xf6rg,f,1709283600\n", "isn't valid UTF-8"},
+
+		"unknown value": {
+			nil, wide + valid + "2,it's off,1709283600\n3,it's off,1709283600\n",
+			`line 3, column "ads": unknown value "it's off": declare each value of the column, as in ` +
+				`--value 'it'\''s off=yes', =no or =none (and 1 more)`,
+		},
+		"address as a value": {nil, wide + "1,bo@example.com,1709283600\n", "unknown value (not shown)"},
+		"undeclared boolean": {
+			with(wideLayout(), func(l *Layout) { l.Values = map[string]Answer{"true": No} }),
+			wide + valid, `unknown value "t"`,
+		},
+		"unknown purpose": {
+			purposeLayout(), "id,purpose,ok,at\n1,news,f,1709283600\n",
+			`line 2, column "purpose": unknown purpose "news": add --map news=news/email or --skip news`,
+		},
+
+		"no zone":          {nil, wide + "1,t,2024-03-01 09:00:00\n", "such as --timezone UTC"},
+		"no time":          {nil, wide + "1,f,\n", `column "at": missing time`},
+		"day or month":     {nil, wide + "1,t,01.03.2024 09:00Z\n", "invalid time"},
+		"spreadsheet day":  {nil, wide + "1,t,45352\n", "invalid time"},
+		"no such day":      {nil, wide + "1,t,2024-02-30 09:00:00Z\n", "invalid time"},
+		"future":           {nil, wide + "1,f,2124-03-01 09:00:00Z\n", "is in the future"},
+		"placeholder time": {timestampLayout(), "id,purpose,from,until\n1,ads,1709283600,1970-01-01\n", "placeholder time"},
+
+		"no proof": {
+			with(wideLayout(), func(l *Layout) { l.Evidence = Evidence{Source: "app"} }),
+			wide + valid, "add --method METHOD --proof REFERENCE",
+		},
+		"all rows": {nil, wide + strings.Repeat("1,?,\n", 2*maxInvalidRows), "invalid rows: 10000 or more"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if tt.layout == nil {
+				tt.layout = wideLayout()
+			}
+			_, err := openFiles(t, tt.layout, writeFiles(t, tt.text)).Validate(t.Context(), func(int) {})
+			if err == nil || !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("Validate() = %v, want an error with %q", err, tt.want)
+			}
+		})
+	}
+}
+
+func TestFileChangesAfterValidation(t *testing.T) {
+	paths := writeFiles(t, "id,ads,at\n1,t,1709283600\n")
+	table := openFiles(t, wideLayout(), paths)
+	if _, err := table.Validate(t.Context(), func(int) {}); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := os.WriteFile(paths[0], []byte("id,ads,at\n22,t,1709283600\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var errs []error
+	for _, err := range table.Rows(Yes) {
+		errs = append(errs, err)
+	}
+	if len(errs) != 1 || errs[0] == nil || !strings.Contains(errs[0].Error(), "changed while") {
+		t.Errorf("Rows() yields the errors %v, want only one about the change", errs)
+	}
+}
+
+func TestSilentPipeCanBeInterrupted(t *testing.T) {
+	pipe, writer := io.Pipe()
+	defer writer.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	if _, err := Open(ctx, []string{"-"}, pipe, wideLayout(), testPolicy(t)); !errors.Is(err, context.Canceled) {
+		t.Errorf("Open() = %v, want context.Canceled", err)
+	}
+}
+
+// FuzzTable checks that a table that passes validation can be imported completely.
+func FuzzTable(f *testing.F) {
+	f.Add("id,ads,at\n7,t,2024-03-01 09:00:00.25+00\n\"8\",0,1709283600\n")
+	f.Add("id\tpurpose\tok\tat\n7\tads\tf\t2024-03-01T09:00:00Z\n8\tads\t\\N\t\\N\n")
+	f.Add(`{"id":"\u00e9","purpose":"ads","from":1709283600250,"until":"2024-03-02 09:00:00 UTC"}`)
+	f.Add(gzipped("id;ads;at\r\n7;TRUE;2024-03-01 09:00+01:00\r\n"))
+
+	f.Fuzz(func(t *testing.T, text string) {
+		paths := writeFiles(t, text)
+		for _, layout := range []*Layout{wideLayout(), purposeLayout(), timestampLayout()} {
+			events, err := readEvents(openFiles(t, layout, paths))
+			if errors.Is(err, errAfterValidation) {
+				t.Fatal(err)
+			}
+
+			for _, event := range events {
+				_, reason := consent.CheckableSubject(event.GetSubject(), false)
+				at := event.GetOccurredAt().AsTime()
+				isTimeValid := at.After(consent.MinTime.Std()) && at.Before(time.Now().AddDate(0, 0, 2))
+				if reason != "" || !isTimeValid || len(event.GetScope().GetPermissions()) != 1 {
+					t.Errorf("invalid event %v", event)
+				}
+			}
+		}
+	})
+}
