@@ -147,9 +147,9 @@ type databaseLog struct {
 	server           *exec.Cmd
 }
 
-// startDatabase starts a server with some customers on a socket in a folder. PostgreSQL refuses to
-// run as root, who gives the folder to another user.
-func startDatabase(t *testing.T, folder string, customers map[string]subscription) *databaseLog {
+// startEmptyDatabase starts a server on a socket in a folder. PostgreSQL refuses to run as root,
+// who gives the folder to another user.
+func startEmptyDatabase(t *testing.T, folder string) *databaseLog {
 	t.Helper()
 	lookRuntime(t, "psql")
 	programs, err := filepath.Glob("/usr/lib/postgresql/*/bin") // as Debian has them
@@ -186,6 +186,13 @@ func startDatabase(t *testing.T, folder string, customers map[string]subscriptio
 		_, err := runScript(t, folder, l.settings()+"psql -c 'SELECT 1'")
 		return err == nil
 	})
+	return l
+}
+
+// startDatabase starts a server with some customers.
+func startDatabase(t *testing.T, folder string, customers map[string]subscription) *databaseLog {
+	t.Helper()
+	l := startEmptyDatabase(t, folder)
 	table := "CREATE TABLE customers (email text PRIMARY KEY, newsletter boolean);\n"
 	for email, row := range customers {
 		table += fmt.Sprintf("INSERT INTO customers VALUES ('%s', %t);\n", email, row.subscribed)

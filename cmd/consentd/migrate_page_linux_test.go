@@ -1,0 +1,80 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+const migratePolicy = `purposes:
+  personalization: {bases: [consent], expires_after: 13mo}
+  analytics: {bases: [consent]}
+  ads: {bases: [consent]}`
+
+// migrateTables has a table in each layout of the page. The session's zone isn't a whole hour.
+const migrateTables = `
+ALTER DATABASE postgres SET timezone = 'Asia/Kolkata';
+
+CREATE TABLE users (user_id bigint, personalization boolean, analytics boolean, ads_ok boolean,
+    sms_opt_out boolean, updated_at timestamptz);
+INSERT INTO users VALUES
+    (1, true, false, true, true, now()),
+    (2, true, NULL, false, false, now() - interval '2 years'),
+    (9007199254740993, false, true, false, NULL, now() - interval '1 day');
+
+CREATE TABLE consent_log (user_id text, purpose text, consent boolean, created_at timestamptz);
+INSERT INTO consent_log VALUES
+    ('a,"1"', 'personalization', true, now() - interval '1 day'),
+    ('a,"1"', 'personalization', false, now() - interval '2 years'),
+    ('a,"1"', 'personalization', true, now() - interval '3 years'),
+    ('b', 'advertising', true, now() - interval '2 seconds'),
+    ('b', 'advertising', false, now() - interval '1 second'),
+    ('b', 'analytics', true, now()),
+    ('b', 'terms', false, now());
+
+CREATE TABLE grants (user_id text, purpose text, granted_at timestamptz, revoked_at timestamptz);
+INSERT INTO grants VALUES
+    ('c', 'ads', now() - interval '9 days', NULL),
+    ('c', 'analytics', now() - interval '9 days', now() - interval '8 days'),
+    ('d', 'analytics', now() - interval '9 days', now() - interval '8 days'),
+    ('d', 'analytics', now() - interval '7 days', NULL);`
+
+// TestMigratePage runs the commands of docs/migrate.md against PostgreSQL, twice.
+func TestMigratePage(t *testing.T) {
+	t.Parallel()
+	const page = "docs/migrate.md"
+	database := startEmptyDatabase(t, clitest.ShortDir(t))
+	database.sql(t, migrateTables)
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml", migratePolicy))
+
+	commands := pageBlocks(t, page, "consentd import-table")
+	script := "export CONSENTD_ADDR=" + addr + "\n" + strings.Join(commands, "")
+	first, second := database.run(t, script), database.run(t, script)
+
+	if counts := fragments(t, page, "text")[0]; !strings.Contains(first, counts) {
+		t.Errorf("the first import printed\n%s\nwant the page's counts\n%s", first, counts)
+	}
+	if got := strings.Count(cli.OneLine(second), ": 0 written"); got != 2*len(commands) {
+		t.Errorf("the second import isn't idempotent:\n%s", second)
+	}
+
+	for id, reasons := range map[string]string{
+		"1":                "ALLOW WITHDRAWN ALLOW",
+		"2":                "EXPIRED NO_CONSENT WITHDRAWN",
+		"9007199254740993": "WITHDRAWN ALLOW WITHDRAWN",
+		`a,"1"`:            "ALLOW NO_CONSENT NO_CONSENT",
+		"b":                "NO_CONSENT ALLOW WITHDRAWN",
+		"c":                "NO_CONSENT WITHDRAWN ALLOW",
+		"d":                "NO_CONSENT ALLOW NO_CONSENT",
+	} {
+		for i, permission := range []string{"personalization", "analytics", "ads"} {
+			got, want := clitest.Ask(t, addr, "check", id, permission).Stdout, strings.Fields(reasons)[i]
+			if !slices.Contains(strings.Fields(got), want) {
+				t.Errorf("check %s %s = %s, want %s", id, permission, got, want)
+			}
+		}
+	}
+}
