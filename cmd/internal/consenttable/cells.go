@@ -52,12 +52,12 @@ const (
 )
 
 // booleanOf returns the answer for a lowercase boolean. pandas writes floats if a column of
-// integers has a null.
+// integers has a null, and MySQL writes a BIT(1) as a byte.
 func booleanOf(word string) (answer Answer, isKnown bool) {
 	switch word {
-	case "true", "t", "yes", "y", "1", "1.0":
+	case "true", "t", "yes", "y", "1", "1.0", "\x01":
 		return Yes, true
-	case "false", "f", "no", "n", "0", "0.0":
+	case "false", "f", "no", "n", "0", "0.0", "\x00", `\0`:
 		return No, true
 	}
 	return None, false
@@ -75,8 +75,8 @@ func (l *Layout) parseAnswer(cell string) (Answer, *problem) {
 
 	return None, &problem{
 		what: "unknown value " + quote(cell),
-		remedy: fmt.Sprintf("declare each value of the column, as in --value %s, =no or =none",
-			flagValue(cell, "=yes")),
+		remedy: fmt.Sprintf("declare all values of the column, as in --value %s with yes, no or none",
+			flagValue(cell, "=MEANING")),
 	}
 }
 

@@ -138,6 +138,7 @@ func TestExports(t *testing.T) {
 {"id":9,"ads":null,"at":null}`},
 		"MySQL": {"id\tads\tat\n7\t1\t2024-03-01 10:00:00.250000\n8\t0\t2024-03-01 10:00:00.250000\n" +
 			"9\tNULL\t0000-00-00 00:00:00\n"},
+		"MySQL BIT": {"id\tads\tat\n7\t\x01\t1709283600250\n8\t\\0\t1709283600250\n"},
 		"BigQuery CSV": {"id,ads,at\n7,true,2024-03-01 09:00:00.25 UTC\n" +
 			"8,false,2024-03-01 09:00:00.250000 UTC\n9,,\n"},
 		"BigQuery JSON": {`{"id":"9"}
@@ -301,8 +302,8 @@ func TestInvalidTables(t *testing.T) {
 
 		"unknown value": {
 			nil, wide + valid + "2,it's off,1709283600\n3,it's off,1709283600\n",
-			`line 3, column "ads": unknown value "it's off": declare each value of the column, as in ` +
-				`--value 'it'\''s off=yes', =no or =none (and 1 more)`,
+			`line 3, column "ads": unknown value "it's off": declare all values of the column, as in ` +
+				`--value 'it'\''s off=MEANING' with yes, no or none (and 1 more)`,
 		},
 		"address as a value": {nil, wide + "1,bo@example.com,1709283600\n", "unknown value (not shown)"},
 		"undeclared boolean": {
