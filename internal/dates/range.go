@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Range is the range of instants that a written time may mean. lists.TimeRange describes its fields.
+// Range is the range of instants that a written time may mean: see lists.TimeRange.
 type Range struct {
 	Earliest, Latest, Start time.Time
 	HasZone, IsDate         bool

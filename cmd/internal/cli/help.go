@@ -59,7 +59,7 @@ var FlagGroups = map[string][]FlagGroup{
 		{"Time flags", []string{
 			"at", "chosen-at", "granted-at", "revoked-at", "timezone", "updated-at",
 		}},
-		{evidenceFlags.title, append([]string{"confirmed", "proof-column"}, evidenceFlags.Flags...)},
+		{"Evidence flags", append([]string{"confirmed", "proof-column"}, evidenceFlags.Flags...)},
 	},
 	"serve": {
 		{"Cluster flags", []string{

@@ -2,7 +2,6 @@ package consenttable
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -75,8 +74,8 @@ func (l *Layout) parseAnswer(cell string) (Answer, *problem) {
 
 	return None, &problem{
 		what: "unknown value " + quote(cell),
-		remedy: fmt.Sprintf("declare all values of the column, as in --value %s with yes, no or none",
-			flagValue(cell, "=MEANING")),
+		remedy: "declare all values of the column, as in --value " + flagValue(cell, "=MEANING") +
+			" with yes, no or none",
 	}
 }
 

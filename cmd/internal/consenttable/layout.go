@@ -42,8 +42,8 @@ type Layout struct {
 // AnswerColumn is a column with yes or no.
 type AnswerColumn struct {
 	Name string
-	// Permission is empty if Layout.Purpose or Layout.Permission applies. Without these, it defaults
-	// to the name of the column.
+	// Permission is empty if Layout.Purpose or Layout.Permission applies. Without these, it
+	// defaults to the name of the column.
 	Permission string
 }
 

@@ -22,7 +22,7 @@ type row struct {
 
 	granted, withdrawn, unanswered []*consent.Permission
 	grantedAt, withdrawnAt         time.Time
-	// isUndated is set if grantedAt is only the latest time at which the consent may have been given.
+	// isUndated is set if grantedAt is only an upper bound for the time of the consent.
 	isUndated bool
 	proof     string // from the proof column
 }
@@ -269,7 +269,8 @@ func (p *rowParser) checkEvidence(r *row) *problem {
 		switch {
 		case permission.ProofRequired && !isProven:
 			return &problem{
-				what: "the policy requires a proof of each consent", remedy: evidence.missingFlags(),
+				what:   "the policy requires a proof of each consent",
+				remedy: evidence.missingFlags(),
 			}
 		case permission.NoticeMin > 0 && evidence.NoticeVersion == 0:
 			return &problem{

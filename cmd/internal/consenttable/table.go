@@ -42,7 +42,7 @@ func Open(
 		t.size += in.info.Size()
 	}
 
-	// The clock is read after the pipes, whose last rows may be newer than the start of the command.
+	// The clock is read after the pipes, whose last rows may be newer than the command.
 	t.parser = newRowParser(layout, policy, time.Now())
 	return t, nil
 }
@@ -101,8 +101,8 @@ func (t *Table) scan(visit func(*row, *problem) error) error {
 	}
 
 	for _, in := range t.inputs {
-		err := in.read(&t.read, func(lines *textfile.Lines) error { return scanFile(in.name, lines) })
-		if err != nil {
+		scanLines := func(lines *textfile.Lines) error { return scanFile(in.name, lines) }
+		if err := in.read(&t.read, scanLines); err != nil {
 			return err
 		}
 	}
@@ -222,7 +222,8 @@ func (c *counter) add(r *row) {
 			counts.undated++
 			c.Undated = true
 		}
-		hasFirstConsent = hasFirstConsent || counts.Consents == 1 || r.isUndated && counts.undated == 1
+		isFirst := counts.Consents == 1 || r.isUndated && counts.undated == 1
+		hasFirstConsent = hasFirstConsent || isFirst
 	}
 	if hasFirstConsent {
 		c.Samples = append(c.Samples, c.layout.importRow(r, Yes))

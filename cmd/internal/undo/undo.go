@@ -23,7 +23,7 @@ type Output struct {
 	Subjects   uint64 `json:"subjects"` // from whom something was taken back
 	NowAllowed uint64 `json:"now_allowed"`
 	NowDenied  uint64 `json:"now_denied"`
-	// Later are the people with events that were recorded after the import began. These still apply.
+	// Later are the people with events from after the import began. These events still apply.
 	Later []importer.LaterRow `json:"later"`
 }
 
@@ -31,8 +31,8 @@ type Output struct {
 func ParseNumber(text string, dryRun bool) (uint64, error) {
 	number, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil || number == 0 {
-		return 0, cli.UsageErrorf("--undo %q is not an import number: 'consentd import' prints it. "+
-			"Imports by older versions can't be undone", text)
+		return 0, cli.UsageErrorf("--undo %q is not an import number: 'consentd import' prints "+
+			"it. Imports by older versions can't be undone", text)
 	}
 	if dryRun {
 		return 0, cli.UsageErrorf("--undo and --dry-run can't be combined")

@@ -89,7 +89,7 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 // openJob checks the flags against the policy, and opens the table.
 func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *job, err error) {
 	if len(paths) == 0 {
-		return nil, cli.UsageErrorf("missing FILE: name the exported table, or - for standard input")
+		return nil, cli.UsageErrorf("missing FILE: name the export, or - for standard input")
 	}
 	layout, err := f.parseLayout(cmd.Flags())
 	if err != nil {
@@ -131,7 +131,9 @@ func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *j
 	}, nil
 }
 
-func readPolicy(ctx context.Context, c *cli.Context, server *cli.Connection) (*consent.Policy, error) {
+func readPolicy(
+	ctx context.Context, c *cli.Context, server *cli.Connection,
+) (*consent.Policy, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 

@@ -41,12 +41,15 @@ func (f *flags) add(set *pflag.FlagSet) {
 		"`COLUMN` with the time of the consent, instead of --answer")
 	set.StringVar(&l.RevokedAt, "revoked-at", "",
 		"`COLUMN` with the time of the withdrawal, instead of --answer")
-	set.StringVar(&f.at, "at", "", "`TIME` of the export, as the last change of rows without a time")
-	set.Func("timezone", "time `zone` of times that don't specify one, such as UTC or Europe/Berlin",
-		f.zone.Set)
+	set.StringVar(&f.at, "at", "",
+		"`TIME` of the export, as the last change of rows without a time")
+	set.Func("timezone",
+		"time `zone` of times that don't specify one, such as UTC or Europe/Berlin", f.zone.Set)
 
-	set.Func("map", "map a value of the purpose column, as `VALUE=PERMISSION`; repeatable", f.setMap)
-	set.Func("skip", "ignore the rows with this `VALUE` in the purpose column; repeatable", f.setSkip)
+	set.Func("map", "map a value of the purpose column, as `VALUE=PERMISSION`; repeatable",
+		f.setMap)
+	set.Func("skip", "ignore the rows with this `VALUE` in the purpose column; repeatable",
+		f.setSkip)
 	set.Func("value",
 		"define a value of the answer columns, as `VALUE=yes`, =no or =none; repeatable "+
 			"(default: booleans)", f.setValue)
@@ -149,7 +152,7 @@ func (f *flags) parseLayout(set *pflag.FlagSet) (*consenttable.Layout, error) {
 	for _, text := range f.answers {
 		name, permission, isMapped := cutPair(text)
 		if name == "" || isMapped && permission == "" {
-			return nil, fmt.Errorf("invalid --answer %q: expected COLUMN or COLUMN=PERMISSION", text)
+			return nil, fmt.Errorf("invalid --answer %q: expected COLUMN[=PERMISSION]", text)
 		}
 		l.Answers = append(l.Answers, consenttable.AnswerColumn{Name: name, Permission: permission})
 	}
@@ -160,7 +163,7 @@ func (f *flags) parseLayout(set *pflag.FlagSet) (*consenttable.Layout, error) {
 			return nil, fmt.Errorf("invalid --at: %w", err)
 		}
 		if at.Earliest.After(time.Now()) {
-			return nil, fmt.Errorf("invalid --at %q: it is in the future, so check --timezone", f.at)
+			return nil, fmt.Errorf("--at %q is in the future: check --timezone", f.at)
 		}
 		l.At = consenttable.Interval{Earliest: at.Earliest, Latest: at.Latest}
 	}

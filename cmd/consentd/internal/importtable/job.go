@@ -63,7 +63,8 @@ func (j *job) validateSamples(ctx context.Context) error {
 	}
 
 	var rejected rejections
-	for response, err := range j.server.Import(ctx, renumbered, client.ImportOptions{ValidateOnly: true}) {
+	dryRun := client.ImportOptions{ValidateOnly: true}
+	for response, err := range j.server.Import(ctx, renumbered, dryRun) {
 		if err != nil {
 			return err
 		}
@@ -86,8 +87,8 @@ func (j *job) write(ctx context.Context) error {
 		return nil
 	}
 
-	j.cli.Messagef("consentd: the import is incomplete, after writing %s with opt-outs and %d with "+
-		"consents. Run the command again: it is idempotent",
+	j.cli.Messagef("consentd: the import is incomplete, after writing %s with opt-outs and %d "+
+		"with consents. Run the command again: it is idempotent",
 		cli.CountOf(j.out.OptOuts.Written, "row"), j.out.Consents.Written)
 	if j.out.Number != 0 {
 		j.cli.Messagef("consentd: to undo it instead, add --undo %d", j.out.Number)
@@ -182,5 +183,6 @@ func (r *rejections) err(table *consenttable.Table) error {
 		place := places[number]
 		fmt.Fprintf(&text, "\n  %s: line %d: %s", place.File, place.Line, r.reasons[i])
 	}
-	return errors.Join(fmt.Errorf("the server rejected %s:%s", cli.CountOf(r.count, "row"), &text), err)
+	rejected := fmt.Errorf("the server rejected %s:%s", cli.CountOf(r.count, "row"), &text)
+	return errors.Join(rejected, err)
 }

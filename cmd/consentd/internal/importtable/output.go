@@ -31,7 +31,8 @@ type results struct {
 }
 
 func (r *results) add(result *consentv1.ImportRowResult) {
-	has := func(effect consentv1.Effect) bool { return slices.Contains(result.GetEffects(), effect) }
+	effects := result.GetEffects()
+	has := func(effect consentv1.Effect) bool { return slices.Contains(effects, effect) }
 
 	switch {
 	case result.GetStatus() != nil: // a rejection fails the import
@@ -47,7 +48,8 @@ func (r *results) add(result *consentv1.ImportRowResult) {
 func (r *results) rows() int { return r.Written + r.Unchanged + r.Superseded }
 
 func (r *results) String() string {
-	return fmt.Sprintf("%d written, %d unchanged, %d superseded", r.Written, r.Unchanged, r.Superseded)
+	return fmt.Sprintf("%d written, %d unchanged, %d superseded",
+		r.Written, r.Unchanged, r.Superseded)
 }
 
 func (out *output) table(w io.Writer) {
@@ -66,8 +68,8 @@ func (out *output) table(w io.Writer) {
 	switch {
 	case out.Revision == "": // the table has no answers
 	case out.Number == 0:
-		fmt.Fprintf(w, "revision:\t%s\nimport:\tcan't be undone, because a disk is nearly full or a "+
-			"backup is being restored\n", out.Revision)
+		fmt.Fprintf(w, "revision:\t%s\nimport:\tcan't be undone, because a disk is nearly full "+
+			"or a backup is being restored\n", out.Revision)
 	default:
 		fmt.Fprintf(w, "revision:\t%s\nimport:\t%d (to undo it, add --undo %[2]d)\n", out.Revision,
 			out.Number)
@@ -84,8 +86,9 @@ func (j *job) warn() {
 	}
 
 	if j.out.Undated && j.layout.UpdatedAt != "" {
-		j.cli.Messagef("consentd: note: with --updated-at, a yes never overrides an opt-out. If %q "+
-			"is the time of the answer, as in a log, use --chosen-at instead", j.layout.UpdatedAt)
+		j.cli.Messagef("consentd: note: with --updated-at, a yes never overrides an opt-out. "+
+			"If %q is the time of the answer, as in a log, use --chosen-at instead",
+			j.layout.UpdatedAt)
 	}
 }
 
