@@ -22,6 +22,9 @@ func TestListOfStrangers(t *testing.T) {
 		file := clitest.WriteFile(t, "ids.csv", "user_id\n"+strings.Join(ids, "\n")+"\n")
 		for _, command := range commands {
 			got := clitest.Ask(t, addr, strings.Fields(strings.Replace(command, "FILE", file, 1))...)
+			if strings.HasPrefix(command, "import") {
+				got.Stderr = strings.Replace(got.Stderr, "opted-out ids", "ids", 1)
+			}
 			warns := strings.Contains(got.Stderr, "The ids look like")
 			if got.Code != 0 || warns != (warning != "") || !strings.Contains(got.Stderr, warning) {
 				t.Errorf("%s: %+v, want the warning %q", command, got, warning)
@@ -45,7 +48,9 @@ func TestListOfStrangers(t *testing.T) {
 	// The warning comes before the import gives the ids their records.
 	file := clitest.WriteFile(t, "left.csv", "user_id\nAB-1\n")
 	got := clitest.Ask(t, addr, "import", file, "--permission", "reco", "--all-rows", "withdrawn")
-	if !strings.Contains(got.Stderr, "these opt-outs reach nobody") {
-		t.Errorf("%+v", got)
+	for _, text := range []string{"the list's 1 opted-out id,", "these opt-outs reach nobody"} {
+		if !strings.Contains(got.Stderr, text) {
+			t.Errorf("import = %+v, want a warning with %q", got, text)
+		}
 	}
 }

@@ -14,10 +14,15 @@ import (
 // SampleSize is the maximum number of ids in an IDSample.
 const SampleSize = 1000
 
-// The consequences of a wrong spelling, for ReportStrangers.
-const (
-	OptOutsMissed      = "their opt-outs are missed"
-	OptOutsReachNobody = "these opt-outs reach nobody"
+// SampleUse describes the ids of a sample, and the consequence of a wrong id format.
+type SampleUse struct{ noun, consequence string }
+
+// The uses of a sample, for ReportStrangers.
+var (
+	// OptOutsMissed is for a sample of all ids in a list that is checked.
+	OptOutsMissed = SampleUse{"id", "their opt-outs are missed"}
+	// OptOutsReachNobody is for a sample of the ids whose opt-outs are imported.
+	OptOutsReachNobody = SampleUse{"opted-out id", "these opt-outs reach nobody"}
 )
 
 // IDSample is a random sample of the ids of a list, by reservoir sampling. The zero value is empty.
@@ -43,11 +48,10 @@ func (s *IDSample) IsFull() bool { return len(s.ids) == SampleSize }
 
 // ReportStrangers warns if at most one in a hundred ids of a list has a record, although the tenant
 // has records. That catches spellings which no reader recognizes, such as a hash or a wrong column.
-// consequence says what a wrong spelling would cause.
 //
 // It says nothing if the server can't tell: the list itself is handled all the same.
 func (c *Context) ReportStrangers(
-	ctx context.Context, server *client.Client, sample *IDSample, consequence string,
+	ctx context.Context, server *client.Client, sample *IDSample, use SampleUse,
 ) {
 	if len(sample.ids) == 0 {
 		return
@@ -63,14 +67,14 @@ func (c *Context) ReportStrangers(
 	}
 
 	c.Messagef("consentd: warning: %s, although the tenant has records of other people. The ids "+
-		"look like %s. If they were recorded in another spelling, %s", sample.countText(known),
-		sample.examples(), consequence)
+		"look like %s. If they were recorded in another spelling, %s",
+		sample.countText(known, use.noun), sample.examples(), use.consequence)
 }
 
-func (s *IDSample) countText(known int) string {
-	asked := "the list's " + CountOf(len(s.ids), "id")
+func (s *IDSample) countText(known int, noun string) string {
+	asked := "the list's " + CountOf(len(s.ids), noun)
 	if s.IsFull() {
-		asked = "a sample of " + CountOf(len(s.ids), "id")
+		asked = "a sample of " + CountOf(len(s.ids), noun)
 	}
 	if known == 0 {
 		return "no record was found for " + asked
