@@ -83,6 +83,7 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	l.consent = s.consentColumns(o, f, append(mapped, subject))
 	l.consent.changes = s.changeColumns(f.header)
 	l.inspectGrantColumn(s)
+	s.describeTable(f, l.consent, subject)
 
 	uses[subject] = cmp.Or(uses[subject], "subject")
 	f.describe(o, s, l, l.consent, uses)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/unclear"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -60,7 +61,10 @@ type Row struct {
 // Reader reads the rows of one or several lists. It isn't safe for concurrent use.
 type Reader struct {
 	fileSet
-	header     []string // column names of all files
+	unclearSource
+
+	mixed      *unclear.Table // has rows for other purposes, so that no row can be used
+	header     []string       // column names of all files
 	questions  []Question
 	current    int                 // index of the file that is being read
 	rows       rowSource           // of the current file; nil until it is opened
@@ -130,6 +134,9 @@ func open(sources []source, o Options) (*Reader, error) {
 	if err := r.findQuestions(); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
+
+	r.mixed = r.findMixed()
+	r.unclearSource = unclear.NewSource(r.findUnclear)
 	return r, nil
 }
 
@@ -307,6 +314,10 @@ func (r *Reader) completeRow(row *Row, f *file) {
 			cells[at] = row.Fields[i]
 		}
 		row.Fields = cells
+	}
+
+	if r.mixed != nil {
+		row.Err, row.LeftOut = rowError(reasonUnusableValue, "%w", r.mixed), nil
 	}
 
 	// No opt-out of an ignored list is meant to be recorded, so none is lost.

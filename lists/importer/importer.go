@@ -17,6 +17,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -144,6 +145,9 @@ type run struct {
 // Import records a list, and calls visit for each row with its result, in the order of the list. It
 // returns the errors of client.Client.Import, with the summary until then. Importing the same list
 // again changes nothing.
+//
+// Unless the permission sends messages or makes calls, Import records nothing and returns an error
+// while the list has open questions, or if it has rows for other purposes.
 func Import(
 	ctx context.Context, server *client.Client, list *lists.Reader, o Options,
 	visit func(*Summary, *Row),
@@ -153,6 +157,10 @@ func Import(
 		Counts:   Counts{ByReason: map[string]int{}},
 		Contents: Contents{Events: map[string]int{}, OtherChannels: map[string]int{}},
 	}}
+	if table := unclear.Of(list); table != nil {
+		return r.summary, table
+	}
+
 	var failed error
 	for reply, err := range server.Import(ctx, r.rows, client.ImportOptions{
 		ValidateOnly: o.ValidateOnly, Interrupted: o.Interrupted,

@@ -1,0 +1,286 @@
+package lists
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// topic is the subject matter of a permission. It decides whether the vocabulary of mailing lists
+// applies to a table.
+type topic uint8
+
+const (
+	// topicChannel is a permission with a channel for messages or calls: newsletter/email.
+	topicChannel topic = iota
+	// topicMessages is a purpose without channels that is named after messages: newsletter.
+	topicMessages
+	// topicUnknown is a permission that may or may not send messages: offers.
+	topicUnknown
+	// topicData is a permission that sends no messages according to the policy: recommendations.
+	topicData
+)
+
+// isMailing reports whether the permission certainly sends messages or makes calls.
+func (t topic) isMailing() bool { return t <= topicMessages }
+
+// topic returns the topic of the permission.
+func (o *Options) topic() topic {
+	kind := o.kindOf(o.Permission)
+	if o.Permission == "" || o.Format == Mailchimp || sendsMessages(kind) {
+		return topicChannel
+	}
+
+	purpose, channel := consent.SplitPermission(o.Permission)
+	name := words().parse(purpose)
+	switch {
+	case kind == consent.KindNone && channel != "":
+		// Only the policy has the kind of a custom channel, and the policy is unknown.
+		if namesMessages(name) || namesMessages(words().parse(channel)) {
+			return topicChannel
+		}
+	case kind == consent.KindNone && namesMessages(name):
+		return topicMessages
+	case name.has(channelWords):
+		// The column mobile_opt_out may be about the purpose mobile_ads.
+	case kind != consent.KindNone, usesDataOnly(o.Policy.Permission(o.Permission)):
+		return topicData
+	}
+	return topicUnknown
+}
+
+// namesMessages reports whether a name has a word for a channel, and no unknown word.
+func namesMessages(name phrase) bool { return name.has(channelWords) && name.unknown == 0 }
+
+// usesDataOnly reports whether the settings of a purpose without channels describe profiling or
+// tracking instead of messages. The permission may be nil.
+func usesDataOnly(p *consent.Permission) bool {
+	if p == nil || p.DoubleOptIn {
+		return false
+	}
+
+	isOnline := p.TerminalEquipment || p.HonoursGPC || p.TCF != 0 || p.ProfiledAdsOnline
+	if p.DirectMarketing {
+		// Marketing mail may be personalized or tracked too. Online ads are both.
+		return isOnline && p.ProfilingForMarketing
+	}
+	return isOnline || p.ProfilingForMarketing
+}
+
+// relevance says whether a column is about the permission.
+type relevance uint8
+
+const (
+	relevant   relevance = iota
+	doubtful             // its consents and opt-outs are questions
+	irrelevant           // it isn't read
+)
+
+// The vocabulary gives "subscribed" the meaning of "consent", and "inactive" that of "refused".
+// That is right only in a mailing list.
+var (
+	subscription = regexp.MustCompile(`(?i)subscri|unsub`)
+	inactive     = regexp.MustCompile(`(?i)ina[ck]ti[fv]`)
+)
+
+// assignRelevance decides which columns are about the permission, and takes the roles of the other
+// columns away.
+func (s *inferredSchema) assignRelevance(o *Options, header []string) {
+	if s.topic == topicChannel {
+		return
+	}
+
+	hasAnswers, mapsLastChange := false, false
+	for i, name := range header {
+		c := &s.profile.columns[i]
+		if !c.isMapped {
+			c.relevance = s.relevanceOf(o, c, name)
+		}
+		holdsAnswers := s.roles[i].in(1<<roleConsent | 1<<roleStatus)
+		hasAnswers = hasAnswers || (holdsAnswers && c.relevance == relevant)
+		mapsLastChange = mapsLastChange || (c.isMapped && s.roles[i] == roleChanged)
+	}
+
+	for i, role := range s.roles {
+		c := &s.profile.columns[i]
+
+		// Every row has a last change. Without any column of answers, each would be a consent.
+		if c.relevance == irrelevant && c.role.in(meaningfulRoles) && mapsLastChange && !hasAnswers {
+			c.relevance = doubtful
+		}
+
+		switch {
+		case c.relevance == relevant, role.in(subjectRoles):
+		case c.relevance == doubtful && role.in(meaningfulRoles|1<<rolePending|1<<roleUnclear):
+			s.roles[i] = roleUnclear
+		default:
+			s.roles[i] = roleOther
+		}
+	}
+}
+
+// relevanceOf returns the relevance of a column that isn't mapped.
+func (s *inferredSchema) relevanceOf(o *Options, c *columnProfile, name string) relevance {
+	role, isDeclared := o.roleGiven(name)
+	if isDeclared && role != roleOther {
+		return relevant
+	}
+
+	found := s.relevanceByName(o, c, name)
+	if !isDeclared || (s.topic == topicMessages && found == relevant) {
+		return found
+	}
+
+	// The column is declared as nothing. A general column, such as status or notes, may still hold
+	// an explicit opt-out.
+	if found == relevant && (c.name.unknown == 0 || c.name.has(noteWord)) {
+		return relevant
+	}
+	return irrelevant
+}
+
+// relevanceByName returns the relevance that the name of a column suggests.
+func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name string) relevance {
+	purpose, _ := consent.SplitPermission(o.Permission)
+	if s.topic == topicMessages {
+		if own := words().parse(purpose); c.name.has(channelWords) && !sharesChannel(own, c.name) {
+			return doubtful
+		}
+		return relevant
+	}
+
+	// In "opted out by phone", the channel is only the way in which the opt-out arrived.
+	namesMeans := c.name.has(denialWords|endedWord) &&
+		means.MatchString(strings.ReplaceAll(name, "_", " "))
+	namesPurpose := strings.Contains(foldName(name), foldName(purpose))
+	isOnlyMessages := namesMessages(c.name) && !c.name.has(noteWord) && !namesMeans && !namesPurpose
+
+	// A permission that may send messages keeps a subscription column that can't grant anything.
+	onlyDenies := c.role == roleUnsubscribed || isDenialKind(o.AllRows)
+	keepsOptOut := s.topic == topicUnknown && onlyDenies
+	isMailingTerm := c.name.has(bouncedWord|complainedWord) ||
+		(subscription.MatchString(name) && !keepsOptOut)
+
+	switch {
+	case isOnlyMessages && s.topic == topicData:
+		return irrelevant
+	case c.name.has(channelWords):
+		return doubtful
+	case namesPurpose:
+		return relevant
+	case isMailingTerm, s.tool.Name != "", o.namesOtherPurpose(name):
+		return doubtful
+	case c.name.has(marketingWord|contactWord) && !c.name.has(objectedWord):
+		// An objection to marketing also covers the profiling for it: Art. 21(2) GDPR.
+		return doubtful
+	}
+	return relevant
+}
+
+// noConsentError returns the error for a table without answers. It names the first column that
+// would have been an answer in a mailing list.
+func (s *inferredSchema) noConsentError(o *Options, header []string) error {
+	for i, name := range header {
+		if c := &s.profile.columns[i]; c.relevance == irrelevant && c.role.in(meaningfulRoles) {
+			return fmt.Errorf("column %s is about messages, and applies to %s only if it is "+
+				"declared as consent or denial. Without it, %w", quoteValue(name), o.Permission,
+				errNoConsentColumns)
+		}
+	}
+	return errNoConsentColumns
+}
+
+// sharesChannel reports whether two names may mean the same channel.
+func sharesChannel(a, b phrase) bool {
+	// "SMS newsletter" is about SMS alone.
+	channels := func(p phrase) meaning {
+		if others := p.all & channelWords &^ newsletterWord; others != 0 {
+			return others
+		}
+		return p.all
+	}
+
+	for word, names := range channelNames {
+		if channels(a)&word != 0 && channels(b).namesChannel(names[0]) {
+			return true
+		}
+	}
+	return false
+}
+
+// namesOtherPurpose reports whether the name of a column contains another purpose of the policy.
+func (o *Options) namesOtherPurpose(name string) bool {
+	own, _ := consent.SplitPermission(o.Permission)
+	return slices.ContainsFunc(o.permissions(), func(p consent.Permission) bool {
+		return p.Purpose != own && strings.Contains(foldName(name), foldName(p.Purpose))
+	})
+}
+
+// permissions returns the permissions of the policy, or nil if the policy is unknown.
+func (o *Options) permissions() []consent.Permission {
+	if o.Policy == nil {
+		return nil
+	}
+	return o.Policy.Permissions
+}
+
+// isMailingOptOut reports whether an opt-out in a text applies only to a mailing list.
+func isMailingOptOut(text string) bool {
+	const mailing = channelWords | bouncedWord | complainedWord
+	p := words().parse(withoutAddresses(text))
+	return p.has(mailing) || inactive.MatchString(text)
+}
+
+// doubtsOptOut reports whether a cell that is an opt-out in a mailing list may mean something else
+// for the permission.
+func (c *consentColumns) doubtsOptOut(column *consentColumn, cell string) bool {
+	isDeclared := (column.isDeclared && column.role != roleOther) ||
+		c.callerStatuses[statusKey(cell)] != statusMissing
+	switch {
+	case isDeclared:
+		return false
+	case column.relevance != relevant:
+		return true
+	case c.topic.isMailing():
+		return false
+	case isMailingOptOut(cell):
+		return true
+	}
+
+	// "Cancelled" is an opt-out under "Consent", but not under "Order" or in a note.
+	p := words().parse(cell)
+	holdsAnswers := column.role.in(meaningfulRoles)
+	return !holdsAnswers && !p.has(unsubscribedWord|objectedWord|subscribedWord)
+}
+
+// isHarmless reports whether a cell that would be a question in a mailing list says nothing about
+// the permission. Free text in a note may still be an opt-out.
+func (c *consentColumns) isHarmless(column *consentColumn, cell string) bool {
+	if c.topic.isMailing() || column.role != roleOther || column.words.has(noteWord) {
+		return false
+	}
+	return column.isDeclared || (inactive.MatchString(cell) && !strings.Contains(cell, " "))
+}
+
+// deniesDoubtfulOptOut reports whether a cell says false in a doubtful column of opt-outs. Such a
+// cell has no effect, whatever the column is about.
+func (c *consentColumn) deniesDoubtfulOptOut(cell string) bool {
+	if c.relevance != doubtful || !c.words.has(denialWords) || c.words.has(notWord|statusWord) {
+		return false
+	}
+	yes, isBool := lookupBool(cell)
+	return isBool && !yes
+}
+
+// denialTitle is like file.denialTitle, but an opt-out that applies only to a mailing list is a
+// question for any other permission.
+func (c *consentColumns) denialTitle(f *file) (string, status) {
+	title, meaning := f.denialTitle()
+	if meaning.isDenial() && !c.topic.isMailing() && isMailingOptOut(title) {
+		return title, statusUnknown
+	}
+	return title, meaning
+}

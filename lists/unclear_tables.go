@@ -1,0 +1,274 @@
+package lists
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/unclear"
+)
+
+// unclearSource lets unclear.Of call Reader.findUnclear. The alias keeps the embedded field
+// unexported.
+type unclearSource = unclear.Source
+
+// findUnclear returns the first table that prevents an import, or nil. A mailing list has its
+// certain opt-outs recorded despite open questions. In any other table, the answer to a question
+// may show that an opt-out was about something else.
+func (r *Reader) findUnclear() *unclear.Table {
+	if r.mixed != nil {
+		return r.mixed
+	}
+	if r.options.topic().isMailing() {
+		return nil
+	}
+
+	questions := r.Questions()
+	if len(questions) == 0 {
+		return nil
+	}
+
+	table := unclear.Table{File: questions[0].File}
+	for _, f := range r.files {
+		if f.list == table.File && f.consent != nil {
+			table = *f.consent.table
+		}
+	}
+	for _, q := range questions {
+		isListed := slices.ContainsFunc(table.Open,
+			func(cell unclear.Cell) bool { return cell.Column == q.Column })
+		if !isListed {
+			cell := unclear.Cell{Column: q.Column, Value: quoteValue(q.Value)}
+			table.Open = append(table.Open, cell)
+		}
+	}
+	return &table
+}
+
+// findMixed returns the first table with rows for other purposes, or nil.
+func (r *Reader) findMixed() *unclear.Table {
+	for _, f := range r.files {
+		if c := f.consent; c != nil && c.table != nil && c.table.MixesPurposes {
+			return c.table
+		}
+	}
+	return nil
+}
+
+// describeTable sets the description that is reported if the table turns out to be unclear.
+func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject column) {
+	o := c.options
+	if s.topic == topicChannel || o.SubjectsOnly {
+		return
+	}
+
+	isText := f.sheet == nil && !f.noHeader && len(f.titles) == 0 && f.width() == len(f.header)
+	isStandard := f.delimiter == "," || f.delimiter == "\t"
+	if f.isObjects {
+		isStandard = f.json == jsonLines
+	}
+	t := &unclear.Table{
+		File: f.list, Header: f.header, ID: f.header[subject],
+		IsPortable: isText && isStandard && f.encoding == textfile.UTF8 && f.allRows() == 0,
+	}
+	c.table = t
+
+	for i := range c.columns {
+		s.describeAnswers(c, &c.columns[i])
+	}
+	s.describeTimes(f, c)
+
+	for i, name := range f.header {
+		if column(i) != subject && !t.MixesPurposes {
+			s.describePurposes(o, t, name, &s.profile.columns[i])
+		}
+	}
+
+	// The audit of a table without answers uses only the ids, whatever the rows are about.
+	hasAnswers := len(t.Answers) > 0 || t.GrantedAt != "" || t.RevokedAt != "" || f.allRows() != 0
+	if o.DenialsOnly && !hasAnswers {
+		t.MixesPurposes = false
+	}
+}
+
+// describePurposes adds a column to the description if its values are purposes.
+func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name string,
+	c *columnProfile) {
+	// The source of a consent may be the newsletter.
+	if c.isMapped || c.isAudit || c.name.has(sourceWord|methodWord) {
+		return
+	}
+
+	own, others := 0, 0
+	purposes := map[string]string{}
+	for word, rows := range c.words {
+		permission, isPurpose := o.permissionNamed(word)
+		purposes[word] = permission
+		if permission == o.Permission {
+			own += rows
+		} else if isPurpose {
+			others += rows
+		}
+	}
+
+	// A department may be called "analytics" by chance.
+	isChance := roleOfName(name) == roleOther && own == 0 && 2*others <= c.filled
+	if own+others == 0 || isChance {
+		return
+	}
+
+	// The policy may lack the other purposes of the table. In a mailing list, such a column holds
+	// tags instead.
+	hasUnknownPurposes := own > 0 && own < c.filled && !s.topic.isMailing()
+	t.Purpose, t.Purposes = name, purposes
+	t.MixesPurposes = others > 0 || hasUnknownPurposes
+}
+
+// permissionNamed returns the permission that a text names, and whether the text is a permission
+// or a purpose. A purpose with channels names no permission, unless it is the imported purpose.
+func (o *Options) permissionNamed(text string) (permission string, isPurpose bool) {
+	if o.Policy.Permission(text) != nil {
+		return text, true
+	}
+
+	folded := foldName(text)
+	own, _ := consent.SplitPermission(o.Permission)
+	if folded == foldName(o.Permission) || folded == foldName(own) {
+		return o.Permission, true
+	}
+
+	for _, p := range o.permissions() {
+		if folded == foldName(p.Name) {
+			return p.Name, true
+		}
+		isPurpose = isPurpose || folded == foldName(p.Purpose)
+	}
+	return "", isPurpose
+}
+
+// describeAnswers adds a column to the description if it has consents or opt-outs.
+func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn) {
+	t, o := c.table, c.options
+	profile := &s.profile.columns[used.column]
+
+	// An empty column of times is recognized by its name.
+	holdsTimes := used.hasTimes || (profile.filled == 0 && used.words.has(dateWord))
+	switch {
+	case holdsTimes && used.role == roleConsent && t.GrantedAt == "":
+		t.GrantedAt = used.name
+		return
+	case holdsTimes && used.role == roleUnsubscribed && t.RevokedAt == "":
+		t.RevokedAt = used.name
+		return
+	}
+
+	answer := unclear.Answer{
+		Column: used.name, Permission: o.Permission, Values: map[string]unclear.Meaning{},
+	}
+	hasAnswer, isBoolean := false, profile.filled > 0 && profile.dateLike == 0
+	for word := range profile.words {
+		meaning := c.meaningOfCell(used, word)
+		answer.Values[word] = meaning
+		hasAnswer = hasAnswer || meaning == unclear.Yes || meaning == unclear.No
+
+		_, isBool := lookupBool(word)
+		isBoolean = isBoolean && isBool
+	}
+	if hasAnswer {
+		t.Answers = append(t.Answers, answer)
+		return
+	}
+
+	// A boolean column that is named after a permission holds the answers for that permission.
+	answer.Permission, _ = o.permissionNamed(used.name)
+	if answer.Permission == "" || !isBoolean || used.isDeclared {
+		return
+	}
+	for word := range answer.Values {
+		answer.Values[word] = unclear.No
+		if yes, _ := lookupBool(word); yes {
+			answer.Values[word] = unclear.Yes
+		}
+	}
+	if answer.Permission == o.Permission {
+		t.Answers = append(t.Answers, answer)
+	} else {
+		t.OtherPermissions = append(t.OtherPermissions, answer)
+	}
+}
+
+// meaningOfCell returns the answer that a cell gives by itself.
+func (c *consentColumns) meaningOfCell(used *consentColumn, cell string) unclear.Meaning {
+	var state consentState
+	c.readCell(&state, used, cell)
+
+	switch {
+	case state.status.isDenial():
+		return unclear.No
+	case len(state.open) > 0:
+		return unclear.Unknown
+	case state.status == statusSubscribed:
+		return unclear.Yes
+	}
+	return unclear.None
+}
+
+// portableTime matches the start of a time in ISO 8601 format, or a Unix time.
+var portableTime = regexp.MustCompile(`^(?:\d{4}-\d\d-\d\d|\d{9,})`)
+
+// describeTimes adds the columns with the times of the answers to the description.
+func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
+	t := c.table
+	mapped := func(field string) string {
+		found, err := requireColumn(f.header, c.options.Columns[field])
+		if c.options.Columns[field] == "" || err != nil {
+			return ""
+		}
+		return f.header[found]
+	}
+
+	// A mapped granted_at is the time of the choice if another column has the answer.
+	if len(t.Answers) > 0 {
+		t.ChosenAt = mapped("granted_at")
+	}
+	t.GrantedAt = cmp.Or(mapped("granted_at"), t.GrantedAt)
+	t.RevokedAt = cmp.Or(mapped("withdrawn_at"), t.RevokedAt)
+	for field := range c.options.Columns {
+		if field != "granted_at" && field != "withdrawn_at" {
+			t.IsPortable = false
+		}
+	}
+
+	if len(c.changes) > 0 {
+		t.UpdatedAt = c.changes[0].name
+	}
+	for _, role := range []columnRole{roleStatusTime, roleCreated} {
+		if at := slices.Index(s.roles, role); at >= 0 {
+			t.UpdatedAt = cmp.Or(t.UpdatedAt, f.header[at])
+		}
+	}
+
+	answerTime := cmp.Or(t.ChosenAt, t.UpdatedAt, t.GrantedAt)
+	t.LacksTime = true
+	for i, name := range f.header {
+		profile := &s.profile.columns[i]
+		isUsed := name == answerTime || name == t.GrantedAt || name == t.RevokedAt
+		if !isUsed || profile.dates == nil {
+			continue
+		}
+
+		if name == answerTime {
+			t.LacksTime = profile.filled < s.profile.rows
+		}
+		for word := range profile.words {
+			t.IsPortable = t.IsPortable && (portableTime.MatchString(word) || isMissingMark(word))
+
+			// The profile's LacksZone doesn't count days.
+			t.LacksZone = t.LacksZone || (strings.Contains(word, "-") && !strings.Contains(word, ":"))
+		}
+		t.LacksZone = t.LacksZone || profile.dates.LacksZone
+	}
+}
