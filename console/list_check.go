@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -35,6 +36,7 @@ type listResult struct {
 	Waiting, LeftOut, Unusable int
 	Ignored                    int      // rows of a bought list with an opt-out or a bounce
 	Skipped                    []string // files without a list
+	IsUnclear                  bool     // nothing can be recorded until all questions are answered
 
 	at       time.Time
 	people   map[string][]string // the first subjects by reason
@@ -254,6 +256,10 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 		return nil, err
 	}
 
+	if table := unclear.Of(list); table != nil && table.MixesPurposes {
+		return nil, errors.Join(table, list.Close())
+	}
+
 	err = audit.ConfirmColumn(ctx, list, audit.ColumnUse{
 		Server: check.owner.client.ForTenant(c.o.Tenant), Tenant: c.o.Tenant, IsLasting: true,
 		Question: client.Segment{
@@ -285,6 +291,7 @@ func (u *upload) openChoices(list *lists.Reader) (open []lists.Choice) {
 func newListResult(list *lists.Reader) *listResult {
 	result := &listResult{
 		Skipped:    list.SkippedFiles(),
+		IsUnclear:  unclear.Of(list) != nil,
 		at:         time.Now(),
 		people:     map[string][]string{},
 		listPeople: newListPeople(),

@@ -49,7 +49,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 	switch {
 	case now.stop != nil:
 		return r.redirect(now.path + "/running")
-	case now.result == nil:
+	case now.result == nil, now.result.IsUnclear:
 		return r.redirect(now.path)
 	case now.holds(part):
 		// The user has gone back after the import.

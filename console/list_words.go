@@ -145,6 +145,10 @@ var fileProblems = []struct {
 	error string
 	text  phrase
 }{
+	{"holds several purposes", phrase{
+		"The table has rows for other purposes. Keep only the rows for this one.",
+		"Die Tabelle hat Zeilen für andere Zwecke. Bitte nur die Zeilen für diesen behalten.",
+	}},
 	{"the file is empty", phrase{"The file is empty.", "Die Datei ist leer."}},
 	{"old workbook (.xls)", phrase{
 		"This is an old Excel file (.xls), or one with a password. Open it in Excel, and save it as " +
