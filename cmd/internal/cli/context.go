@@ -55,6 +55,7 @@ const (
 // Context is one run of the command line, with the flags that all commands share.
 type Context struct {
 	Process
+	Args          []string // the command line, without the name of the program
 	Addr          string
 	TenantSetting string // from the flag, the environment or a file; empty for none
 	Timeout       time.Duration
@@ -106,7 +107,7 @@ func (c *Context) WrapRun(f RunE) RunE {
 
 // Run runs one command line and returns its exit code.
 func Run(ctx context.Context, newRoot func(*Context) *cobra.Command, args []string, p Process) int {
-	c := &Context{Process: p, mixed: new(atomic.Bool)}
+	c := &Context{Process: p, Args: args, mixed: new(atomic.Bool)}
 	root := newRoot(c)
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
