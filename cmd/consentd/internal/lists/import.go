@@ -15,6 +15,8 @@ import (
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 )
@@ -27,6 +29,7 @@ type importFlags struct {
 	strict  bool
 	undo    string
 	follow  bool
+	typed   commandLine
 }
 
 // NewImportCommand returns the command import.
@@ -38,10 +41,14 @@ func NewImportCommand(c *cli.Context) *cobra.Command {
 events. Each FILE can be a CSV file, an Excel workbook (.xlsx), a ZIP archive, a directory, or -
 for standard input. The command starts by printing how it interprets each column.
 
-On a terminal, import prompts for the meaning of each unrecognized value. It saves your answers in
-` + answersName + ` in the list's directory, and reuses them for later imports.
+If a mailing list has unrecognized values, import prompts for their meaning on a terminal. It saves
+your answers in ` + answersName + ` in the list's directory, and reuses them for later imports.
 Without a terminal, it writes the prompts to that file, and skips the affected rows until you fill
 in the answers.
+
+For a permission that sends no messages, such as recommendations, columns about mail, SMS, calls or
+push neither grant nor withdraw. If such a table has unrecognized values or rows for other purposes,
+import records nothing, and prints an explicit command for the table.
 
 Unusable rows are reported with their line number and reason, and the import continues. Imports
 are idempotent unless an opt-out is dated in the future, so you can rerun an interrupted import.
@@ -73,6 +80,11 @@ columns. You can map these fields:
 			}
 
 			if err := requireFiles(cmd, args); err != nil {
+				return err
+			}
+
+			var err error
+			if f.typed, err = newCommandLine(cmd, c.Args, args); err != nil {
 				return err
 			}
 			return importLists(cmd.Context(), c, &f, args)
@@ -176,11 +188,21 @@ func importLists(ctx context.Context, c *cli.Context, f *importFlags, paths []st
 
 func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []string) error {
 	asks := f.options.Format == lists.Auto
-	return withList(ctx, c, &f.listFlags, paths, asks,
+
+	// A table is inspected as a whole before the first write, unless it is a mailing list.
+	_, channel := consent.SplitPermission(f.options.Permission)
+	kind, _ := consent.ParseKind(channel)
+	mayBeData := kind == consent.KindNone || kind == consent.KindWeb || kind == consent.KindApp
+	rereads := asks || (f.options.Format == lists.CSV && f.options.Permission != "" && mayBeData)
+
+	return withList(ctx, c, &f.listFlags, paths, rereads,
 		func(server *client.Client, list *lists.Reader, _ []string) error {
 			use := audit.ColumnUse{Server: server, IsLasting: true}
 			if err := f.confirmColumn(ctx, c, list, use); err != nil {
 				return err
+			}
+			if table := unclear.Of(list); table != nil {
+				return unclearTableError(table, f)
 			}
 
 			if facts := f.options.UndatedFacts(); len(facts) > 0 {

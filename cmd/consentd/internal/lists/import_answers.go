@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -40,8 +41,8 @@ func (f *listFlags) loadAnswers(paths []string) (err error) {
 // withList opens a list and a connection for use. Standard input is kept in a file if it is read
 // more than once, and use gets the paths that were read.
 //
-// On a terminal it asks what the answers in the file don't say about the list, and adds the new
-// ones to the file. Elsewhere it adds the questions, and their rows wait.
+// On a terminal it prompts for missing answers, and adds them to the answers file. Elsewhere it
+// adds the questions to that file, and their rows wait.
 func withList(
 	ctx context.Context, c *cli.Context, f *listFlags, paths []string, rereads bool,
 	use func(server *client.Client, list *lists.Reader, paths []string) error,
@@ -85,7 +86,7 @@ func withList(
 			return err
 		}
 	}
-	if len(list.Questions()) > 0 {
+	if len(list.Questions()) > 0 && !mixesPurposes(list) {
 		saveAnswers(c, f, list)
 	}
 	warnIgnoredAllRows(c, list)
@@ -118,7 +119,13 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 	return hasPolicy, nil
 }
 
-// openList opens a list. On a terminal, it asks what the list means.
+// mixesPurposes reports whether a list has rows for other purposes, which no answer makes usable.
+func mixesPurposes(list *lists.Reader) bool {
+	table := unclear.Of(list)
+	return table != nil && table.MixesPurposes
+}
+
+// openList opens a list. On a terminal, it prompts if the command would fail in a script.
 func (f *listFlags) openList(
 	ctx context.Context, c *cli.Context, paths []string,
 ) (*lists.Reader, error) {
@@ -127,11 +134,37 @@ func (f *listFlags) openList(
 	list, err := lists.Open(paths, f.options)
 	reading.Clear()
 
-	if cli.IsTerminal(c.Stdin) && c.OnTerminal() && f.options.Format == lists.Auto {
-		screens := &listScreens{cli: c, in: bufio.NewReader(c.Stdin), flags: f, paths: paths}
-		return screens.ask(ctx, list, err)
+	canPrompt := cli.IsTerminal(c.Stdin) && c.OnTerminal() && f.options.Format == lists.Auto
+	if !canPrompt {
+		return list, err
 	}
-	return list, err
+
+	if err == nil {
+		needed, err := needsPrompts(list)
+		if err != nil {
+			return nil, errors.Join(err, list.Close())
+		}
+		if !needed {
+			return list, nil
+		}
+	}
+	screens := &listScreens{cli: c, in: bufio.NewReader(c.Stdin), flags: f, paths: paths}
+	return screens.ask(ctx, list, err)
+}
+
+// needsPrompts reports whether a mailing list has rows that are unusable without an answer or a
+// date. The prompts are about contact, so an unclear table gets an error instead.
+func needsPrompts(list *lists.Reader) (needed bool, err error) {
+	if len(list.Questions()) > 0 || mixesPurposes(list) {
+		return unclear.Of(list) == nil, nil
+	}
+
+	_, err = preview(list, maxPreviewRows, func(row lists.Row) bool {
+		why, isRejected := errors.AsType[*lists.RowError](row.Err)
+		needed = isRejected && why.Missing() == lists.OptionAt
+		return !needed
+	})
+	return needed, err
 }
 
 // requireOnlyBlockingEvents returns an error unless a list has events, and all of them are blocking

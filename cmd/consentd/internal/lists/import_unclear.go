@@ -1,0 +1,388 @@
+package lists
+
+import (
+	"cmp"
+	"encoding/csv"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/consentd/consentd/internal/unclear"
+	"github.com/consentd/consentd/lists"
+)
+
+// tableFlags are the flags of import that have the same meaning in import-table.
+var tableFlags = []string{
+	"timezone", "at", "method", "source", "proof", "notice-version", "confirmed", "dry-run",
+}
+
+// commandLine is an import command as the user typed it.
+type commandLine struct {
+	paths  []string
+	flags  []string // all flags with their values
+	shared []string // the flags that import-table has too
+}
+
+// newCommandLine parses the arguments again, because a flag doesn't keep the text of its value.
+func newCommandLine(cmd *cobra.Command, args, paths []string) (commandLine, error) {
+	var line commandLine
+	for _, path := range paths {
+		if path != "-" && strings.HasPrefix(path, "-") {
+			path = "./" + path
+		}
+		line.paths = append(line.paths, path)
+	}
+
+	err := cmd.Flags().ParseAll(args, func(flag *pflag.Flag, value string) error {
+		words := []string{"--" + flag.Name, value}
+		if flag.NoOptDefVal != "" {
+			words = []string{strings.TrimSuffix(words[0]+"="+value, "="+flag.NoOptDefVal)}
+		}
+
+		line.flags = append(line.flags, words...)
+		if slices.Contains(tableFlags, flag.Name) || cmd.InheritedFlags().Lookup(flag.Name) != nil {
+			line.shared = append(line.shared, words...)
+		}
+		return nil
+	})
+	return line, err
+}
+
+// hasPlainFiles reports whether each path is standard input, or a file that isn't an archive.
+func (l *commandLine) hasPlainFiles() bool {
+	return !slices.ContainsFunc(l.paths, func(path string) bool {
+		info, err := os.Stat(path)
+		return (err == nil && info.IsDir()) || strings.EqualFold(filepath.Ext(path), ".zip")
+	})
+}
+
+// explicitCommand builds a command that imports an unclear table without guessing.
+type explicitCommand struct {
+	table   *unclear.Table
+	options *lists.Options
+	typed   commandLine
+
+	words       []string
+	read        []string // the columns that the command reads
+	permissions []string // the permissions that the command imports
+	notes       []string // the command's omissions, and the flags that the user has to add
+}
+
+// unclearTableError returns the error for a table of which nothing was recorded. It has a command
+// that imports the table.
+func unclearTableError(table *unclear.Table, f *importFlags) error {
+	c := &explicitCommand{table: table, options: &f.options, typed: f.typed}
+	if c.fitsImportTable() || !c.declareColumns() {
+		c.importTable()
+	}
+
+	if slices.Contains(f.typed.paths, "-") {
+		c.notef("Pipe the table into the command again.")
+	}
+	if table.MixesPurposes {
+		c.notef("If %q doesn't hold purposes, remove --purpose, --map and --skip, and add "+
+			"--permission %s.", table.Purpose, shellQuote(f.options.Permission))
+	} else {
+		c.notef("Alternatively, repeat your command with --column-means COLUMN=consent, "+
+			"COLUMN=denial or COLUMN=nothing for each unrecognized column, or fill in %s.",
+			f.answers)
+	}
+
+	for i, word := range c.words {
+		c.words[i] = shellQuote(word)
+	}
+	return fmt.Errorf("%w. Nothing was recorded. To import the table, run:\n\n  %s\n\n%s", table,
+		strings.Join(c.words, " "), strings.Join(c.notes, "\n"))
+}
+
+func (c *explicitCommand) add(words ...string) { c.words = append(c.words, words...) }
+
+func (c *explicitCommand) notef(format string, args ...any) {
+	c.notes = append(c.notes, fmt.Sprintf(format, args...))
+}
+
+// addColumn adds a flag whose value is a column.
+func (c *explicitCommand) addColumn(flag, column string) {
+	c.add(flag, column)
+	c.read = append(c.read, column)
+}
+
+// isPortable reports whether import-table can read the files as they are.
+func (c *explicitCommand) isPortable() bool {
+	return c.table.IsPortable && c.typed.hasPlainFiles() && !c.options.NewConsents
+}
+
+// hasTimestamps reports whether the answers are the times of consents and withdrawals. Every row
+// has a last change, so that column is no consent.
+func (c *explicitCommand) hasTimestamps() bool {
+	t := c.table
+	if len(t.Answers) > 0 {
+		return false
+	}
+	if t.GrantedAt != "" {
+		return t.GrantedAt != t.UpdatedAt
+	}
+	return t.RevokedAt != ""
+}
+
+// hasOneAnswer reports whether a single column has all consents and opt-outs of the permission.
+func (c *explicitCommand) hasOneAnswer() bool {
+	t := c.table
+	if len(t.Answers) != 1 || t.RevokedAt != "" {
+		return false
+	}
+	return t.GrantedAt == "" || hasMeaning(t.Answers[0], unclear.Yes)
+}
+
+func hasMeaning(answer unclear.Answer, meaning unclear.Meaning) bool {
+	return slices.Contains(slices.Collect(maps.Values(answer.Values)), meaning)
+}
+
+// fitsImportTable reports whether import-table can read all answers in the table.
+func (c *explicitCommand) fitsImportTable() bool {
+	return c.isPortable() && (c.hasOneAnswer() || c.hasTimestamps())
+}
+
+// declareColumns builds the user's command with a --column-means for each unrecognized column. It
+// returns false if that command wouldn't import the table either.
+func (c *explicitCommand) declareColumns() bool {
+	t, o := c.table, c.options
+	hasAnswers := len(t.Answers) > 0 || c.hasTimestamps() || o.AllRows != 0
+	if t.MixesPurposes || !hasAnswers {
+		return false
+	}
+
+	var flags, ignored []string
+	for _, open := range t.Open {
+		_, isDeclared := o.ColumnMeanings[open.Column]
+		at := slices.IndexFunc(t.Answers,
+			func(answer unclear.Answer) bool { return answer.Column == open.Column })
+
+		switch {
+		case isDeclared, !slices.Contains(t.Header, open.Column):
+			return false
+		case at < 0:
+			flags = append(flags, "--column-means", open.Column+"=nothing")
+			ignored = append(ignored, open.Column)
+		case hasMeaning(t.Answers[at], unclear.Unknown):
+			return false
+		default:
+			// The column is named after the permission.
+			flags = append(flags, "--column-means", open.Column+"=consent")
+		}
+	}
+
+	c.add(slices.Concat([]string{"consentd", "import"}, c.typed.paths, c.typed.flags, flags)...)
+	c.noteIgnored(ignored)
+	return true
+}
+
+// importTable builds an import-table command.
+func (c *explicitCommand) importTable() {
+	t := c.table
+	c.add("consentd", "import-table")
+	c.add(c.typed.paths...)
+	c.addColumn("--id", t.ID)
+	if !c.isPortable() {
+		c.notef("First export the table as a UTF-8 CSV file with a header and ISO 8601 times, " +
+			"and pass that file instead.")
+	}
+
+	if t.Purpose != "" {
+		c.addPurposes()
+	} else {
+		c.permissions = []string{c.options.Permission}
+	}
+	c.addAnswers()
+	c.add(c.typed.shared...)
+
+	c.noteMissingFlags()
+	if len(c.permissions) > 0 && !slices.Equal(c.permissions, []string{c.options.Permission}) {
+		c.notef("The command imports these permissions: %s.", strings.Join(c.permissions, ", "))
+	}
+	c.noteIgnored(slices.DeleteFunc(slices.Clone(t.Header),
+		func(name string) bool { return slices.Contains(c.read, name) }))
+}
+
+// addPurposes adds the column of purposes, and skips its values that name no permission.
+func (c *explicitCommand) addPurposes() {
+	t := c.table
+	c.addColumn("--purpose", t.Purpose)
+
+	var skipped []string
+	for _, value := range slices.Sorted(maps.Keys(t.Purposes)) {
+		permission := t.Purposes[value]
+		if permission == "" {
+			c.add("--skip", value)
+			skipped = append(skipped, value)
+			continue
+		}
+
+		if permission != value {
+			c.add("--map", value+"="+permission)
+		}
+		if !slices.Contains(c.permissions, permission) {
+			c.permissions = append(c.permissions, permission)
+		}
+	}
+
+	if len(skipped) > 0 {
+		c.notef("The command skips the consents and opt-outs for %s. To import one of these "+
+			"purposes, replace its --skip with --map VALUE=PERMISSION.", quoteAll(skipped))
+	}
+}
+
+// addAnswers adds the columns with the answers and their times.
+func (c *explicitCommand) addAnswers() {
+	t := c.table
+	if t.Purpose == "" && (c.hasTimestamps() || !c.hasOtherPermissions()) {
+		c.add("--permission", c.options.Permission)
+	}
+
+	switch {
+	case c.hasTimestamps():
+		c.addColumn("--granted-at", t.GrantedAt)
+		c.addColumn("--revoked-at", t.RevokedAt)
+		return
+	case c.hasOtherPermissions():
+		c.addWideAnswers()
+	case c.hasOneAnswer():
+		c.add("--answer", csvField(t.Answers[0].Column))
+		c.read = append(c.read, t.Answers[0].Column)
+		c.addValues(t.Answers[0].Values)
+	case len(t.Answers) > 0:
+		c.add("--answer", "COLUMN")
+		c.notef("Several columns hold consents or opt-outs. Combine them in one column, and " +
+			"replace COLUMN with its name.")
+	default:
+		c.add("--answer", "COLUMN")
+		c.notef("Replace COLUMN with the column in which true is a consent and false an opt-out.")
+	}
+
+	switch {
+	case t.ChosenAt != "" || (t.UpdatedAt == "" && t.GrantedAt != ""):
+		c.addColumn("--chosen-at", cmp.Or(t.ChosenAt, t.GrantedAt))
+	case t.UpdatedAt != "":
+		c.addColumn("--updated-at", t.UpdatedAt)
+		c.notef("If %q is the time of the choice, as in a log, replace --updated-at with "+
+			"--chosen-at.", t.UpdatedAt)
+	}
+}
+
+// hasOtherPermissions reports whether the command can import a column for each of several
+// permissions. --value applies to all columns, so their values have to agree.
+func (c *explicitCommand) hasOtherPermissions() bool {
+	t := c.table
+	return t.Purpose == "" && len(t.OtherPermissions) > 0 && c.hasOneAnswer() &&
+		areBuiltIn(t.Answers[0].Values)
+}
+
+// addWideAnswers adds a column for each permission.
+func (c *explicitCommand) addWideAnswers() {
+	c.permissions = nil
+	for _, answer := range slices.Concat(c.table.Answers, c.table.OtherPermissions) {
+		if areBuiltIn(answer.Values) && !slices.Contains(c.permissions, answer.Permission) {
+			c.add("--answer", csvField(answer.Column+"="+answer.Permission))
+			c.read = append(c.read, answer.Column)
+			c.permissions = append(c.permissions, answer.Permission)
+		}
+	}
+}
+
+// builtInValues are the values that import-table knows without --value.
+var builtInValues = map[unclear.Meaning][]string{
+	unclear.Yes: {"true", "t", "1", "yes", "y"},
+	unclear.No:  {"false", "f", "0", "no", "n"},
+}
+
+func areBuiltIn(values map[string]unclear.Meaning) bool {
+	for value, meaning := range values {
+		if !slices.Contains(builtInValues[meaning], strings.ToLower(value)) {
+			return false
+		}
+	}
+	return true
+}
+
+// addValues defines the values of the answer column, unless import-table knows them all.
+func (c *explicitCommand) addValues(values map[string]unclear.Meaning) {
+	if areBuiltIn(values) {
+		return
+	}
+
+	var unknown []string
+	for _, value := range slices.Sorted(maps.Keys(values)) {
+		meaning := values[value]
+		if meaning == unclear.Unknown {
+			meaning = unclear.None
+			unknown = append(unknown, value)
+		}
+		c.add("--value", value+"="+string(meaning))
+	}
+
+	if len(unknown) > 0 {
+		c.notef("The command records nothing for %s. If such a value is a consent or an opt-out, "+
+			"change its --value from none to yes or no.", quoteAll(unknown))
+	}
+}
+
+// noteMissingFlags names the flags whose values only the user knows.
+func (c *explicitCommand) noteMissingFlags() {
+	t, o := c.table, c.options
+	if t.LacksZone && o.Zone == nil {
+		c.notef("Add --timezone ZONE, such as UTC, because the timestamps have no time zone.")
+	}
+	if t.LacksTime && o.At.IsZero() && !c.hasTimestamps() {
+		c.notef("Add --at TIME, such as the day of the export, for rows without a timestamp.")
+	}
+
+	needsProof := slices.ContainsFunc(c.permissions, func(name string) bool {
+		p := o.Policy.Permission(name)
+		return p == nil || p.ProofRequired
+	})
+	if needsProof && (o.Method == 0 || o.Source == "" || o.Proof == "") {
+		c.notef("Add the proof of the consents with --method METHOD --source SOURCE " +
+			"--proof REFERENCE.")
+	}
+}
+
+func (c *explicitCommand) noteIgnored(columns []string) {
+	if len(columns) > 0 {
+		c.notef("The command ignores these columns, including any opt-outs in them: %s.",
+			quoteAll(columns))
+	}
+}
+
+func quoteAll(names []string) string {
+	quoted := make([]string, len(names))
+	for i, name := range names {
+		quoted[i] = strconv.Quote(name)
+	}
+	return strings.Join(quoted, ", ")
+}
+
+// csvField quotes the value of a flag that takes a comma-separated list.
+func csvField(text string) string {
+	var field strings.Builder
+	_ = csv.NewWriter(&field).WriteAll([][]string{{text}}) // a Builder never fails
+	return strings.TrimSuffix(field.String(), "\n")
+}
+
+// plainWord matches a word that no shell changes.
+var plainWord = regexp.MustCompile(`^[\w./-][\w./:,=@+-]*$`)
+
+// shellQuote quotes a word for a POSIX shell.
+func shellQuote(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}
