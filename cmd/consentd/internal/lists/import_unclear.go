@@ -117,7 +117,8 @@ func (c *explicitCommand) addColumn(flag, column string) {
 
 // isPortable reports whether import-table can read the files as they are.
 func (c *explicitCommand) isPortable() bool {
-	return c.table.IsPortable && c.typed.hasPlainFiles() && !c.options.NewConsents
+	o := c.options
+	return c.table.IsPortable && c.typed.hasPlainFiles() && !o.NewConsents && !o.IsBought()
 }
 
 // hasTimestamps reports whether the answers are the times of consents and withdrawals. Every row
