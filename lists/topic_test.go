@@ -161,6 +161,7 @@ func TestPurposeColumnRejectsAllRows(t *testing.T) {
 		{"recommendations", "category", "Analytics chat chat", true},
 		{"recommendations", "name", "ads digest/email", true},
 		{"recommendations", "purpose", "recommendations not_in_the_policy", true},
+		{"recommendations", "purpose", "personalization statistics", true},
 		{"analytics", "purpose", "ads", true},
 		{"newsletter", "purpose", "newsletter ads", true},
 		{"recommendations", "purpose", "recommendations", false},

@@ -76,16 +76,15 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 	}
 	c.table = t
 
-	for i := range c.columns {
-		s.describeAnswers(c, &c.columns[i])
-	}
-	s.describeTimes(f, c)
-
 	for i, name := range f.header {
 		if column(i) != subject && !t.MixesPurposes {
 			s.describePurposes(o, t, name, &s.profile.columns[i])
 		}
 	}
+	for i := range c.columns {
+		s.describeAnswers(c, &c.columns[i])
+	}
+	s.describeTimes(f, c)
 
 	// The audit of a table without answers uses only the ids, whatever the rows are about.
 	hasAnswers := len(t.Answers) > 0 || t.GrantedAt != "" || t.RevokedAt != "" || f.allRows() != 0
@@ -116,15 +115,16 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 
 	// A department may be called "analytics" by chance.
 	isChance := roleOfName(name) == roleOther && own == 0 && 2*others <= c.filled
-	if own+others == 0 || isChance {
-		return
-	}
 
-	// The policy may lack the other purposes of the table. In a mailing list, such a column holds
-	// tags instead.
-	hasUnknownPurposes := own > 0 && own < c.filled && !s.topic.isMailing()
-	t.Purpose, t.Purposes = name, purposes
-	t.MixesPurposes = others > 0 || hasUnknownPurposes
+	// The policy may lack the table's purposes, or spell them differently. In a mailing list, such
+	// a column holds tags instead.
+	holdsPurposes := own > 0 || (foldName(name) == "purpose" && len(c.words) > 1)
+	hasUnknownPurposes := holdsPurposes && own < c.filled && !s.topic.isMailing()
+
+	if hasUnknownPurposes || (own+others > 0 && !isChance) {
+		t.Purpose, t.Purposes = name, purposes
+		t.MixesPurposes = others > 0 || hasUnknownPurposes
+	}
 }
 
 // permissionNamed returns the permission that a text names, and whether the text is a permission
@@ -183,7 +183,12 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 	}
 
 	// A boolean column that is named after a permission holds the answers for that permission.
-	answer.Permission, _ = o.permissionNamed(used.name)
+	// "Granted" may be about anything, unless each row names its purpose.
+	const agreement = subscribedWord | allowWord
+	namesAgreement := used.words.has(agreement) && used.words.isOnly(agreement)
+	if t.Purpose == "" || !namesAgreement || used.relevance != relevant {
+		answer.Permission, _ = o.permissionNamed(used.name)
+	}
 	if answer.Permission == "" || !isBoolean || used.isDeclared {
 		return
 	}

@@ -91,6 +91,9 @@ func unclearTableError(table *unclear.Table, f *importFlags) error {
 		c.notef("If %q doesn't hold purposes, remove --purpose, --map and --skip, and add "+
 			"--permission %s.", table.Purpose, shellQuote(f.options.Permission))
 	} else {
+		if table.Purpose == "" && len(table.OtherPermissions) == 0 {
+			c.notef("Every row must be about %s.", f.options.Permission)
+		}
 		c.notef("Alternatively, repeat your command with --column-means COLUMN=consent, "+
 			"COLUMN=denial or COLUMN=nothing for each unrecognized column, or fill in %s.",
 			f.answers)

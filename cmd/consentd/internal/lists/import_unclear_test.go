@@ -73,7 +73,7 @@ func TestPrintedCommandImportsTable(t *testing.T) {
 			},
 		},
 		"row per purpose": {
-			table: "user_id,what for,consent,updated_at\nu1,Reco,true,DAY 09:00\n" +
+			table: "user_id,what for,granted,updated_at\nu1,Reco,true,DAY 09:00\n" +
 				"u1,ads,false,DAY 09:00\nu2,ads,true,DAY 09:00\nu2,\"a/b, test\",true,DAY 09:00\n",
 			flags:   []string{"--column-means", "what for=nothing"},
 			command: "import-table", note: `opt-outs for "a/b, test"`,
