@@ -108,7 +108,8 @@ func (s *inferredSchema) assignRelevance(o *Options, header []string) {
 		c := &s.profile.columns[i]
 
 		// Every row has a last change. Without any column of answers, each would be a consent.
-		if c.relevance == irrelevant && c.role.in(meaningfulRoles) && mapsLastChange && !hasAnswers {
+		mayBeOnlyAnswer := c.role.in(meaningfulRoles) && mapsLastChange && !hasAnswers
+		if c.relevance == irrelevant && mayBeOnlyAnswer {
 			c.relevance = doubtful
 		}
 

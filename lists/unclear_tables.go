@@ -272,7 +272,8 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 			t.IsPortable = t.IsPortable && (portableTime.MatchString(word) || isMissingMark(word))
 
 			// The profile's LacksZone doesn't count days.
-			t.LacksZone = t.LacksZone || (strings.Contains(word, "-") && !strings.Contains(word, ":"))
+			isDay := strings.Contains(word, "-") && !strings.Contains(word, ":")
+			t.LacksZone = t.LacksZone || isDay
 		}
 		t.LacksZone = t.LacksZone || profile.dates.LacksZone
 	}
