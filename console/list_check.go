@@ -14,7 +14,6 @@ import (
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -256,8 +255,8 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 		return nil, err
 	}
 
-	if table := unclear.Of(list); table != nil && table.MixesPurposes {
-		return nil, errors.Join(table, list.Close())
+	if err := checkPurposes(list); err != nil {
+		return nil, errors.Join(err, list.Close())
 	}
 
 	err = audit.ConfirmColumn(ctx, list, audit.ColumnUse{
@@ -270,6 +269,19 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 		return nil, errors.Join(err, list.Close())
 	}
 	return list, nil
+}
+
+// checkPurposes returns an error if a list has rows for other purposes. The reader rejects every
+// row of such a list, so the first row decides.
+func checkPurposes(list *lists.Reader) error {
+	row, err := list.Next()
+	if err == nil && row.Err != nil && strings.Contains(row.Err.Error(), severalPurposes) {
+		return row.Err
+	}
+
+	// Any other error of the reader occurs again in the check.
+	_, err = list.Rewind()
+	return err
 }
 
 func (u *upload) isAnswered(choice lists.Choice) bool { return u.given[answerField(choice)] != "" }
@@ -291,7 +303,7 @@ func (u *upload) openChoices(list *lists.Reader) (open []lists.Choice) {
 func newListResult(list *lists.Reader) *listResult {
 	result := &listResult{
 		Skipped:    list.SkippedFiles(),
-		IsUnclear:  unclear.Of(list) != nil,
+		IsUnclear:  list.IsDataTable() && len(list.Questions()) > 0,
 		at:         time.Now(),
 		people:     map[string][]string{},
 		listPeople: newListPeople(),
