@@ -35,6 +35,7 @@ type listResult struct {
 	Waiting, LeftOut, Unusable int
 	Ignored                    int      // rows of a bought list with an opt-out or a bounce
 	Skipped                    []string // files without a list
+	IsUnclear                  bool     // nothing can be recorded until all questions are answered
 
 	at       time.Time
 	people   map[string][]string // the first subjects by reason
@@ -254,6 +255,10 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 		return nil, err
 	}
 
+	if err := checkPurposes(list); err != nil {
+		return nil, errors.Join(err, list.Close())
+	}
+
 	err = audit.ConfirmColumn(ctx, list, audit.ColumnUse{
 		Server: check.owner.client.ForTenant(c.o.Tenant), Tenant: c.o.Tenant, IsLasting: true,
 		Question: client.Segment{
@@ -264,6 +269,19 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 		return nil, errors.Join(err, list.Close())
 	}
 	return list, nil
+}
+
+// checkPurposes returns an error if a list has rows for other purposes. The reader rejects every
+// row of such a list, so the first row decides.
+func checkPurposes(list *lists.Reader) error {
+	row, err := list.Next()
+	if err == nil && row.Err != nil && strings.Contains(row.Err.Error(), severalPurposes) {
+		return row.Err
+	}
+
+	// Any other error of the reader occurs again in the check.
+	_, err = list.Rewind()
+	return err
 }
 
 func (u *upload) isAnswered(choice lists.Choice) bool { return u.given[answerField(choice)] != "" }
@@ -285,6 +303,7 @@ func (u *upload) openChoices(list *lists.Reader) (open []lists.Choice) {
 func newListResult(list *lists.Reader) *listResult {
 	result := &listResult{
 		Skipped:    list.SkippedFiles(),
+		IsUnclear:  list.IsDataTable() && len(list.Questions()) > 0,
 		at:         time.Now(),
 		people:     map[string][]string{},
 		listPeople: newListPeople(),

@@ -140,11 +140,18 @@ func listTitle(name string, language int) string {
 	return sheetName.ReplaceAllString(name, [...]string{", sheet “$1”", ", Blatt „$1“"}[language])
 }
 
+// severalPurposes is part of the error for a table with rows for other purposes.
+const severalPurposes = "holds several purposes"
+
 // fileProblems say why a list can't be read, by a part of the error's text.
 var fileProblems = []struct {
 	error string
 	text  phrase
 }{
+	{severalPurposes, phrase{
+		"The table has rows for other purposes. Keep only the rows for this one.",
+		"Die Tabelle hat Zeilen für andere Zwecke. Bitte nur die Zeilen für diesen behalten.",
+	}},
 	{"the file is empty", phrase{"The file is empty.", "Die Datei ist leer."}},
 	{"old workbook (.xls)", phrase{
 		"This is an old Excel file (.xls), or one with a password. Open it in Excel, and save it as " +
