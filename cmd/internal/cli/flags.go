@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -16,6 +17,17 @@ func Quoted(text string) string {
 		return strconv.Quote(text)
 	}
 	return text
+}
+
+// plainWord matches a word that no shell changes.
+var plainWord = regexp.MustCompile(`^[\w./-][\w./:,=@+-]*$`)
+
+// ShellQuote quotes a word for a POSIX shell.
+func ShellQuote(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // ByteSize is a flag for a number of bytes with a unit.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"sync/atomic"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/textfile"
 )
 
@@ -33,7 +34,7 @@ func openInput(ctx context.Context, path string, stdin io.Reader) (*input, error
 		return nil, err
 	case info.IsDir():
 		return nil, fmt.Errorf("%s is a directory: name the files in it, such as %s", path,
-			shellWord(path)+"/*.csv")
+			cli.ShellQuote(path)+"/*.csv")
 	case info.Mode().IsRegular():
 		return &input{name: path, info: info}, nil
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 )
 
@@ -110,7 +111,7 @@ func (l *Layout) CheckPermissions(policy *consent.Policy) error {
 	for _, column := range l.Answers {
 		if name := l.permissionOf(column); name != "" && l.Permission == "" {
 			errs = append(errs, unknownPermission(policy, name, func(meant string) string {
-				return "--answer " + shellWord(column.Name+"="+meant)
+				return "--answer " + cli.ShellQuote(column.Name+"="+meant)
 			}))
 		}
 	}
@@ -118,7 +119,7 @@ func (l *Layout) CheckPermissions(policy *consent.Policy) error {
 	for _, value := range slices.Sorted(maps.Keys(l.Purposes)) {
 		for _, name := range l.Purposes[value] {
 			errs = append(errs, unknownPermission(policy, name, func(meant string) string {
-				return "--map " + shellWord(value+"="+meant)
+				return "--map " + cli.ShellQuote(value+"="+meant)
 			}))
 		}
 	}

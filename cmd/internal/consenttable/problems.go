@@ -2,11 +2,12 @@ package consenttable
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
 // problem is the reason why a row is invalid.
@@ -104,15 +105,5 @@ func flagValue(cell, suffix string) string {
 	if !isShowable(cell) || !isTypable {
 		return "VALUE" + suffix
 	}
-	return shellWord(cell + suffix)
-}
-
-var plainWord = regexp.MustCompile(`^[\w./=:+-]+$`)
-
-// shellWord quotes a string for a POSIX shell, if necessary.
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+	return cli.ShellQuote(cell + suffix)
 }

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 )
@@ -89,7 +89,7 @@ func unclearTableError(table *unclear.Table, f *importFlags) error {
 	}
 	if table.MixesPurposes {
 		c.notef("If %q doesn't hold purposes, remove --purpose, --map and --skip, and add "+
-			"--permission %s.", table.Purpose, shellQuote(f.options.Permission))
+			"--permission %s.", table.Purpose, cli.ShellQuote(f.options.Permission))
 	} else {
 		if table.Purpose == "" && len(table.OtherPermissions) == 0 {
 			c.notef("Every row must be about %s.", f.options.Permission)
@@ -100,7 +100,7 @@ func unclearTableError(table *unclear.Table, f *importFlags) error {
 	}
 
 	for i, word := range c.words {
-		c.words[i] = shellQuote(word)
+		c.words[i] = cli.ShellQuote(word)
 	}
 	return fmt.Errorf("%w. Nothing was recorded. To import the table, run:\n\n  %s\n\n%s", table,
 		strings.Join(c.words, " "), strings.Join(c.notes, "\n"))
@@ -378,15 +378,4 @@ func csvField(text string) string {
 	var field strings.Builder
 	_ = csv.NewWriter(&field).WriteAll([][]string{{text}}) // a Builder never fails
 	return strings.TrimSuffix(field.String(), "\n")
-}
-
-// plainWord matches a word that no shell changes.
-var plainWord = regexp.MustCompile(`^[\w./-][\w./:,=@+-]*$`)
-
-// shellQuote quotes a word for a POSIX shell.
-func shellQuote(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
