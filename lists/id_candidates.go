@@ -29,10 +29,8 @@ type rival struct {
 	isPeer bool
 	// needsEvidence is set if the guess needs records of its own to win against the rival.
 	needsEvidence bool
-	// skipsNumbers is set if the column's numbers would match records only by chance.
+	// skipsNumbers is set if the column's numbers are amounts, which match records only by chance.
 	skipsNumbers bool
-	// isUnnamed is set if the column's name speaks of neither ids nor people, as "visits" does.
-	isUnnamed bool
 }
 
 // sampledRows is the number of rows that show whether a column can hold ids.
@@ -95,15 +93,22 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 		c := column(i)
 		isUsed := func(s subjectReader) bool { return s.column == c }
 		isSomebodyElse := !isBare && namesOtherPerson(name)
-		if c == subjects.column || slices.ContainsFunc(subjects.further, isUsed) || isSomebodyElse {
+		isRowKey := !isVague && foldName(name) == "id"
+		if c == subjects.column || slices.ContainsFunc(subjects.further, isUsed) ||
+			isSomebodyElse || isRowKey {
 			continue
 		}
 
 		r := rival{column: c, isPeer: isVague}
 		isPersonal := idName.MatchString(foldName(name)) || isSubjectName(name)
+		lacksName := f.noHeader || (isContact && isNumber(name)) // the header may be a person's row
+		isNamed := namesIDs(name) || namesOwner.MatchString(foldName(name)) ||
+			namesOtherPerson(name)
+		holdsIDs := func(cell string) bool { return len(r.ids(cell, "")) > 0 }
+
 		switch {
 		case isBareID(name):
-			// Beside user_id, it is the key of the row. Beside an address, it may be the user's id.
+			// Beside an address, it may be the user's id.
 			r.needsEvidence = isContact && !isMailingList
 		case roleOfName(name).in(subjectRoles):
 			r.isPeer = true
@@ -111,16 +116,16 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 			r.isPeer = true
 			r.needsEvidence = !isMailingList && (isVague || isSubjectName(name))
 		case isVague && (f.noHeader || mayNameIDs(name)):
-			r.needsEvidence = isBare && (namesIDs(name) || !hasCell(sample, c, isWordOrTime))
-			namesPeople := namesOwner.MatchString(foldName(name)) || namesOtherPerson(name)
-			r.isUnnamed = !f.noHeader && !namesIDs(name) && !namesPeople
+			r.skipsNumbers = !isNamed && !lacksName
+			holdsCodes := hasCell(sample, c, holdsIDs) && !hasCell(sample, c, isWordOrTime)
+			r.needsEvidence = isBare && (namesIDs(name) || holdsCodes)
 		default:
 			r.skipsNumbers = true
 		}
 
 		// A column may be empty in the first rows.
-		mayHoldIDs := hasCell(sample, c, func(cell string) bool { return len(r.ids(cell, "")) > 0 })
-		if mayHoldIDs || !hasCell(sample, c, func(cell string) bool { return cell != "" }) {
+		isEmpty := !hasCell(sample, c, func(cell string) bool { return cell != "" })
+		if isEmpty || hasCell(sample, c, holdsIDs) {
 			rivals = append(rivals, r)
 		}
 	}
@@ -213,7 +218,9 @@ func (r rival) ids(cell, country string) []string {
 	return slices.DeleteFunc(found, func(id string) bool {
 		isNumeric := strings.Trim(id, "0123456789.-") == ""
 		isFraction := isNumeric && strings.Count(id, ".") == 1 && len(id) < fractionBytes
-		return (isNumeric && r.skipsNumbers) || isFraction || checkSubject(id) != nil
+		isAmount := r.skipsNumbers && !strings.HasPrefix(id, "+") &&
+			!strings.ContainsFunc(id, unicode.IsLetter)
+		return isAmount || isFraction || checkSubject(id) != nil
 	})
 }
 

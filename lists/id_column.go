@@ -66,9 +66,6 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 	}
 
 	for _, s := range surveys {
-		if err := s.dismissChanceMatches(ctx); err != nil {
-			return err
-		}
 		if err := s.verdict(); err != nil {
 			return s.file.wrapError(err, len(r.files))
 		}
@@ -151,8 +148,6 @@ type columnSurvey struct {
 	asked, known int      // guessed ids that were looked up, and those with a record
 	decides      bool     // the record of a guessed id decides its answer
 	hasOptOuts   bool     // of the list itself
-
-	guessedIDs distinctIDs // only while a rival may match by chance
 }
 
 // rivalEvidence is what the records say about a rival.
@@ -164,19 +159,13 @@ type rivalEvidence struct {
 	hasRecords bool
 	// contradicts is set if the record of one of its ids gives a row another outcome.
 	contradicts bool
-
-	// mayBeChance is set while neither the rival's name nor its values suggest ids.
-	mayBeChance bool
-	numbers     distinctIDs // its values, while mayBeChance is set
 }
 
 // addFile adds the rows of a file, until further rows can't change the verdict.
 func (s *columnSurvey) addFile(ctx context.Context, f *file, rivals []rival) error {
 	for _, r := range rivals {
 		if f == s.file || !s.hasRival(r) {
-			// An import into the wrong column loses opt-outs for good, so it dismisses no match.
-			evidence := &rivalEvidence{rival: r, mayBeChance: r.isUnnamed && !s.use.IsLasting}
-			s.rivals = append(s.rivals, evidence)
+			s.rivals = append(s.rivals, &rivalEvidence{rival: r})
 		}
 	}
 	s.addHeader(f)
@@ -227,10 +216,6 @@ func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) err
 	for _, r := range s.rivals {
 		if s.matters(r) && !r.contradicts {
 			s.addCell(r, r.column.cell(row.Fields), subject, country)
-		}
-		if r.mayBeChance {
-			r.addNumbers(r.column.cell(row.Fields))
-			s.guessedIDs.add(subject, maxGuessedIDs)
 		}
 	}
 	return s.lookUp(ctx, lookupSize)
@@ -325,7 +310,7 @@ func (s *columnSurvey) matters(r *rivalEvidence) bool { return r.isPeer || s.kno
 // isSettled reports whether further rows can't change the verdict.
 func (s *columnSurvey) isSettled() bool {
 	isRefuted := slices.ContainsFunc(s.rivals, func(r *rivalEvidence) bool {
-		return r.isPeer && r.contradicts && !r.mayBeChance
+		return r.isPeer && r.contradicts
 	})
 	return isRefuted || !slices.ContainsFunc(s.rivals, s.matters)
 }

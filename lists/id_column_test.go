@@ -95,13 +95,18 @@ func TestGuessForFilter(t *testing.T) {
 		{"an address", customers, "", "412", "email,customer_id"},
 		{"an address with records", customers, "", "b@example.com", ""},
 		{"a float", "id,user\n1,412.0\n", "", "412", "id,user"},
-		{"an unknown name", "id,reviewer\n1,411\n2,412\n", "", "1 412", "id,reviewer"},
+		{"an unknown name", "id,reviewer\n1,r411\n2,r412\n", "", "1 r412", "id,reviewer"},
+		{"amounts", "id,spent\n1,411\n2,412\n", "", "412", ""},
+		{"amounts beside an address", "email,points\na@example.com,412\n", "", "412", ""},
+		{"other ids", "id,thing_id\n1,412\n", "", "412", "id,thing_id"},
 		{"an owner", "id,owner_id\n1,412\n", "", "412", "id,owner_id"},
 		{"user names", "id,name\n1,al\n2,bo\n", "", "1 bo", "id,name"},
 		{"ages", "id,age\n1,25\n", "", "25", ""},
 		{"items", "user_id,item_id,rating\n411,412,5\n", "", "412 5", ""},
 		{"row keys", "id,user_id\n1,411\n2,412\n", "", "1 412", ""},
-		{"people beside a user", "id,user_id\n1,411\n2,412\n", "", "1", "user_id,id"},
+		{"a row key with a record", "id,user_id\n1,411\n2,412\n", "", "1", ""},
+		{"a row key that is a code", "customerId,_id\n411,k1\n", "", "k1", ""},
+		{"a uid beside a user", "uid,user_id\n1,411\n", "", "1", "user_id,uid"},
 		{"codes beside a user", "user_id,ref\n7,c-412\n", "", "c-412", "user_id,ref"},
 		{"friends", "user_id,friend\nc-1,c-412\nc-412,c-1\n", "", "c-412", ""},
 		{"a phone", "user_id,phone\n7,+49 171 3920001\n", "", "+491713920001", "user_id,phone"},
@@ -126,55 +131,6 @@ func TestGuessForFilter(t *testing.T) {
 			equal(t, fmt.Sprintf("%s, %+v", tt.name, records), doubtOf(t, r, &records, forReco), tt.want)
 		}
 	}
-}
-
-// TestNumbersThatMatchByChance: every tenth of the people 1 to 2,000 has objected.
-func TestNumbersThatMatchByChance(t *testing.T) {
-	var objectors strings.Builder
-	for id := 10; id <= 2000; id += 10 {
-		fmt.Fprintf(&objectors, "%d ", id)
-	}
-
-	for _, tt := range []struct {
-		name, header string
-		row          func(n int) (id, other int)
-		want         string
-	}{
-		{"counts", "id,visits", func(n int) (int, int) { return n, n % 57 }, ""},
-		{"most people", "id,reviewer", func(n int) (int, int) { return n, n%900 + 3 }, "id,reviewer"},
-		{"many numbers", "id,reviewer", func(n int) (int, int) { return n, 1991 + n }, "id,reviewer"},
-		{"few people", "id,user", func(n int) (int, int) { return n, n % 57 }, "id,user"},
-		{"few ids", "id,thing_id", func(n int) (int, int) { return n, n % 57 }, "id,thing_id"},
-		{"a repeated guess", "id,visits", func(n int) (int, int) { return n % 20, n % 57 }, "id,visits"},
-	} {
-		list := tt.header + "\n"
-		for n := 1; n <= 2000; n++ {
-			id, other := tt.row(n)
-			list += fmt.Sprintf("%d,%d\n", id, other)
-		}
-
-		r := openList(t, onlyIDs, writeList(t, "list.csv", list))
-		records := &fakeRecords{objectors: objectors.String()}
-		equal(t, tt.name, doubtOf(t, r, records, forReco), tt.want)
-	}
-}
-
-// TestImportIsNotLeftToChance: the row numbers have most records, and the opt-outs are those of a
-// few reviewers.
-func TestImportIsNotLeftToChance(t *testing.T) {
-	var consenters, list strings.Builder
-	list.WriteString("id,reviewer\n")
-	for n := 1; n <= 200; n++ {
-		fmt.Fprintf(&consenters, "%d ", n)
-		fmt.Fprintf(&list, "%d,%d\n", n, 150+n%10)
-	}
-
-	const withdrawn = consentv1.EventKind_EVENT_KIND_WITHDRAWN
-	o := Options{Format: Auto, Permission: "reco", AllRows: withdrawn}
-	r := openList(t, o, writeList(t, "list.csv", list.String()))
-	records := &fakeRecords{consenters: consenters.String()}
-	use := ColumnUse{Permission: "reco", IsLasting: true}
-	equal(t, "doubt", doubtOf(t, r, records, use), "id,reviewer")
 }
 
 func TestGuessWithRecordsInBothColumns(t *testing.T) {
@@ -210,7 +166,11 @@ func TestGuessForImport(t *testing.T) {
 		{"consents of row numbers", visits, granted, fakeRecords{}, "id,visitor_id"},
 		{"a record by chance", visits, objected, fakeRecords{others: "1"}, "id,visitor_id"},
 		{"known ids", visits, objected, fakeRecords{others: "1 2"}, ""},
-		{"an unknown name", "id,reviewer\n1,411\n", objected, fakeRecords{}, "id,reviewer"},
+		{"an unknown name", "id,reviewer\n1,r411\n", objected, fakeRecords{}, "id,reviewer"},
+		{"amounts", "id,spent\n1,411\n", objected, fakeRecords{others: "411"}, ""},
+		{"prices", "id,spent\n1,\"$1,204.50\"\n", objected, fakeRecords{}, ""},
+		{"missing amounts", "id,spent\n1,\n", objected, fakeRecords{}, ""},
+		{"a row key with a record", "id,user_id\n1,411\n", objected, fakeRecords{others: "1"}, ""},
 		{"words", "id,plan\n1,basic\n", objected, fakeRecords{}, ""},
 		{"row keys", "id,user_id\n1,411\n", objected, fakeRecords{}, ""},
 		{"a migration", "user_id,consent,updated_at\n7,false,2023-01-02\n", 0, fakeRecords{}, ""},
