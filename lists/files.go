@@ -67,7 +67,7 @@ type file struct {
 type title struct {
 	text string
 	// isPartial is set if the title may hold for some of the rows or columns only: it explains a mark,
-	// as in "red = unsubscribed", or isn't alone above the first column.
+	// as in "red = unsubscribed", isn't alone above the first column, or is an ambiguous folder.
 	isPartial bool
 }
 

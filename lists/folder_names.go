@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -97,12 +98,12 @@ func (f *file) completeCells(cells []string) []string {
 }
 
 // folderTitles returns the names of the folders above the file that aren't partitions. Each says
-// what a file of that name says.
+// what a file of that name says, except that an ambiguous opt-out is only a question.
 func (f *file) folderTitles() []title {
 	var titles []title
 	for folder := range strings.SplitSeq(f.folder, "/") {
 		if _, isPartition := parsePartition(folder); !isPartition && folder != "" {
-			titles = append(titles, title{text: folder})
+			titles = append(titles, title{text: folder, isPartial: !isSureOptOut(folder)})
 		}
 	}
 	return titles
@@ -163,19 +164,22 @@ func meaningfulFolder(name string, o *Options) string {
 	case o.SubjectsOnly:
 		return ""
 	case isPartition && p.isAboutConsent(o, tool{}):
-	case isPartition, isTransferFolder(name):
-		return ""
-	case statusOfTitle(name) == statusMissing && !deniesOthers(name, o.channel()):
+	case isPartition, !mayBeOptOut(name, o):
 		return ""
 	}
 	return name + "/"
 }
 
-// isTransferFolder reports whether a name is the usual one for a program's output or for uploads.
-// Such a name is about the files, although it is a word for an opt-out too.
-func isTransferFolder(name string) bool {
-	return strings.EqualFold(name, "out") || strings.EqualFold(name, "drop")
+// isAboutContact reports whether the name of a folder has a word for an opt-out, a channel or a
+// subscription. Other names, such as "failed" and "inactive", may describe the files.
+func isAboutContact(name string) bool {
+	const about = denialWords | reachWords | wishWord | allowWord | subscribedWord
+	return words().parse(name).has(about) && !pipelineFolder.MatchString(name)
 }
+
+// pipelineFolder matches the usual folders of data pipelines that are also words for an opt-out.
+var pipelineFolder = regexp.MustCompile(
+	`(?i)(?:^|[^a-z])(?:invalid|cleaned|junk|dead.?letters?|on.?hold|objects)(?:$|[^a-z])`)
 
 // optOutFolders returns the folders of a path that say that people left, each with a slash at the
 // end. These are partitions, and the last other folder if the path leads to a part of a table. The
@@ -188,7 +192,8 @@ func optOutFolders(folders string, leadsToPart bool, o *Options) (found string) 
 	for _, name := range slices.Backward(strings.Split(filepath.ToSlash(folders), "/")) {
 		_, isPartition := parsePartition(name)
 		isOptOutColumn := isPartition && statesOptOut(name, o)
-		isOptOutTable := !isPartition && leadsToPart && isSureOptOut(name)
+		isOptOutTable := !isPartition && leadsToPart && mayBeOptOut(name, o) &&
+			statusOfTitle(name).isDenial()
 		if isOptOutColumn || isOptOutTable {
 			found = name + "/" + found
 		}
@@ -197,10 +202,18 @@ func optOutFolders(folders string, leadsToPart bool, o *Options) (found string) 
 	return found
 }
 
-// isSureOptOut reports whether the name of a folder is an opt-out wherever it is. The names "drop"
-// and "failed" aren't, because they may be about the files.
+// mayBeOptOut reports whether the name of a folder is an opt-out, or needs a question to tell.
+func mayBeOptOut(name string, o *Options) bool {
+	needsQuestion := isAboutContact(name) && statusOfTitle(name) != statusMissing &&
+		!deniesOthers(name, o.channel())
+	return isSureOptOut(name) || needsQuestion
+}
+
+// isSureOptOut reports whether the name of a folder can only be an opt-out, as "unsubscribed" and
+// "do-not-mail" are. "inactive contacts" isn't.
 func isSureOptOut(name string) bool {
-	return statusOfTitle(name).isDenial() && words().parse(name).has(denialWords|notWord|reachWords)
+	return isAboutContact(name) && statusOfTitle(name).isDenial() &&
+		words().parse(name).has(denialWords|notWord)
 }
 
 // statesOptOut reports whether a partition says that its people left. It reads a list of one

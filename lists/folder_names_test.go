@@ -126,7 +126,7 @@ func TestEmptyParts(t *testing.T) {
 // TestNamedFolder passes a folder in each way that a shell has, and as a ZIP.
 func TestNamedFolder(t *testing.T) {
 	for _, folder := range []string{
-		"unsubscribed", "Opt-outs 2025", "bounced", "cancelled", "no calls", "removed duplicates",
+		"unsubscribed", "Opt-outs 2025", "bounced", "newsletter cancelled", "no calls",
 		"status=unsubscribed", "status=pending", "status=frozen", "newsletter=false",
 		"status=subscribed", "country=NO", "export",
 	} {
@@ -164,11 +164,10 @@ func TestFoldersInNamedPath(t *testing.T) {
 		{"unsubscribed/dt=2025-01-02", "no", "no"},
 		{"unsubscribed/export", "agreed", "agreed"},
 		{"unsubscribed/export/dt=2025-01-02", "agreed", "agreed"},
-		{"removed duplicates", "UNKNOWN_STATUS", "agreed"},
-		{"removed", "no", "agreed"},
-		{"drop", "agreed", "agreed"},
-		{"OUT", "agreed", "agreed"},
-		{"out", "agreed", "agreed"},
+		{"newsletter cancelled", "UNKNOWN_STATUS", "UNKNOWN_STATUS"},
+		{"failed_sms", "UNKNOWN_STATUS", "UNKNOWN_STATUS"},
+		{"dead-letter", "agreed", "agreed"},
+		{"inactive_contacts", "UNKNOWN_STATUS", "UNKNOWN_STATUS"},
 		{"status=unsubscribed", "no", "no"},
 		{"status=bounced", "bounced", "bounced"},
 		{"newsletter=false", "no", "no"},
@@ -188,6 +187,27 @@ func TestFoldersInNamedPath(t *testing.T) {
 
 		file := filepath.Join(folder, "data_0.csv")
 		equal(t, "a file in "+tt.folder, outcomesOf(t, openList(t, exportOptions, file)), tt.ofFile)
+	}
+}
+
+// TestAmbiguousFolderWithdrawsNobody covers names that may describe the files. Within an export,
+// such a name may also describe the people, so it holds back their consents.
+func TestAmbiguousFolderWithdrawsNobody(t *testing.T) {
+	for _, name := range []string{
+		"failed", "Inactive", "rejected", "removed", "cancelled", "deleted", "disabled", "drop", "OUT",
+		"failed_2026-05-01", "rejected rows", "removed duplicates", "not_processed", "gelöscht",
+		"invalid", "invalid_rows", "cleaned", "junk", "on-hold", "objects",
+	} {
+		root := writeFolder(t, name+"/list.csv", datedConsent)
+		for _, path := range []string{
+			filepath.Join(root, name), filepath.Join(root, name, "list.csv"),
+			writeList(t, name+".zip", packZIP(t, "list.csv", datedConsent)),
+		} {
+			equal(t, path, outcomesOf(t, openList(t, exportOptions, path)), "agreed")
+		}
+
+		got := outcomesOf(t, openList(t, exportOptions, root))
+		equal(t, name+" within an export", got, "UNKNOWN_STATUS")
 	}
 }
 
