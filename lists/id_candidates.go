@@ -31,13 +31,15 @@ type rival struct {
 	needsEvidence bool
 	// skipsNumbers is set if the column's numbers are amounts, which match records only by chance.
 	skipsNumbers bool
+	// isPlausible is set if a guess without records deserves a warning that names the rival.
+	isPlausible bool
 }
 
 // sampledRows is the number of rows that show whether a column can hold ids.
 const sampledRows = 1000
 
 // findGuess returns the file's guess. It has no rivals if the column is certain.
-func (f *file) findGuess(kind consent.Kind) (idGuess, error) {
+func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 	subjects := mainSubjectReader(f.layout)
 	if subjects == nil {
 		return idGuess{}, nil
@@ -59,6 +61,7 @@ func (f *file) findGuess(kind consent.Kind) (idGuess, error) {
 	}
 
 	// A message goes to the address in the list, whatever other ids its person has.
+	kind := o.kindOf(use.Permission)
 	hasAddresses := hasCell(sample, guess.column, hasAddress)
 	hasPhones := subjects.isPhone || hasCell(sample, guess.column, looksLikePrefixedPhone)
 	isEmailList := kind == consent.KindEmail && hasAddresses
@@ -68,7 +71,8 @@ func (f *file) findGuess(kind consent.Kind) (idGuess, error) {
 	}
 
 	if o.Column == "" {
-		guess.rivals = f.otherColumns(subjects, sample, sendsMessages(kind) && hasAddresses)
+		isMailingList := sendsMessages(kind) && hasAddresses
+		guess.rivals = f.otherColumns(subjects, sample, isMailingList, use.IsLasting)
 	} else if other := f.otherReading(guess.column); other.column != noColumn {
 		guess.rivals = []rival{other}
 	}
@@ -80,7 +84,7 @@ func (f *file) findGuess(kind consent.Kind) (idGuess, error) {
 
 // otherColumns returns the rivals of a column that was chosen by its name or its addresses.
 func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
-	isMailingList bool) []rival {
+	isMailingList, isLasting bool) []rival {
 	isBare := isBareID(subjects.name)
 	isContact := subjects.isContact || hasCell(sample, subjects.column, hasAddress)
 
@@ -100,10 +104,7 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 		}
 
 		r := rival{column: c, isPeer: isVague}
-		isPersonal := idName.MatchString(foldName(name)) || isSubjectName(name)
 		lacksName := f.noHeader || (isContact && isNumber(name)) // the header may be a person's row
-		isNamed := namesIDs(name) || namesOwner.MatchString(foldName(name)) ||
-			namesOtherPerson(name)
 		holdsIDs := func(cell string) bool { return len(r.ids(cell, "")) > 0 }
 
 		switch {
@@ -112,24 +113,45 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 			r.needsEvidence = isContact && !isMailingList
 		case roleOfName(name).in(subjectRoles):
 			r.isPeer = true
-		case isPersonal:
+		case isPersonalID(name):
 			r.isPeer = true
 			r.needsEvidence = !isMailingList && (isVague || isSubjectName(name))
 		case isVague && (f.noHeader || mayNameIDs(name)):
-			r.skipsNumbers = !isNamed && !lacksName
+			r.skipsNumbers = !lacksName && !namesIDsOrPeople(name)
 			holdsCodes := hasCell(sample, c, holdsIDs) && !hasCell(sample, c, isWordOrTime)
 			r.needsEvidence = isBare && (namesIDs(name) || holdsCodes)
 		default:
 			r.skipsNumbers = true
 		}
 
+		r.isPlausible = isLasting && !isMailingList && f.mayIdentifyPeople(r, sample)
+
 		// A column may be empty in the first rows.
 		isEmpty := !hasCell(sample, c, func(cell string) bool { return cell != "" })
-		if isEmpty || hasCell(sample, c, holdsIDs) {
+		if isEmpty || r.isPlausible || hasCell(sample, c, holdsIDs) {
 			rivals = append(rivals, r)
 		}
 	}
 	return rivals
+}
+
+// mayIdentifyPeople reports whether a rival's name, or its name and cells, suggest ids of people.
+func (f *file) mayIdentifyPeople(r rival, sample []textfile.Record) bool {
+	name := f.header[r.column]
+	if isPersonalID(name) || ownedID.MatchString(normalizeName(name)) {
+		return true
+	}
+
+	isCode := func(cell string) bool { return len(r.ids(cell, "")) > 0 && !isWordOrTime(cell) }
+	return (f.noHeader || namesIDsOrPeople(name)) && hasCell(sample, r.column, isCode)
+}
+
+func isPersonalID(name string) bool {
+	return idName.MatchString(foldName(name)) || isSubjectName(name)
+}
+
+func namesIDsOrPeople(name string) bool {
+	return namesIDs(name) || namesOwner.MatchString(foldName(name)) || namesOtherPerson(name)
 }
 
 func isWordOrTime(cell string) bool {
@@ -150,7 +172,11 @@ func mayNameIDs(name string) bool {
 	return roleOfName(name) == roleUnclear || namesIDs(name) || namesOwner.MatchString(foldName(name))
 }
 
-var namesOwner = regexp.MustCompile(`^(?:` + idOwners + `)`)
+var (
+	namesOwner = regexp.MustCompile(`^(?:` + idOwners + `)`)
+	// ownedID matches normalized names such as those of ga_client_id and fullVisitorId.
+	ownedID = regexp.MustCompile(`(?:` + idOwners + `)u*id$`)
+)
 
 // otherReading returns the column that the caller's number would mean otherwise: its position if it
 // was read as a name, and the first row's cell with that number if it was read as a position. The

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/idguess"
 )
 
 // Records answers the questions of [Reader.ConfirmColumn] about one tenant and permission. A method
@@ -40,7 +41,7 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 	var surveys []*columnSurvey
 
 	for _, f := range r.files {
-		guess, err := f.findGuess(f.options.kindOf(use.Permission))
+		guess, err := f.findGuess(use)
 		if err != nil {
 			return f.wrapError(err, len(r.files))
 		}
@@ -65,9 +66,15 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 		}
 	}
 
+	warner := idguess.WarnerFrom(ctx)
 	for _, s := range surveys {
-		if err := s.verdict(); err != nil {
+		if err := s.verdict(warner != nil); err != nil {
 			return s.file.wrapError(err, len(r.files))
+		}
+	}
+	for _, s := range surveys {
+		if others := s.plausibleRivals(); warner != nil && len(others) > 0 {
+			warner.WarnGuess(s.file.fullName(), s.file.candidateName(s.guess.column), others)
 		}
 	}
 	return nil
@@ -316,7 +323,7 @@ func (s *columnSurvey) isSettled() bool {
 }
 
 // doubts reports whether a rival makes the guess doubtful.
-func (s *columnSurvey) doubts(r *rivalEvidence) bool {
+func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	switch {
 	case !s.matters(r):
 		return false
@@ -327,6 +334,9 @@ func (s *columnSurvey) doubts(r *rivalEvidence) bool {
 		return false
 	case r.hasRecords && s.known == 0:
 		return true
+	case canWarn && r.isPlausible && !r.hasRecords && !s.guess.isBare:
+		// No record speaks against the guess. A bare "id" is too often a row number to be accepted.
+		return false
 	}
 
 	// Row numbers match a few records by chance.
@@ -339,15 +349,26 @@ func (s *columnSurvey) doubts(r *rivalEvidence) bool {
 	return r.needsEvidence && !isConfirmed && mayHarm
 }
 
+// plausibleRivals returns the names of the plausible columns, unless the guess has records.
+func (s *columnSurvey) plausibleRivals() (names []string) {
+	for _, r := range s.rivals {
+		name := s.file.candidateName(r.column)
+		if r.isPlausible && s.known == 0 && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // verdict returns an error that names the candidates if the guess is doubtful.
-func (s *columnSurvey) verdict() error {
+func (s *columnSurvey) verdict(canWarn bool) error {
 	f := s.file
 	names := []string{f.candidateName(s.guess.column)}
 	cause := "the records don't show which one does"
 
 	for _, r := range s.rivals {
 		switch {
-		case !s.doubts(r):
+		case !s.doubts(r, canWarn):
 			continue
 		case r.isFields:
 			return optionError(OptionSeparator, reasonSeveralSubjects,

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/idguess"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -195,6 +196,47 @@ func TestGuessForImport(t *testing.T) {
 	r := openList(t, o, writeList(t, "list.csv", "name,1\nAl,412\n"))
 	use := ColumnUse{Permission: "reco", IsLasting: true}
 	equal(t, "a name or a position", doubtOf(t, r, &fakeRecords{}, use), "NoHeader")
+}
+
+// warnedColumns collects the columns in warnings, the guess first.
+type warnedColumns []string
+
+func (w *warnedColumns) WarnGuess(_, column string, others []string) {
+	*w = append(append(*w, column), others...)
+}
+
+func TestGuessWithWarning(t *testing.T) {
+	const refused = "refused"
+	for _, tt := range []struct{ name, list, recorded, want string }{
+		{"customers", customers, "", "email,customer_id"},
+		{"users", users, "", "email,id"},
+		{"no header", "411,a@example.com\n", "", "column 2,column 1"},
+		{"a cookie id", "user_id,cookie_id\n7,8\n", "", "user_id,cookie_id"},
+		{"a cookie", "user_id,cookie\n7,c-8\n", "", "user_id,cookie"},
+		{"a numeric client id", "user_id,ga_client_id\n7,8\n", "", "user_id,ga_client_id"},
+		{"a device", "user_id,idfa\n7,6D92078A-8246\n", "", "user_id,idfa"},
+		{"a row key", "id,user_id\n1,411\n", "", ""},
+		{"other data", "user_id,item_id,browser,account_balance\n7,8,Firefox,9\n", "", ""},
+		{"a confirmed address", customers, "b@example.com", ""},
+		{"a confirmed user", "user_id,session_id\n6,8\n7,9\n", "7", ""},
+		{"records under the rival", customers, "412", refused},
+		{"records under both", customers, "412 a@example.com", refused},
+		{"records under a cookie id", "user_id,cookie_id\n7,8\n", "8", refused},
+		{"a row key as the guess", visits, "", refused},
+		{"unsplit lines", "id\n411::F\n412::M\n", "412", refused},
+	} {
+		const objected = consentv1.EventKind_EVENT_KIND_OBJECTED
+		o := Options{Format: Auto, Permission: "reco", AllRows: objected}
+		r := openList(t, o, writeList(t, "list.csv", tt.list))
+
+		var got warnedColumns
+		ctx := idguess.WithWarner(t.Context(), &got)
+		use := ColumnUse{Permission: "reco", IsLasting: true}
+		if r.ConfirmColumn(ctx, &fakeRecords{others: tt.recorded}, use) != nil {
+			got = append(got, refused)
+		}
+		equal(t, tt.name, strings.Join(got, ","), tt.want)
+	}
 }
 
 // TestGuessInLongStream has the only record in the last row, beyond the part in memory.

@@ -3,11 +3,17 @@
 package tableflags
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/consentd/consentd/audit"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/idguess"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -65,4 +71,25 @@ func Advise(err error) error {
 		flags = "--column NAME"
 	}
 	return fmt.Errorf("%w: repeat the command with %s", err, flags)
+}
+
+// ConfirmColumn compares a guessed id column with the records. It returns an error if they speak
+// against the guess, and prints a warning if they can't tell.
+func ConfirmColumn(
+	ctx context.Context, c *cli.Context, list *lists.Reader, use audit.ColumnUse,
+) error {
+	return Advise(audit.ConfirmColumn(idguess.WithWarner(ctx, guessWarner{c}), list, use))
+}
+
+type guessWarner struct{ cli *cli.Context }
+
+// WarnGuess implements idguess.Warner.
+func (w guessWarner) WarnGuess(file, column string, others []string) {
+	quoted := make([]string, len(others))
+	for i, name := range others {
+		quoted[i] = strconv.Quote(name)
+	}
+	w.cli.Messagef("consentd: warning: %s: guessed that the ids are in column %q, but %s could "+
+		"hold them too. Set --column to the column with the ids that your application checks",
+		cli.OneLine(file), column, strings.Join(quoted, " or "))
 }

@@ -202,8 +202,8 @@ func (l *watchList) open() (*lists.Reader, error) {
 
 // read reads the ids of a list. Each id is kept once, as it is written.
 func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
-	if err := audit.ConfirmColumn(ctx, list, l.use); err != nil {
-		return tableflags.Advise(err)
+	if err := tableflags.ConfirmColumn(ctx, l.cli, list, l.use); err != nil {
+		return err
 	}
 	if columns := list.UnusedIDColumns(); len(columns) > 0 {
 		l.cli.Messagef("consentd: opt-outs under the ids in %s are ignored: link the ids of each "+
