@@ -93,6 +93,23 @@ func TestCommandsRefuseDoubtfulColumn(t *testing.T) {
 	}
 }
 
+func TestFirstImportWarnsAboutGuess(t *testing.T) {
+	t.Parallel()
+	addr := startForTables(t)
+	const command = "import - --permission reco --all-rows objected"
+	const table = "customer_id,email\n411,a@example.com\n"
+	const warning = `in column "email", but "customer_id" could hold them too. Set --column`
+
+	first := pipeTable(t, addr, table, command)
+	if first.Code != cli.ExitDone || !strings.Contains(first.Stderr, warning) {
+		t.Errorf("first import = %+v, want exit code 0 and %q", first, warning)
+	}
+	second := pipeTable(t, addr, table, command)
+	if second.Code != cli.ExitDone || strings.Contains(second.Stderr, warning) {
+		t.Errorf("second import = %+v, want exit code 0 and no warning", second)
+	}
+}
+
 func TestCommandsReadTableWithoutHeader(t *testing.T) {
 	t.Parallel()
 	addr := startForTables(t)

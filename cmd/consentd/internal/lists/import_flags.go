@@ -98,7 +98,7 @@ func (f *listFlags) confirmColumn(
 ) error {
 	use.Tenant = c.NamedTenant()
 	use.Question.Permission = f.options.Permission
-	return tableflags.Advise(audit.ConfirmColumn(ctx, list, use))
+	return tableflags.ConfirmColumn(ctx, c, list, use)
 }
 
 // setTimes sets the options that depend on the time zone.
