@@ -92,7 +92,8 @@ func (f *file) holdsEvents() (bool, error) {
 			return err
 		}
 		_, invalid := parseEvent(first.text)
-		found = invalid == nil || outlineEvent(first.text).isEvent()
+		// In an audience, {"subject": "anna"} is a row, and no event without a kind.
+		found = (invalid == nil && !f.options.isAudience()) || outlineEvent(first.text).isEvent()
 
 		for i := 1; i < maxSampledEvents && !found; i++ {
 			// After the end or a fault there is no text. Reading the rows reports the fault.

@@ -90,6 +90,15 @@ func (f *file) sheetName() string {
 	return f.sheet.Name
 }
 
+// stem returns the file's name without its extensions.
+func (f *file) stem() string {
+	name := withoutGzipExtension(f.name)
+	return strings.TrimSuffix(name, path.Ext(name))
+}
+
+// extension returns the lowercase extension that the file has after decompression.
+func (f *file) extension() string { return strings.ToLower(path.Ext(withoutGzipExtension(f.name))) }
+
 func newTitle(cells []string) title {
 	text := strings.TrimSpace(strings.Join(cells, " "))
 	return title{text: text, isPartial: strings.Contains(text, "=") ||
@@ -107,7 +116,7 @@ func (f *file) denialTitle() (text string, meaning status) {
 	}
 
 	var otherChannels []string
-	names := []title{{text: strings.TrimSuffix(f.name, path.Ext(f.name))}, {text: f.sheetName()}}
+	names := []title{{text: f.stem()}, {text: f.sheetName()}}
 	for _, candidate := range slices.Concat(names, f.titles, f.folderTitles()) {
 		if deniesOthers(candidate.text, channel) {
 			otherChannels = append(otherChannels, candidate.text)
@@ -180,6 +189,7 @@ type fileSet struct {
 	above   string  // the folders of the path being added that apply to its files
 	// unpacked is the size of the entries of all ZIPs.
 	unpacked uint64
+	hasStdin bool
 }
 
 // MemoryFile is a file in memory, such as an upload.
@@ -255,18 +265,35 @@ func (s *fileSet) addStdin() error {
 	if s.options.Stdin == nil {
 		return errors.New("there is no standard input to read a list from")
 	}
-	if slices.ContainsFunc(s.files, func(f *file) bool { return f.stream != nil }) {
+	if s.hasStdin {
 		return errors.New("standard input is named twice, and can be read once")
 	}
-	const name = "standard input"
-	in := bufio.NewReaderSize(s.options.Stdin, textfile.SampleBytes)
-	start, err := in.Peek(len(zipSignature))
+	s.hasStdin = true
+	return s.addStream("standard input", s.options.Stdin, true)
+}
+
+// addStream adds a list that can be read only once, or the lists in it if it is a ZIP.
+func (s *fileSet) addStream(name string, stream io.Reader, mayBeGzip bool) error {
+	in := bufio.NewReaderSize(stream, textfile.SampleBytes)
+	start, err := in.Peek(textfile.SampleBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	if string(start) == zipSignature {
+
+	switch {
+	case bytes.HasPrefix(start, []byte(zipSignature)):
 		return s.addZIPStream(name, in)
+	case mayBeGzip && s.isGzip(start):
+		text, err := newGzipReader(io.NopCloser(in))
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		return s.addStream(name, text, false)
+	case s.options.SubjectsOnly && objectStart.Match(start):
+		// Any row may add a key, so only the whole stream shows the columns.
+		return s.addSpooled(name, in)
 	}
+
 	open := func() (io.ReadCloser, error) { return io.NopCloser(in), nil }
 	s.files = append(s.files, &file{name: name, stream: in, open: open})
 	return nil
@@ -285,7 +312,7 @@ func (s *fileSet) addFolder(folder string) error {
 			return nil
 		case !entry.Type().IsRegular():
 			return s.checkIrregular(name)
-		case !s.isList(name):
+		case !s.isList(name) && !s.isGzippedList(name):
 			return s.leaveOut(name)
 		}
 		info, err := entry.Info()
@@ -323,14 +350,22 @@ func (s *fileSet) addFile(name string, size int64) error {
 		s.zips = append(s.zips, in)
 		return s.addZIP(filepath.Base(name), in, size)
 	}
+
 	open := func() (io.ReadCloser, error) { return os.Open(name) }
+	if s.isGzip(start[:]) {
+		open = func() (io.ReadCloser, error) { return openGzip(name) }
+		size = 0
+	}
 	s.files = append(s.files, &file{name: filepath.Base(name), size: size, open: open})
 	return in.Close()
 }
 
 // hasListExtension reports whether a file name has the extension of a list in this format.
 func (s *fileSet) hasListExtension(name string) bool {
-	return slices.Contains(extensions[s.options.Format], strings.ToLower(path.Ext(name)))
+	extension := strings.ToLower(path.Ext(name))
+	isJSONTable := s.options.SubjectsOnly && slices.Contains(extensions[NDJSON], extension) &&
+		!s.entry(name).isAuxiliary()
+	return isJSONTable || slices.Contains(extensions[s.options.Format], extension)
 }
 
 // isHidden reports whether a file is hidden: its name or a parent folder's name starts with a dot,

@@ -194,9 +194,9 @@ func TestFoldersInNamedPath(t *testing.T) {
 // such a name may also describe the people, so it holds back their consents.
 func TestAmbiguousFolderWithdrawsNobody(t *testing.T) {
 	for _, name := range []string{
-		"failed", "Inactive", "rejected", "removed", "cancelled", "deleted", "disabled", "drop", "OUT",
-		"failed_2026-05-01", "rejected rows", "removed duplicates", "not_processed", "gelöscht",
-		"invalid", "invalid_rows", "cleaned", "junk", "on-hold", "objects",
+		"failed", "Inactive", "rejected", "removed", "cancelled", "deleted", "disabled", "drop",
+		"OUT", "failed_2026-05-01", "rejected rows", "removed duplicates", "not_processed",
+		"gelöscht", "invalid", "invalid_rows", "cleaned", "junk", "on-hold", "objects",
 	} {
 		root := writeFolder(t, name+"/list.csv", datedConsent)
 		for _, path := range []string{

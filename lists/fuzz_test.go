@@ -35,6 +35,7 @@ func FuzzReader(f *testing.F) {
 		`{"subject": "a", "events": [{"event": {"kind": "WITHDRAWN"}}, {"event": {}}], "y": [{}]}`,
 		"sep=;\r\nTitle\r\n\r\nemail;name\ra@example.org;\"x\ny\"\r",
 		"email,name\ra@example.org,x\r",
+		`{} {"user_id": 9007199254740993, "a": {"b": [{"c": "]\"}"}]}} {"user_id": null}`,
 		"Name;E-Mail-Adresse;Keine Werbung per;\n;;E-Mail;Telefon\nA;a@example.org;;x\n",
 		";;Keine Werbung per;\nName;E-Mail-Adresse;E-Mail;Telefon\nA;a@example.org;;x\n",
 	} {
@@ -42,7 +43,7 @@ func FuzzReader(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, list []byte) {
 		for _, o := range []Options{
-			mailchimpOptions, subjectsOnly, exportOptions, {Format: NDJSON, Now: now},
+			mailchimpOptions, subjectsOnly, exportOptions, forAudit, {Format: NDJSON, Now: now},
 			{Format: Auto, Permission: "news/phone",
 				AllRows: consentv1.EventKind_EVENT_KIND_WITHDRAWN, Country: "DE", Now: now},
 			{Format: CSV, Permission: "newsletter/email", At: now, Now: now},
@@ -98,11 +99,12 @@ func fuzzRows(t *testing.T, r *Reader, lines int) {
 		}
 		var broken *json.SyntaxError
 		if errors.As(err, &broken) || errors.Is(err, io.ErrUnexpectedEOF) ||
-			err != nil && strings.Contains(err.Error(), "damaged") {
+			err != nil && strings.Contains(err.Error(), "damaged") ||
+			err != nil && strings.Contains(err.Error(), "corrupt") {
 			return // a stream isn't checked in advance, and may break off after its first event
 		}
 		noError(t, err)
-		if r.files[0].json != jsonLines { // a line may contain several events
+		if r.files[0].json != jsonLines || r.files[0].isObjects { // a line may have several rows
 			last, n = min(last, row.Line-1), 0
 		}
 		if row.Line <= last || row.Line > lines || n > lines {

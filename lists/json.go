@@ -243,6 +243,9 @@ func (f *file) checkDocument() error {
 // maxObjectKeys limits the columns of a table of JSON objects.
 const maxObjectKeys = 1000
 
+// isAudience reports whether a list is only checked, so that none of its consents are used.
+func (o *Options) isAudience() bool { return o.SubjectsOnly || o.DenialsOnly }
+
 // inspectObjects reads JSON objects as a table: each object is a row, and its keys are columns.
 // Keys within an object get the outer key as a prefix.
 func (f *file) inspectObjects() error {
@@ -258,7 +261,12 @@ func (f *file) inspectObjects() error {
 			return len(objects.header) <= maxObjectKeys
 		})
 		f.header = objects.header
-		if len(f.header) > maxObjectKeys {
+		switch {
+		case len(f.header) <= maxObjectKeys:
+		case f.options.isAudience():
+			return fmt.Errorf("the objects have more than %d different keys: export only the "+
+				"needed ones, such as with jq -c '{user_id}'", maxObjectKeys)
+		default:
 			return errNotEvents
 		}
 		if f.stream != nil {
@@ -281,8 +289,14 @@ func (f *file) inspectObjects() error {
 	f.delimiter = ","
 	f.lineEnd = "\r\n"
 	f.startLine = 1
-	if !slices.ContainsFunc(f.header, isSubjectName) && f.options.Column == "" {
+
+	switch {
+	case f.options.Column != "", slices.ContainsFunc(f.header, isSubjectName):
+	case !f.options.isAudience():
 		return errNotEvents
+	case !slices.ContainsFunc(f.header, namesIDs):
+		return optionError(OptionColumn, reasonNoSubject, "no key is named after ids; there are %s",
+			quoteNames(f.header))
 	}
 	f.layout, err = newLayout(f.options, f)
 	return err
@@ -295,6 +309,8 @@ type objectReader struct {
 	columns map[string]int // index in header
 	known   int            // the number of keys that the inspection found; 0 while it goes on
 	started bool
+	options *Options
+	text    json.RawMessage // of the last record
 }
 
 func (f *file) objects(in io.Reader) (*objectReader, error) {
@@ -304,7 +320,7 @@ func (f *file) objects(in io.Reader) (*objectReader, error) {
 	}
 	r := &objectReader{values: textfile.NewValues(lines, f.json == jsonArray),
 		header: slices.Clone(f.header[:f.ownColumns()]), columns: map[string]int{},
-		known: f.ownColumns()}
+		known: f.ownColumns(), options: f.options}
 	for i, name := range r.header {
 		r.columns[name] = i
 	}
@@ -331,74 +347,76 @@ func (r *objectReader) Next() (textfile.Record, error) {
 		return textfile.Record{}, errNotEvents
 	}
 
+	r.text = text
 	row.Cells = make([]string, len(r.header))
-	object := json.NewDecoder(bytes.NewReader(text))
-	object.UseNumber()
-	row.Err = r.readValue(&row, object, "")
-	if r.known > 0 && len(r.header) > r.known { // a stream has a key that its beginning lacks
-		row.Err = fmt.Errorf("the key %q isn't in the objects before it: save the list as a file, "+
-			"and name that", r.header[r.known])
-	}
-	if row.Err != nil {
+	if row.Err = r.readMembers(&row, text, ""); row.Err != nil {
 		row.Cells = nil
 	}
 	return row, nil
 }
 
-// readValue reads a value into the cell with this name. An array becomes a list of words. The keys
-// of an object have cells of their own.
-func (r *objectReader) readValue(row *textfile.Record, in *json.Decoder, name string) error {
-	token, err := in.Token()
-	if err != nil {
-		return err
-	}
-
-	switch token {
-	case json.Delim('{'):
-		err = r.readMembers(row, in, name)
-	case json.Delim('['):
-		err = r.readItems(row, in, name)
-	default:
-		return r.set(row, name, scalarText(token))
-	}
-	if err != nil {
-		return err
-	}
-
-	_, err = in.Token() // the end of the object or array
-	return err
-}
-
 // readMembers reads each member of an object into a cell, whose name ends with the member's key.
-func (r *objectReader) readMembers(row *textfile.Record, in *json.Decoder, name string) error {
-	for in.More() {
-		key, err := in.Token()
-		if err != nil {
-			return err
+func (r *objectReader) readMembers(row *textfile.Record, object []byte, name string) error {
+	for key, value := range textfile.Members(object) {
+		if name != "" {
+			key = name + " " + key
 		}
-		inner := strings.TrimLeft(name+" "+fmt.Sprint(key), " ")
-		if err := r.readValue(row, in, inner); err != nil {
+
+		var err error
+		switch {
+		case value[0] == '{' && r.isFlattened(key):
+			err = r.readMembers(row, value, key)
+		case value[0] == '[':
+			err = r.readItems(row, value, key)
+		default:
+			err = r.set(row, key, textfile.ValueText(value))
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readItems reads the items of an array into one cell.
-func (r *objectReader) readItems(row *textfile.Record, in *json.Decoder, name string) error {
+// isFlattened reports whether the keys of an inner object are columns. If only named columns are
+// read, other objects stay whole, because their keys may be data, such as the ids of items.
+func (r *objectReader) isFlattened(name string) bool {
+	o := r.options
+	if !o.SubjectsOnly || o.Column == "" {
+		return true
+	}
+
+	isInside := func(column string) bool {
+		rest, found := strings.CutPrefix(normalizeName(column), normalizeName(name))
+		return found && rest != ""
+	}
+	return isInside(o.Column) || slices.ContainsFunc(o.FurtherColumns, isInside)
+}
+
+// readItems reads an array into one cell. It becomes a list of words, unless it is nested or could
+// then be taken for an id.
+func (r *objectReader) readItems(row *textfile.Record, array []byte, name string) error {
+	o := r.options
 	var items []string
-	for in.More() {
-		item, err := in.Token()
-		if _, isNested := item.(json.Delim); isNested {
+	for _, item := range textfile.Members(array) {
+		isNested := item[0] == '{' || item[0] == '['
+		switch {
+		case o.SubjectsOnly, o.DenialsOnly && (isNested || len(items) > 0 && r.holdsIDs(name)):
+			return r.set(row, name, string(array))
+		case isNested:
 			return fmt.Errorf("%s holds a list of objects, which may say anything: export the "+
 				"list as CSV", name)
 		}
-		if err != nil {
-			return err
-		}
-		items = append(items, scalarText(item))
+		items = append(items, textfile.ValueText(item))
 	}
 	return r.set(row, name, strings.Join(items, ", "))
+}
+
+// holdsIDs reports whether a key may be that of the ids or aliases.
+func (r *objectReader) holdsIDs(name string) bool {
+	isNamed := func(column string) bool { return normalizeName(column) == normalizeName(name) }
+	return isSubjectName(name) || isNamed(r.options.Column) ||
+		slices.ContainsFunc(r.options.FurtherColumns, isNamed)
 }
 
 func scalarText(value json.Token) string {
@@ -412,6 +430,10 @@ func scalarText(value json.Token) string {
 // either may be an opt-out.
 func (r *objectReader) set(row *textfile.Record, name, text string) error {
 	at, known := r.columns[name]
+	if !known && r.known > 0 { // a stream has a key that its beginning lacks
+		return fmt.Errorf("the key %q isn't in the objects before it: save the list as a file, "+
+			"and name that", name)
+	}
 	if !known {
 		at = len(r.header)
 		r.columns[name] = at

@@ -32,7 +32,7 @@ var (
 
 // isAuxiliary reports whether the name of a file shows that it accompanies lists, and is none.
 func (f *file) isAuxiliary() bool {
-	extension := strings.ToLower(path.Ext(f.name))
+	extension := f.extension()
 	isMarker := strings.Contains("/"+f.folder+f.name, "/_") // as _SUCCESS and _delta_log/
 
 	switch {

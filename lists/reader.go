@@ -55,6 +55,8 @@ type Row struct {
 	// LostOptOut is set if the row has an opt-out that Events lacks or has under a damaged id, or
 	// if it can't be read well enough to tell. Err or LeftOut gives the reason.
 	LostOptOut bool
+
+	object []byte // the row's text in a table of JSON objects
 }
 
 // Reader reads the rows of one or several lists. It isn't safe for concurrent use.
@@ -80,8 +82,9 @@ type rowSource interface {
 }
 
 // Open returns a reader of the lists at the paths: files, ZIPs, folders, or "-" for standard input.
-// It inspects every file before the first row is read. The error names the file that can't be read,
-// is empty or lacks a column.
+// Files may be gzipped, except within a ZIP or with Options.MaxUnpacked. Open inspects every file
+// before the first row is read. The error names the file that can't be read, is empty or lacks a
+// column.
 func Open(paths []string, o Options) (*Reader, error) {
 	sources := make([]source, len(paths))
 	for i, name := range paths {
@@ -90,8 +93,8 @@ func Open(paths []string, o Options) (*Reader, error) {
 	return open(sources, o)
 }
 
-// OpenFiles is like Open for files in memory. Nothing is written to a disk. Reading ends with the
-// context's error once the context ends.
+// OpenFiles is like Open for files in memory. Nothing is written to a disk, and gzip is refused.
+// Reading ends with the context's error once the context ends.
 func OpenFiles(ctx context.Context, files []MemoryFile, o Options) (*Reader, error) {
 	sources := make([]source, len(files))
 	for i, f := range files {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -236,7 +235,7 @@ func (f *file) isEmptyPart(inspected error, group []*file) bool {
 		return false
 	case errors.Is(inspected, errEmpty):
 		// An empty unsubscribed.csv is no part: its export may have failed.
-		return !statusOfTitle(strings.TrimSuffix(f.name, path.Ext(f.name))).isDenial()
+		return !statusOfTitle(f.stem()).isDenial()
 	case f.head == nil, f.noHeader, len(f.titles) > 0, f.hasRecords():
 		return false
 	}
@@ -320,13 +319,13 @@ func (f *file) isActivityReport() bool {
 	if slices.ContainsFunc(f.header, saysMore) {
 		return false
 	}
-	return statusOfTitle(f.name) == statusMissing && !namesSubscribers(f.name) &&
-		!f.hasMeaningfulFolder()
+	return statusOfTitle(withoutGzipExtension(f.name)) == statusMissing &&
+		!namesSubscribers(f.name) && !f.hasMeaningfulFolder()
 }
 
 // mayHoldNotes reports whether a file may be a text about people, and no broken table.
 func (f *file) mayHoldNotes() bool {
-	return f.sheet != nil || strings.EqualFold(path.Ext(f.name), ".txt") ||
+	return f.sheet != nil || f.extension() == ".txt" ||
 		words().parse(f.name+" "+strings.Join(f.header, " ")).has(noteWord)
 }
 

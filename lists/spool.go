@@ -3,6 +3,7 @@ package lists
 import (
 	"bufio"
 	"bytes"
+	"fmt"
 	"io"
 	"os"
 
@@ -28,6 +29,20 @@ func (r *Reader) recordStream(f *file) (rewind func()) {
 	}
 }
 
+// addSpooled adds a stream as a file that can be read several times.
+func (s *fileSet) addSpooled(name string, in io.Reader) error {
+	kept := &spool{}
+	s.zips = append(s.zips, kept)
+	size, err := io.Copy(kept, in)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+
+	open := func() (io.ReadCloser, error) { return io.NopCloser(kept.reader()), nil }
+	s.files = append(s.files, &file{name: name, size: size, open: open})
+	return nil
+}
+
 // keptInMemory is the size up to which a spool needs no temporary file.
 const keptInMemory = 4 << 20
 
@@ -46,8 +61,8 @@ func (s *spool) Write(p []byte) (n int, err error) {
 
 	if s.rest == nil {
 		if s.rest, err = os.CreateTemp("", "consentd-"); err != nil {
-			return 0, optionError(OptionColumn, reasonNoSubject,
-				"the list can't be kept to compare its columns: %w", err)
+			return 0, fmt.Errorf("the list can't be buffered (%w): pass it as a file, or set "+
+				"TMPDIR to a writable directory", err)
 		}
 		_ = os.Remove(s.rest.Name()) // so that a crash leaves no ids behind; Windows refuses
 	}

@@ -2,7 +2,9 @@ package lists
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -32,6 +34,7 @@ type Writer struct {
 	// ids has the id columns of each list, whose cells don't get escape.
 	ids      map[string]idColumns
 	isReport bool // the ids are escaped by EscapeID, and otherwise copied
+	isJSON   bool // the rows are copied as JSON Lines
 }
 
 // idColumns are the columns of a list that hold ids, as indexes in the common header.
@@ -126,6 +129,10 @@ func (w *Writer) Write(row Row, extra ...string) error {
 		return fmt.Errorf("a row of %d and %d cells doesn't fit a list of %d and %d columns",
 			len(row.Fields), len(extra), w.columns, len(w.extra))
 	}
+	if w.isJSON {
+		return w.writeObject(row.object)
+	}
+
 	cells := w.ownCells(&row)
 	for i, value := range extra {
 		if value != "" && strings.ContainsRune("=+-@\t\r", rune(value[0])) {
@@ -138,6 +145,17 @@ func (w *Writer) Write(row Row, extra ...string) error {
 		}
 	}
 	return w.write(cells)
+}
+
+// writeObject writes a JSON object on one line.
+func (w *Writer) writeObject(object []byte) error {
+	var line bytes.Buffer
+	if err := json.Compact(&line, object); err != nil {
+		return err
+	}
+	line.WriteByte('\n')
+	_, err := line.WriteTo(w.out)
+	return err
 }
 
 // ownCells returns a copy of the row's cells, as they are written.
@@ -210,6 +228,11 @@ func (w *Writer) needsQuotes(cell string) bool {
 // cells that a spreadsheet would execute as formulas get a leading apostrophe, except for plain
 // words behind a sign if the list [Reader.IsDataTable].
 func NewCopyWriter(w io.Writer, r *Reader) (*Writer, error) {
+	_, wantsJSON := w.(textfile.JSONLinesFile)
+	if wantsJSON && !slices.ContainsFunc(r.files, func(f *file) bool { return !f.isObjects }) {
+		return (&Writer{isJSON: true}).start(w, r, false, nil)
+	}
+
 	encoding, needsMark, header := r.files[0].encoding, r.files[0].hasBOM, []string(nil)
 	for _, f := range r.files {
 		if f.encoding != encoding {

@@ -1,0 +1,118 @@
+package lists
+
+import (
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// packGzip returns a gzip file with a member for each text.
+func packGzip(t rapid.TB, texts ...string) string {
+	t.Helper()
+	var packed strings.Builder
+	for _, text := range texts {
+		member := gzip.NewWriter(&packed)
+		must[int](t)(io.WriteString(member, text))
+		noError(t, member.Close())
+	}
+	return packed.String()
+}
+
+// readIDs returns the ids of a list, with ! for an unusable row, and the error that ended it.
+func readIDs(o Options, paths ...string) (string, error) {
+	r, err := Open(paths, o)
+	if err != nil {
+		return "", err
+	}
+
+	var ids []string
+	err = each(r.Next, func(row Row) bool {
+		if row.Err != nil {
+			row.Subject = "!"
+		}
+		ids = append(ids, row.Subject)
+		return true
+	})
+	return strings.Join(ids, " "), errors.Join(err, r.Close())
+}
+
+// TestGzip splits a list into two members at any byte, and truncates the second one anywhere.
+func TestGzip(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "list")
+	rapid.Check(t, func(t *rapid.T) {
+		format := rapid.SampledFrom([]string{"%s\n", `{"user_id": %q}` + "\n"}).Draw(t, "format")
+		var text strings.Builder
+		var want []string
+		for i := range rapid.SampledFrom([]int{1, 3, 1500}).Draw(t, "rows") {
+			want = append(want, fmt.Sprintf("c-%050d", i))
+			fmt.Fprintf(&text, format, want[i])
+		}
+
+		at := rapid.IntRange(0, text.Len()).Draw(t, "split")
+		first, second := packGzip(t, text.String()[:at]), packGzip(t, text.String()[at:])
+		source := rapid.SampledFrom([]string{path, "-"}).Draw(t, "source")
+		read := func(packed string) (string, error) {
+			noError(t, os.WriteFile(path, []byte(packed), 0o600))
+			o := onlyIDs
+			o.Stdin = strings.NewReader(packed)
+			return readIDs(o, source)
+		}
+
+		equal(t, "ids", must[string](t)(read(first+second)), strings.Join(want, " "))
+
+		_, err := read(first + second[:rapid.IntRange(1, len(second)-1).Draw(t, "kept")])
+		hasText(t, "a truncated file", err, "truncated or corrupt")
+	})
+}
+
+func TestGzipInFolder(t *testing.T) {
+	entries := []string{
+		"0000_part_00.gz", packGzip(t, "user_id\n1\n"),
+		"part-1.csv.GZ", packGzip(t, "user_id\n2\n"),
+		"part-2.csv.gz", packGzip(t, ""),
+		"part-3.json.gz", packGzip(t, `{"user_id": 3}`),
+		"tools.tar.gz", packGzip(t, "user_id\n4\n"),
+	}
+	equal(t, "ids", must[string](t)(readIDs(onlyIDs, writeFolder(t, entries...))), "1 2 3")
+
+	corrupt := []byte(packGzip(t, "user_id\n5\n"))
+	corrupt[len(corrupt)-5]++ // in the checksum
+	_, err := readIDs(onlyIDs, writeFolder(t, append(entries, "z.csv.gz", string(corrupt))...))
+	hasText(t, "a corrupt part", err, "z.csv.gz: the gzip data is truncated or corrupt")
+}
+
+func TestGzipKeepsMeaningOfName(t *testing.T) {
+	for name, want := range map[string]string{
+		"unsubscribed.csv.gz": "no", "unsubscribed.gz": "no", "cancelled.csv.gz": "no",
+		"unsubscribed/part-0.csv.gz": "no", "list.csv.gz": "agreed",
+	} {
+		root := writeFolder(t, name, packGzip(t, datedConsent))
+		for _, path := range []string{root, filepath.Join(root, name)} {
+			equal(t, path, outcomesOf(t, openList(t, exportOptions, path)), want)
+		}
+	}
+
+	root := writeFolder(t, "list.csv", datedConsent, "unsubscribed.csv.gz", packGzip(t, ""))
+	hasText(t, "an empty list of opt-outs", openError(t, exportOptions, root), "the file is empty")
+}
+
+// TestGzipBombIsNotUnpacked covers uploads, and other callers that limit the unpacked size.
+func TestGzipBombIsNotUnpacked(t *testing.T) {
+	packed := packGzip(t, datedConsent)
+	for _, upload := range []string{packed, packZIP(t, "list.csv.gz", packed)} {
+		files := []MemoryFile{{Name: "list.csv.gz", Data: []byte(upload)}}
+		_, err := OpenFiles(t.Context(), files, exportOptions)
+		hasText(t, "an upload", err, "unpack")
+	}
+
+	limited := exportOptions
+	limited.MaxUnpacked = 1 << 20
+	hasText(t, "a file", listError(t, limited, packed), "unpack it first")
+}
