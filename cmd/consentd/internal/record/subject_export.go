@@ -34,7 +34,7 @@ type exportFlags struct {
 	language string
 	zone     timeline.Timezone
 
-	ids     string // a list
+	ids     []string // the files of a list
 	options lists.Options
 	skip    int
 }
@@ -64,7 +64,7 @@ of JSON per person.`,
 			if err := f.check(cmd, args); err != nil {
 				return err
 			}
-			if f.ids != "" {
+			if len(f.ids) > 0 {
 				return exportPeople(cmd.Context(), c, f)
 			}
 			return exportPerson(cmd.Context(), c, f, append(args, f.also...))
@@ -87,8 +87,8 @@ of JSON per person.`,
 		"`language` of the HTML export: "+strings.Join(people.Languages(), " or "))
 	flags.Func("timezone", "time `zone` of the HTML export, such as Europe/Berlin (default: UTC)",
 		f.zone.Set)
-	flags.StringVar(&f.ids, "ids", "",
-		"`FILE` of ids, one per line or in a CSV column, or - for standard input")
+	flags.StringArrayVar(&f.ids, "ids", nil,
+		"`FILE` of ids, one per line or in a CSV column, or - for standard input; repeatable")
 	flags.StringVar(&f.options.Column, "column", "", "id column of the CSV file")
 	flags.StringArrayVar(&f.options.FurtherColumns, "also-column", nil,
 		"CSV `COLUMN` with aliases (other ids of the same person); repeatable")
@@ -105,9 +105,9 @@ func (f *exportFlags) check(cmd *cobra.Command, args []string) error {
 	case !slices.Contains(people.Languages(), f.language):
 		return cli.UsageErrorf("--language %q: choose %s", f.language,
 			strings.Join(people.Languages(), " or "))
-	case f.ids == "" && (len(f.options.FurtherColumns)+f.skip > 0 || f.options.Column != ""):
+	case len(f.ids) == 0 && (len(f.options.FurtherColumns)+f.skip > 0 || f.options.Column != ""):
 		return cli.UsageErrorf("--column, --also-column and --skip are for the list of --ids")
-	case f.ids == "":
+	case len(f.ids) == 0:
 		if err := oneSubject(cmd, args); err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 
 // exportPeople writes a document for each person of a list. An id that can't be used stops nothing.
 func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
-	list, err := lists.Open([]string{f.ids}, f.options)
+	list, err := lists.Open(f.ids, f.options)
 	if err != nil {
 		return err
 	}
