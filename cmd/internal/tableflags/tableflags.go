@@ -6,6 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -35,6 +40,35 @@ func Add(flags *pflag.FlagSet, o *lists.Options) {
 func AddFurther(flags *pflag.FlagSet, o *lists.Options) {
 	flags.StringArrayVar(&o.FurtherColumns, "also-column", nil,
 		"`COLUMN` with aliases (other ids of the same person); repeatable")
+}
+
+// ValidateOnly returns a usage error for an invalid value of --only.
+func ValidateOnly(value string) error {
+	if value != "" && !strings.EqualFold(value, "allow") {
+		return cli.UsageErrorf("invalid --only %q: it can only be allow", value)
+	}
+	return nil
+}
+
+// InputFiles returns the paths of a list, followed by the files in its directories that it reads.
+// The output must replace none of them.
+func InputFiles(list *lists.Reader, paths []string) []string {
+	isRead := map[string]bool{}
+	for _, schema := range list.Schemas() {
+		isRead[path.Base(schema.File)] = true
+	}
+
+	files := slices.Clone(paths)
+	for _, dir := range paths {
+		// The walk fails for a path that is no directory.
+		_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, _ fs.DirEntry, err error) error {
+			if isRead[path.Base(name)] {
+				files = append(files, filepath.Join(dir, name))
+			}
+			return err
+		})
+	}
+	return files
 }
 
 // parseDelimiter resolves the names of delimiters that are hard to type.

@@ -236,3 +236,76 @@ func TestWatchOfChangedID(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
+
+func TestSegmentToCSV(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 2)
+	list := clitest.WriteFile(t, "ids.csv", "user_id,n\n1,\n2,\nNA,\n\"a,b\",\n=1+1,\n")
+	out := filepath.Join(t.TempDir(), "allowed.csv")
+	args := []string{"segment", "reco", "--in", list, "--out", out}
+	const note = "has all 5 rows, including the 1 denied: add --only allow"
+
+	if got := clitest.Must(t, addr, args...); !strings.Contains(got, note) {
+		t.Errorf("summary = %q, want %q", got, note)
+	}
+	asJSON := clitest.Ask(t, addr, append(args, "-o", "json")...)
+	if clitest.Decode[segmentOutput](t, asJSON.Stdout).Denied != 1 ||
+		!strings.Contains(asJSON.Stderr, note) {
+		t.Errorf("segment -o json = %+v, want %q on standard error", asJSON, note)
+	}
+
+	summary := clitest.Must(t, addr, append(args, "--only", "allow")...)
+	const want = "subject\n1\n\"a,b\"\n=1+1\n"
+	if got, err := os.ReadFile(out); string(got) != want || strings.Contains(summary, "--only") {
+		t.Errorf("segment --only allow wrote %q, %v and said %q, want %q", got, err, summary, want)
+	}
+
+	if got := clitest.Ask(t, addr, append(args, "--only", "deny")...); got.Code != cli.ExitUsage {
+		t.Errorf("segment --only deny = %+v, want a usage error", got)
+	}
+}
+
+func TestCommandsReadRepeatedInput(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 2)
+	first := clitest.WriteFile(t, "a,b.txt", "1\n2\n")
+	second := clitest.WriteFile(t, "c.jsonl", `{"user_id": 3}`)
+
+	got := clitest.Must(t, addr, "segment", "reco", "--in", first, "--in", second)
+	if want := "1\n3\n"; got != want {
+		t.Errorf("segment = %q, want %q", got, want)
+	}
+
+	got = clitest.Must(t, addr, "subject", "export", "--ids", first, "--ids", second)
+	if people := strings.Count(got, "\n"); people != 3 {
+		t.Errorf("subject export wrote %d people, want 3", people)
+	}
+
+	w := startWatch(t, addr, "reco", "--ids", first, "--ids", second)
+	defer w.end()
+	w.waitFor(t, "answer 2 OBJECTED")
+	w.waitFor(t, "answer 3 LEGITIMATE_INTEREST")
+	if err := os.Rename(clitest.WriteFile(t, "new", `{"user_id": 4}`), second); err != nil {
+		t.Fatal(err)
+	}
+	w.waitFor(t, "answer 4 LEGITIMATE_INTEREST")
+}
+
+func TestOutputReplacesNoInput(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+	first := clitest.WriteFile(t, "a.csv", "user_id\n1\n")
+	second := clitest.WriteFile(t, "b.csv", "user_id\n2\n")
+
+	for _, args := range [][]string{
+		{"segment", "reco", "--in", second, "--in", first},
+		{"segment", "reco", "--in", first, "--in", second},
+		{"segment", "reco", "--in", filepath.Dir(second)},
+		{"audit", filepath.Dir(second), "--permission", "reco"},
+	} {
+		got := clitest.Ask(t, addr, append(args, "--out", second)...)
+		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "is an input file") {
+			t.Errorf("%q = %+v, want a usage error", args, got)
+		}
+	}
+}

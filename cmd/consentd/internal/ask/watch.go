@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -45,8 +46,8 @@ denied during an interruption and after the command exits.`,
 		}),
 	}
 
-	cmd.Flags().StringVar(&list.path, "ids", "",
-		"`FILE` of ids, one per line or in a CSV column, or - for standard input")
+	cmd.Flags().StringArrayVar(&list.paths, "ids", nil,
+		"`FILE` of ids, one per line or in a CSV column, or - for standard input; repeatable")
 	tableflags.Add(cmd.Flags(), &list.options)
 	cobra.CheckErr(cmd.MarkFlagRequired("ids"))
 	q.AddSubject(cmd)
@@ -63,6 +64,10 @@ func runWatch(
 	question, err := q.Question("")
 	if err != nil {
 		return err
+	}
+	if len(list.paths) > 1 && slices.Contains(list.paths, "-") {
+		return cli.UsageErrorf("--ids - can't be combined with files, whose changes would be " +
+			"missed: save standard input to a file")
 	}
 	if err := list.options.Validate(); err != nil {
 		return cli.UsageErrorf("%w", err)
@@ -174,11 +179,11 @@ func isFinal(err error) bool {
 
 type watchList struct {
 	cli      *cli.Context
-	path     string
+	paths    []string
 	options  lists.Options
 	use      audit.ColumnUse
 	subjects []string
-	file     os.FileInfo // of the list that was read last; nil for standard input
+	files    []os.FileInfo // as they were read last; nil if a list is standard input
 	checked  time.Time
 }
 
@@ -187,17 +192,27 @@ var errEscapedID = errors.New("the id begins with an apostrophe that may escape 
 	"opt-out could be missed: export the ids unescaped")
 
 func (l *watchList) open() (*lists.Reader, error) {
-	// The file's state is kept before the file is read, so that a later change is noticed.
-	if l.path != "-" {
-		file, err := os.Stat(l.path)
+	// The state of the files is kept before they are read, so that a later change is noticed.
+	if !slices.Contains(l.paths, "-") {
+		files, err := l.stat()
 		if err != nil {
 			return nil, err
 		}
-		l.file = file
+		l.files = files
 	}
 
-	list, err := lists.Open([]string{l.path}, l.options)
+	list, err := lists.Open(l.paths, l.options)
 	return list, tableflags.Advise(err)
+}
+
+func (l *watchList) stat() (files []os.FileInfo, err error) {
+	files = make([]os.FileInfo, len(l.paths))
+	for i, path := range l.paths {
+		if files[i], err = os.Stat(path); err != nil {
+			return nil, err
+		}
+	}
+	return files, nil
 }
 
 // read reads the ids of a list. Each id is kept once, as it is written.
@@ -245,20 +260,20 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 // changed reports whether there is another list, which it has read. An unusable file has no effect
 // until it changes again.
 func (l *watchList) changed(ctx context.Context) bool {
-	if l.file == nil || time.Since(l.checked) < time.Second {
+	if l.files == nil || time.Since(l.checked) < time.Second {
 		return false
 	}
 	l.checked = time.Now()
 
-	now, err := os.Stat(l.path)
-	if err != nil || isUnchangedFile(l.file, now) {
+	now, err := l.stat()
+	if err != nil || slices.EqualFunc(l.files, now, isUnchangedFile) {
 		return false
 	}
 
-	previous := l.file
+	previous := l.files
 	if err := l.readAgain(ctx); err != nil {
 		if errors.As(err, new(*client.Error)) { // the file isn't the cause, so it is read again
-			l.file = previous
+			l.files = previous
 		}
 		l.cli.Messagef("consentd: kept the previous list: %s", err)
 		return false

@@ -1,7 +1,11 @@
 package lists
 
 import (
+	"compress/gzip"
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -154,6 +158,48 @@ func TestReportsEscapeFormulas(t *testing.T) {
 		}
 		if got := pipeTable(t, addr, report, "segment reco --in -"); got.Stdout != allowed {
 			t.Errorf("the report of %s: %+v", command, got)
+		}
+	}
+}
+
+func packGzip(t *testing.T, text string) string {
+	t.Helper()
+	var packed strings.Builder
+	w := gzip.NewWriter(&packed)
+	if _, err := io.WriteString(w, text); errors.Join(err, w.Close()) != nil {
+		t.Fatal("the text can't be compressed")
+	}
+	return packed.String()
+}
+
+func TestAuditKeepsJSONLines(t *testing.T) {
+	t.Parallel()
+	addr := startForTables(t, "9007199254740993")
+	const allowed = `{"user_id":9007199254740992,"age":30,"address":{"city":"Bonn"}}` + "\n"
+	input := packGzip(t, allowed+`{"user_id":9007199254740993}`+"\n"+`{"user_id":null}`)
+
+	for _, format := range []string{"", "--format csv"} {
+		out := filepath.Join(t.TempDir(), "allowed.jsonl")
+		command := "audit - --permission reco --only allow --out " + out
+		result := pipeTable(t, addr, input, command+" "+format)
+		if got, err := os.ReadFile(out); string(got) != allowed || result.Code != cli.ExitDone {
+			t.Errorf("audit %s wrote %q, %v, want %q: %+v", format, got, err, allowed, result)
+		}
+	}
+}
+
+func TestTruncatedGzipLeavesNoOutput(t *testing.T) {
+	t.Parallel()
+	addr := startForTables(t)
+	packed := packGzip(t, strings.Repeat(strings.Repeat("u", 50)+"\n", 5000))
+	out := filepath.Join(t.TempDir(), "allowed.csv")
+
+	for _, command := range []string{"segment reco --in -", "audit - --permission reco"} {
+		got := pipeTable(t, addr, packed[:len(packed)-1], command+" --column 1 --out "+out)
+		_, err := os.Stat(out)
+		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "truncated") ||
+			!errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s = %+v, and the output: %v, want an error and no file", command, got, err)
 		}
 	}
 }
