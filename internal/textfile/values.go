@@ -62,8 +62,12 @@ func (v *Values) wrapError(err error) error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
+
+	// The decoder stands at the end of the last valid value, and the broken one follows.
+	unread, _ := io.ReadAll(v.json.Buffered()) // it is in memory
+	space := len(unread) - len(bytes.TrimLeft(unread, ", \t\r\n"))
 	return fmt.Errorf("line %d: the JSON is broken (%w): export the file again",
-		v.in.lineAt(v.json.InputOffset()), err)
+		v.in.lineAt(v.json.InputOffset()+int64(space)), err)
 }
 
 // tokenReader limits how much a decoder reads for one token, because decoders keep whole tokens in
