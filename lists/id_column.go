@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/idguess"
 )
 
 // Records answers the questions of [Reader.ConfirmColumn] about one tenant and permission. A method
@@ -40,7 +41,7 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 	var surveys []*columnSurvey
 
 	for _, f := range r.files {
-		guess, err := f.findGuess(f.options.kindOf(use.Permission))
+		guess, err := f.findGuess(use)
 		if err != nil {
 			return f.wrapError(err, len(r.files))
 		}
@@ -65,12 +66,15 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 		}
 	}
 
+	warner := idguess.WarnerFrom(ctx)
 	for _, s := range surveys {
-		if err := s.dismissChanceMatches(ctx); err != nil {
-			return err
-		}
-		if err := s.verdict(); err != nil {
+		if err := s.verdict(warner != nil); err != nil {
 			return s.file.wrapError(err, len(r.files))
+		}
+	}
+	for _, s := range surveys {
+		if others := s.plausibleRivals(); warner != nil && len(others) > 0 {
+			warner.WarnGuess(s.file.fullName(), s.file.candidateName(s.guess.column), others)
 		}
 	}
 	return nil
@@ -151,8 +155,6 @@ type columnSurvey struct {
 	asked, known int      // guessed ids that were looked up, and those with a record
 	decides      bool     // the record of a guessed id decides its answer
 	hasOptOuts   bool     // of the list itself
-
-	guessedIDs distinctIDs // only while a rival may match by chance
 }
 
 // rivalEvidence is what the records say about a rival.
@@ -164,19 +166,13 @@ type rivalEvidence struct {
 	hasRecords bool
 	// contradicts is set if the record of one of its ids gives a row another outcome.
 	contradicts bool
-
-	// mayBeChance is set while neither the rival's name nor its values suggest ids.
-	mayBeChance bool
-	numbers     distinctIDs // its values, while mayBeChance is set
 }
 
 // addFile adds the rows of a file, until further rows can't change the verdict.
 func (s *columnSurvey) addFile(ctx context.Context, f *file, rivals []rival) error {
 	for _, r := range rivals {
 		if f == s.file || !s.hasRival(r) {
-			// An import into the wrong column loses opt-outs for good, so it dismisses no match.
-			evidence := &rivalEvidence{rival: r, mayBeChance: r.isUnnamed && !s.use.IsLasting}
-			s.rivals = append(s.rivals, evidence)
+			s.rivals = append(s.rivals, &rivalEvidence{rival: r})
 		}
 	}
 	s.addHeader(f)
@@ -227,10 +223,6 @@ func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) err
 	for _, r := range s.rivals {
 		if s.matters(r) && !r.contradicts {
 			s.addCell(r, r.column.cell(row.Fields), subject, country)
-		}
-		if r.mayBeChance {
-			r.addNumbers(r.column.cell(row.Fields))
-			s.guessedIDs.add(subject, maxGuessedIDs)
 		}
 	}
 	return s.lookUp(ctx, lookupSize)
@@ -325,13 +317,13 @@ func (s *columnSurvey) matters(r *rivalEvidence) bool { return r.isPeer || s.kno
 // isSettled reports whether further rows can't change the verdict.
 func (s *columnSurvey) isSettled() bool {
 	isRefuted := slices.ContainsFunc(s.rivals, func(r *rivalEvidence) bool {
-		return r.isPeer && r.contradicts && !r.mayBeChance
+		return r.isPeer && r.contradicts
 	})
 	return isRefuted || !slices.ContainsFunc(s.rivals, s.matters)
 }
 
 // doubts reports whether a rival makes the guess doubtful.
-func (s *columnSurvey) doubts(r *rivalEvidence) bool {
+func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	switch {
 	case !s.matters(r):
 		return false
@@ -342,6 +334,9 @@ func (s *columnSurvey) doubts(r *rivalEvidence) bool {
 		return false
 	case r.hasRecords && s.known == 0:
 		return true
+	case canWarn && r.isPlausible && !r.hasRecords && !s.guess.isBare:
+		// No record speaks against the guess. A bare "id" is too often a row number to be accepted.
+		return false
 	}
 
 	// Row numbers match a few records by chance.
@@ -354,15 +349,26 @@ func (s *columnSurvey) doubts(r *rivalEvidence) bool {
 	return r.needsEvidence && !isConfirmed && mayHarm
 }
 
+// plausibleRivals returns the names of the plausible columns, unless the guess has records.
+func (s *columnSurvey) plausibleRivals() (names []string) {
+	for _, r := range s.rivals {
+		name := s.file.candidateName(r.column)
+		if r.isPlausible && s.known == 0 && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // verdict returns an error that names the candidates if the guess is doubtful.
-func (s *columnSurvey) verdict() error {
+func (s *columnSurvey) verdict(canWarn bool) error {
 	f := s.file
 	names := []string{f.candidateName(s.guess.column)}
 	cause := "the records don't show which one does"
 
 	for _, r := range s.rivals {
 		switch {
-		case !s.doubts(r):
+		case !s.doubts(r, canWarn):
 			continue
 		case r.isFields:
 			return optionError(OptionSeparator, reasonSeveralSubjects,

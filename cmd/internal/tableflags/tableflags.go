@@ -3,11 +3,22 @@
 package tableflags
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/consentd/consentd/audit"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/idguess"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -29,6 +40,35 @@ func Add(flags *pflag.FlagSet, o *lists.Options) {
 func AddFurther(flags *pflag.FlagSet, o *lists.Options) {
 	flags.StringArrayVar(&o.FurtherColumns, "also-column", nil,
 		"`COLUMN` with aliases (other ids of the same person); repeatable")
+}
+
+// ValidateOnly returns a usage error for an invalid value of --only.
+func ValidateOnly(value string) error {
+	if value != "" && !strings.EqualFold(value, "allow") {
+		return cli.UsageErrorf("invalid --only %q: it can only be allow", value)
+	}
+	return nil
+}
+
+// InputFiles returns the paths of a list, followed by the files in its directories that it reads.
+// The output must replace none of them.
+func InputFiles(list *lists.Reader, paths []string) []string {
+	isRead := map[string]bool{}
+	for _, schema := range list.Schemas() {
+		isRead[path.Base(schema.File)] = true
+	}
+
+	files := slices.Clone(paths)
+	for _, dir := range paths {
+		// The walk fails for a path that is no directory.
+		_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, _ fs.DirEntry, err error) error {
+			if isRead[path.Base(name)] {
+				files = append(files, filepath.Join(dir, name))
+			}
+			return err
+		})
+	}
+	return files
 }
 
 // parseDelimiter resolves the names of delimiters that are hard to type.
@@ -65,4 +105,25 @@ func Advise(err error) error {
 		flags = "--column NAME"
 	}
 	return fmt.Errorf("%w: repeat the command with %s", err, flags)
+}
+
+// ConfirmColumn compares a guessed id column with the records. It returns an error if they speak
+// against the guess, and prints a warning if they can't tell.
+func ConfirmColumn(
+	ctx context.Context, c *cli.Context, list *lists.Reader, use audit.ColumnUse,
+) error {
+	return Advise(audit.ConfirmColumn(idguess.WithWarner(ctx, guessWarner{c}), list, use))
+}
+
+type guessWarner struct{ cli *cli.Context }
+
+// WarnGuess implements idguess.Warner.
+func (w guessWarner) WarnGuess(file, column string, others []string) {
+	quoted := make([]string, len(others))
+	for i, name := range others {
+		quoted[i] = strconv.Quote(name)
+	}
+	w.cli.Messagef("consentd: warning: %s: guessed that the ids are in column %q, but %s could "+
+		"hold them too. Set --column to the column with the ids that your application checks",
+		cli.OneLine(file), column, strings.Join(quoted, " or "))
 }
