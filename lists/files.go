@@ -284,7 +284,7 @@ func (s *fileSet) addStream(name string, stream io.Reader, mayBeGzip bool) error
 	case bytes.HasPrefix(start, []byte(zipSignature)):
 		return s.addZIPStream(name, in)
 	case mayBeGzip && s.isGzip(start):
-		text, err := newGzipReader(io.NopCloser(in))
+		text, err := textfile.NewGzipReader(in)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}

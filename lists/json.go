@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/consentd/consentd/internal/strictjson"
 	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -310,7 +312,7 @@ type objectReader struct {
 	known   int            // the number of keys that the inspection found; 0 while it goes on
 	started bool
 	options *Options
-	text    json.RawMessage // of the last record
+	text    string // of the last record
 }
 
 func (f *file) objects(in io.Reader) (*objectReader, error) {
@@ -347,26 +349,37 @@ func (r *objectReader) Next() (textfile.Record, error) {
 		return textfile.Record{}, errNotEvents
 	}
 
-	r.text = text
+	r.text = string(text)
 	row.Cells = make([]string, len(r.header))
-	if row.Err = r.readMembers(&row, text, ""); row.Err != nil {
+	if row.Err = r.readMembers(&row, gjson.Parse(r.text), ""); row.Err != nil {
 		row.Cells = nil
 	}
 	return row, nil
 }
 
+// lastObject returns the JSON of the row that was just read, or "" if it is no object.
+func (r *Reader) lastObject() string {
+	if table, isTable := r.rows.(*tableRows); isTable {
+		if objects, isJSON := table.records.(*objectReader); isJSON {
+			return objects.text
+		}
+	}
+	return ""
+}
+
 // readMembers reads each member of an object into a cell, whose name ends with the member's key.
-func (r *objectReader) readMembers(row *textfile.Record, object []byte, name string) error {
-	for key, value := range textfile.Members(object) {
+func (r *objectReader) readMembers(row *textfile.Record, object gjson.Result, name string) error {
+	for member, value := range object.ForEach {
+		key := member.Str
 		if name != "" {
 			key = name + " " + key
 		}
 
 		var err error
 		switch {
-		case value[0] == '{' && r.isFlattened(key):
+		case value.IsObject() && r.isFlattened(key):
 			err = r.readMembers(row, value, key)
-		case value[0] == '[':
+		case value.IsArray():
 			err = r.readItems(row, value, key)
 		default:
 			err = r.set(row, key, textfile.ValueText(value))
@@ -395,14 +408,14 @@ func (r *objectReader) isFlattened(name string) bool {
 
 // readItems reads an array into one cell. It becomes a list of words, unless it is nested or could
 // then be taken for an id.
-func (r *objectReader) readItems(row *textfile.Record, array []byte, name string) error {
+func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name string) error {
 	o := r.options
 	var items []string
-	for _, item := range textfile.Members(array) {
-		isNested := item[0] == '{' || item[0] == '['
+	for _, item := range array.ForEach {
+		isNested := item.Type == gjson.JSON
 		switch {
 		case o.SubjectsOnly, o.DenialsOnly && (isNested || len(items) > 0 && r.holdsIDs(name)):
-			return r.set(row, name, string(array))
+			return r.set(row, name, array.Raw)
 		case isNested:
 			return fmt.Errorf("%s holds a list of objects, which may say anything: export the "+
 				"list as CSV", name)

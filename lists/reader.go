@@ -56,8 +56,6 @@ type Row struct {
 	// LostOptOut is set if the row has an opt-out that Events lacks or has under a damaged id, or
 	// if it can't be read well enough to tell. Err or LeftOut gives the reason.
 	LostOptOut bool
-
-	object []byte // the row's text in a table of JSON objects
 }
 
 // Reader reads the rows of one or several lists. It isn't safe for concurrent use.
@@ -77,6 +75,9 @@ type Reader struct {
 	seen       map[uint64]struct{} // hashes of the ids so far
 	seed       maphash.Seed
 	duplicates uint64 // rows with an id that was seen before
+
+	// copiesJSON adds the text of each JSON object as a last cell, for the Writer that has set it.
+	copiesJSON bool
 }
 
 // rowSource reads the rows of one file.
@@ -317,6 +318,9 @@ func (r *Reader) completeRow(row *Row, f *file) {
 			cells[at] = row.Fields[i]
 		}
 		row.Fields = cells
+	}
+	if r.copiesJSON && row.Fields != nil {
+		row.Fields = append(slices.Clip(row.Fields), r.lastObject())
 	}
 
 	if r.mixed != nil {

@@ -38,9 +38,6 @@ func (t *tableRows) next(row *Row) error {
 		}
 		if t.isRow(rec) {
 			t.read(row, rec)
-			if objects, isJSON := t.records.(*objectReader); isJSON {
-				row.object = objects.text
-			}
 			row.addUnescapedIDs()
 			row.LostOptOut = row.LostOptOut || t.file.hidesOptOut(row)
 			return nil

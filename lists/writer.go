@@ -125,12 +125,12 @@ func (w *Writer) Write(row Row, extra ...string) error {
 	if row.Fields == nil {
 		return ErrUnsplit
 	}
-	if len(row.Fields) != w.columns || len(extra) != len(w.extra) {
+	if w.isJSON && len(row.Fields) == w.columns+1 {
+		return w.writeObject(row.Fields[w.columns])
+	}
+	if w.isJSON || len(row.Fields) != w.columns || len(extra) != len(w.extra) {
 		return fmt.Errorf("a row of %d and %d cells doesn't fit a list of %d and %d columns",
 			len(row.Fields), len(extra), w.columns, len(w.extra))
-	}
-	if w.isJSON {
-		return w.writeObject(row.object)
 	}
 
 	cells := w.ownCells(&row)
@@ -148,9 +148,9 @@ func (w *Writer) Write(row Row, extra ...string) error {
 }
 
 // writeObject writes a JSON object on one line.
-func (w *Writer) writeObject(object []byte) error {
+func (w *Writer) writeObject(object string) error {
 	var line bytes.Buffer
-	if err := json.Compact(&line, object); err != nil {
+	if err := json.Compact(&line, []byte(object)); err != nil {
 		return err
 	}
 	line.WriteByte('\n')
@@ -230,6 +230,7 @@ func (w *Writer) needsQuotes(cell string) bool {
 func NewCopyWriter(w io.Writer, r *Reader) (*Writer, error) {
 	_, wantsJSON := w.(textfile.JSONLinesFile)
 	if wantsJSON && !slices.ContainsFunc(r.files, func(f *file) bool { return !f.isObjects }) {
+		r.copiesJSON = true
 		return (&Writer{isJSON: true}).start(w, r, false, nil)
 	}
 

@@ -8,7 +8,24 @@ import (
 	"fmt"
 	"io"
 	"slices"
+
+	"github.com/tidwall/gjson"
 )
+
+// JSONLinesFile marks a destination that takes rows from JSON as JSON Lines instead of CSV.
+type JSONLinesFile struct{ io.Writer }
+
+// ValueText returns the content of a JSON string, "" for null, and the JSON of any other value, so
+// that a number keeps all its digits.
+func ValueText(value gjson.Result) string {
+	switch value.Type {
+	case gjson.Null:
+		return ""
+	case gjson.String:
+		return value.Str
+	}
+	return value.Raw
+}
 
 // Values returns the values of a JSON document, which are in an array or follow one another.
 type Values struct {

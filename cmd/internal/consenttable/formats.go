@@ -222,7 +222,7 @@ func (r *jsonReader) next(cells []string) (int, error) {
 	return line.Number, err
 }
 
-// cellOf returns the text of a value. A number keeps all its digits.
+// cellOf returns the text of a column's value.
 func (r *jsonReader) cellOf(i int, value gjson.Result) (string, error) {
 	c := &r.columns[i]
 	if r.isSet[i] {
@@ -230,15 +230,10 @@ func (r *jsonReader) cellOf(i int, value gjson.Result) (string, error) {
 	}
 	r.isSet[i], c.isSeen = true, true
 
-	switch value.Type {
-	case gjson.Null:
-		return "", nil
-	case gjson.String:
-		return value.Str, nil
-	case gjson.JSON:
+	if value.Type == gjson.JSON {
 		return "", &problem{
 			column: c.name, what: "nested value", remedy: "flatten it in the export",
 		}
 	}
-	return value.Raw, nil
+	return textfile.ValueText(value), nil
 }

@@ -3,7 +3,6 @@ package consenttable
 import (
 	"bufio"
 	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -123,18 +122,17 @@ func (in *input) checkUnchanged(file *os.File) error {
 	return nil
 }
 
-const gzipSignature = "\x1f\x8b"
-
 // decode returns the lines of a file, which may be gzipped. The text is UTF-8, unless it starts
 // with the byte order mark of UTF-16, which PowerShell writes.
 func decode(file io.Reader) (*textfile.Lines, error) {
 	text := bufio.NewReaderSize(file, textfile.SampleBytes)
-	if start, _ := text.Peek(len(gzipSignature)); string(start) == gzipSignature {
-		unzipped, err := gzip.NewReader(text)
+	signature, _ := text.Peek(len(textfile.GzipSignature)) // the next Peek repeats an error
+	if string(signature) == textfile.GzipSignature {
+		unzipped, err := textfile.NewGzipReader(text)
 		if err != nil {
-			return nil, damagedGzip(err)
+			return nil, err
 		}
-		text = bufio.NewReaderSize(gzipReader{unzipped}, textfile.SampleBytes)
+		text = bufio.NewReaderSize(unzipped, textfile.SampleBytes)
 	}
 
 	start, err := text.Peek(textfile.SampleBytes)
@@ -154,21 +152,6 @@ func decode(file io.Reader) (*textfile.Lines, error) {
 	// Without this, a file with the line ends of old Macs would be a header without rows.
 	crEndsLine := !bytes.Contains(start, []byte("\n")) && bytes.Contains(start, []byte("\r"))
 	return textfile.NewLines(text, encoding, crEndsLine)
-}
-
-// gzipReader adds the cause and a remedy to the errors of a gzip stream.
-type gzipReader struct{ io.Reader }
-
-func (r gzipReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	if err != nil && !errors.Is(err, io.EOF) {
-		err = damagedGzip(err)
-	}
-	return n, err
-}
-
-func damagedGzip(cause error) error {
-	return fmt.Errorf("truncated or corrupt gzip data (%w): export the table again", cause)
 }
 
 type countingReader struct {

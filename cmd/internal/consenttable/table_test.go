@@ -276,7 +276,7 @@ func TestInvalidTables(t *testing.T) {
 		"column twice":   {nil, "id,ads,ADS,at\n", `2 columns named "ads"`},
 		"short row":      {nil, wide + valid + "2,f", "line 3: the header has 3 columns, but the row has 2"},
 		"open quote":     {nil, wide + "\"1,t,1709283600\n", "line 2: a quote is opened"},
-		"truncated gzip": {nil, zipped[:len(zipped)-4], "truncated or corrupt gzip"},
+		"truncated gzip": {nil, zipped[:len(zipped)-4], "gzip data is truncated"},
 		"workbook":       {nil, "PK\x03\x04", "Excel"},
 
 		"TSV with quotes around rows": {
