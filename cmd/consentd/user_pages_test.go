@@ -34,7 +34,7 @@ func TestUserPages(t *testing.T) {
 		"checks.md":          {"NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "SIGNAL_OBJECTED"},
 		"events.md":          {"ALLOW CONSENT", "DENY ERASED", "EFFECT_APPLIED"},
 		"event-reference.md": {"APPLIED", "APPLIED"},
-		"audiences.md":       {"2 ids: 1 allowed, 1 denied", "EXPIRED"},
+		"audiences.md":       {"2 ids: 1 allowed, 1 denied", "including the 1 denied"},
 		"decisions.md": {
 			"NO_CONSENT", "LEGITIMATE_INTEREST", "DENY PENDING", "ALLOW CONSENT", "DENY WITHDRAWN",
 		},
