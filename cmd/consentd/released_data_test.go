@@ -23,9 +23,10 @@ import (
 // testdata/releases/record.sh describes the data.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
-	releases := []string{released.First, released.Sixth}
+	releases := []string{released.First, released.Seventh}
 	if !testing.Short() {
-		releases = append(releases, released.Second, released.Third, released.Fourth, released.Fifth)
+		releases = append(releases,
+			released.Second, released.Third, released.Fourth, released.Fifth, released.Sixth)
 	}
 
 	// The releases take turns, because each needs seven processes.
