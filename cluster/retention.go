@@ -91,10 +91,6 @@ func (n *Node) PurgeTenant(
 	reply := &consentv1.PurgeTenantResponse{Token: purgeToken(tenant)}
 
 	if r.GetValidateOnly() {
-		// The caller has to learn of an older replica before it asks for a confirmation.
-		if err := (components{n}).AllowAfterReport(ctx, consent.EighthRules); err != nil {
-			return nil, err
-		}
 		count, err := n.store.CountRecords(ctx, tenant)
 		reply.Subjects = uint64(count) //nolint:gosec // a count
 		return reply, err

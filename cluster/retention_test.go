@@ -183,37 +183,3 @@ func TestPurgeThroughFollower(t *testing.T) {
 		}
 	})
 }
-
-func TestRetentionAndPurgeWaitForTheUpgrade(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 0, func(o *Options) {
-			if o.NodeID == "n3" {
-				o.Version = "v1"
-				o.tuning.rules = consent.RuleSet{
-					Newest: consent.SeventhRules, ParsePolicy: consent.ParsePolicyBy,
-				}
-			}
-		})
-		n := c.node("n1")
-		writeOldRefusals(t, n, 1)
-
-		for _, leader := range []string{"n1", "n2"} {
-			c.handOver(t, leader)
-			wantError(t, putAdsPolicy(t, n, forgettingAds), consent.ErrUpgrade, "n3")
-			for _, validateOnly := range []bool{true, false} {
-				_, err := n.PurgeTenant(t.Context(),
-					&consentv1.PurgeTenantRequest{Tenant: "shop", ValidateOnly: validateOnly})
-				wantError(t, err, consent.ErrUpgrade, "n3")
-			}
-		}
-
-		c.handOver(t, "n3")
-		_, err := n.PurgeTenant(t.Context(), &consentv1.PurgeTenantRequest{Tenant: "shop"})
-		wantError(t, err, consent.ErrUpgrade, "n3")
-		c.waitEqual()
-		if left := n.Stats().Subjects; left != 1 {
-			t.Errorf("%d ids are left", left)
-		}
-	})
-}

@@ -28,7 +28,7 @@ func (c *FoldContext) knowsSalesBefore(erasedAt Time) bool {
 // sales, whatever the event's time.
 func (f *foldState) hasSaleSinceErasure(event *Event) bool {
 	day := event.Attributes.LastSale
-	if day == nil || *day == (Date{}) || f.c.isLastRelease() {
+	if day == nil || *day == (Date{}) {
 		return false
 	}
 	erasedAt := max(f.record.ErasedAt(), f.record.subjectTime(erasureRetracted))

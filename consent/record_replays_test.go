@@ -147,8 +147,22 @@ func TestFormsOfRegularVisitor(t *testing.T) {
 					t.Errorf("the form %q has the state %d, want %d", reference, got, want)
 				}
 			}
-			if err := there.record.Downgrade(SeventhRules).Validate(); err != nil {
-				t.Errorf("for the last release: %v", err)
+
+			// A replica of 0.5.0 sends the record without its last submissions. It denies the
+			// replay if the withdrawal follows the clicks. So must a sidecar, also after a merge.
+			if tt.after == nil {
+				return
+			}
+			old := there.record.Downgrade(SeventhRules).Upgrade()
+			var third, here testLedger
+			third.c, here.c = genContext, genContext
+			third.write(eventOn(Withdrawn, 4, banner))
+			here.write(form(5, email, "signup"))
+			for _, other := range []Record{old, old.WithDenialsOf(third.record, genTenant(true))} {
+				got := here.record.WithDenialsOf(other, genTenant(true)).Consent(genBound(email))
+				if err := other.Validate(); got.State != StateWithdrawn || err != nil {
+					t.Errorf("beside an outdated record, the state is %d: %v", got.State, err)
+				}
 			}
 		})
 	}

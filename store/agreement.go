@@ -29,7 +29,7 @@ const (
 // agreementKey returns the ledger's key for an agreement other than Settled. In the ledger, the
 // agreement changes together with the state, and travels with a snapshot.
 //
-// The key looks like an event of the import 0, which doesn't exist. So the last release treats the
+// The key looks like an event of the import 0, which doesn't exist. So release 0.4.0 treats the
 // key rightly without knowing it: that release accepts it in a backup, and drops it in a restore.
 func agreementKey() []byte { return importedKey(0, make([]byte, eventKeyBytes)) }
 

@@ -23,11 +23,6 @@ func (b *borrowedEvents) reset() {
 	b.decoder.Reset()
 }
 
-func (b *borrowedEvents) removeLast() {
-	last := len(b.stored) - 1
-	b.stored, b.events = b.stored[:last], b.events[:last]
-}
-
 // add appends an event, and returns it. It refuses the same pairs as decodeEventValue, and has to
 // be followed by reset then.
 func (b *borrowedEvents) add(key, value []byte) (*storedEvent, error) {

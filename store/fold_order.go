@@ -35,8 +35,9 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 		txn.ordinal++
 	}
 
-	// A restore writes each event again as it was recorded.
-	if !txn.isLastRelease() && !w.write.isRestored() {
+	// A restore writes each event again as it was recorded. The events of an outdated command need
+	// their order to get the times that their release gave them, and foldOldReplay has to see each.
+	if !txn.isOutdated() && !w.write.isRestored() {
 		w.foldOldEvents(folds, effects)
 		putConsentsFirst(folds)
 	}

@@ -70,7 +70,8 @@ func (r *linkResolver) check() error {
 // oldUnlinks returns the time of each subject's latest unlink in the write, of those that are
 // certain to keep their times. A backfill has years of tokens that were linked and unlinked.
 func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
-	if r.txn.isLastRelease() {
+	// An outdated release counted these ids too, and a write that it has refused stays refused.
+	if r.txn.isOutdated() {
 		return nil
 	}
 
@@ -201,8 +202,7 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	}
 
 	// A restore writes the ends of a link one by one.
-	mayUseStored := !r.txn.isLastRelease() && !r.isRestored
-	if len(changed) > 0 && (!mayUseStored || !r.relinkDirectly(changed)) {
+	if len(changed) > 0 && (r.isRestored || !r.relinkDirectly(changed)) {
 		subjects, from := r.subjectsOf(changed)
 		regroupFrom(r.txn, subjects, from)
 	}

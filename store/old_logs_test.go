@@ -34,15 +34,15 @@ type oldAnswers struct {
 	Decisions []consent.Decision // in the order of the policy's permissions
 }
 
-// loadOldLog returns the log by one of the first to sixth rules. The log by the second rules has
-// more than 300 records.
+// loadOldLog returns the log by one of the first to seventh rules. The log by the second rules
+// has more than 300 records.
 func loadOldLog(tb testing.TB, rules consent.Rules) *oldLog {
 	tb.Helper()
 	return loadRecorded[*oldLog](tb, fmt.Sprintf("rules-%d.gob.gz", rules-consent.FirstRules+1))
 }
 
-// LoadUpgradedSnapshot returns a snapshot of data by the first to sixth rules, which release
-// 3b83cd23 has refolded. Its records without facts still have old formats.
+// LoadUpgradedSnapshot returns a snapshot of data by the first to seventh rules, which release
+// 3ba410aa has refolded. Its records without facts still have old formats.
 func LoadUpgradedSnapshot(tb testing.TB) []byte {
 	tb.Helper()
 	return loadRecorded[[]byte](tb, "upgraded.gob.gz")

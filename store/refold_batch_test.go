@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -8,14 +9,46 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// writeOld records events by the rules of the last release.
+// writeOld records events, and gives the records of their ids older rules.
 func (f *feeder) writeOld(events []KeyedEvent) {
 	f.tb.Helper()
+	var keys []Key
 	for batch := range slices.Chunk(events, 1000) {
-		f.mustApply(Command{Rules: consent.OldestRules, Write: &WriteCommand{
+		f.mustApply(Command{Write: &WriteCommand{
 			Tenant: testTenant, RequestID: f.id(), Events: batch,
 		}})
+		for _, keyed := range batch {
+			keys = append(keys, keyed.Key)
+		}
 	}
+	DowngradeRecords(f.tb, f.store, keys)
+}
+
+// DowngradeRecords gives some records the rules before the newest, so that they need a refold. No
+// command does that, unless this version has a gate.
+func DowngradeRecords(tb testing.TB, s *Store, keys []Key) {
+	tb.Helper()
+	s.applying.Lock()
+	defer s.applying.Unlock()
+
+	st := s.state.Load()
+	stamp := st.meta.stamp
+	times := EntryTimes{Stamp: stamp, Now: stamp, DueBy: stamp}
+	txn := s.beginTxn(st, st.meta.applied, times, false, 0)
+	txn.meta = st.meta
+	for _, key := range keys {
+		subject := txn.subject(key)
+		subject.record = subject.record.Downgrade(consent.NewestRules - 1)
+		subject.summary = nil
+		if subject.links != nil {
+			subject.links.served = subject.before.Downgrade(consent.NewestRules - 1)
+		}
+	}
+
+	if err := errors.Join(txn.commit(), txn.batch.Close()); err != nil {
+		tb.Fatal(err)
+	}
+	txn.publish()
 }
 
 // grantsOf returns some consents for each of the ids from first up to end.
@@ -135,27 +168,30 @@ func TestRefoldResumes(t *testing.T) {
 func TestPrefetchChangesNothing(t *testing.T) {
 	t.Parallel()
 	const ids = 12
-	f := newFeeder(t, openStore(t, Options{}))
-	f.writeOld(slices.Concat(grantsOf(0, ids, 3), linksOfGroups(0, ids/2, 2)))
-	for _, id := range []uint64{0, ids - 1} {
-		f.writeOld([]KeyedEvent{{nthKey(id), event(consent.Erased, 0)}})
-		f.writeOld(grantsOf(id, id+1, 3))
+	refolded := func(o Options) *Store {
+		f := newFeeder(t, openStore(t, o))
+		f.writeOld(slices.Concat(grantsOf(0, ids, 3), linksOfGroups(0, ids/2, 2)))
+		for _, id := range []uint64{0, ids - 1} {
+			f.writeOld([]KeyedEvent{{nthKey(id), event(consent.Erased, 0)}})
+			f.writeOld(grantsOf(id, id+1, 3))
+		}
+
+		refold, _, err := f.store.NextRefold(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var commands []Command
+		for _, id := range []uint64{2, ids - 2} {
+			commands = append(commands, f.command(nthKey(id), event(consent.Withdrawn, 0)))
+		}
+		f.apply(append(commands, Command{Refold: refold})...)
+
+		wantToRefold(t, f.store, 0)
+		return f.store
 	}
 
-	refold, _, err := f.store.NextRefold(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var commands []Command
-	for _, id := range []uint64{2, ids - 2} {
-		withdrawal := f.command(nthKey(id), event(consent.Withdrawn, 0))
-		withdrawal.Rules = consent.OldestRules
-		commands = append(commands, withdrawal)
-	}
-	f.apply(append(commands, Command{Refold: refold})...)
-
-	wantToRefold(t, f.store, 0)
-	if !f.replaysAlike() {
+	withPrefetch, without := refolded(Options{}), refolded(Options{minSummarized: unlimited})
+	if stateHash(t, withPrefetch) != stateHash(t, without) {
 		t.Error("another state than without prefetching")
 	}
 }

@@ -11,8 +11,8 @@ import (
 
 var refoldedLogs = flag.Uint64("refolded-logs", 4, "number of random logs that are refolded")
 
-// TestRefoldOrderChangesNoFact refolds random states of the last release twice: in a leader's
-// batches, which have linked ids together, and one id at a time.
+// TestRefoldOrderChangesNoFact refolds random states of older rules twice: in a leader's batches,
+// which have linked ids together, and one id at a time.
 func TestRefoldOrderChangesNoFact(t *testing.T) {
 	t.Parallel()
 	const ids = 16
@@ -39,8 +39,7 @@ func TestRefoldOrderChangesNoFact(t *testing.T) {
 	}
 }
 
-// oldRandomState returns a log that the last release has written, and that goes on by today's
-// rules.
+// oldRandomState returns a log whose records all need a refold.
 func oldRandomState(t *testing.T, seed uint64, ids int) *randomlog.Log {
 	t.Helper()
 	s, err := randomlog.Open(nil)
@@ -56,5 +55,11 @@ func oldRandomState(t *testing.T, seed uint64, ids int) *randomlog.Log {
 	log := randomlog.New(s, seed, consent.OldestRules, ids)
 	log.Run(100)
 	log.Rules = consent.NewestRules
+
+	var keys []store.Key
+	for id := range ids {
+		keys = append(keys, randomlog.Key(id))
+	}
+	store.DowngradeRecords(t, s, keys)
 	return log
 }

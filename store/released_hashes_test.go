@@ -17,8 +17,8 @@ import (
 var releasedHashes = flag.String("released-hashes", "testdata/released",
 	"directory with the hashes that testdata/released/record.sh has written")
 
-// TestSameStateAsRelease applies random logs by the seventh rules. Each must lead to the state that
-// release 3b83cd23 reaches, or replicas would differ during a rolling upgrade.
+// TestSameStateAsRelease applies random logs by the eighth rules. Each must lead to the state that
+// release 3ba410aa reaches, or replicas would differ during a rolling upgrade.
 func TestSameStateAsRelease(t *testing.T) {
 	t.Parallel()
 	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
@@ -32,7 +32,7 @@ func TestSameStateAsRelease(t *testing.T) {
 		for seed, want := range strings.Split(strings.TrimSpace(string(text)), "\n\n") {
 			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) {
 				t.Parallel()
-				got, err := randomlog.Hashes(consent.SeventhRules, uint64(seed), snapshot)
+				got, err := randomlog.Hashes(consent.EighthRules, uint64(seed), snapshot)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -54,7 +54,7 @@ func TestSameStoriesAsRelease(t *testing.T) {
 	}
 	want := strings.Split(strings.TrimSpace(string(text)), "\n")
 
-	got, err := randomlog.StoryHashes(consent.SeventhRules)
+	got, err := randomlog.StoryHashes(consent.EighthRules)
 	if err != nil {
 		t.Fatal(err)
 	}

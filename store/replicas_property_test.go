@@ -30,6 +30,9 @@ func TestReplicasAgreeOnReplays(t *testing.T) {
 
 // TestReplicasAgreeDuringUpgrade does the same while commands have old and new rules.
 func TestReplicasAgreeDuringUpgrade(t *testing.T) {
+	if consent.NewestRules == consent.OldestRules {
+		t.Skip("this version has the rules of the last release")
+	}
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		c := newReplicaSet(t, rt)

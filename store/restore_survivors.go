@@ -55,7 +55,6 @@ type survivorKeeper struct {
 	next    uint32
 
 	// Scratch space.
-	borrowed                 borrowedEvents
 	replacedBuf, restoredBuf Buffer
 }
 
@@ -149,7 +148,7 @@ func (k *survivorKeeper) keepEvents() error {
 	}
 	endHistory := func() error {
 		if isWhole && len(copied.data) > 0 {
-			if isDone, err := k.passUnchanged(current, &copied); isDone || err != nil {
+			if isSkipped, err := k.maySkip(current, &copied); isSkipped || err != nil {
 				copied.reset()
 				return err
 			}

@@ -3,7 +3,6 @@ package store
 import (
 	"bytes"
 	"errors"
-	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
@@ -12,11 +11,7 @@ import (
 // Most histories haven't changed since the backup, and so have nothing that a restore could lose.
 // survivorKeeper.add would find that out with several iterators for each id, and a hash of each
 // event. So the restored ledger is read side by side with the replaced one, and equal histories are
-// recognized by their bytes.
-//
-// Such an id is skipped. But the last release's replicas apply the restores of their rules too, and
-// there add leaves traces even then: it may fold the record again, and the id counts towards the
-// batch, whose end decides when linked records are merged. passUnchanged leaves the same traces.
+// recognized by their bytes, and skipped.
 
 // maxCopiedBytes limits the copy of a history. A longer history isn't compared.
 const maxCopiedBytes = 1 << 20
@@ -63,7 +58,7 @@ func (h *historyCopy) hasSameEvents(other *historyCopy) bool {
 
 // backupReader reads the restored ledger for subjects in key order.
 type backupReader struct {
-	events, hashes, links cursor
+	events, hashes cursor
 
 	history historyCopy // the events of the subject that hasHistory has read last
 	prefix  []byte      // scratch space
@@ -73,7 +68,6 @@ func newBackupReader(restored pebble.Reader) *backupReader {
 	return &backupReader{
 		events: cursor{from: restored, prefix: prefixEvent},
 		hashes: cursor{from: restored, prefix: prefixEvidence},
-		links:  cursor{from: restored, prefix: prefixLinks},
 	}
 }
 
@@ -105,173 +99,28 @@ func (r *backupReader) hasHashes(subject Key) (found bool, err error) {
 	return found, err
 }
 
-// linksOf returns the links of a subject, or the zero value if it has none.
-func (r *backupReader) linksOf(subject Key) (links storedLinks, err error) {
-	err = r.scan(&r.links, subject, func(key, value []byte) (err error) {
-		links, err = decodeLinksValue(key, value)
-		return err
-	})
-	return links, err
-}
-
 // rewind makes the reader see the latest changes, and lets it begin at any subject. It also has to
 // be called at the end.
 func (r *backupReader) rewind() error {
-	return errors.Join(r.events.close(), r.hashes.close(), r.links.close())
+	return errors.Join(r.events.close(), r.hashes.close())
 }
 
-// passUnchanged has the effect of add for a subject whose history equals the backup's. It returns
-// false, and changes nothing, for any other subject and in rare cases that it leaves to add.
-func (k *survivorKeeper) passUnchanged(subject Key, copied *historyCopy) (isDone bool, err error) {
+// maySkip reports whether a subject needs nothing from the restore, given its history in the
+// replaced state.
+func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error) {
 	if isEqual, err := k.backupReader.hasHistory(subject, copied); !isEqual {
 		return false, err
 	}
-	if isSkipped, err := k.maySkip(subject); isSkipped || err != nil {
-		return isSkipped, err
-	}
 
-	history, err := k.borrowEvents(copied)
-	if err != nil || len(history) == 0 || len(history) >= k.chunkLength() {
-		return false, err
-	}
-
-	txn := k.begin()
-	for i := range history {
-		if txn.isUndone(history[i].importedBy()) {
-			return false, txn.err
-		}
-	}
-
+	// Only a record without facts can have an old format here, and add may give it a newer one. All
+	// replicas have to agree on that, so the limit doesn't rise with consent.OldestRules.
 	replaced, restored := k.recordsOf(subject)
-	survivors := survivorsIn(k.borrowed.events, replaced, restored, 0, len(history))
-	if len(survivors) == 0 && hasSameFacts(replaced, restored) {
-		return true, txn.err
-	}
-
-	_, isInBatch := txn.subjects[subject]
-	switch {
-	case isInBatch:
-		// A kept event of a linked id may have changed the subject, and the ledger doesn't show it.
-		return false, txn.err
-	case len(restored) == 0, restored.FoldedBy() < consent.OldestRules:
-		// Loading the history of such a record may change its events: see markStamped.
-		return false, txn.err
-	case mayHaveEqualEvents(history):
-		// Such an event may get the recordings of its twin.
-		return false, txn.err
-	}
-
-	s, err := k.pendingSubjectOf(subject, restored)
-	if s == nil {
-		return false, err
-	}
-	txn.subjects[subject] = s
-
-	// The commit of the batch uses the times of the last survivor.
-	if n := len(survivors); n > 0 {
-		last := &survivors[n-1]
-		k.takeTimesOf(&last.Event, &history[last.Of])
-	}
-	k.refreshRecord(subject, s, k.tenants[replaced.Tenant()], history)
-
-	if len(txn.subjects) >= k.keepBatch {
-		return true, k.commit()
-	}
-	return true, txn.err
-}
-
-// maySkip reports whether a subject with an unchanged history needs nothing from the restore.
-func (k *survivorKeeper) maySkip(subject Key) (bool, error) {
-	if k.rules < consent.EighthRules {
-		return false, nil
-	}
-
-	replaced, restored := k.recordsOf(subject)
-	isCurrent := len(restored) > 0 && restored.FoldedBy() >= consent.OldestRules
-	if !isCurrent || !hasSameFacts(replaced, restored) {
+	isRecent := len(restored) > 0 && restored.FoldedBy() >= consent.SeventhRules
+	if !isRecent || !hasSameFacts(replaced, restored) {
 		return false, nil
 	}
 
 	// Hashes of erased evidence may have been copied, and they change what events mean.
 	hasHashes, err := k.backupReader.hasHashes(subject)
 	return !hasHashes && err == nil, err
-}
-
-// borrowEvents decodes the events of a history that aren't only retained. They are valid until the
-// next call, and only while the copy stays as it is.
-func (k *survivorKeeper) borrowEvents(copied *historyCopy) ([]storedEvent, error) {
-	k.borrowed.reset()
-	err := copied.each(func(key, value []byte) error {
-		stored, err := k.borrowed.add(key, value)
-		if err == nil && stored.retainedUntil != 0 {
-			k.borrowed.removeLast()
-		}
-		return err
-	})
-	return k.borrowed.stored, err
-}
-
-// mayHaveEqualEvents reports whether two events of a history may have the same id.
-func mayHaveEqualEvents(history []storedEvent) bool {
-	const maxCompared = 16 // events of one time; it keeps the effort linear
-
-	for i := range history {
-		event := history[i].event
-		if event.OccurredAt != history[i].at {
-			return true // the history isn't in the order of the times in the ids
-		}
-
-		for j := i + 1; j < len(history) && history[j].at == history[i].at; j++ {
-			other := history[j].event
-			isAlike := other.Kind == event.Kind &&
-				slices.Equal(other.Scope.Permissions, event.Scope.Permissions)
-			if isAlike || j-i > maxCompared {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// pendingSubjectOf returns what entryTxn.subject would add for a served record, without opening an
-// iterator for its links. It returns nil if they are missing.
-func (k *survivorKeeper) pendingSubjectOf(key Key, served consent.Record) (*pendingSubject, error) {
-	served = slices.Clip(slices.Clone(served))
-	if !served.HasLinks() {
-		return &pendingSubject{before: served, record: served}, nil
-	}
-
-	stored, err := k.backupReader.linksOf(key)
-	if err != nil || stored.own == nil {
-		return nil, err
-	}
-	links := &linkState{stored: stored, others: stored.others, served: served}
-	return &pendingSubject{before: served, record: stored.own, links: links}, nil
-}
-
-// refreshRecord does to the record of an unchanged history what add does: it adds the subject's
-// hashes, and folds events without a time again.
-func (k *survivorKeeper) refreshRecord(
-	key Key, s *pendingSubject, tenant string, history []storedEvent,
-) {
-	txn := k.txn
-
-	// Each lookup of a hash opens an iterator, and most subjects have no hashes.
-	hasHashes, err := k.backupReader.hasHashes(key)
-	txn.fail(err)
-	s.hashesRead, s.hashesFound = true, hasHashes
-	if hasHashes {
-		k.addLostSubmissions(key, s, tenant)
-	}
-
-	// The transaction keeps a loaded history, so the borrowed events won't do.
-	if slices.ContainsFunc(history, lacksOwnTime) {
-		txn.fail(k.backupReader.history.each(func(key, value []byte) error {
-			s.run.read++
-			return txn.loadEvent(s, key, value)
-		}))
-		s.loaded = true
-		redateReplays(txn, key, s)
-	}
-	s.assumeHashes()
 }

@@ -14,10 +14,10 @@ import (
 
 // keeperFor builds the state of a stream beside a store's own, and returns a keeper for both.
 func keeperFor(
-	ctx context.Context, tb testing.TB, s *Store, stream []byte, rules consent.Rules,
+	ctx context.Context, tb testing.TB, s *Store, stream []byte,
 ) (_ *survivorKeeper, release func()) {
 	tb.Helper()
-	plan := &restorePlan{epoch: restoredEpoch, index: s.Applied() + 1, rules: rules}
+	plan := &restorePlan{epoch: restoredEpoch, index: s.Applied() + 1, rules: consent.NewestRules}
 	inspector, err := newInspector(s.options.Rules)
 	if err != nil {
 		tb.Fatal(err)
@@ -86,18 +86,15 @@ func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		f := newFeederFor(t, rt)
 		f.putRestored(0)
-		knownRules := rapid.SampledFrom([]consent.Rules{consent.SeventhRules, consent.EighthRules})
-		writtenBy := knownRules.Draw(rt, "rules of the writes")
-		restoredBy := max(writtenBy, knownRules.Draw(rt, "rules of the restore"))
 
 		var imports []uint64
-		f.writeRandomly(rt, writtenBy, 30, &imports)
+		f.writeRandomly(rt, consent.NewestRules, 30, &imports)
 		stream := snapshotOf(t, f.store)
-		f.writeRandomly(rt, writtenBy, 5, &imports)
+		f.writeRandomly(rt, consent.NewestRules, 5, &imports)
 
 		batch := rapid.SampledFrom([]int{1, 2, 3, keepBatch}).Draw(rt, "batch")
 		restore := func(copiedBytes int) (pairs []byte, kept uint64) {
-			keeper, release := keeperFor(t.Context(), t, f.store, stream, restoredBy)
+			keeper, release := keeperFor(t.Context(), t, f.store, stream)
 			defer release()
 			keeper.keepBatch, keeper.maxCopiedBytes = batch, copiedBytes
 
@@ -106,12 +103,6 @@ func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
 			verifyErr := keeper.to.writeVerified(&snapshotWriter{to: bufio.NewWriter(&out)})
 			if err := errors.Join(err, verifyErr); err != nil {
 				rt.Fatal(err)
-			}
-
-			// Without the shortcut, some records get the newer rules before the refold reaches
-			// them.
-			if writtenBy < restoredBy {
-				return withoutRecords(out.Bytes()), report.Kept
 			}
 			return out.Bytes(), report.Kept
 		}
@@ -135,18 +126,6 @@ func (r *iteratorCounter) NewIter(o *pebble.IterOptions) (*pebble.Iterator, erro
 	return r.Reader.NewIter(o)
 }
 
-// withoutRecords returns the output of writeVerified without served and own records.
-func withoutRecords(state []byte) []byte {
-	in := fieldReader{rest: state}
-	kept := appendBytes(nil, in.bytes()) // the metadata
-	for len(in.rest) > 0 {
-		if key, value := in.bytes(), in.bytes(); key[0] != prefixRecord && key[0] != prefixLinks {
-			kept = appendBytes(appendBytes(kept, key), value)
-		}
-	}
-	return kept
-}
-
 // TestUnchangedHistoriesShareIterators restores a backup over the state that it was made from.
 func TestUnchangedHistoriesShareIterators(t *testing.T) {
 	t.Parallel()
@@ -158,7 +137,7 @@ func TestUnchangedHistoriesShareIterators(t *testing.T) {
 	f.apply(commands...)
 
 	stream := snapshotOf(t, f.store)
-	keeper, release := keeperFor(t.Context(), t, f.store, stream, consent.NewestRules)
+	keeper, release := keeperFor(t.Context(), t, f.store, stream)
 	defer release()
 	restored := &iteratorCounter{Reader: keeper.to.ledger.db}
 	keeper.backupReader = newBackupReader(restored)
@@ -183,7 +162,7 @@ func TestEachStageOfKeepingStops(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	keeper, release := keeperFor(ctx, t, f.store, stream, consent.NewestRules)
+	keeper, release := keeperFor(ctx, t, f.store, stream)
 	defer release()
 	keeper.hashed = []Key{nthKey(1)}
 
@@ -210,7 +189,7 @@ func BenchmarkKeepUnchanged(b *testing.B) {
 	}
 
 	stream := snapshotOf(b, f.store)
-	keeper, release := keeperFor(b.Context(), b, f.store, stream, consent.NewestRules)
+	keeper, release := keeperFor(b.Context(), b, f.store, stream)
 	defer release()
 	for name, copiedBytes := range map[string]int{"merged": 0, "compared": maxCopiedBytes} {
 		b.Run(name, func(b *testing.B) {

@@ -28,9 +28,8 @@ const maxBacklogAtLastStep = 1000
 type writeQueue struct {
 	entries *spool.Spool
 
-	// The fields below are guarded by Store.applying.
-	current  []byte // the writes of the entry that is being applied
-	accepted int    // the number of events so far
+	// current has the writes of the entry that is being applied. Store.applying guards it.
+	current []byte
 
 	effective atomic.Uint64 // the accepted events, without those that changed nothing
 	backlog   atomic.Int64  // the accepted events that the restored state lacks
@@ -43,7 +42,6 @@ func (q *writeQueue) accept(command *decodedCommand, result *outcome) {
 	q.current = appendBytes(q.current, command.text)
 	q.current = appendBytes(q.current, appendOutcome(nil, result))
 
-	q.accepted += len(command.Write.Events)
 	q.backlog.Add(int64(len(command.Write.Events)))
 	for _, effect := range result.effects {
 		if effect != consent.Unchanged {

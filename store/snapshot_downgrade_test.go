@@ -31,23 +31,6 @@ func downgradedStream(t *testing.T, s *Store) []byte {
 	return stream.Bytes()
 }
 
-// restoreAndRefold restores a stream, and then folds records again as a leader does.
-func (f *feeder) restoreAndRefold(stream []byte) {
-	f.tb.Helper()
-	f.replace(f.tb, restoredEpoch, stream)
-	if !f.store.MayNeedRefold() {
-		return
-	}
-
-	subjects, _, err := f.store.SubjectsToRefold(nil, 100)
-	if err != nil {
-		f.tb.Fatal(err)
-	}
-	for _, key := range subjects {
-		f.mustApply(Command{Refold: &RefoldCommand{Subjects: []Key{key}}})
-	}
-}
-
 // ownRecord returns a subject's record without the facts of linked ids.
 func (f *feeder) ownRecord(key Key) consent.Record {
 	f.tb.Helper()
@@ -62,8 +45,8 @@ func (f *feeder) ownRecord(key Key) consent.Record {
 	return links.own
 }
 
-// TestDowngradedStreamIsRefolded restores the histories that the last release answers wrongly.
-func TestDowngradedStreamIsRefolded(t *testing.T) {
+// TestDowngradedStreamIsMigrated restores the histories that release 0.5.0 answers wrongly.
+func TestDowngradedStreamIsMigrated(t *testing.T) {
 	t.Parallel()
 	for _, tt := range wrongAnswers {
 		for _, replaces := range []bool{false, true} {
@@ -78,7 +61,7 @@ func TestDowngradedStreamIsRefolded(t *testing.T) {
 				if replaces {
 					target.store, target.log = source.replay(source.index()), slices.Clone(source.log)
 				}
-				target.restoreAndRefold(stream)
+				target.replace(t, restoredEpoch, stream)
 
 				if got := target.allows(target.address, tt.permission); got != tt.want {
 					t.Errorf("allowed %t, want %t", got, tt.want)
@@ -124,7 +107,7 @@ func TestDowngradedStreamLosesNothing(t *testing.T) {
 				target.log = slices.Clone(source.log)
 				target.applyLog(target.store, target.index())
 			}
-			target.restoreAndRefold(stream)
+			target.replace(t, restoredEpoch, stream)
 			return target
 		}
 		want, got := restore(complete), restore(downgraded)

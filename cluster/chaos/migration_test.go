@@ -60,6 +60,7 @@ var outdatedReleases = map[string]func() (string, error){
 	released.Third:  releaseBuilder(released.Third),
 	released.Fourth: releaseBuilder(released.Fourth),
 	released.Fifth:  releaseBuilder(released.Fifth),
+	released.Sixth:  releaseBuilder(released.Sixth),
 }
 
 // migration is a run that begins with an outdated release.

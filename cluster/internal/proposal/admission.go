@@ -65,7 +65,7 @@ func (p permit) release() {
 func (p *Pipeline) Admit(
 	ctx context.Context, command store.Command, until time.Time,
 ) (admitted store.Command, release func(), err error) {
-	// The cost depends on the rules with which the command will be applied: see encodeForMembers.
+	// A dry run needs the rules with which the command will be applied: see encodeForMembers.
 	asApplied := command
 	asApplied.Rules = max(command.Rules, p.replica.NewestKnownRules())
 

@@ -39,6 +39,7 @@ var (
 	ThirdRelease          = releasedProgram(released.Third)
 	FourthRelease         = releasedProgram(released.Fourth)
 	FifthRelease          = releasedProgram(released.Fifth)
+	SixthRelease          = releasedProgram(released.Sixth)
 	LastRelease           = releasedProgram(released.Last)
 )
 

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# record.sh [DIR [SEEDS]] records random logs with release 3b83cd23, by default into this folder:
+# record.sh [DIR [SEEDS]] records random logs with release 3ba410aa, by default into this folder:
 #
-#   hashes-empty.txt     seed, phase@index and the start of the StateHash, by the seventh rules
+#   hashes-empty.txt     seed, phase@index and the start of the StateHash, by the eighth rules
 #   hashes-upgraded.txt  the same for logs that begin with upgraded.gob.gz
 #   hashes-stories.txt   the same for stories that random logs rarely have
-#   upgraded.gob.gz      a snapshot of data by the first to sixth rules, after the refold
+#   upgraded.gob.gz      a snapshot of data by the first to seventh rules, after the refold
 #   rules-N.gob.gz       a log by older rules, with snapshots and answers: see old_logs_test.go
 #
-# Release 216d0fa3 writes the data of the first to fifth rules, which 3b83cd23 doesn't have.
+# Release 216d0fa3 writes the data of the first to fifth rules, and 3b83cd23 the data of the sixth.
+# 3ba410aa has none of these rules.
 #
 # To compare more seeds:
 #
@@ -34,5 +35,6 @@ record() {
 	(cd "$out" && "$dir/record" "${@:2}")
 }
 
-record 216d0fa3 -early
-record 3b83cd23 ${2:+-seeds "$2"}
+record 216d0fa3
+record 3b83cd23
+record 3ba410aa ${2:+-seeds "$2"}

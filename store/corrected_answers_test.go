@@ -1,43 +1,12 @@
 package store
 
 import (
-	"fmt"
-	"slices"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
 )
 
-// refoldAll folds all records by today's rules, one in each entry.
-func (f *feeder) refoldAll() {
-	f.tb.Helper()
-	subjects, _, err := f.store.SubjectsToRefold(nil, 100)
-	if err != nil || len(subjects) == 0 {
-		f.tb.Fatalf("%d records to fold again: %v", len(subjects), err)
-	}
-
-	for _, key := range subjects {
-		f.mustApply(Command{Refold: &RefoldCommand{Subjects: []Key{key}}})
-	}
-	if left, _, err := f.store.SubjectsToRefold(nil, 100); err != nil || len(left) > 0 {
-		f.tb.Errorf("%d records still have older rules: %v", len(left), err)
-	}
-}
-
-// addUses lengthens the history of the customer number.
-func (r *regular) addUses(count int) {
-	uses := make([]KeyedEvent, count)
-	for i := range uses {
-		uses[i] = KeyedEvent{r.customer, event(consent.Used, r.stamp+1+consent.Time(i), "bills")}
-	}
-	r.stamp += consent.Time(count)
-
-	for batch := range slices.Chunk(uses, 1000) {
-		r.send(batch...)
-	}
-}
-
-// wrongAnswers are histories for which the last release answers wrongly about the address.
+// wrongAnswers are histories for which release 0.5.0 answers wrongly about the address.
 var wrongAnswers = []struct {
 	name, permission string
 	want             bool
@@ -72,34 +41,20 @@ var wrongAnswers = []struct {
 	}},
 }
 
-func TestRefoldCorrectsAnswers(t *testing.T) {
+func TestCorrectedAnswers(t *testing.T) {
 	t.Parallel()
-	for i, tt := range wrongAnswers {
-		lengths := []int{0, 5 * minSummarized}
-		if i == 0 && !testing.Short() { // one case is enough: it takes a second
-			lengths = append(lengths, maxLateHistory)
-		}
-
-		for _, uses := range lengths {
-			t.Run(fmt.Sprintf("%s, %d uses", tt.name, uses), func(t *testing.T) {
-				r := newRegular(t)
-				r.rules = consent.OldestRules
-				r.linkIDs()
-				tt.write(r)
-				r.addUses(uses)
-				if r.allows(r.address, tt.permission) == tt.want {
-					t.Fatal("the last release answers correctly")
-				}
-
-				r.refoldAll()
-				if got := r.allows(r.address, tt.permission); got != tt.want {
-					t.Errorf("allowed %t after the refold", got)
-				}
-				if !r.replaysAlike() {
-					t.Error("another state than with whole histories")
-				}
-			})
-		}
+	for _, tt := range wrongAnswers {
+		t.Run(tt.name, func(t *testing.T) {
+			r := newRegular(t)
+			r.linkIDs()
+			tt.write(r)
+			if got := r.allows(r.address, tt.permission); got != tt.want {
+				t.Errorf("allowed %t, want %t", got, tt.want)
+			}
+			if !r.replaysAlike() {
+				t.Error("another state than with whole histories")
+			}
+		})
 	}
 }
 
@@ -132,28 +87,20 @@ func TestOrderAfterErasureWithoutTime(t *testing.T) {
 	}
 
 	for _, tt := range []struct {
-		name     string
-		erasures []consent.Rules
-		order    consent.Event
-		want     bool
+		name  string
+		order consent.Event
+		want  bool
 	}{
-		{"of the same day", []consent.Rules{consent.NewestRules}, order(0, "orders/2"), true},
-		{"replayed", []consent.Rules{consent.NewestRules}, order(9, "orders/1"), false},
-		{"replayed by a sync", []consent.Rules{consent.NewestRules}, order(9, "runs/7"), false},
-		{"without a reference", []consent.Rules{consent.NewestRules}, order(0, ""), false},
-		{"erased by the last release", []consent.Rules{consent.OldestRules}, order(9, "orders/1"), false},
-		{"and erased again", []consent.Rules{consent.OldestRules, consent.NewestRules},
-			order(9, "orders/1"), false},
+		{"of the same day", order(0, "orders/2"), true},
+		{"replayed", order(9, "orders/1"), false},
+		{"replayed by a sync", order(9, "runs/7"), false},
+		{"without a reference", order(0, ""), false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRegular(t)
-			r.rules = tt.erasures[0]
 			r.send(KeyedEvent{r.address, order(9, "orders/1")})
-			for _, r.rules = range tt.erasures {
-				r.send(KeyedEvent{r.address, event(consent.Erased, 0)})
-			}
+			r.send(KeyedEvent{r.address, event(consent.Erased, 0)})
 
-			r.rules = consent.NewestRules
 			r.send(KeyedEvent{r.address, tt.order})
 			if got := r.allows(r.address, "bills"); got != tt.want {
 				t.Errorf("allowed %t", got)
@@ -162,5 +109,29 @@ func TestOrderAfterErasureWithoutTime(t *testing.T) {
 				t.Error("another state than with whole histories")
 			}
 		})
+	}
+}
+
+// TestOrderAfterErasureWithoutHashes replays an order whose erasure has kept no hashes of sales, as
+// in the data of release 0.5.0. An erasure with a time keeps none either.
+func TestOrderAfterErasureWithoutHashes(t *testing.T) {
+	t.Parallel()
+	day := (firstStamp - 9*24*hour).Std()
+	sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+	order := factsFrom("shop", 0, consent.Attributes{ContractActive: new(true), LastSale: &sale})
+	order.Evidence.Reference = "orders/1"
+
+	for _, isErasedAgain := range []bool{false, true} {
+		r := newRegular(t)
+		r.send(KeyedEvent{r.address, order})
+		r.send(KeyedEvent{r.address, event(consent.Erased, r.stamp+second)})
+		if isErasedAgain {
+			r.send(KeyedEvent{r.address, event(consent.Erased, 0)})
+		}
+
+		r.send(KeyedEvent{r.address, order})
+		if r.allows(r.address, "bills") {
+			t.Errorf("erased again %t: the replay of the erased order allows", isErasedAgain)
+		}
 	}
 }
