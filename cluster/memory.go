@@ -73,17 +73,11 @@ func (w *memoryWatch) records() memgate.Records {
 
 // usageOf returns the memory in another member's report.
 func usageOf(report *peerv1.ReportResponse) memgate.Usage {
-	usage := memgate.Usage{Applied: report.GetApplied()}
-
-	// The last release reports its resident memory, which garbage may fill far into the reserve.
-	// Its values would stop writes during a rolling upgrade, so its limit stays unknown.
-	if isLastRelease := report.GetRestore() == nil; isLastRelease {
-		return usage
+	return memgate.Usage{
+		Applied: report.GetApplied(),
+		Used:    report.GetMemoryBytes(),
+		Limit:   report.GetMemoryLimitBytes(),
 	}
-
-	usage.Used = report.GetMemoryBytes()
-	usage.Limit = report.GetMemoryLimitBytes()
-	return usage
 }
 
 // check measures this replica's memory, and updates the gate and the warnings.

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 )
 
@@ -110,24 +109,6 @@ func TestNewLeaderKnowsARestartingMember(t *testing.T) {
 		}
 		time.Sleep(2 * memoryInterval)
 		mustWrite(t, leader, grant(t, "anna"))
-	})
-}
-
-// TestGarbageOfTheLastReleaseStopsNoWrite: that release reports its resident memory, which garbage
-// fills up to the heap's soft limit.
-func TestGarbageOfTheLastReleaseStopsNoWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var editor reportEditor
-		c := newCluster(t, 1, 1, editor.install)
-		n := c.node("n1")
-		mustWrite(t, n, grant(t, "anna"))
-
-		editor.set("l1", func(report *peerv1.ReportResponse) {
-			report.MemoryBytes, report.MemoryLimitBytes = 920<<20, 1024<<20
-			report.Restore = nil
-		})
-		time.Sleep(2 * time.Second) // virtual
-		mustWrite(t, n, grant(t, "ben"))
 	})
 }
 

@@ -38,7 +38,6 @@ type restoreSender struct {
 	rules   consent.Rules        // the rules by which the restore is applied
 	command store.RestoreCommand // the template of the next command
 	members *barrier.Barrier
-	began   time.Time
 
 	report store.RestoreReport // set once the new state is built
 }
@@ -52,7 +51,6 @@ func newRestoreSender(
 		rules:   rules,
 		command: command,
 		members: barrier.New(ctx, restoreMembers{n}),
-		began:   time.Now(),
 	}
 }
 
@@ -128,7 +126,6 @@ func (s *restoreSender) finish(ctx context.Context) (consent.Revision, error) {
 // stream.
 func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err error) {
 	build := barrier.Build{Epoch: s.command.Epoch, Index: index}
-	build.Unreported = s.unreportedBuildTime()
 	if _, err := s.waitBuilt(ctx, build); err != nil {
 		return err
 	}
@@ -137,24 +134,12 @@ func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err er
 	}
 
 	// The report has scanned all records, and a member may have fallen behind meanwhile.
-	build.Unreported = 0
 	stragglers, err := s.waitBuilt(ctx, build)
 	for _, member := range stragglers {
 		s.node.log.Warn("finishing the restore without waiting for a member", "member", member.ID,
 			"answers", !member.IsDown, "hint", "it answers no check until it has caught up")
 	}
 	return err
-}
-
-// unreportedBuildTime estimates how long a member of the last release needs after the last piece.
-// The pieces were sent at its pace. Loading the records takes less time than the pieces, and
-// comparing the two states more.
-func (s *restoreSender) unreportedBuildTime() time.Duration {
-	sending := time.Since(s.began)
-	if s.command.KeepDenials {
-		return 2 * sending
-	}
-	return sending / 2
 }
 
 // waitBuilt returns once the members have built the new state, and returns the members that are

@@ -9,7 +9,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -19,8 +18,6 @@ const (
 	// fitReportTimeout is how long a member may take to report its resources. It is longer than
 	// health.ReportTimeout, because a busy member is the most likely to lack some.
 	fitReportTimeout = 2 * time.Second
-	// unreportedDiskFloor is assumed for a member whose version doesn't report its floor.
-	unreportedDiskFloor = 256 << 20
 	// reclaimInterval is the time after which a replica looks whether a restore has ended.
 	reclaimInterval = 500 * time.Millisecond
 )
@@ -76,13 +73,12 @@ func (n *Node) checkFit(
 		members = append(members, member)
 	}
 
-	restore.CompressedInLog = raftlog.CompressesPieces(n.rules.NewestKnown())
 	return unchecked, fit.Check(restore, members)
 }
 
 // resourcesOf returns the memory and the disk space in a member's report.
 func resourcesOf(id string, report *peerv1.ReportResponse) fit.Member {
-	member := fit.Member{
+	return fit.Member{
 		ID:          id,
 		MemoryUsed:  report.GetMemoryBytes(),
 		MemoryLimit: report.GetMemoryLimitBytes(),
@@ -90,10 +86,6 @@ func resourcesOf(id string, report *peerv1.ReportResponse) fit.Member {
 		DiskFree:    report.GetDiskFreeBytes(),
 		DiskFloor:   report.GetDiskFloorBytes(),
 	}
-	if member.DiskFloor == 0 {
-		member.DiskFloor = unreportedDiskFloor
-	}
-	return member
 }
 
 // reportsOf returns the report of each server, or nil for a server that doesn't answer in time.

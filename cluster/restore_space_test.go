@@ -61,12 +61,6 @@ func TestRestoreThatDoesNotFit(t *testing.T) {
 			"a large backup": {
 				edit: free(1000 * mib), announced: 600 * mib, want: "disk", isEarly: true,
 			},
-			"an older member": {
-				edit: func(r *peerv1.ReportResponse) {
-					r.DiskFreeBytes, r.DiskFloorBytes, r.Restore = 257*mib, 0, nil
-				},
-				want: "disk",
-			},
 		} {
 			editor.set("l1", tt.edit)
 			last := n.Stats().Last

@@ -12,7 +12,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -99,12 +98,8 @@ func TestStopDuringAnInstallation(t *testing.T) {
 			t.Error("the stream is kept after its installation")
 		}
 
-		// The last release can send a snapshot without a stream only if it is the replica's own.
+		// The replica starts without the stream.
 		c.stop("l1")
-		marker, err := snapshot.ReadLatest(c.replicas["l1"].fs, n.dir.Join(datadir.SnapshotsDir))
-		if err != nil || marker.Streamed {
-			t.Errorf("the marker after a stop is %+v, %v", marker, err)
-		}
 		c.start("l1")
 		c.waitReady("l1")
 	})

@@ -460,18 +460,5 @@ func (n *Node) becomeMember() error {
 func (n *Node) stopRaft() error {
 	shutdown := n.raft.Shutdown()
 	n.snapshots.Interrupt()
-	if err := shutdown.Error(); err != nil {
-		return err
-	}
-
-	// An applied entry after the snapshot is committed, so the log never loses it again.
-	newest := n.snapshots.Latest()
-	_, last := n.logs.Bounds()
-	logContinues := newest != nil && min(last, n.store.Applied()) > newest.Covers
-	if logContinues && n.failStop.Err() == nil {
-		if err := n.snapshots.Adopt(); err != nil {
-			n.log.Warn("failed to rewrite the marker of a received snapshot", "error", err)
-		}
-	}
-	return nil
+	return shutdown.Error()
 }

@@ -72,7 +72,7 @@ func makeBackup(t *testing.T, subjects int) []byte {
 	return file.Bytes()
 }
 
-// newBackupDir creates backups without a mark, as the last release does.
+// newBackupDir creates backups without a mark, as 0.5.0 does.
 func newBackupDir(t *testing.T, count int) *backupDir {
 	t.Helper()
 	d := &backupDir{t: t, path: t.TempDir(), file: compress(t, makeBackup(t, 500))}
@@ -154,7 +154,7 @@ func TestVerifiedBackupsAreNotReadAgain(t *testing.T) {
 	d.wantLeft(2, 3, 4)
 }
 
-// TestUnmarkedBackups: of the files of the last release, most are judged by one read of the header.
+// TestUnmarkedBackups: of the files of 0.5.0, most are judged by one read of the header.
 func TestUnmarkedBackups(t *testing.T) {
 	t.Parallel()
 	d := newBackupDir(t, 30)

@@ -109,8 +109,6 @@ func (b *Barrier) WaitApplied(ctx context.Context, index uint64) error {
 type Build struct {
 	Epoch uint64 // identifies the restore
 	Index uint64 // the entry that completes the stream
-	// Unreported is the time that a member gets if its version doesn't report its build.
-	Unreported time.Duration
 }
 
 // Straggler is a member that hasn't built the state.
@@ -154,8 +152,6 @@ func (g goal) isReached(report *peerv1.ReportResponse) bool {
 		return false
 	case g.build == nil:
 		return true
-	case report.GetRestore() == nil:
-		return time.Since(g.since) >= g.build.Unreported
 	default:
 		return report.GetRestore().GetBuiltEpoch() == g.build.Epoch
 	}
@@ -252,9 +248,7 @@ func (b *Barrier) record(a answer, g goal) {
 	m.failingSince = time.Time{}
 	m.isDown = false
 
-	// A member that doesn't report its build only waits for its time, and so can't stall.
-	isUnreported := a.report.GetRestore() == nil && a.report.GetApplied() >= g.index
-	isFine := g.hasProgressed(m.report, a.report) || g.isReached(a.report) || isUnreported
+	isFine := g.hasProgressed(m.report, a.report) || g.isReached(a.report)
 	m.report = a.report
 	m.reportWait = a.wait
 	if isFine {

@@ -129,15 +129,11 @@ func TestWaitBuilt(t *testing.T) {
 				}, done))),
 			takes: index * time.Second,
 		},
-		"of the last release": {
-			other: func(time.Duration) *report { return &report{Applied: index} },
-			takes: 5 * time.Minute,
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				build := Build{Epoch: epoch, Index: index, Unreported: 5 * time.Minute}
+				build := Build{Epoch: epoch, Index: index}
 				got, err := newBarrier(t, tt.other).WaitBuilt(t.Context(), build)
 				if diff := cmp.Diff(tt.stragglers, got); diff != "" || err != nil {
 					t.Errorf("%v (-want +got):\n%s", err, diff)
@@ -203,15 +199,4 @@ func TestWaitEndsWithItsContext(t *testing.T) {
 			t.Errorf("%v, want %v", err, context.DeadlineExceeded)
 		}
 	})
-}
-
-// TestOlderMemberIsNoStraggler: the answer to an earlier wait arrives when the member's time is
-// over. It runs in real time, which passes between two readings of the clock.
-func TestOlderMemberIsNoStraggler(t *testing.T) {
-	b := newBarrier(t, func(time.Duration) *report { return &report{Applied: index} })
-	b.askAll()
-	got, err := b.WaitBuilt(t.Context(), Build{Epoch: epoch, Index: index})
-	if len(got) > 0 || err != nil {
-		t.Errorf("stragglers %v: %v", got, err)
-	}
 }

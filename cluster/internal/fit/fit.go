@@ -34,8 +34,7 @@ const (
 	// whole reserve, a nearly full cluster's backup wouldn't fit into replicas of the same size.
 	reserveShare = 2
 
-	// compressedPercent is the size of the pieces in a log that compresses them, relative to the
-	// ledger. Any other log takes as much as the ledger.
+	// compressedPercent is the size of the compressed pieces in the log, relative to the ledger.
 	compressedPercent = 70
 )
 
@@ -45,8 +44,6 @@ type Restore struct {
 	Records int64 // its records in memory
 	Ledger  int64 // its ledger on disk
 
-	// CompressedInLog says that the members compress the pieces in their logs.
-	CompressedInLog bool
 	// IsLowerBound says that the backup hasn't been read yet, and may need much more.
 	IsLowerBound bool
 }
@@ -91,10 +88,7 @@ func (r Restore) memory() int64 {
 }
 
 func (r Restore) disk() int64 {
-	pieces := r.Ledger
-	if r.CompressedInLog {
-		pieces = r.Ledger * compressedPercent / 100
-	}
+	pieces := r.Ledger * compressedPercent / 100
 	return r.Ledger + pieces + min(r.Stream, maxWorkingDisk)
 }
 

@@ -19,7 +19,6 @@ const mib = 1 << 20
 func TestCheck(t *testing.T) {
 	// It needs 292 MiB of memory, and 300 + 210 + 96 MiB of disk space.
 	restore := Restore{Stream: 400 * mib, Records: 100 * mib, Ledger: 300 * mib}
-	restore.CompressedInLog = true
 	memory := func(id string, used int64) Member {
 		return Member{ID: id, MemoryUsed: used * mib, MemoryLimit: 1024 * mib}
 	}
@@ -53,11 +52,6 @@ func TestCheck(t *testing.T) {
 				t.Errorf("%s: %q lacks %q", name, err, text)
 			}
 		}
-	}
-
-	restore.CompressedInLog = false
-	if Check(restore, []Member{disk("n1", 862)}) == nil {
-		t.Error("uncompressed pieces take no more space")
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/codec"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 	"github.com/klauspost/compress/zstd"
@@ -37,11 +36,6 @@ const compressedVersion = 0x80 | entryVersion
 // maxDecodedBytes limits the memory for the data of a compressed entry. Entries are far smaller.
 const maxDecodedBytes = 256 << 20
 
-// CompressesPieces reports whether the log compresses the pieces of a restore with some rules. The
-// last release can't read compressed entries. It can't apply these rules either, so compression
-// prevents no rollback.
-func CompressesPieces(rules consent.Rules) bool { return rules >= consent.EighthRules }
-
 // entryEncoder encodes entries, and compresses those with a piece of a restore. The pieces stay in
 // the log until the restore ends, and with Pebble's Snappy they take as much space as the ledger.
 //
@@ -53,8 +47,8 @@ type entryEncoder struct {
 }
 
 func (e *entryEncoder) append(dst []byte, entry *raft.Log) ([]byte, error) {
-	rules, isPiece := store.LargePieceRules(entry.Data)
-	if entry.Type != raft.LogCommand || !isPiece || !CompressesPieces(rules) {
+	_, isPiece := store.LargePieceRules(entry.Data)
+	if entry.Type != raft.LogCommand || !isPiece {
 		return appendEntry(dst, entry), nil
 	}
 

@@ -21,22 +21,21 @@ func entryWith(index uint64, command store.Command) *raft.Log {
 	return &raft.Log{Index: index, Term: 2, Data: data}
 }
 
-func pieceBy(rules consent.Rules) store.Command {
+func largePiece() store.Command {
 	piece := bytes.Repeat([]byte("a backup "), 10_000)
-	return store.Command{Rules: rules, Restore: &store.RestoreCommand{Epoch: 1, Piece: piece}}
+	restore := &store.RestoreCommand{Epoch: 1, Piece: piece}
+	return store.Command{Rules: consent.NewestRules, Restore: restore}
 }
 
-// TestOnlyNewPiecesAreCompressed: an entry that the last release can apply stays in its format.
-func TestOnlyNewPiecesAreCompressed(t *testing.T) {
+func TestOnlyPiecesAreCompressed(t *testing.T) {
 	refold := store.Command{Rules: consent.EighthRules}
 	refold.Refold = &store.RefoldCommand{Subjects: make([]store.Key, 5000)}
 	for name, tt := range map[string]struct {
 		command      store.Command
 		isCompressed bool
 	}{
-		"a piece":                    {pieceBy(consent.EighthRules), true},
-		"a piece in a mixed cluster": {pieceBy(consent.SeventhRules), false},
-		"another large command":      {refold, false},
+		"a piece":               {largePiece(), true},
+		"another large command": {refold, false},
 	} {
 		s := openTestLog(t, vfs.NewMem())
 		want := entryWith(1, tt.command)
@@ -62,7 +61,7 @@ func TestOnlyNewPiecesAreCompressed(t *testing.T) {
 
 // FuzzCompressedEntry encodes any data, and decodes it as a compressed entry too.
 func FuzzCompressedEntry(f *testing.F) {
-	f.Add(entryWith(1, pieceBy(consent.EighthRules)).Data)
+	f.Add(entryWith(1, largePiece()).Data)
 	f.Add(bytes.Repeat([]byte{3, 0xff}, 20_000))
 	f.Add([]byte{0x28, 0xb5, 0x2f, 0xfd})
 	var encoder entryEncoder

@@ -16,8 +16,7 @@ import (
 )
 
 // The file of a received stream is compressedHeader, and then the whole stream in Snappy's format.
-// The last release takes that header for a newer version's, and refuses to start until this version
-// has installed the file. Its own files have the plain stream, and are read too.
+// The files of 0.5.0 and earlier have the plain stream, and are read too.
 const (
 	compressedMagic = streamMagicPrefix + "z"
 

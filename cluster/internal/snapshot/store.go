@@ -258,24 +258,6 @@ func (ss *Store) removeInstalled(info *Info) error {
 	return ss.remove(info.Meta.ID + StreamSuffix)
 }
 
-// Adopt marks an installed snapshot as this replica's own. The caller makes sure that the log
-// continues after it. The last release needs that after a rollback: it sends a follower the stream
-// of a received snapshot, and fails if that file is gone.
-func (ss *Store) Adopt() error {
-	ss.publishMu.Lock()
-	defer ss.publishMu.Unlock()
-
-	newest := ss.Latest()
-	if newest == nil || !newest.Streamed || ss.HasStream(newest) {
-		return nil
-	}
-
-	own := *newest
-	own.Streamed = false
-	own.Meta.Size = 0
-	return ss.writeMarker(&own)
-}
-
 // ErrNewer is returned for a snapshot taken by this replica if a newer snapshot came from another
 // replica meanwhile. Raft has removed its log for the newer snapshot, so the older snapshot mustn't
 // replace it: the next start would take the log for lost.

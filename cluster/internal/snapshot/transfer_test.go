@@ -135,7 +135,7 @@ func TestInstalledStreamIsRemoved(t *testing.T) {
 
 	// An installation that fails or is interrupted needs the stream again.
 	_, stream, err := ss.Open(id)
-	if err := errors.Join(err, stream.Close(), ss.Adopt()); err != nil {
+	if err := errors.Join(err, stream.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if ss = must(OpenStore(ss.options)); !ss.HasStream(ss.Latest()) {
@@ -157,17 +157,10 @@ func TestInstalledStreamIsRemoved(t *testing.T) {
 	if covers := must(ReadStreamHeader(stream)); covers != 12 {
 		t.Errorf("the stream for a follower covers %d, want 12", covers)
 	}
-
-	if err := ss.Adopt(); err != nil {
-		t.Fatal(err)
-	}
-	if marker := must(ReadLatest(ss.fs, ss.dir)); marker.Streamed || marker.Covers != 9 {
-		t.Errorf("the adopted marker is %+v", marker)
-	}
 }
 
-// TestStreamOfTheLastRelease starts with the plain stream that the last release has received.
-func TestStreamOfTheLastRelease(t *testing.T) {
+// TestPlainStream starts with the plain stream that release 0.5.0 has received.
+func TestPlainStream(t *testing.T) {
 	for name, applied := range map[string]uint64{"not installed": 1, "installed": 9} {
 		t.Run(name, func(t *testing.T) {
 			ss := openAt(t, applied, Options{FS: vfs.NewMem()})
@@ -185,15 +178,6 @@ func TestStreamOfTheLastRelease(t *testing.T) {
 				t.Errorf("the state is at %d, with %q", ss.options.Source.Applied(), names)
 			}
 		})
-	}
-}
-
-// TestLastReleaseRefusesCompressedStream reads the file as the last release does.
-func TestLastReleaseRefusesCompressedStream(t *testing.T) {
-	ss := openAt(t, 1, Options{FS: vfs.NewMem()})
-	file := must(durable.ReadFile(ss.fs, ss.path(receive(t, ss, streamAt(t, 9))+StreamSuffix)))
-	if _, err := ReadStreamHeader(bytes.NewReader(file)); !errors.Is(err, store.ErrFormat) {
-		t.Errorf("ReadStreamHeader = %v, want %v", err, store.ErrFormat)
 	}
 }
 

@@ -186,7 +186,7 @@ func (r *recordingRestore) Restore(
 	return stream.SendAndClose(&consentv1.RestoreResponse{})
 }
 
-// TestUploadStaysCompressed: only a server before the last release gets an uncompressed backup.
+// TestUploadStaysCompressed: only a server before 0.5.0 gets an uncompressed backup.
 func TestUploadStaysCompressed(t *testing.T) {
 	t.Parallel()
 	const plain = "a backup"

@@ -90,7 +90,7 @@ func restore(
 	defer in.Close() //nolint:errcheck // it was only read
 	progress := c.NewProgress()
 
-	// Servers before the last release may read only uncompressed backups.
+	// Servers before 0.5.0 may read only uncompressed backups.
 	file := &backupInput{from: in, size: size, progress: progress}
 	var upload io.Reader = file
 	if now.GetRules() < uint32(consent.SeventhRules) {
@@ -239,8 +239,8 @@ func lostConnection(err error, addr string, isUploaded bool) error {
 const (
 	// restoreStallTimeout limits the time without progress: a server retries each step for 30 s.
 	restoreStallTimeout = 45 * time.Second
-	// unseenBytesPerSecond is the least speed at which a server of the last release verifies and
-	// migrates a compressed backup. It shows no progress meanwhile.
+	// unseenBytesPerSecond is the least speed at which a server of 0.5.0 verifies and migrates a
+	// compressed backup. It shows no progress meanwhile.
 	unseenBytesPerSecond = 256 << 10
 	restorePollInterval  = time.Second
 	// restoreLineInterval is the time between two lines about the progress without a terminal.
