@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/idguess"
+	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -244,7 +245,7 @@ func TestGuessInLongStream(t *testing.T) {
 	const rows = 2500
 	var list strings.Builder
 	list.WriteString("id,visitor_id,padding\n")
-	text := "a " + strings.Repeat("x", keptInMemory/rows+100)
+	text := "a " + strings.Repeat("x", textfile.SpoolMemoryBytes/rows+100)
 	for i := range rows {
 		fmt.Fprintf(&list, "%d,v%[1]d,%s\n", i+1, text)
 	}

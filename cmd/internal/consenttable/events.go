@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -37,87 +36,80 @@ func (e *Evidence) missingFlags() string {
 // maxScope is the API's limit for the permissions of one event.
 const maxScope = 64
 
-// importRow returns the opt-outs (No) or the consents (Yes) of a row, or nil if it has none.
-func (l *Layout) importRow(r *row, answer Answer) *consentv1.ImportRow {
-	var events []*consentv1.Event
-	if answer == No {
-		for permissions := range slices.Chunk(r.withdrawn, maxScope) {
-			events = append(events, l.withdrawal(r, permissions))
-		}
-	} else {
-		for permissions := range slices.Chunk(r.granted, maxScope) {
-			events = l.appendConsent(events, r, permissions)
+// importRow returns the events of a choice, which has opt-outs (No) or consents (Yes).
+func (t *Table) importRow(c *choice, answer Answer) *consentv1.ImportRow {
+	row := &consentv1.ImportRow{Row: c.number}
+	for permissions := range slices.Chunk(c.permissions, maxScope) {
+		if answer == No {
+			row.Events = append(row.Events, t.withdrawal(c, permissions))
+		} else {
+			row.Events = t.appendConsent(row.Events, c, permissions)
 		}
 	}
-
-	if events == nil {
-		return nil
-	}
-	return &consentv1.ImportRow{Row: r.number, Events: events}
+	return row
 }
 
-// withdrawal returns the opt-out of a row. It is dated even if its time is only the row's last
+// withdrawal returns the event of an opt-out. It is dated even if its time is only the row's last
 // change. Anna opts out in 2024, consents in 2025, and opts out again in 2026: as an undated event,
 // her second opt-out would be a duplicate of the first.
-func (l *Layout) withdrawal(r *row, permissions []*consent.Permission) *consentv1.Event {
+func (t *Table) withdrawal(c *choice, permissions []int) *consentv1.Event {
 	return &consentv1.Event{
-		Subject: r.id, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-		OccurredAt: timestamppb.New(r.withdrawnAt), Scope: scopeOf(permissions),
-		Evidence: &consentv1.Evidence{Source: l.Evidence.Source},
+		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		OccurredAt: timestamppb.New(c.at), Scope: t.scopeOf(permissions),
+		Evidence: &consentv1.Evidence{Source: t.layout.Evidence.Source},
 	}
 }
 
-// appendConsent appends the consent of a row, and its confirmation if there is one.
-func (l *Layout) appendConsent(
-	events []*consentv1.Event, r *row, permissions []*consent.Permission,
+// appendConsent appends the event of a consent, and its confirmation if there is one.
+func (t *Table) appendConsent(
+	events []*consentv1.Event, c *choice, permissions []int,
 ) []*consentv1.Event {
-	at, reference := timestamppb.New(r.grantedAt), l.referenceOf(r)
+	evidence := &t.layout.Evidence
+	at, reference := timestamppb.New(c.at), evidence.referenceOf(c)
 	events = append(events, &consentv1.Event{
-		Subject: r.id, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
-		OccurredAt: at, Undated: r.isUndated, Scope: scopeOf(permissions),
+		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
+		OccurredAt: at, Undated: c.isUndated, Scope: t.scopeOf(permissions),
 		Evidence: &consentv1.Evidence{
-			Method: l.Evidence.Method, Source: l.Evidence.Source, Reference: reference,
-			NoticeVersion: l.Evidence.NoticeVersion,
+			Method: evidence.Method, Source: evidence.Source, Reference: reference,
+			NoticeVersion: evidence.NoticeVersion,
 		},
 	})
-	if !l.Confirmed {
+	if !t.layout.Confirmed {
 		return events
 	}
 
 	confirmed := slices.DeleteFunc(slices.Clone(permissions),
-		func(p *consent.Permission) bool { return !p.DoubleOptIn })
+		func(index int) bool { return !t.policy.Permissions[index].DoubleOptIn })
 	if len(confirmed) == 0 {
 		return events
 	}
 	return append(events, &consentv1.Event{
-		Subject: r.id, Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
-		OccurredAt: at, Undated: r.isUndated, Scope: scopeOf(confirmed),
-		Evidence: &consentv1.Evidence{Source: l.Evidence.Source, Reference: reference},
+		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
+		OccurredAt: at, Undated: c.isUndated, Scope: t.scopeOf(confirmed),
+		Evidence: &consentv1.Evidence{Source: evidence.Source, Reference: reference},
 	})
 }
 
-// referenceOf returns the reference of a row's proof.
+// referenceOf returns the reference of a consent's proof.
 //
 // Consents with the same reference are one submission, and expire with the first of them. So the
 // proof of the whole table gets the time of each dated consent, or Anna's renewal in 2026 would
 // expire with her consent from 2024. An undated consent gets no time, so that an unrelated change
 // to its row renews nothing.
-func (l *Layout) referenceOf(r *row) string {
+func (e *Evidence) referenceOf(c *choice) string {
 	switch {
-	case r.proof != "":
-		return r.proof
-	case r.isUndated || l.Evidence.Proof == "":
-		return l.Evidence.Proof
+	case c.proof != "":
+		return c.proof
+	case c.isUndated || e.Proof == "":
+		return e.Proof
 	}
-
-	at := r.grantedAt.UTC().Truncate(time.Millisecond) // the resolution of events
-	return l.Evidence.Proof + "#" + at.Format(time.RFC3339Nano)
+	return e.Proof + "#" + c.at.UTC().Format(time.RFC3339Nano)
 }
 
-func scopeOf(permissions []*consent.Permission) *consentv1.Scope {
+func (t *Table) scopeOf(permissions []int) *consentv1.Scope {
 	names := make([]string, len(permissions))
-	for i, permission := range permissions {
-		names[i] = permission.Name
+	for i, index := range permissions {
+		names[i] = t.policy.Permissions[index].Name
 	}
 	return &consentv1.Scope{Permissions: names}
 }

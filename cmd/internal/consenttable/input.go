@@ -8,118 +8,76 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"sync/atomic"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/textfile"
 )
 
-// input is a file that can be read several times.
-type input struct {
-	name  string      // for messages
-	info  os.FileInfo // at the time of Open
-	spool *os.File    // the copy of a pipe; nil for a regular file
+// stdinPath is the path that stands for standard input.
+const stdinPath = "-"
+
+// nameOf returns the name of a path in messages.
+func nameOf(path string) string {
+	if path == stdinPath {
+		return "standard input"
+	}
+	return path
 }
 
-// openInput returns the input at a path. It copies a pipe, and "-" for stdin, to a temporary file.
-func openInput(ctx context.Context, path string, stdin io.Reader) (*input, error) {
-	if path == "-" {
-		return spoolInput(ctx, "standard input", stdin)
+// sizeOf returns the size of all files, or 0 if one is a pipe. It returns an error for a path that
+// is no file, so that a typo in the last path shows at once.
+func sizeOf(paths []string) (size int64, err error) {
+	hasPipe := false
+	for _, path := range paths {
+		if path == stdinPath {
+			hasPipe = true
+			continue
+		}
+
+		info, err := os.Stat(path)
+		if err != nil {
+			return 0, err
+		}
+		if info.IsDir() {
+			return 0, fmt.Errorf("%s is a directory: name the files in it, such as %s/*.csv", path,
+				cli.ShellQuote(path))
+		}
+		size += info.Size()
+		hasPipe = hasPipe || !info.Mode().IsRegular()
 	}
 
-	info, err := os.Stat(path)
-	switch {
-	case err != nil:
-		return nil, err
-	case info.IsDir():
-		return nil, fmt.Errorf("%s is a directory: name the files in it, such as %s", path,
-			cli.ShellQuote(path)+"/*.csv")
-	case info.Mode().IsRegular():
-		return &input{name: path, info: info}, nil
+	if hasPipe {
+		return 0, nil
 	}
-
-	pipe, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer pipe.Close() //nolint:errcheck // it was only read
-	return spoolInput(ctx, path, pipe)
+	return size, nil
 }
 
-func spoolInput(ctx context.Context, name string, pipe io.Reader) (*input, error) {
-	const remedy = "set TMPDIR to a writable directory with enough space, or import a file"
+// open returns the content at a path. A read fails once the context ends. That takes a goroutine,
+// because a read from a silent pipe can't be canceled.
+func open(ctx context.Context, path string, stdin io.Reader) io.ReadCloser {
+	content, writer := io.Pipe()
+	stop := context.AfterFunc(ctx, func() { writer.CloseWithError(ctx.Err()) })
 
-	spool, err := os.CreateTemp("", "consentd-")
-	if err != nil {
-		return nil, fmt.Errorf("failed to buffer %s: %w: %s", name, err, remedy)
-	}
-	_ = os.Remove(spool.Name()) // so that a crash leaves no ids behind; Windows refuses
-	in := &input{name: name, spool: spool}
-
-	// A read from a pipe can't be canceled, so it runs in another goroutine.
-	copied := make(chan error, 1)
 	go func() {
-		_, err := io.Copy(spool, pipe)
-		copied <- err
+		defer stop()
+		writer.CloseWithError(copyContent(writer, path, stdin))
 	}()
-	select {
-	case err = <-copied:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-
-	if err == nil {
-		in.info, err = spool.Stat()
-	}
-	if err != nil {
-		in.close()
-		return nil, fmt.Errorf("failed to buffer %s: %w: %s", name, err, remedy)
-	}
-	return in, nil
+	return content
 }
 
-func (in *input) close() {
-	if in.spool != nil {
-		_ = in.spool.Close()           // its content is no longer needed
-		_ = os.Remove(in.spool.Name()) // usually it has no name any more
-	}
-}
-
-// read calls use with the lines of the input, and adds the bytes that it reads to progress. It
-// returns an error if the file isn't the one that was validated.
-func (in *input) read(progress *atomic.Int64, use func(*textfile.Lines) error) error {
-	file := in.spool
-	if file == nil {
-		var err error
-		if file, err = os.Open(in.name); err != nil {
+func copyContent(to io.Writer, path string, stdin io.Reader) error {
+	from := stdin
+	if path != stdinPath {
+		file, err := os.Open(path)
+		if err != nil {
 			return err
 		}
 		defer file.Close() //nolint:errcheck // it was only read
-	}
-	if err := in.checkUnchanged(file); err != nil {
-		return err
+		from = file
 	}
 
-	lines, err := decode(countingReader{io.NewSectionReader(file, 0, in.info.Size()), progress})
-	if err != nil {
-		return fmt.Errorf("%s: %w", in.name, err)
-	}
-	if err := use(lines); err != nil {
-		return err
-	}
-	return in.checkUnchanged(file)
-}
-
-func (in *input) checkUnchanged(file *os.File) error {
-	now, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	if now.Size() != in.info.Size() || !now.ModTime().Equal(in.info.ModTime()) {
-		return fmt.Errorf("%s changed while it was read: wait for the export to finish, and run "+
-			"the command again", in.name)
-	}
-	return nil
+	_, err := io.Copy(to, from)
+	return err
 }
 
 // decode returns the lines of a file, which may be gzipped. The text is UTF-8, unless it starts
@@ -156,11 +114,11 @@ func decode(file io.Reader) (*textfile.Lines, error) {
 
 type countingReader struct {
 	io.Reader
-	count *atomic.Int64
+	count *int64
 }
 
 func (r countingReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
-	r.count.Add(int64(n))
+	*r.count += int64(n)
 	return n, err
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
@@ -13,18 +12,11 @@ import (
 
 // row is the meaning of one row of a table.
 type row struct {
-	file   string
-	line   int
-	number uint64 // for the server: see package rownumber
-
 	id        string
 	isSkipped bool // by its purpose; the other cells aren't read then
 
-	granted, withdrawn, unanswered []*consent.Permission
-	grantedAt, withdrawnAt         time.Time
-	// isUndated is set if grantedAt is only an upper bound for the time of the consent.
-	isUndated bool
-	proof     string // from the proof column
+	granted, withdrawn choice // without permissions if the row has none
+	unanswered         []int
 }
 
 // idColumn is the index of the id among the columns. Columns that a layout lacks have noColumn.
@@ -41,21 +33,21 @@ type rowParser struct {
 	purpose, time, grantedAt, revokedAt, proof int
 	answers                                    []answerCell
 
-	purposes map[string][]*consent.Permission // by the values of the purpose column
-	fixed    []*consent.Permission            // of Layout.Permission
+	purposes map[string][]int // by the values of the purpose column
+	fixed    []int            // of Layout.Permission
 }
 
 // answerCell is an answer column, with its permission unless the row decides.
 type answerCell struct {
 	index       int
-	permissions []*consent.Permission
+	permissions []int
 }
 
 // newRowParser returns the parser of a layout whose permissions are all in the policy.
-func newRowParser(l *Layout, policy *consent.Policy, now time.Time) *rowParser {
+func newRowParser(l *Layout, policy *consent.Policy) *rowParser {
 	p := &rowParser{
-		layout: l, policy: policy, purposes: map[string][]*consent.Permission{},
-		times: timeParser{dates: dates.NewColumn(dates.UnknownOrder), zone: l.Zone, now: now},
+		layout: l, policy: policy, purposes: map[string][]int{},
+		times: timeParser{dates: dates.NewColumn(dates.UnknownOrder), zone: l.Zone},
 	}
 
 	p.addColumn(l.ID, "--id")
@@ -70,8 +62,8 @@ func newRowParser(l *Layout, policy *consent.Policy, now time.Time) *rowParser {
 	p.proof = p.addColumn(l.ProofColumn, "--proof-column")
 
 	p.fixed = p.lookUp(l.Permission)
-	for _, name := range permissionNames(policy) {
-		p.purposes[name] = p.lookUp(name)
+	for i, name := range permissionNames(policy) {
+		p.purposes[name] = []int{i}
 	}
 	for value, names := range l.Purposes {
 		p.purposes[value] = p.lookUp(names...)
@@ -87,17 +79,18 @@ func (p *rowParser) addColumn(name, flag string) (index int) {
 	return len(p.columns) - 1
 }
 
-func (p *rowParser) lookUp(names ...string) (permissions []*consent.Permission) {
+// lookUp returns the indexes of permissions in the policy.
+func (p *rowParser) lookUp(names ...string) (permissions []int) {
 	for _, name := range names {
-		if permission := p.policy.Permission(name); permission != nil {
-			permissions = addAll(permissions, permission)
+		if index := slices.Index(permissionNames(p.policy), name); index >= 0 {
+			permissions = addAll(permissions, index)
 		}
 	}
 	return permissions
 }
 
 // addAll appends the permissions that a list doesn't have yet.
-func addAll(list []*consent.Permission, permissions ...*consent.Permission) []*consent.Permission {
+func addAll(list []int, permissions ...int) []int {
 	for _, permission := range permissions {
 		if !slices.Contains(list, permission) {
 			list = append(list, permission)
@@ -124,7 +117,11 @@ func (p *rowParser) in(index int, found *problem) *problem {
 
 // parse overwrites r with the meaning of a row, and reuses its slices.
 func (p *rowParser) parse(r *row, cells []string) *problem {
-	*r = row{granted: r.granted[:0], withdrawn: r.withdrawn[:0], unanswered: r.unanswered[:0]}
+	*r = row{
+		granted:    choice{permissions: r.granted.permissions[:0]},
+		withdrawn:  choice{permissions: r.withdrawn.permissions[:0]},
+		unanswered: r.unanswered[:0],
+	}
 
 	permissions, found := p.permissionsOf(cells)
 	if found != nil {
@@ -150,7 +147,7 @@ func (p *rowParser) parse(r *row, cells []string) *problem {
 }
 
 // permissionsOf returns the permissions that a row is about as a whole.
-func (p *rowParser) permissionsOf(cells []string) ([]*consent.Permission, *problem) {
+func (p *rowParser) permissionsOf(cells []string) ([]int, *problem) {
 	if p.purpose == noColumn {
 		return p.fixed, nil
 	}
@@ -171,7 +168,7 @@ func (p *rowParser) permissionsOf(cells []string) ([]*consent.Permission, *probl
 }
 
 // parseAnswers reads the answer columns and their time.
-func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []*consent.Permission) *problem {
+func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 	for _, cell := range p.answers {
 		answer, found := p.layout.parseAnswer(cellAt(cells, cell.index))
 		if found != nil {
@@ -184,14 +181,14 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []*consent.Permis
 		}
 		switch answer {
 		case Yes:
-			r.granted = addAll(r.granted, permissions...)
+			r.granted.permissions = addAll(r.granted.permissions, permissions...)
 		case No:
-			r.withdrawn = addAll(r.withdrawn, permissions...)
+			r.withdrawn.permissions = addAll(r.withdrawn.permissions, permissions...)
 		case None:
 			r.unanswered = addAll(r.unanswered, permissions...)
 		}
 	}
-	if len(r.granted)+len(r.withdrawn) == 0 {
+	if len(r.granted.permissions)+len(r.withdrawn.permissions) == 0 {
 		return nil
 	}
 
@@ -199,7 +196,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []*consent.Permis
 	if found != nil {
 		return p.in(p.time, found)
 	}
-	r.isUndated = p.layout.ChosenAt == "" || at.isZero()
+	r.granted.isUndated = p.layout.ChosenAt == "" || at.isZero()
 
 	if at.isZero() {
 		at = p.layout.At
@@ -209,12 +206,12 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []*consent.Permis
 			what: "missing time", remedy: "give the time of the export with --at",
 		})
 	}
-	r.grantedAt, r.withdrawnAt = at.Earliest, at.Latest
+	r.granted.at, r.withdrawn.at = at.Earliest, at.Latest
 	return nil
 }
 
 // parseTimestamps reads the times of a consent and of its withdrawal. The later one decides.
-func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []*consent.Permission) *problem {
+func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []int) *problem {
 	granted, found := p.times.parse(cellAt(cells, p.grantedAt))
 	if found != nil {
 		return p.in(p.grantedAt, found)
@@ -225,10 +222,12 @@ func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []*consent.Per
 	}
 
 	if !granted.isZero() {
-		r.granted, r.grantedAt = addAll(r.granted, ofRow...), granted.Earliest
+		r.granted.permissions = addAll(r.granted.permissions, ofRow...)
+		r.granted.at = granted.Earliest
 	}
 	if !revoked.isZero() {
-		r.withdrawn, r.withdrawnAt = addAll(r.withdrawn, ofRow...), revoked.Latest
+		r.withdrawn.permissions = addAll(r.withdrawn.permissions, ofRow...)
+		r.withdrawn.at = revoked.Latest
 	}
 	if granted.isZero() && revoked.isZero() {
 		r.unanswered = addAll(r.unanswered, ofRow...)
@@ -241,14 +240,14 @@ const maxProofBytes = 512
 
 // parseProof reads the proof of a consent.
 func (p *rowParser) parseProof(r *row, cells []string) *problem {
-	if len(r.granted) == 0 {
+	if len(r.granted.permissions) == 0 {
 		return nil
 	}
 
 	if cell := cellAt(cells, p.proof); !isNull(cell) {
-		r.proof = cell
+		r.granted.proof = cell
 	}
-	if len(r.proof) > maxProofBytes || !utf8.ValidString(r.proof) {
+	if len(r.granted.proof) > maxProofBytes || !utf8.ValidString(r.granted.proof) {
 		return p.in(p.proof, &problem{
 			what:   "invalid proof",
 			remedy: fmt.Sprintf("export a reference of at most %d bytes in UTF-8", maxProofBytes),
@@ -262,11 +261,11 @@ func (p *rowParser) parseProof(r *row, cells []string) *problem {
 // missing flag would be a replay, and wouldn't repair it.
 func (p *rowParser) checkEvidence(r *row) *problem {
 	evidence := &p.layout.Evidence
-	hasReference := r.proof != "" || evidence.Proof != ""
+	hasReference := r.granted.proof != "" || evidence.Proof != ""
 	isProven := evidence.Method != 0 && evidence.Source != "" && hasReference
 
-	for _, permission := range r.granted {
-		switch {
+	for _, index := range r.granted.permissions {
+		switch permission := &p.policy.Permissions[index]; {
 		case permission.ProofRequired && !isProven:
 			return &problem{
 				what:   "the policy requires a proof of each consent",

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/dates"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -72,34 +73,31 @@ func writeFiles(tb testing.TB, texts ...string) (paths []string) {
 	return paths
 }
 
-func openFiles(tb testing.TB, l *Layout, paths []string) *Table {
+func readFiles(tb testing.TB, l *Layout, paths []string) (*Table, error) {
 	tb.Helper()
-	table, err := Open(tb.Context(), paths, nil, l, testPolicy(tb))
-	if err != nil {
-		tb.Fatal(err)
-	}
-	tb.Cleanup(table.Close)
-	return table
+	in := Input{Paths: paths, Progress: func(int, int64, int64) {}}
+	return Read(tb.Context(), in, l, testPolicy(tb))
 }
 
-// readEvents validates a table, and returns its events in the order of an import.
-func readEvents(table *Table) (events []*consentv1.Event, err error) {
-	if _, err := table.Validate(context.Background(), func(int) {}); err != nil {
+// readEvents returns the events of a table in the order of an import.
+func readEvents(tb testing.TB, l *Layout, paths []string) (events []*consentv1.Event, err error) {
+	tb.Helper()
+	table, err := readFiles(tb, l, paths)
+	if err != nil {
 		return nil, err
 	}
+	defer table.Close()
 
 	for _, answer := range []Answer{No, Yes} {
-		for row, err := range table.Rows(answer) {
+		for row, err := range table.Events(answer) {
 			if err != nil {
-				return nil, fmt.Errorf("%w: %w", errAfterValidation, err)
+				tb.Fatal(err)
 			}
 			events = append(events, row.GetEvents()...)
 		}
 	}
 	return events, nil
 }
-
-var errAfterValidation = errors.New("a valid table failed")
 
 // describe returns a line for each event.
 func describe(events []*consentv1.Event) (lines []string) {
@@ -160,7 +158,7 @@ func TestExports(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := with(wideLayout(), func(l *Layout) { l.Zone = time.FixedZone("", 3600) })
-			events, err := readEvents(openFiles(t, l, writeFiles(t, files...)))
+			events, err := readEvents(t, l, writeFiles(t, files...))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -250,7 +248,7 @@ func TestEvents(t *testing.T) {
 		"only a header": {wideLayout(), "id,ads,at\n", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			events, err := readEvents(openFiles(t, tt.layout, writeFiles(t, tt.text)))
+			events, err := readEvents(t, tt.layout, writeFiles(t, tt.text))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -320,6 +318,8 @@ func TestInvalidTables(t *testing.T) {
 		"day or month":     {nil, wide + "1,t,01.03.2024 09:00Z\n", "invalid time"},
 		"spreadsheet day":  {nil, wide + "1,t,45352\n", "invalid time"},
 		"no such day":      {nil, wide + "1,t,2024-02-30 09:00:00Z\n", "invalid time"},
+		"no such hour":     {nil, wide + "1,t,2024-03-01 25:00:00Z\n", "invalid time"},
+		"named zone":       {nil, wide + "1,t,2024-03-01 09:00:00 CST\n", "invalid time"},
 		"future":           {nil, wide + "1,f,2124-03-01 09:00:00Z\n", "is in the future"},
 		"placeholder time": {timestampLayout(), "id,purpose,from,until\n1,ads,1709283600,1970-01-01\n", "placeholder time"},
 
@@ -333,31 +333,72 @@ func TestInvalidTables(t *testing.T) {
 			if tt.layout == nil {
 				tt.layout = wideLayout()
 			}
-			_, err := openFiles(t, tt.layout, writeFiles(t, tt.text)).Validate(t.Context(), func(int) {})
+			_, err := readFiles(t, tt.layout, writeFiles(t, tt.text))
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("Validate() = %v, want an error with %q", err, tt.want)
+				t.Errorf("Read() = %v, want an error with %q", err, tt.want)
 			}
 		})
 	}
 }
 
-func TestFileChangesAfterValidation(t *testing.T) {
-	paths := writeFiles(t, "id,ads,at\n1,t,1709283600\n")
-	table := openFiles(t, wideLayout(), paths)
-	if _, err := table.Validate(t.Context(), func(int) {}); err != nil {
+// TestLargeTable has more choices than fit in memory, in two files.
+func TestLargeTable(t *testing.T) {
+	const rows = 20_000
+	proof := func(n int) string { return fmt.Sprintf("%0500d", n) }
+	var text strings.Builder
+	for n := range rows {
+		fmt.Fprintf(&text, "user-%d,t,1709283600,%s\n", n, proof(n))
+	}
+	const header = "id,ads,at,form\n"
+	paths := writeFiles(t, header+"first,f,1709283600,\n", header+text.String())
+	l := with(wideLayout(), func(l *Layout) { l.ProofColumn = "form" })
+
+	table, err := readFiles(t, l, paths)
+	if err != nil {
 		t.Fatal(err)
+	}
+	defer table.Close()
+
+	n, last := 0, uint64(0)
+	for row, err := range table.Events(Yes) {
+		if err != nil || row.GetEvents()[0].GetEvidence().GetReference() != proof(n) {
+			t.Fatalf("row %d = %v, %v, want its proof", n, row, err)
+		}
+		n, last = n+1, row.GetRow()
 	}
 
-	if err := os.WriteFile(paths[0], []byte("id,ads,at\n22,t,1709283600\n"), 0o600); err != nil {
-		t.Fatal(err)
+	places, err := table.Locate([]uint64{last, last + 1})
+	want := map[uint64]Place{last: {paths[1], rows + 1, fmt.Sprint("user-", rows-1)}}
+	if diff := cmp.Diff(want, places); err != nil || diff != "" {
+		t.Errorf("Locate() = %v (-want +got):\n%s", err, diff)
 	}
-	var errs []error
-	for _, err := range table.Rows(Yes) {
-		errs = append(errs, err)
+
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
+	if _, err := readFiles(t, l, paths); err == nil || !strings.Contains(err.Error(), "set TMPDIR") {
+		t.Errorf("without a temporary directory, Read() = %v, want the remedy", err)
 	}
-	if len(errs) != 1 || errs[0] == nil || !strings.Contains(errs[0].Error(), "changed while") {
-		t.Errorf("Rows() yields the errors %v, want only one about the change", errs)
+}
+
+// FuzzParseISO compares parseISO with the reader of mailing lists, which accepts more.
+func FuzzParseISO(f *testing.F) {
+	for _, seed := range []string{
+		"2024-02-29", "2023-02-29", "2024-00-10", "2024-03-00", "2024-03-01 09:00", "2024-03-01 24:00",
+		"2024-03-01T09:00:01.123456789123Z", "2024-03-01 09:00:00 -0830", "2024-03-01 09:00:00+05:",
+	} {
+		f.Add(seed)
 	}
+
+	f.Fuzz(func(t *testing.T, text string) {
+		got, isValid := parseISO(text)
+		want, err := dates.Parse(text)
+		if !isValid || err != nil {
+			return
+		}
+		a, b := got.Range(time.UTC), want.Range(time.UTC)
+		if !a.Earliest.Equal(b.Earliest) || !a.Latest.Equal(b.Latest) || a.HasZone != b.HasZone {
+			t.Errorf("parseISO(%q) = %v, want %v", text, a, b)
+		}
+	})
 }
 
 func TestSilentPipeCanBeInterrupted(t *testing.T) {
@@ -366,12 +407,13 @@ func TestSilentPipeCanBeInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 
-	if _, err := Open(ctx, []string{"-"}, pipe, wideLayout(), testPolicy(t)); !errors.Is(err, context.Canceled) {
-		t.Errorf("Open() = %v, want context.Canceled", err)
+	in := Input{Paths: []string{"-"}, Stdin: pipe}
+	if _, err := Read(ctx, in, wideLayout(), testPolicy(t)); !errors.Is(err, context.Canceled) {
+		t.Errorf("Read() = %v, want context.Canceled", err)
 	}
 }
 
-// FuzzTable checks that a table that passes validation can be imported completely.
+// FuzzTable checks that a table that passes validation has only valid events.
 func FuzzTable(f *testing.F) {
 	f.Add("id,ads,at\n7,t,2024-03-01 09:00:00.25+00\n\"8\",0,1709283600\n")
 	f.Add("id\tpurpose\tok\tat\n7\tads\tf\t2024-03-01T09:00:00Z\n8\tads\t\\N\t\\N\n")
@@ -381,11 +423,7 @@ func FuzzTable(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		paths := writeFiles(t, text)
 		for _, layout := range []*Layout{wideLayout(), purposeLayout(), timestampLayout()} {
-			events, err := readEvents(openFiles(t, layout, paths))
-			if errors.Is(err, errAfterValidation) {
-				t.Fatal(err)
-			}
-
+			events, _ := readEvents(t, layout, paths) // an invalid table has none
 			for _, event := range events {
 				_, reason := consent.CheckableSubject(event.GetSubject(), false)
 				at := event.GetOccurredAt().AsTime()

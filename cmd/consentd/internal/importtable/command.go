@@ -70,7 +70,7 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 	}
 	defer j.close()
 
-	if err := j.validate(ctx); err != nil {
+	if err := j.validateSamples(ctx); err != nil {
 		return err
 	}
 	if !f.dryRun {
@@ -86,7 +86,7 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 	return nil
 }
 
-// openJob checks the flags against the policy, and opens the table.
+// openJob checks the flags against the policy, and reads the table.
 func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *job, err error) {
 	if len(paths) == 0 {
 		return nil, cli.UsageErrorf("missing FILE: name the export, or - for standard input")
@@ -115,20 +115,33 @@ func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *j
 		return nil, cli.UsageErrorf("%w", err)
 	}
 
-	progress := c.NewProgress()
-	if slices.Contains(paths, "-") && !cli.IsTerminal(c.Stdin) {
-		progress.Wait("reading standard input")
-	}
-	table, err := consenttable.Open(ctx, paths, c.Stdin, layout, policy)
-	progress.Clear()
+	table, err := readTable(ctx, c, paths, layout, policy)
 	if err != nil {
 		return nil, err
 	}
-
 	return &job{
 		cli: c, server: server, policy: policy, layout: layout, table: table,
-		out: output{DryRun: f.dryRun},
+		out: output{DryRun: f.dryRun, Contents: table.Contents},
 	}, nil
+}
+
+func readTable(
+	ctx context.Context, c *cli.Context, paths []string, layout *consenttable.Layout,
+	policy *consent.Policy,
+) (*consenttable.Table, error) {
+	progress := c.NewProgress()
+	defer progress.Clear()
+
+	table, err := consenttable.Read(ctx, consenttable.Input{
+		Paths: paths, Stdin: c.Stdin,
+		Progress: func(rows int, done, total int64) {
+			progress.Renew(done, total, func() string { return fmt.Sprintf("read %d rows", rows) })
+		},
+	}, layout, policy)
+	if err != nil {
+		return nil, fmt.Errorf("nothing was written: %w", err)
+	}
+	return table, nil
 }
 
 func readPolicy(
@@ -157,7 +170,7 @@ func undoImport(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) er
 		return undo.Run(cmd.Context(), c, number, unnamedRows)
 	}
 
-	// The table is opened before the undo, so that a wrong file name changes nothing.
+	// The table is read before the undo, so that a wrong file name changes nothing.
 	j, err := openJob(cmd, c, f, paths)
 	if err != nil {
 		return err

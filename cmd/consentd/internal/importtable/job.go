@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"strings"
 
 	"github.com/consentd/consentd/client"
@@ -28,32 +27,14 @@ type job struct {
 }
 
 func (j *job) close() {
-	j.table.Close()
+	_ = j.table.Close() // its temporary files are no longer needed
 	j.server.Close()
-}
-
-// validate checks every row, and has the server check a sample, without writing.
-func (j *job) validate(ctx context.Context) error {
-	progress := j.cli.NewProgress()
-	contents, err := j.table.Validate(ctx, func(rows int) {
-		j.showProgress(progress, "validating", rows)
-	})
-	progress.Clear()
-
-	if err == nil {
-		j.out.Contents = contents
-		err = j.validateSamples(ctx)
-	}
-	if err != nil {
-		j.cli.Messagef("consentd: nothing was imported")
-	}
-	return err
 }
 
 // validateSamples finds the errors that only the server knows, such as a missing role.
 func (j *job) validateSamples(ctx context.Context) error {
 	// A row of the table may have two samples, which need different numbers.
-	samples := j.out.Samples
+	samples := j.table.Samples
 	renumbered := func(yield func(*consentv1.ImportRow, error) bool) {
 		for _, sample := range samples {
 			if !yield(&consentv1.ImportRow{Events: sample.GetEvents()}, nil) {
@@ -72,16 +53,20 @@ func (j *job) validateSamples(ctx context.Context) error {
 			rejected.add(samples[result.GetRow()-1].GetRow(), result)
 		}
 	}
-	return rejected.err(j.table)
+
+	if err := rejected.err(j.table); err != nil {
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+	return nil
 }
 
 // write imports the opt-outs, and only then the consents.
 func (j *job) write(ctx context.Context) error {
 	j.out.OptOuts, j.out.Consents = &results{}, &results{}
 
-	err := j.writeRows(ctx, "opt-outs", j.table.Rows(consenttable.No), j.out.OptOuts)
+	err := j.writeRows(ctx, "opt-outs", consenttable.No, j.out.OptOuts)
 	if err == nil {
-		err = j.writeRows(ctx, "consents", j.table.Rows(consenttable.Yes), j.out.Consents)
+		err = j.writeRows(ctx, "consents", consenttable.Yes, j.out.Consents)
 	}
 	if err == nil {
 		return nil
@@ -99,15 +84,15 @@ func (j *job) write(ctx context.Context) error {
 // errRestored is returned if a restore may have removed rows that were acknowledged.
 var errRestored = errors.New("a backup was restored during the import, so rows may be missing")
 
-// writeRows imports one pass over the table. All passes have the same import number.
+// writeRows imports the opt-outs or the consents. Both get the same import number.
 func (j *job) writeRows(
-	ctx context.Context, name string, rows iter.Seq2[*consentv1.ImportRow, error], counts *results,
+	ctx context.Context, name string, answer consenttable.Answer, counts *results,
 ) error {
 	progress := j.cli.NewProgress()
 	defer progress.Clear()
 
 	var rejected rejections
-	for response, err := range j.server.Import(ctx, rows, client.ImportOptions{
+	for response, err := range j.server.Import(ctx, j.table.Events(answer), client.ImportOptions{
 		Number:      j.out.Number,
 		Interrupted: func(error) { progress.Messagef("consentd: connection lost, resuming") },
 	}) {
@@ -129,7 +114,9 @@ func (j *job) writeRows(
 			rejected.add(result.GetRow(), result)
 			counts.add(result)
 		}
-		j.showProgress(progress, "writing "+name, counts.rows())
+		progress.Renew(int64(counts.rows()), int64(j.table.Len(answer)), func() string {
+			return fmt.Sprintf("wrote %d rows with %s", counts.rows(), name)
+		})
 	}
 	return rejected.err(j.table)
 }
@@ -142,11 +129,6 @@ func (j *job) isRestored(token string) bool {
 	}
 	j.epoch = cmp.Or(j.epoch, revision.Epoch)
 	return revision.Epoch != j.epoch
-}
-
-func (j *job) showProgress(progress *cli.Progress, step string, rows int) {
-	done, total := j.table.Progress()
-	progress.Renew(done, total, func() string { return step + ": " + cli.CountOf(rows, "row") })
 }
 
 const maxListedRejections = 10

@@ -14,7 +14,7 @@ import (
 // output is the output of the command. A dry run has only the contents of the table.
 type output struct {
 	DryRun bool `json:"dry_run"`
-	*consenttable.Contents
+	consenttable.Contents
 
 	OptOuts  *results `json:"opt_outs,omitempty"`
 	Consents *results `json:"consents,omitempty"`
@@ -85,7 +85,7 @@ func (j *job) warn() {
 		}
 	}
 
-	if j.out.Undated && j.layout.UpdatedAt != "" {
+	if j.table.HasUndated && j.layout.UpdatedAt != "" {
 		j.cli.Messagef("consentd: note: with --updated-at, a yes never overrides an opt-out. "+
 			"If %q is the time of the answer, as in a log, use --chosen-at instead",
 			j.layout.UpdatedAt)

@@ -1,0 +1,116 @@
+package consenttable
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"io"
+	"iter"
+	"time"
+
+	"github.com/consentd/consentd/internal/textfile"
+)
+
+// choice is the consents or the opt-outs of one row.
+type choice struct {
+	number     uint64 // of the row, for the server: see package rownumber
+	file, line int    // file is an index of the paths
+
+	id          string
+	permissions []int // indexes of the policy's permissions
+	at          time.Time
+	// isUndated is set for a consent if at is only an upper bound for its time.
+	isUndated bool
+	proof     string // of a consent, from the proof column
+}
+
+// queue keeps choices from the validation until they are written, in constant memory.
+//
+// A choice is its length, then its numbers as varints, then its id and its proof. Protobuf messages
+// would repeat the evidence in each row, and would have to be decoded before they are sent.
+type queue struct {
+	spool   textfile.Spool
+	pending []byte // not yet in the spool
+	scratch []byte
+	length  int // the number of choices
+}
+
+// spoolWriteBytes is the size of the writes to the spool.
+const spoolWriteBytes = 64 << 10
+
+func (q *queue) add(c *choice) error {
+	undated := uint64(0)
+	if c.isUndated {
+		undated = 1
+	}
+
+	b := q.scratch[:0]
+	for _, n := range [...]uint64{
+		c.number, uint64(c.file), uint64(c.line), uint64(c.at.UnixMilli()), undated,
+		uint64(len(c.id)), uint64(len(c.permissions)),
+	} {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, permission := range c.permissions {
+		b = binary.AppendUvarint(b, uint64(permission))
+	}
+	q.scratch = append(append(b, c.id...), c.proof...)
+
+	q.pending = binary.AppendUvarint(q.pending, uint64(len(q.scratch)))
+	q.pending = append(q.pending, q.scratch...)
+	q.length++
+	if len(q.pending) < spoolWriteBytes {
+		return nil
+	}
+	return q.flush()
+}
+
+// flush has to follow the last add.
+func (q *queue) flush() error {
+	_, err := q.spool.Write(q.pending)
+	q.pending = q.pending[:0]
+	return err
+}
+
+// all yields the choices in order. Each is valid until the next.
+func (q *queue) all() iter.Seq2[*choice, error] {
+	return func(yield func(*choice, error) bool) {
+		in := bufio.NewReaderSize(q.spool.Reader(), spoolWriteBytes)
+		var c choice
+		var encoded []byte
+
+		for range q.length {
+			size, sizeErr := binary.ReadUvarint(in)
+			encoded = append(encoded[:0], make([]byte, size)...)
+			_, err := io.ReadFull(in, encoded)
+			if err := errors.Join(sizeErr, err); err != nil {
+				yield(nil, err)
+				return
+			}
+
+			c.decode(encoded)
+			if !yield(&c, nil) {
+				return
+			}
+		}
+	}
+}
+
+// decode reads the encoding of queue.add.
+func (c *choice) decode(b []byte) {
+	next := func() uint64 {
+		n, size := binary.Uvarint(b)
+		b = b[size:]
+		return n
+	}
+
+	c.number, c.file, c.line = next(), int(next()), int(next())
+	c.at, c.isUndated = time.UnixMilli(int64(next())), next() == 1
+	idBytes := next()
+
+	c.permissions = c.permissions[:0]
+	for range next() {
+		c.permissions = append(c.permissions, int(next()))
+	}
+	c.id, c.proof = string(b[:idBytes]), string(b[idBytes:])
+}

@@ -1,0 +1,207 @@
+package consenttable
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rownumber"
+)
+
+// Input is the files of a table.
+type Input struct {
+	Paths []string // "-" is Stdin
+	Stdin io.Reader
+	// Progress is called now and then with the rows and bytes so far. The total is 0 for a pipe.
+	Progress func(rows int, done, total int64)
+}
+
+// progressRows is the number of rows between two calls of Input.Progress.
+const progressRows = 4096
+
+// Read reads and validates a whole table. The error lists the invalid rows. The layout must have
+// passed Validate and CheckPermissions.
+func Read(ctx context.Context, in Input, layout *Layout, policy *consent.Policy) (*Table, error) {
+	size, err := sizeOf(in.Paths)
+	if err != nil {
+		return nil, err
+	}
+
+	r := &reader{
+		in: in, size: size, parser: newRowParser(layout, policy),
+		table:   &Table{paths: in.Paths, layout: layout, policy: policy},
+		counts:  make([]Counts, len(policy.Permissions)),
+		sampled: make([]sampleKinds, len(policy.Permissions)),
+	}
+	if err := r.readAll(ctx); err != nil {
+		return nil, errors.Join(err, r.table.Close())
+	}
+	return r.table, nil
+}
+
+// reader builds a Table.
+type reader struct {
+	in         Input
+	done, size int64 // bytes
+	parser     *rowParser
+
+	table   *Table
+	numbers rownumber.Sequence
+	invalid problems
+
+	// By the index of the permission.
+	counts  []Counts
+	sampled []sampleKinds
+}
+
+func (r *reader) readAll(ctx context.Context) error {
+	t := r.table
+	for file, path := range r.in.Paths {
+		if err := r.readFile(ctx, file); err != nil {
+			return fmt.Errorf("%s: %w", nameOf(path), err)
+		}
+	}
+
+	if r.invalid.rows > 0 {
+		return &r.invalid
+	}
+	if err := checkColumns(r.parser.columns, t.Rows); err != nil {
+		return err
+	}
+
+	t.Permissions = []Counts{}
+	for i, counts := range r.counts {
+		if counts != (Counts{}) {
+			counts.Permission = t.policy.Permissions[i].Name
+			t.Permissions = append(t.Permissions, counts)
+		}
+	}
+	return errors.Join(t.optOuts.flush(), t.consents.flush())
+}
+
+// readFile adds the rows of a file. An invalid row is no error yet.
+func (r *reader) readFile(ctx context.Context, file int) error {
+	content := open(ctx, r.in.Paths[file], r.in.Stdin)
+	defer content.Close() //nolint:errcheck // it was only read
+
+	lines, err := decode(countingReader{content, &r.done})
+	if err != nil {
+		return err
+	}
+	rows, err := newCellReader(lines, r.parser.columns)
+	if err != nil {
+		return ignoreEOF(err) // an export may have empty parts
+	}
+
+	var parsed row
+	cells := make([]string, len(r.parser.columns))
+	for r.invalid.rows < maxInvalidRows {
+		line, err := rows.next(cells)
+		found, isMalformed := errors.AsType[*problem](err)
+		if err != nil && !isMalformed {
+			return ignoreEOF(err)
+		}
+
+		if !isMalformed {
+			found = r.parser.parse(&parsed, cells)
+		}
+		if found != nil {
+			found.file, found.line = nameOf(r.in.Paths[file]), line
+			r.invalid.add(found)
+			continue
+		}
+
+		if err := r.addRow(&parsed, file, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func ignoreEOF(err error) error {
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// addRow counts a valid row, and queues its choices.
+func (r *reader) addRow(parsed *row, file, line int) error {
+	t := r.table
+	t.Rows++
+	if parsed.isSkipped {
+		t.Skipped++
+	}
+	if t.Rows%progressRows == 0 {
+		r.in.Progress(t.Rows, r.done, r.size)
+	}
+
+	for _, permission := range parsed.granted.permissions {
+		r.counts[permission].Consents++
+	}
+	for _, permission := range parsed.withdrawn.permissions {
+		r.counts[permission].OptOuts++
+	}
+	for _, permission := range parsed.unanswered {
+		r.counts[permission].Unanswered++
+	}
+
+	number := r.numbers.Next(uint64(t.Rows), parsed.id)
+	for _, c := range [...]*choice{&parsed.granted, &parsed.withdrawn} {
+		c.number, c.file, c.line, c.id = number, file, line, parsed.id
+	}
+	return errors.Join(r.addChoice(&parsed.withdrawn, No), r.addChoice(&parsed.granted, Yes))
+}
+
+// sampleKinds is a set of the kinds of events that a server may treat differently.
+type sampleKinds uint8
+
+const (
+	optOutSample sampleKinds = 1 << iota
+	consentSample
+	undatedConsentSample
+)
+
+func (r *reader) addChoice(c *choice, answer Answer) error {
+	if len(c.permissions) == 0 {
+		return nil
+	}
+
+	t := r.table
+	kind := optOutSample
+	switch {
+	case c.isUndated:
+		kind, t.HasUndated = undatedConsentSample, true
+	case answer == Yes:
+		kind = consentSample
+	}
+
+	lacksSample := func(permission int) bool { return r.sampled[permission]&kind == 0 }
+	if slices.ContainsFunc(c.permissions, lacksSample) {
+		t.Samples = append(t.Samples, t.importRow(c, answer))
+		for _, permission := range c.permissions {
+			r.sampled[permission] |= kind
+		}
+	}
+	return t.queueOf(answer).add(c)
+}
+
+// checkColumns returns an error if no file had one of the columns.
+func checkColumns(columns []column, rows int) error {
+	for _, c := range columns {
+		switch {
+		case c.isSeen:
+		case rows == 0:
+			return errors.New("the input is empty: check that the export succeeded")
+		case c.flag == "--revoked-at":
+			return fmt.Errorf("no row has the key %q: correct --revoked-at, or use "+
+				"--revoked-at '' if nobody has revoked a consent", c.name)
+		default:
+			return fmt.Errorf("no row has the key %q: correct or remove %s", c.name, c.flag)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,170 @@
+package consenttable
+
+import (
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/internal/dates"
+)
+
+// Interval is the range of instants that a written time may mean, such as a whole day for a date.
+// A consent gets the earliest instant and an opt-out the latest, so the opt-out wins if they
+// overlap. The zero value is a missing time.
+type Interval struct{ Earliest, Latest time.Time }
+
+func (i Interval) isZero() bool { return i.Earliest.IsZero() }
+
+// timeParser reads ISO 8601 and Unix times. Other formats would need a guess, such as the order of
+// day and month.
+type timeParser struct {
+	dates *dates.Column
+	zone  *time.Location
+	now   time.Time // the last reading of the clock; rows from a pipe may be newer
+}
+
+func (p *timeParser) parse(cell string) (Interval, *problem) {
+	if isNull(cell) || meansNever(cell) {
+		return Interval{}, nil
+	}
+
+	written, isValid := parseISO(cell)
+	if !isValid && isUnixTime(cell) {
+		var err error
+		written, err = p.dates.Read(cell)
+		isValid = err == nil
+	}
+
+	switch {
+	case !isValid:
+		return Interval{}, &problem{
+			what:   "invalid time " + quote(cell),
+			remedy: "export ISO 8601, such as 2026-03-01 09:00:00+01, or Unix time",
+		}
+	case written.Clock.Year() <= 1970:
+		// 1970-01-01 in revoked_at may mean "never", or "at an unknown time".
+		return Interval{}, &problem{
+			what:   "placeholder time " + quote(cell),
+			remedy: "export NULL or the real time instead",
+		}
+	case written.Zone == nil && p.zone == nil:
+		return Interval{}, &problem{
+			what:   "no time zone in " + quote(cell),
+			remedy: "give the zone of the column, such as --timezone UTC",
+		}
+	}
+
+	// The server would replace a future time by the time of each import, so that a rerun could
+	// undo what happened in between.
+	at := written.Range(p.zone)
+	if at.Earliest.After(p.now) {
+		p.now = time.Now()
+	}
+	if at.Earliest.After(p.now) {
+		return Interval{}, &problem{
+			what:   quote(cell) + " is in the future",
+			remedy: "check --timezone and the clock of the database, or correct the export",
+		}
+	}
+	return Interval{at.Earliest, at.Latest}, nil
+}
+
+// meansNever reports whether a cell is a database's way to avoid NULL in a time column.
+func meansNever(cell string) bool {
+	return cell == "infinity" || strings.HasPrefix(cell, "0000-00-00") ||
+		strings.HasPrefix(cell, "9999-12-31")
+}
+
+// parseISO reads a date, optionally with a time of day and a zone. Package dates reads these too,
+// but guesses at other formats, and would take a third of the command's CPU time.
+func parseISO(text string) (written dates.Time, isValid bool) {
+	s := digitScanner{rest: text}
+	year, month, day := s.number("", 4, 9999), s.number("-", 2, 12), s.number("-", 2, 31)
+	written.Clock = time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC)
+	if s.failed || month == 0 || written.Clock.Day() != day {
+		return written, false
+	}
+	if !s.skip(" ") && !s.skip("T") {
+		return written, s.rest == ""
+	}
+
+	clock := time.Duration(s.number("", 2, 23)*60+s.number(":", 2, 59)) * time.Minute
+	written.Precision = time.Minute
+	if s.skip(":") {
+		clock += time.Duration(s.number("", 2, 59))*time.Second + s.fraction()
+		written.Precision = time.Millisecond
+	}
+
+	if s.skip(" "); s.rest != "" {
+		written.Zone = time.UTC
+		clock -= s.offset()
+	}
+	written.Clock = written.Clock.Add(clock)
+	return written, !s.failed && s.rest == ""
+}
+
+// digitScanner reads the parts of a time. A part that is missing or out of range sets failed.
+type digitScanner struct {
+	rest   string
+	failed bool
+}
+
+func (s *digitScanner) skip(prefix string) (found bool) {
+	s.rest, found = strings.CutPrefix(s.rest, prefix)
+	return found
+}
+
+// number reads a prefix and a number with a fixed number of digits.
+func (s *digitScanner) number(prefix string, digits, most int) (n int) {
+	if !s.skip(prefix) || len(s.rest) < digits {
+		s.failed = true
+		return 0
+	}
+
+	for _, c := range []byte(s.rest[:digits]) {
+		s.failed = s.failed || !isDigit(c)
+		n = n*10 + int(c-'0')
+	}
+	s.rest = s.rest[digits:]
+	s.failed = s.failed || n > most
+	return n
+}
+
+// fraction reads the fraction of a second, if there is one.
+func (s *digitScanner) fraction() (fraction time.Duration) {
+	if !s.skip(".") {
+		return 0
+	}
+
+	for unit := time.Second / 10; s.rest != "" && isDigit(s.rest[0]); unit /= 10 {
+		fraction += time.Duration(s.rest[0]-'0') * unit
+		s.rest = s.rest[1:]
+	}
+	return fraction
+}
+
+// offset reads a zone: Z, UTC, +01, +0100 or +01:00.
+func (s *digitScanner) offset() time.Duration {
+	if s.skip("Z") || s.skip("UTC") {
+		return 0
+	}
+
+	sign, unit := "+", time.Minute
+	if strings.HasPrefix(s.rest, "-") {
+		sign, unit = "-", -time.Minute
+	}
+	minutes := s.number(sign, 2, 14) * 60
+	if s.skip(":") || s.rest != "" {
+		minutes += s.number("", 2, 59)
+	}
+	return time.Duration(minutes) * unit
+}
+
+func isDigit(c byte) bool { return c >= '0' && c <= '9' }
+
+// isUnixTime reports whether a cell has as many digits as the seconds since 2001, or more. The
+// number of digits determines the unit.
+func isUnixTime(cell string) bool {
+	const secondsDigits = 10
+	whole, _, _ := strings.Cut(cell, ".")
+	return len(whole) >= secondsDigits && strings.Trim(whole, "0123456789") == ""
+}
