@@ -275,7 +275,7 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 // row of such a list, so the first row decides.
 func checkPurposes(list *lists.Reader) error {
 	row, err := list.Next()
-	if err == nil && row.Err != nil && strings.Contains(row.Err.Error(), severalPurposes) {
+	if err == nil && row.Err != nil && strings.Contains(row.Err.Error(), otherPurposes) {
 		return row.Err
 	}
 

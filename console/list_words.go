@@ -140,15 +140,15 @@ func listTitle(name string, language int) string {
 	return sheetName.ReplaceAllString(name, [...]string{", sheet “$1”", ", Blatt „$1“"}[language])
 }
 
-// severalPurposes is part of the error for a table with rows for other purposes.
-const severalPurposes = "holds several purposes"
+// otherPurposes is part of the error for a table with rows for other purposes.
+const otherPurposes = "holds other purposes"
 
 // fileProblems say why a list can't be read, by a part of the error's text.
 var fileProblems = []struct {
 	error string
 	text  phrase
 }{
-	{severalPurposes, phrase{
+	{otherPurposes, phrase{
 		"The table has rows for other purposes. Keep only the rows for this one.",
 		"Die Tabelle hat Zeilen für andere Zwecke. Bitte nur die Zeilen für diesen behalten.",
 	}},

@@ -80,6 +80,9 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 		if column(i) != subject && !t.MixesPurposes {
 			s.describePurposes(o, t, name, &s.profile.columns[i])
 		}
+		if s.profile.columns[i].isCategorical() {
+			t.Categorical = append(t.Categorical, name)
+		}
 	}
 	for i := range c.columns {
 		s.describeAnswers(c, &c.columns[i])
@@ -91,6 +94,15 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 	if o.DenialsOnly && !hasAnswers {
 		t.MixesPurposes = false
 	}
+}
+
+func (c *columnProfile) isCategorical() bool {
+	for word := range c.words {
+		if _, isBool := lookupBool(word); !isBool {
+			return len(c.words) > 1 && c.dateLike == 0
+		}
+	}
+	return false
 }
 
 // describePurposes adds a column to the description if its values are purposes.

@@ -17,6 +17,8 @@ type Table struct {
 	Open []Cell
 	// MixesPurposes is set if the column Purpose holds other purposes than the imported one.
 	MixesPurposes bool
+	// Categorical are the columns with several values that are neither booleans nor times.
+	Categorical []string
 
 	// The remaining fields describe the columns with a certain meaning. A missing column is "".
 
@@ -61,7 +63,7 @@ const (
 // Error names the columns that are unclear.
 func (t *Table) Error() string {
 	if t.MixesPurposes {
-		return fmt.Sprintf("%s: column %q holds several purposes", t.File, t.Purpose)
+		return fmt.Sprintf("%s: column %q holds other purposes", t.File, t.Purpose)
 	}
 
 	const maxNamed = 5

@@ -158,7 +158,7 @@ func (r *csvReader) next(cells []string) (int, error) {
 	return record.Line, nil
 }
 
-const exportAsCSV = "export the table as CSV with standard quoting, or as JSON Lines"
+const exportAsCSV = "export only the columns that you need, or use standard CSV or JSON Lines"
 
 // checkTSV rejects a row that the two dialects of TSV read differently. pandas quotes as in CSV.
 // PostgreSQL and MySQL escape with backslashes instead, so that a quote is ordinary text.

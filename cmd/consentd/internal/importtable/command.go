@@ -30,9 +30,11 @@ func NewCommand(c *cli.Context) *cobra.Command {
 		Long: `Import the consents and opt-outs of a database table, using only the columns that you
 name. Each FILE is CSV or TSV with a header, or JSON Lines, and may be gzipped. - is standard input.
 
-A yes is recorded as a consent and a no as a withdrawal. NULL records nothing. With --updated-at, a
-yes never overrides an opt-out, because an unrelated change may have updated its row. Use
---chosen-at if the column is the time of the answer, as in a log.
+A yes is recorded as a consent and a no as a withdrawal. NULL records nothing. For a column in
+which true is an opt-out, add --value true=no --value false=none.
+
+With --updated-at, a yes never overrides an opt-out, because an unrelated change may have updated
+its row. Use --chosen-at if the column is the time of the answer, as in a log.
 
 All rows are validated first. If any is invalid, nothing is written and the exit code is 1. Opt-outs
 are written before consents, and imports are idempotent, so you can rerun an interrupted import. The

@@ -85,10 +85,19 @@ func (j *job) warn() {
 		}
 	}
 
-	if j.table.HasUndated && j.layout.UpdatedAt != "" {
-		j.cli.Messagef("consentd: note: with --updated-at, a yes never overrides an opt-out. "+
-			"If %q is the time of the answer, as in a log, use --chosen-at instead",
-			j.layout.UpdatedAt)
+	if !j.table.HasUndated || j.layout.UpdatedAt == "" {
+		return
+	}
+	remedy := fmt.Sprintf("If %q is the time of the answer, as in a log, use --chosen-at instead",
+		j.layout.UpdatedAt)
+	switch {
+	case j.out.DryRun:
+		j.cli.Messagef("consentd: note: with --updated-at, a yes never overrides an opt-out. %s",
+			remedy)
+	case j.out.Consents.Superseded > 0:
+		j.cli.Messagef("consentd: warning: the yes in %s has no effect, because with "+
+			"--updated-at it overrides no opt-out, not even an earlier one. %s",
+			cli.CountOf(j.out.Consents.Superseded, "row"), remedy)
 	}
 }
 

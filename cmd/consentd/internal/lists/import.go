@@ -41,6 +41,8 @@ func NewImportCommand(c *cli.Context) *cobra.Command {
 events. Each FILE can be a CSV file, an Excel workbook (.xlsx), a ZIP archive, a directory, or -
 for standard input. The command starts by printing how it interprets each column.
 
+To migrate a table from your database, use import-table instead, which infers nothing.
+
 If a mailing list has unrecognized values, import prompts for their meaning on a terminal. It saves
 your answers in ` + answersName + ` in the list's directory, and reuses them for later imports.
 Without a terminal, it writes the prompts to that file, and skips the affected rows until you fill
@@ -202,7 +204,7 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 				return err
 			}
 			if table := unclear.Of(list); table != nil {
-				return unclearTableError(table, f)
+				return unclearTableError(table, list, f)
 			}
 
 			if facts := f.options.UndatedFacts(); len(facts) > 0 {

@@ -262,7 +262,8 @@ var missingFlags = map[lists.Option]string{
 	lists.OptionCountry: "--country DE, or whose phone numbers these are",
 	lists.OptionDateOrder: "--date-order dmy if 05/06/2024 is 5 June, or --date-order mdy " +
 		"if it is 6 May",
-	lists.OptionPermission: "--permission newsletter/email",
+	lists.OptionPermission: "--permission newsletter/email. For a database table, use " +
+		"'consentd import-table' instead",
 }
 
 // withMissingFlag adds the flag that would make a list usable to an error.

@@ -78,21 +78,35 @@ type explicitCommand struct {
 
 // unclearTableError returns the error for a table of which nothing was recorded. It has a command
 // that imports the table.
-func unclearTableError(table *unclear.Table, f *importFlags) error {
+func unclearTableError(table *unclear.Table, list *lists.Reader, f *importFlags) error {
+	suspect, err := suspectedPurposes(table, list)
+	if err != nil {
+		return err
+	}
+
 	c := &explicitCommand{table: table, options: &f.options, typed: f.typed}
-	if c.fitsImportTable() || !c.declareColumns() {
+	if suspect != "" {
+		// Without --map and --skip, the command asks about each value before it writes.
+		withPurpose := *table
+		withPurpose.Purpose = suspect
+		c.table = &withPurpose
+		c.notef("Some ids have several rows, so %q may hold purposes. If it does, add --map "+
+			"VALUE=PERMISSION or --skip VALUE for each of its values.", suspect)
+	}
+	if suspect != "" || c.fitsImportTable() || !c.declareColumns() {
 		c.importTable()
 	}
 
 	if slices.Contains(f.typed.paths, "-") {
 		c.notef("Pipe the table into the command again.")
 	}
-	if table.MixesPurposes {
+	if table.MixesPurposes || suspect != "" {
 		c.notef("If %q doesn't hold purposes, remove --purpose, --map and --skip, and add "+
-			"--permission %s.", table.Purpose, cli.ShellQuote(f.options.Permission))
+			"--permission %s.", c.table.Purpose, cli.ShellQuote(f.options.Permission))
 	} else {
 		if table.Purpose == "" && len(table.OtherPermissions) == 0 {
-			c.notef("Every row must be about %s.", f.options.Permission)
+			c.notef("Every row must be about %s. If a column holds purposes, name it with "+
+				"import-table --purpose COLUMN instead of --permission.", f.options.Permission)
 		}
 		c.notef("Alternatively, repeat your command with --column-means COLUMN=consent, "+
 			"COLUMN=denial or COLUMN=nothing for each unrecognized column, or fill in %s.",
@@ -104,6 +118,29 @@ func unclearTableError(table *unclear.Table, f *importFlags) error {
 	}
 	return fmt.Errorf("%w. Nothing was recorded. To import the table, run:\n\n  %s\n\n%s", table,
 		strings.Join(c.words, " "), strings.Join(c.notes, "\n"))
+}
+
+// suspectedPurposes returns an unrecognized column that may hold purposes outside the policy, or "".
+// If the printed command ignored it, a consent to the terms of service could override an opt-out.
+func suspectedPurposes(t *unclear.Table, list *lists.Reader) (column string, err error) {
+	at := slices.IndexFunc(t.Open, func(cell unclear.Cell) bool {
+		isAnswer := slices.ContainsFunc(t.Answers,
+			func(answer unclear.Answer) bool { return answer.Column == cell.Column })
+		return !isAnswer && slices.Contains(t.Categorical, cell.Column)
+	})
+	if t.Purpose != "" || at < 0 {
+		return "", nil
+	}
+
+	seen := map[string]bool{}
+	_, err = preview(list, maxPreviewRows, func(row lists.Row) bool {
+		if row.Subject != "" && seen[row.Subject] {
+			column = t.Open[at].Column
+		}
+		seen[row.Subject] = true
+		return column == ""
+	})
+	return column, err
 }
 
 func (c *explicitCommand) add(words ...string) { c.words = append(c.words, words...) }
@@ -268,7 +305,8 @@ func (c *explicitCommand) addAnswers() {
 			"replace COLUMN with its name.")
 	default:
 		c.add("--answer", "COLUMN")
-		c.notef("Replace COLUMN with the column in which true is a consent and false an opt-out.")
+		c.notef("Replace COLUMN with the column of the answers. If true is an opt-out there, add " +
+			"--value true=no --value false=none, in the spelling of your table.")
 	}
 
 	switch {

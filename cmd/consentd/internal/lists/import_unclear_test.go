@@ -179,7 +179,7 @@ func TestAuditRefusesOtherPurposes(t *testing.T) {
 	audit := []string{"audit", path, "--permission", "reco", "--column-means", "purpose=nothing"}
 
 	got := clitest.Ask(t, addr, append(audit, "--format", "auto")...)
-	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "holds several purposes") {
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "holds other purposes") {
 		t.Errorf("audit = %+v, want exit code 1 and the column of purposes", got)
 	}
 	clitest.Must(t, addr, append(audit, "--format", "csv")...)
@@ -205,6 +205,32 @@ func TestNoNeedlessPrompts(t *testing.T) {
 		if code != tt.want || strings.Contains(screen, "?") {
 			t.Errorf("%s of %q = exit code %d, want %d without a prompt:\n%s", tt.command,
 				tt.table, code, tt.want, screen)
+		}
+	}
+}
+
+// TestPrintedCommandKeepsUnknownPurposesApart has purposes that the policy lacks, in a column whose
+// name says nothing.
+func TestPrintedCommandKeepsUnknownPurposesApart(t *testing.T) {
+	t.Parallel()
+	addr := startTableServer(t)
+
+	for _, table := range []string{
+		"user_id,consent_type,granted_at,revoked_at\n" +
+			"u1,product_recs,DAY 09:00,DAY 10:00\nu1,terms,DAY 11:00,\n",
+		"user_id,scope,consent,updated_at\nu2,other,true,DAY 09:00\nu1,tos,true,DAY 09:00\n" +
+			"u1,other,,DAY 09:00\n",
+	} {
+		refused := clitest.Ask(t, addr, slices.Concat([]string{
+			"import", writeTable(t, table), "--permission", "reco", "--timezone", "UTC",
+		}, tableProof)...)
+
+		got := clitest.Ask(t, addr, splitPrintedCommand(t, refused.Stderr)...)
+		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "or --skip") {
+			t.Errorf("the printed command = %+v, want it to ask about each purpose", got)
+		}
+		if answer := clitest.Ask(t, addr, "check", "u1", "reco"); answer.Code != cli.ExitDenied {
+			t.Errorf("check u1 reco = %s, want a denial", answer.Stdout)
 		}
 	}
 }
