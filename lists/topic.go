@@ -174,6 +174,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 		return relevant
 	case isMailingTerm, s.tool.Name != "", o.namesOtherPurpose(name):
 		return doubtful
+	case slices.Contains(c.name.words, registerWord):
+		return doubtful
 	case c.name.has(marketingWord|contactWord) && !c.name.has(objectedWord):
 		// An objection to marketing also covers the profiling for it: Art. 21(2) GDPR.
 		return doubtful

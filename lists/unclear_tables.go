@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/internal/unclear"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // unclearSource lets unclear.Of call Reader.findUnclear. The alias keeps the embedded field
@@ -66,12 +67,12 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 	}
 
 	isText := f.sheet == nil && !f.noHeader && len(f.titles) == 0 && f.width() == len(f.header)
-	isStandard := f.delimiter == "," || f.delimiter == "\t"
+	isStandard := len(f.delimiter) == 1 && strings.Contains(",\t;|", f.delimiter)
 	if f.isObjects {
 		isStandard = f.json == jsonLines
 	}
 	t := &unclear.Table{
-		File: f.list, Header: f.header, ID: f.header[subject],
+		File: f.list, Header: f.header, ID: f.header[subject], Hints: map[string]unclear.Hint{},
 		IsPortable: isText && isStandard && f.encoding == textfile.UTF8 && f.allRows() == 0,
 	}
 	c.table = t
@@ -80,9 +81,7 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 		if column(i) != subject && !t.MixesPurposes {
 			s.describePurposes(o, t, name, &s.profile.columns[i])
 		}
-		if s.profile.columns[i].isCategorical() {
-			t.Categorical = append(t.Categorical, name)
-		}
+		t.Hints[name] = s.hintOf(o, column(i), name)
 	}
 	for i := range c.columns {
 		s.describeAnswers(c, &c.columns[i])
@@ -96,13 +95,61 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 	}
 }
 
-func (c *columnProfile) isCategorical() bool {
+// hintOf returns the reason why a column may affect the answers.
+func (s *inferredSchema) hintOf(o *Options, at column, name string) unclear.Hint {
+	c, role := &s.profile.columns[at], s.roles[at]
+	purpose, _ := consent.SplitPermission(o.Permission)
+
+	// Only direct marketing may send messages without having a channel.
+	permission := o.Policy.Permission(o.Permission)
+	maySend := s.topic != topicData && (permission == nil || permission.DirectMarketing)
+	isAboutOthers := o.namesOtherPurpose(name) || (c.name.has(channelWords|bouncedWord) && !maySend)
+	namesOptOut := c.name.has(denialWords|notWord) && !isAboutOthers
+
+	switch {
+	case c.filled == 0:
+		return unclear.NoHint
+	case role.in(1<<roleExpires | 1<<roleEnded | 1<<rolePending),
+		c.name.has(untilWord) && c.name.isOnly(untilWord|dateWord|activeWord),
+		role == roleMethod && c.hasInvalidMethod():
+		return unclear.Limit
+	case namesOptOut && !c.name.has(notWord) && strings.Contains(foldName(name), foldName(purpose)):
+		return unclear.OwnOptOut
+	case namesOptOut:
+		return unclear.PossibleOptOut
+	case !c.isCategorical(), c.name.has(methodWord | sourceWord | proofWord | noticeWord):
+		return unclear.NoHint
+	case c.name.has(subscribedWord|allowWord) && !c.name.has(channelWords),
+		foldName(name) == "channel":
+		return unclear.Scopes
+	}
+	return unclear.Categories
+}
+
+func (c *columnProfile) hasInvalidMethod() bool {
 	for word := range c.words {
-		if _, isBool := lookupBool(word); !isBool {
-			return len(c.words) > 1 && c.dateLike == 0
+		method, _ := parseEnum(word, "METHOD_", consentv1.Method_value)
+		if isDenial(&consentv1.Event{
+			Kind:     consentv1.EventKind_EVENT_KIND_GRANTED,
+			Evidence: &consentv1.Evidence{Method: consentv1.Method(method)},
+		}) {
+			return true
 		}
 	}
 	return false
+}
+
+func (c *columnProfile) isBoolean() bool {
+	for word := range c.words {
+		if _, isBool := lookupBool(word); !isBool {
+			return false
+		}
+	}
+	return c.filled > 0 && c.dateLike == 0
+}
+
+func (c *columnProfile) isCategorical() bool {
+	return len(c.words) > 1 && !c.hasMoreWords && c.dateLike == 0 && !c.isBoolean()
 }
 
 // describePurposes adds a column to the description if its values are purposes.
@@ -125,8 +172,9 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 		}
 	}
 
-	// A department may be called "analytics" by chance.
-	isChance := roleOfName(name) == roleOther && own == 0 && 2*others <= c.filled
+	// A department may be called "analytics" by chance, and so may most tags of a mailing list.
+	isTag := s.topic.isMailing() && foldName(name) != "purpose"
+	isChance := own == 0 && (isTag || (roleOfName(name) == roleOther && 2*others <= c.filled))
 
 	// The policy may lack the table's purposes, or spell them differently. In a mailing list, such
 	// a column holds tags instead.
@@ -180,14 +228,11 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 	answer := unclear.Answer{
 		Column: used.name, Permission: o.Permission, Values: map[string]unclear.Meaning{},
 	}
-	hasAnswer, isBoolean := false, profile.filled > 0 && profile.dateLike == 0
+	hasAnswer := false
 	for word := range profile.words {
 		meaning := c.meaningOfCell(used, word)
 		answer.Values[word] = meaning
 		hasAnswer = hasAnswer || meaning == unclear.Yes || meaning == unclear.No
-
-		_, isBool := lookupBool(word)
-		isBoolean = isBoolean && isBool
 	}
 	if hasAnswer {
 		t.Answers = append(t.Answers, answer)
@@ -196,12 +241,10 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 
 	// A boolean column that is named after a permission holds the answers for that permission.
 	// "Granted" may be about anything, unless each row names its purpose.
-	const agreement = subscribedWord | allowWord
-	namesAgreement := used.words.has(agreement) && used.words.isOnly(agreement)
-	if t.Purpose == "" || !namesAgreement || used.relevance != relevant {
-		answer.Permission, _ = o.permissionNamed(used.name)
+	if t.Purpose == "" || !namesAgreement(used.words) || used.relevance != relevant {
+		answer.Permission = o.permissionOfColumn(used.name)
 	}
-	if answer.Permission == "" || !isBoolean || used.isDeclared {
+	if answer.Permission == "" || !profile.isBoolean() || used.isDeclared {
 		return
 	}
 	for word := range answer.Values {
@@ -215,6 +258,28 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 	} else {
 		t.OtherPermissions = append(t.OtherPermissions, answer)
 	}
+}
+
+func namesAgreement(name phrase) bool {
+	const agreement = subscribedWord | allowWord
+	return name.has(agreement) && name.isOnly(agreement)
+}
+
+// permissionOfColumn returns the permission in the name of a column such as ads or ads_consent, or
+// "" if there is none.
+func (o *Options) permissionOfColumn(name string) string {
+	if permission, isPurpose := o.permissionNamed(name); isPurpose {
+		return permission
+	}
+
+	for _, p := range o.permissions() {
+		before, after, found := strings.Cut(strings.ToLower(name), p.Purpose)
+		if found && namesAgreement(words().parse(before+" "+after)) {
+			permission, _ := o.permissionNamed(p.Purpose)
+			return permission
+		}
+	}
+	return ""
 }
 
 // meaningOfCell returns the answer that a cell gives by itself.
@@ -263,8 +328,8 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 		t.UpdatedAt = c.changes[0].name
 	}
 	for _, role := range []columnRole{roleStatusTime, roleCreated} {
-		if at := slices.Index(s.roles, role); at >= 0 {
-			t.UpdatedAt = cmp.Or(t.UpdatedAt, f.header[at])
+		if at := slices.Index(s.roles, role); at >= 0 && t.UpdatedAt == "" {
+			t.UpdatedAt, t.IsCreationTime = f.header[at], role == roleCreated
 		}
 	}
 

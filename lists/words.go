@@ -80,6 +80,8 @@ const (
 	channelWords = newsletterWord | emailWord | mailWord | letterWord | postWord | phoneWord |
 		autocallWord | messengerWord | whatsappWord | smsWord | pushWord | faxWord
 	phoneWords = phoneWord | autocallWord | messengerWord | whatsappWord | smsWord | faxWord
+	// registerWord is an opt-out register for one channel, such as dnc, or a name, such as Robinson.
+	registerWord = objectedWord | otherWord
 	// partOfDenial are the words of which an opt-out has at least one.
 	partOfDenial = denialWords | endedWord | notWord | noWord | limitWord | pastWord
 	reachWords   = contactWord | marketingWord | channelWords
@@ -89,7 +91,7 @@ const (
 var meaningNames = map[string]meaning{
 	"unsubscribed": unsubscribedWord, "objected": objectedWord, "complained": complainedWord,
 	"bounced": bouncedWord, "ended": endedWord, "off": endedWord | offWord, "not": notWord,
-	"limit": limitWord, "past": pastWord, "register": objectedWord | otherWord, // or a name
+	"limit": limitWord, "past": pastWord, "register": registerWord,
 	"subscribed": subscribedWord, "signup": subscribedWord | vagueWord, "confirmed": confirmedWord,
 	"doubleoptin": doubleOptInWord, "pending": pendingWord, "unasked": unaskedWord,
 	"active": activeWord, "allow": allowWord, "wish": wishWord, "contact": contactWord,

@@ -17,8 +17,8 @@ type Table struct {
 	Open []Cell
 	// MixesPurposes is set if the column Purpose holds other purposes than the imported one.
 	MixesPurposes bool
-	// Categorical are the columns with several values that are neither booleans nor times.
-	Categorical []string
+	// Hints has the columns that a command for the table can't safely ignore.
+	Hints map[string]Hint
 
 	// The remaining fields describe the columns with a certain meaning. A missing column is "".
 
@@ -34,11 +34,32 @@ type Table struct {
 	UpdatedAt, ChosenAt  string
 	GrantedAt, RevokedAt string
 
+	// IsCreationTime is set if UpdatedAt is the creation of a row, which may precede its answer.
+	IsCreationTime bool
+
 	LacksZone bool // a timestamp has no time zone
 	LacksTime bool // a row may have an answer and no time
 	// IsPortable is set for a text file with a header, whose times are in ISO 8601 or Unix format.
 	IsPortable bool
 }
+
+// Hint says why a column may affect the answers.
+type Hint uint8
+
+// The hints.
+const (
+	NoHint Hint = iota
+	// Categories are several values that are neither booleans nor times, and so may be purposes.
+	Categories
+	// Scopes are Categories under a name about consents or channels, such as consent_type.
+	Scopes
+	// PossibleOptOut is named like an opt-out, which may be about something else: do_not_track.
+	PossibleOptOut
+	// OwnOptOut is named like an opt-out from the imported purpose: ads_opt_out.
+	OwnOptOut
+	// Limit is a recognized column that can end or invalidate a consent: expires_at.
+	Limit
+)
 
 // Cell is a value of a column. The value is quoted for an error message.
 type Cell struct{ Column, Value string }

@@ -47,9 +47,9 @@ const (
 	No
 )
 
-// booleanOf returns the answer for a lowercase boolean. pandas writes floats if a column of
+// BooleanOf returns the answer for a lowercase boolean. pandas writes floats if a column of
 // integers has a null, and MySQL writes a BIT(1) as a byte.
-func booleanOf(word string) (answer Answer, isKnown bool) {
+func BooleanOf(word string) (answer Answer, isKnown bool) {
 	switch word {
 	case "true", "t", "yes", "y", "1", "1.0", "\x01":
 		return Yes, true
@@ -63,7 +63,7 @@ func (l *Layout) parseAnswer(cell string) (Answer, *problem) {
 	word := strings.ToLower(cell)
 	answer, isKnown := l.Values[word]
 	if l.Values == nil {
-		answer, isKnown = booleanOf(word)
+		answer, isKnown = BooleanOf(word)
 	}
 	if isKnown || isNull(cell) {
 		return answer, nil

@@ -155,8 +155,8 @@ func readPolicy(
 	tenant := people.Tenant{Client: server.Client, Name: c.NamedTenant()}
 	policy, err := tenant.ReadPolicy(ctx, 0)
 	if cli.IsDenied(err) {
-		c.Messagef("consentd: import-table validates the table against the policy, so the caller " +
-			"needs the role read in addition to record")
+		c.Messagef("consentd: import-table validates the table against the tenant's policy, so it " +
+			"needs the roles read and record in that tenant")
 	}
 	return policy, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 )
@@ -70,6 +71,8 @@ type explicitCommand struct {
 	options *lists.Options
 	typed   commandLine
 
+	repeatsIDs bool // an id has several rows
+
 	words       []string
 	read        []string // the columns that the command reads
 	permissions []string // the permissions that the command imports
@@ -78,31 +81,31 @@ type explicitCommand struct {
 
 // unclearTableError returns the error for a table of which nothing was recorded. It has a command
 // that imports the table.
+//
+// Users copy that command without reading on. So it decides nothing that could lose an opt-out or
+// invent a consent: in such a place, it has a placeholder that makes it fail.
 func unclearTableError(table *unclear.Table, list *lists.Reader, f *importFlags) error {
-	suspect, err := suspectedPurposes(table, list)
+	repeatsIDs, err := hasRepeatedIDs(list)
 	if err != nil {
 		return err
 	}
 
-	c := &explicitCommand{table: table, options: &f.options, typed: f.typed}
-	if suspect != "" {
-		// Without --map and --skip, the command asks about each value before it writes.
-		withPurpose := *table
-		withPurpose.Purpose = suspect
-		c.table = &withPurpose
-		c.notef("Some ids have several rows, so %q may hold purposes. If it does, add --map "+
-			"VALUE=PERMISSION or --skip VALUE for each of its values.", suspect)
+	described := *table
+	c := &explicitCommand{
+		table: &described, options: &f.options, typed: f.typed, repeatsIDs: repeatsIDs,
 	}
-	if suspect != "" || c.fitsImportTable() || !c.declareColumns() {
+	c.suspectPurposes()
+	hasPurposes := table.MixesPurposes || described.Purpose != table.Purpose
+	if hasPurposes || c.fitsImportTable() || !c.declareColumns() {
 		c.importTable()
 	}
 
 	if slices.Contains(f.typed.paths, "-") {
 		c.notef("Pipe the table into the command again.")
 	}
-	if table.MixesPurposes || suspect != "" {
+	if hasPurposes {
 		c.notef("If %q doesn't hold purposes, remove --purpose, --map and --skip, and add "+
-			"--permission %s.", c.table.Purpose, cli.ShellQuote(f.options.Permission))
+			"--permission %s.", described.Purpose, cli.ShellQuote(f.options.Permission))
 	} else {
 		if table.Purpose == "" && len(table.OtherPermissions) == 0 {
 			c.notef("Every row must be about %s. If a column holds purposes, name it with "+
@@ -120,27 +123,69 @@ func unclearTableError(table *unclear.Table, list *lists.Reader, f *importFlags)
 		strings.Join(c.words, " "), strings.Join(c.notes, "\n"))
 }
 
-// suspectedPurposes returns an unrecognized column that may hold purposes outside the policy, or "".
-// If the printed command ignored it, a consent to the terms of service could override an opt-out.
-func suspectedPurposes(t *unclear.Table, list *lists.Reader) (column string, err error) {
-	at := slices.IndexFunc(t.Open, func(cell unclear.Cell) bool {
-		isAnswer := slices.ContainsFunc(t.Answers,
-			func(answer unclear.Answer) bool { return answer.Column == cell.Column })
-		return !isAnswer && slices.Contains(t.Categorical, cell.Column)
-	})
-	if t.Purpose != "" || at < 0 {
-		return "", nil
-	}
-
+// hasRepeatedIDs reports whether an id has several of the first rows.
+func hasRepeatedIDs(list *lists.Reader) (found bool, err error) {
 	seen := map[string]bool{}
 	_, err = preview(list, maxPreviewRows, func(row lists.Row) bool {
-		if row.Subject != "" && seen[row.Subject] {
-			column = t.Open[at].Column
-		}
+		found = row.Subject != "" && seen[row.Subject]
 		seen[row.Subject] = true
-		return column == ""
+		return !found
 	})
-	return column, err
+	return found, err
+}
+
+// openColumns returns the unrecognized columns without answers that have one of some hints.
+func (c *explicitCommand) openColumns(hints ...unclear.Hint) (columns []string) {
+	t := c.table
+	for _, cell := range t.Open {
+		isAnswer := slices.ContainsFunc(t.Answers,
+			func(answer unclear.Answer) bool { return answer.Column == cell.Column })
+		if !isAnswer && cell.Column != t.Purpose && slices.Contains(hints, t.Hints[cell.Column]) {
+			columns = append(columns, cell.Column)
+		}
+	}
+	return columns
+}
+
+// suspectPurposes takes an unrecognized column for the purposes, if it may hold some that the policy
+// lacks. The command gets neither --map nor --skip for it, and so asks about each value.
+func (c *explicitCommand) suspectPurposes() {
+	suspects := c.openColumns(unclear.Scopes)
+	if c.repeatsIDs {
+		suspects = append(suspects, c.openColumns(unclear.Categories)...)
+	}
+	if c.table.Purpose != "" || len(suspects) == 0 {
+		return
+	}
+
+	c.table.Purpose = suspects[0]
+	c.notef("%q may hold purposes. If it does, add --map VALUE=PERMISSION or --skip VALUE for each "+
+		"of its values.", suspects[0])
+}
+
+// unreadable returns the parts of the table that may restrict its consents, and that import-table
+// doesn't read.
+func (c *explicitCommand) unreadable() (parts []string) {
+	t := c.table
+	for _, name := range t.Header {
+		// A table with purposes has no open questions, because none of its rows is read.
+		isOpen := t.MixesPurposes || slices.ContainsFunc(t.Open,
+			func(cell unclear.Cell) bool { return cell.Column == name })
+		isRead := slices.Contains([]string{t.Purpose, t.GrantedAt, t.RevokedAt}, name) ||
+			slices.ContainsFunc(t.Answers, func(a unclear.Answer) bool { return a.Column == name })
+
+		hint := t.Hints[name]
+		mayRestrict := hint != unclear.NoHint && hint != unclear.Categories
+		if !isRead && (hint == unclear.Limit || (mayRestrict && isOpen)) {
+			parts = append(parts, "the column "+strconv.Quote(name))
+		}
+	}
+
+	isTitle := func(cell unclear.Cell) bool { return !slices.Contains(t.Header, cell.Column) }
+	if slices.ContainsFunc(t.Open, isTitle) {
+		parts = append(parts, "the file's name or title")
+	}
+	return parts
 }
 
 func (c *explicitCommand) add(words ...string) { c.words = append(c.words, words...) }
@@ -189,7 +234,21 @@ func hasMeaning(answer unclear.Answer, meaning unclear.Meaning) bool {
 
 // fitsImportTable reports whether import-table can read all answers in the table.
 func (c *explicitCommand) fitsImportTable() bool {
-	return c.isPortable() && (c.hasOneAnswer() || c.hasTimestamps())
+	hasAnswers := c.hasOneAnswer() || c.hasTimestamps()
+	return c.isPortable() && hasAnswers && len(c.unreadable()) == 0 && c.earlyTime() == ""
+}
+
+// earlyTime returns the column that would date the answers, if an opt-out may be later than that.
+func (c *explicitCommand) earlyTime() string {
+	switch t := c.table; {
+	case c.hasTimestamps(), t.ChosenAt != "":
+		return ""
+	case t.IsCreationTime:
+		return t.UpdatedAt
+	case t.UpdatedAt == "":
+		return t.GrantedAt
+	}
+	return ""
 }
 
 // declareColumns builds the user's command with a --column-means for each unrecognized column. It
@@ -201,15 +260,21 @@ func (c *explicitCommand) declareColumns() bool {
 		return false
 	}
 
-	var flags, ignored []string
+	var flags, ignored, undecided []string
 	for _, open := range t.Open {
 		_, isDeclared := o.ColumnMeanings[open.Column]
 		at := slices.IndexFunc(t.Answers,
 			func(answer unclear.Answer) bool { return answer.Column == open.Column })
 
 		switch {
-		case isDeclared, !slices.Contains(t.Header, open.Column):
+		case isDeclared, !slices.Contains(t.Header, open.Column),
+			t.Hints[open.Column] == unclear.Limit:
 			return false
+		case at < 0 && t.Hints[open.Column] == unclear.OwnOptOut:
+			flags = append(flags, "--column-means", open.Column+"=denial")
+		case at < 0 && t.Hints[open.Column] == unclear.PossibleOptOut:
+			flags = append(flags, "--column-means", open.Column+"=MEANING")
+			undecided = append(undecided, open.Column)
 		case at < 0:
 			flags = append(flags, "--column-means", open.Column+"=nothing")
 			ignored = append(ignored, open.Column)
@@ -222,6 +287,10 @@ func (c *explicitCommand) declareColumns() bool {
 	}
 
 	c.add(slices.Concat([]string{"consentd", "import"}, c.typed.paths, c.typed.flags, flags)...)
+	if len(undecided) > 0 {
+		c.notef("Replace MEANING for %s: with denial if it is an opt-out from %s, and otherwise "+
+			"with nothing.", quoteAll(undecided), o.Permission)
+	}
 	c.noteIgnored(ignored)
 	return true
 }
@@ -230,12 +299,19 @@ func (c *explicitCommand) declareColumns() bool {
 func (c *explicitCommand) importTable() {
 	t := c.table
 	c.add("consentd", "import-table")
-	c.add(c.typed.paths...)
-	c.addColumn("--id", t.ID)
-	if !c.isPortable() {
-		c.notef("First export the table as a UTF-8 CSV file with a header and ISO 8601 times, " +
-			"and pass that file instead.")
+	switch unreadable := c.unreadable(); {
+	case len(unreadable) > 0:
+		c.add("FILE")
+		c.notef("import-table would ignore %s, which may restrict the consents. Replace FILE with "+
+			"an export whose answers take that into account.", strings.Join(unreadable, " and "))
+	case !c.isPortable():
+		c.add("FILE")
+		c.notef("First export the table as UTF-8 CSV files with a header and ISO 8601 times, and " +
+			"replace FILE with their names.")
+	default:
+		c.add(c.typed.paths...)
 	}
+	c.addColumn("--id", t.ID)
 
 	if t.Purpose != "" {
 		c.addPurposes()
@@ -292,6 +368,10 @@ func (c *explicitCommand) addAnswers() {
 	case c.hasTimestamps():
 		c.addColumn("--granted-at", t.GrantedAt)
 		c.addColumn("--revoked-at", t.RevokedAt)
+		if t.GrantedAt == "" {
+			c.notef("The command imports only opt-outs. If a column has the time of each consent, " +
+				"name it in --granted-at.")
+		}
 		return
 	case c.hasOtherPermissions():
 		c.addWideAnswers()
@@ -317,6 +397,10 @@ func (c *explicitCommand) addAnswers() {
 		c.notef("If %q is the time of the choice, as in a log, replace --updated-at with "+
 			"--chosen-at.", t.UpdatedAt)
 	}
+	if column := c.earlyTime(); column != "" {
+		c.notef("The command dates each opt-out by %q. If an answer can change after that time, "+
+			"export the time of the change instead, or a consent in between stays valid.", column)
+	}
 }
 
 // hasOtherPermissions reports whether the command can import a column for each of several
@@ -339,15 +423,13 @@ func (c *explicitCommand) addWideAnswers() {
 	}
 }
 
-// builtInValues are the values that import-table knows without --value.
-var builtInValues = map[unclear.Meaning][]string{
-	unclear.Yes: {"true", "t", "1", "yes", "y"},
-	unclear.No:  {"false", "f", "0", "no", "n"},
-}
-
+// areBuiltIn reports whether import-table gives all values their meanings without --value.
 func areBuiltIn(values map[string]unclear.Meaning) bool {
+	meanings := map[consenttable.Answer]unclear.Meaning{
+		consenttable.Yes: unclear.Yes, consenttable.No: unclear.No,
+	}
 	for value, meaning := range values {
-		if !slices.Contains(builtInValues[meaning], strings.ToLower(value)) {
+		if answer, _ := consenttable.BooleanOf(strings.ToLower(value)); meanings[answer] != meaning {
 			return false
 		}
 	}
@@ -364,15 +446,14 @@ func (c *explicitCommand) addValues(values map[string]unclear.Meaning) {
 	for _, value := range slices.Sorted(maps.Keys(values)) {
 		meaning := values[value]
 		if meaning == unclear.Unknown {
-			meaning = unclear.None
+			meaning = "MEANING"
 			unknown = append(unknown, value)
 		}
 		c.add("--value", value+"="+string(meaning))
 	}
 
 	if len(unknown) > 0 {
-		c.notef("The command records nothing for %s. If such a value is a consent or an opt-out, "+
-			"change its --value from none to yes or no.", quoteAll(unknown))
+		c.notef("Replace MEANING for %s with yes, no or none.", quoteAll(unknown))
 	}
 }
 

@@ -1,7 +1,9 @@
 package lists
 
 import (
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -111,6 +113,32 @@ func TestPrintedCommandImportsTable(t *testing.T) {
 			command: "import-table",
 			want:    map[string]string{"u1 reco": "WITHDRAWN", "u2 reco": "NO_CONSENT"},
 		},
+		"columns named after permissions": {
+			table: "user_id;reco_consent;ads_opt_in;updated_at\nu1;1.0;0.0;DAY 09:00\n" +
+				"u2;;1.0;DAY 09:00\nu3;1.0;1.0;DAY 09:00\n",
+			command: "import-table",
+			want: map[string]string{
+				"u1 reco": "CONSENT", "u1 ads": "WITHDRAWN", "u2 reco": "NO_CONSENT", "u2 ads": "CONSENT",
+			},
+		},
+		"opt-out named after the permission": {
+			table: "user_id,consent,reco_opt_out,updated_at\n" +
+				"u1,true,true,DAY 09:00\nu2,true,false,DAY 09:00\n",
+			command: "import",
+			want:    map[string]string{"u1 reco": "WITHDRAWN", "u2 reco": "CONSENT"},
+		},
+		"invalid method": {
+			table: "user_id,consent,method,plan,updated_at\n" +
+				"u1,true,pre_ticked,pro,DAY 09:00\nu2,true,web_form,free,DAY 09:00\n",
+			command: "import",
+			want:    map[string]string{"u1 reco": "INVALIDATED", "u2 reco": "CONSENT"},
+		},
+		"only a time of creation": {
+			table: "user_id,consent,plan,created_at\n" +
+				"u1,false,pro,DAY 09:00\nu2,true,free,DAY 09:00\n",
+			command: "import",
+			want:    map[string]string{"u1 reco": "WITHDRAWN", "u2 reco": "CONSENT"},
+		},
 		"two columns of answers": {
 			table: "user_id,consent,opt_out,updated_at,plan\n" +
 				"u1,true,true,DAY 09:00,pro\nu2,true,false,DAY 09:00,pro\n",
@@ -209,28 +237,62 @@ func TestNoNeedlessPrompts(t *testing.T) {
 	}
 }
 
-// TestPrintedCommandKeepsUnknownPurposesApart has purposes that the policy lacks, in a column whose
-// name says nothing.
-func TestPrintedCommandKeepsUnknownPurposesApart(t *testing.T) {
+// TestPrintedCommandDecidesNothingUnknown has tables in which only the user knows whether u1 may be
+// allowed. Their commands have to fail if they are copied unchanged.
+func TestPrintedCommandDecidesNothingUnknown(t *testing.T) {
 	t.Parallel()
 	addr := startTableServer(t)
 
-	for _, table := range []string{
-		"user_id,consent_type,granted_at,revoked_at\n" +
-			"u1,product_recs,DAY 09:00,DAY 10:00\nu1,terms,DAY 11:00,\n",
-		"user_id,scope,consent,updated_at\nu2,other,true,DAY 09:00\nu1,tos,true,DAY 09:00\n" +
-			"u1,other,,DAY 09:00\n",
+	for _, tt := range []struct{ file, table, note string }{
+		{"", "user_id,consent_type,granted_at,revoked_at\nu1,terms,DAY 11:00,\nu2,picks,DAY 09:00,\n", "may hold purposes"},
+		{"", "user_id,scope,consent,updated_at\nu1,tos,true,DAY 09:00\nu1,other,,DAY 09:00\n", "may hold purposes"},
+		{"", "user_id,channel,consent,updated_at\nu1,email,true,DAY 09:00\nu2,sms,false,DAY 09:00\n", "may hold purposes"},
+		{"", "user_id,consent,do_not_track,updated_at\nu1,true,true,DAY 09:00\n", "Replace MEANING"},
+		{"", "user_id,consent,dnc,updated_at\nu1,true,true,DAY 09:00\n", "Replace MEANING"},
+		{
+			"", "user_id,purpose,consent,updated_at\nu1,reco,true,DAY 09:00\nu1,reco,meh,DAY 10:00\n" +
+				"u2,ads,true,DAY 09:00\n", "Replace MEANING",
+		},
+		{
+			"", "user_id,purpose,consent,expires_at,updated_at\nu1,reco,true,DAY 10:00,DAY 09:00\n" +
+				"u2,ads,true,,DAY 09:00\n", `"expires_at"`,
+		},
+		{
+			"", "user_id,purpose,channel,consent,updated_at\nu1,reco,email,true,DAY 09:00\n" +
+				"u2,ads,web,true,DAY 09:00\n", `"channel"`,
+		},
+		{"opt_outs.csv", "user_id,consent,updated_at\nu1,true,DAY 09:00\n", "name or title"},
 	} {
-		refused := clitest.Ask(t, addr, slices.Concat([]string{
-			"import", writeTable(t, table), "--permission", "reco", "--timezone", "UTC",
-		}, tableProof)...)
-
-		got := clitest.Ask(t, addr, splitPrintedCommand(t, refused.Stderr)...)
-		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "or --skip") {
-			t.Errorf("the printed command = %+v, want it to ask about each purpose", got)
+		path := writeTable(t, tt.table)
+		if tt.file != "" {
+			renamed := filepath.Join(filepath.Dir(path), tt.file)
+			if err := os.Rename(path, renamed); err != nil {
+				t.Fatal(err)
+			}
+			path = renamed
 		}
-		if answer := clitest.Ask(t, addr, "check", "u1", "reco"); answer.Code != cli.ExitDenied {
-			t.Errorf("check u1 reco = %s, want a denial", answer.Stdout)
+
+		refused := clitest.Ask(t, addr, slices.Concat(
+			[]string{"import", path, "--permission", "reco", "--timezone", "UTC"}, tableProof)...)
+		if refused.Code != cli.ExitFailed || !strings.Contains(refused.Stderr, tt.note) {
+			t.Errorf("import of %q = %+v, want exit code 1 and %q", tt.table, refused, tt.note)
+			continue
+		}
+		if got := clitest.Ask(t, addr, splitPrintedCommand(t, refused.Stderr)...); got.Code == cli.ExitDone {
+			t.Errorf("the command in this error succeeds:\n%s", refused.Stderr)
 		}
 	}
+	wantReason(t, addr, "u1 reco", "NO_CONSENT")
+}
+
+// TestNewsletterWithTags has a tag that is also a purpose.
+func TestNewsletterWithTags(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "policy.yaml",
+		unclearPolicy+"  newsletter: {bases: [consent], direct_marketing: true}"))
+	list := writeTable(t, "email,status,interest,optin_time\na@example.com,subscribed,ads,DAY 09:00\n"+
+		"b@example.com,unsubscribed,ads,DAY 09:00\nc@example.com,subscribed,sports,DAY 09:00\n")
+
+	clitest.Must(t, addr, append([]string{"import", list, "--permission", "newsletter"}, tableProof...)...)
+	wantReason(t, addr, "b@example.com newsletter", "WITHDRAWN")
 }
