@@ -67,7 +67,7 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 	}
 
 	isText := f.sheet == nil && !f.noHeader && len(f.titles) == 0 && f.width() == len(f.header)
-	isStandard := len(f.delimiter) == 1 && strings.Contains(",\t;|", f.delimiter)
+	isStandard := slices.Contains([]string{",", "\t", ";", "|"}, f.delimiter)
 	if f.isObjects {
 		isStandard = f.json == jsonLines
 	}

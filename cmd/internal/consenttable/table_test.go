@@ -289,7 +289,7 @@ func TestInvalidTables(t *testing.T) {
 		"duplicate key":  {nil, `{"id":1,"ads":false,"ads":true}`, `column "ads": duplicate key`},
 		"nested id":      {nil, `{"id":{"$oid":"5f"},"ads":false}`, `column "id": nested value`},
 		"misspelled key": {
-			timestampLayout(), `{"id":1,"purpose":"ads","from":1709283600,"untill":1709283601}`,
+			timestampLayout(), `{"id":1,"purpose":"ads","from":1709283600,"till":1709283601}`,
 			`no row has the key "until"`,
 		},
 

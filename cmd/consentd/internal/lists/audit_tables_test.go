@@ -166,7 +166,8 @@ func packGzip(t *testing.T, text string) string {
 	t.Helper()
 	var packed strings.Builder
 	w := gzip.NewWriter(&packed)
-	if _, err := io.WriteString(w, text); errors.Join(err, w.Close()) != nil {
+	_, err := io.WriteString(w, text)
+	if err := errors.Join(err, w.Close()); err != nil {
 		t.Fatal("the text can't be compressed")
 	}
 	return packed.String()

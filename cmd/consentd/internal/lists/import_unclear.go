@@ -147,8 +147,8 @@ func (c *explicitCommand) openColumns(hints ...unclear.Hint) (columns []string) 
 	return columns
 }
 
-// suspectPurposes takes an unrecognized column for the purposes, if it may hold some that the policy
-// lacks. The command gets neither --map nor --skip for it, and so asks about each value.
+// suspectPurposes takes an unrecognized column for the purposes, if it may hold some that the
+// policy lacks. The command gets neither --map nor --skip for it, and so asks about each value.
 func (c *explicitCommand) suspectPurposes() {
 	suspects := c.openColumns(unclear.Scopes)
 	if c.repeatsIDs {
