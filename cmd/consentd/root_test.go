@@ -224,7 +224,7 @@ func TestUsage(t *testing.T) {
 		{"request id", []string{"record", "grant", "anna", "p", "--request-id",
 			"f47ac10b-58cc-4372-a567-0e02b2c3d479"}, "not a UUIDv7"},
 		{"segment without a list", []string{"segment", "newsletter/email"},
-			"--in is missing: input FILE, or - for"},
+			"--in is missing: input FILE or directory"},
 		{"segment without a word", []string{"segment"}, "name one permission"},
 		{"segment without a permission", []string{"segment", "--in", "-"}, "name one permission"},
 		{"import without a file", []string{"import", "--format", "csv"}, "name the files"},

@@ -86,10 +86,15 @@ func usesOf(pkg *types.Package) string {
 		return names[p]
 	}
 	use := func(value string, o types.Object) {
+		// The type of an unexported member may be in an internal package that has moved.
+		if !o.Exported() {
+			return
+		}
+
 		typed := types.TypeString(types.Default(o.Type()), qualify)
 		typed = strings.ReplaceAll(typed, "#", "") // as in "#rv1 error"
 		// Generic functions are no values, and the types of oneofs aren't exported.
-		if o.Exported() && !strings.HasPrefix(typed, "func[") && !strings.Contains(typed, ".is") {
+		if !strings.HasPrefix(typed, "func[") && !strings.Contains(typed, ".is") {
 			fmt.Fprintf(&uses, "var _ %s = %s.%s\n", typed, value, o.Name())
 		}
 	}
