@@ -230,7 +230,7 @@ func (o *Options) permissions() []consent.Permission {
 	return o.Policy.Permissions
 }
 
-// isMailingOptOut reports whether an opt-out in a text applies only to a mailing list.
+// isMailingOptOut reports whether the opt-out in a cell or title applies only to a mailing list.
 func isMailingOptOut(text string) bool {
 	const mailing = channelWords | bouncedWord | complainedWord
 	p := words().parse(withoutAddresses(text))

@@ -187,8 +187,8 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 	}
 }
 
-// permissionNamed returns the permission that a text names, and whether the text is a permission
-// or a purpose. A purpose with channels names no permission, unless it is the imported purpose.
+// permissionNamed returns the permission that a string names, and whether it is a permission or a
+// purpose. A purpose with channels names no permission, unless it is the imported purpose.
 func (o *Options) permissionNamed(text string) (permission string, isPurpose bool) {
 	if o.Policy.Permission(text) != nil {
 		return text, true

@@ -27,7 +27,7 @@ type cellReader interface {
 	next(cells []string) (line int, err error)
 }
 
-// newCellReader returns a reader for the format of a text. It returns io.EOF for an empty text.
+// newCellReader returns a reader for the format of a file. It returns io.EOF for an empty file.
 func newCellReader(lines *textfile.Lines, columns []column) (cellReader, error) {
 	start, err := lines.Start()
 	if err != nil {

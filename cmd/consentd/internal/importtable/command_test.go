@@ -125,7 +125,8 @@ func TestRecordedEvents(t *testing.T) {
 		"returned,t,"+monthsAgo(3), "left,t,"+monthsAgo(3), "joined,f,"+monthsAgo(3))
 
 	got := clitest.Ask(t, addr, command(path, "--answer ads --updated-at at")...)
-	if !strings.Contains(got.Stderr, "use --chosen-at") || !strings.Contains(got.Stdout, "2 superseded") {
+	hasRemedy := strings.Contains(got.Stderr, "use --chosen-at")
+	if !hasRemedy || !strings.Contains(got.Stdout, "2 superseded") {
 		t.Errorf("the output doesn't explain the superseded consents: %+v", got)
 	}
 	want := map[string]string{"returned ads": "WITHDRAWN", "left ads": "WITHDRAWN", "joined ads": "ALLOW"}

@@ -195,7 +195,8 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 	_, channel := consent.SplitPermission(f.options.Permission)
 	kind, _ := consent.ParseKind(channel)
 	mayBeData := kind == consent.KindNone || kind == consent.KindWeb || kind == consent.KindApp
-	rereads := asks || (f.options.Format == lists.CSV && f.options.Permission != "" && mayBeData)
+	isMapped := f.options.Format == lists.CSV && f.options.Permission != ""
+	rereads := asks || (isMapped && mayBeData)
 
 	return withList(ctx, c, &f.listFlags, paths, rereads,
 		func(server *client.Client, list *lists.Reader, _ []string) error {

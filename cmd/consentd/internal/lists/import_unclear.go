@@ -176,7 +176,8 @@ func (c *explicitCommand) unreadable() (parts []string) {
 
 		hint := t.Hints[name]
 		mayRestrict := hint != unclear.NoHint && hint != unclear.Categories
-		if !isRead && (hint == unclear.Limit || (mayRestrict && isOpen)) {
+		restricts := hint == unclear.Limit || (mayRestrict && isOpen)
+		if restricts && !isRead {
 			parts = append(parts, "the column "+strconv.Quote(name))
 		}
 	}
@@ -203,7 +204,8 @@ func (c *explicitCommand) addColumn(flag, column string) {
 // isPortable reports whether import-table can read the files as they are.
 func (c *explicitCommand) isPortable() bool {
 	o := c.options
-	return c.table.IsPortable && c.typed.hasPlainFiles() && !o.NewConsents && !o.IsBought()
+	needsListFlags := o.NewConsents || o.IsBought()
+	return c.table.IsPortable && c.typed.hasPlainFiles() && !needsListFlags
 }
 
 // hasTimestamps reports whether the answers are the times of consents and withdrawals. Every row
@@ -235,7 +237,8 @@ func hasMeaning(answer unclear.Answer, meaning unclear.Meaning) bool {
 // fitsImportTable reports whether import-table can read all answers in the table.
 func (c *explicitCommand) fitsImportTable() bool {
 	hasAnswers := c.hasOneAnswer() || c.hasTimestamps()
-	return c.isPortable() && hasAnswers && len(c.unreadable()) == 0 && c.earlyTime() == ""
+	losesNothing := len(c.unreadable()) == 0 && c.earlyTime() == ""
+	return c.isPortable() && hasAnswers && losesNothing
 }
 
 // earlyTime returns the column that would date the answers, if an opt-out may be later than that.
@@ -407,8 +410,8 @@ func (c *explicitCommand) addAnswers() {
 // permissions. --value applies to all columns, so their values have to agree.
 func (c *explicitCommand) hasOtherPermissions() bool {
 	t := c.table
-	return t.Purpose == "" && len(t.OtherPermissions) > 0 && c.hasOneAnswer() &&
-		areBuiltIn(t.Answers[0].Values)
+	isWide := t.Purpose == "" && len(t.OtherPermissions) > 0
+	return isWide && c.hasOneAnswer() && areBuiltIn(t.Answers[0].Values)
 }
 
 // addWideAnswers adds a column for each permission.

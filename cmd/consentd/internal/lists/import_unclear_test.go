@@ -278,7 +278,8 @@ func TestPrintedCommandDecidesNothingUnknown(t *testing.T) {
 			t.Errorf("import of %q = %+v, want exit code 1 and %q", tt.table, refused, tt.note)
 			continue
 		}
-		if got := clitest.Ask(t, addr, splitPrintedCommand(t, refused.Stderr)...); got.Code == cli.ExitDone {
+		copied := clitest.Ask(t, addr, splitPrintedCommand(t, refused.Stderr)...)
+		if copied.Code == cli.ExitDone {
 			t.Errorf("the command in this error succeeds:\n%s", refused.Stderr)
 		}
 	}
