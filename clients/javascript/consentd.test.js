@@ -421,6 +421,9 @@ test('a withdrawal gets past connections that hang', async (t) => {
 });
 
 test('comparisons are counted by their results', async (t) => {
+  // Comparisons are dropped after a fixed second, which is too short on an overloaded machine.
+  const wait = setTimeout;
+  t.mock.method(globalThis, 'setTimeout', (f, milliseconds) => wait(f, 30 * milliseconds));
   const { url } = await serve(t, ({ decisions }) => ({
     differences: decisions.flatMap(({ subject, permission }, index) => {
       if (permission === 'typo') return [{ index, status: { code: 5, details: [] } }];
@@ -433,7 +436,7 @@ test('comparisons are counted by their results', async (t) => {
     consentd.compare(subject, 'news', true);
   }
   consentd.compare('ben', 'typo', true);
-  while (found.length < 2) await sleep(1);
+  await consentd.close();
   assert.deepEqual(found, ['anna', 'anna']);
   assert.deepEqual(consentd.compared, [
     { permission: 'news', own: true, reason: '', count: 3 },

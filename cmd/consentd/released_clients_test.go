@@ -33,8 +33,10 @@ func releasedSources(t *testing.T, commit string) (dir string) {
 
 // TestReleasedClientTests runs the tests of a release against today's client packages. The examples
 // of the Go SDK run against today's server too. The SDK's other tests use its unexported names.
+//
+// It isn't parallel, because the released tests have timeouts of a second. Among this package's
+// compilers and JVMs, a process may get no CPU time for that long.
 func TestReleasedClientTests(t *testing.T) {
-	t.Parallel()
 	for _, commit := range comparedReleases {
 		t.Run(commit, func(t *testing.T) {
 			sources := releasedSources(t, commit)
@@ -93,6 +95,17 @@ var amendments = []struct{ file, old, new string }{
 	{
 		"clients/python/tables_test.py", "for call in self.client.segment, self.client.reasons:",
 		"for call in [self.client.reasons]:",
+	},
+	// Comparisons are dropped after a fixed second. On an overloaded machine, the test then waited
+	// for them forever.
+	{
+		"clients/javascript/consentd.test.js", "by their results', async (t) => {",
+		"by their results', async (t) => { const wait = setTimeout; " +
+			"t.mock.method(globalThis, 'setTimeout', (f, ms) => wait(f, 30 * ms));",
+	},
+	{
+		"clients/javascript/consentd.test.js", "while (found.length < 2) await sleep(1);",
+		"await consentd.close();",
 	},
 	// AtExit belongs to the SDK's internal tests. Without it, the server ends with the process.
 	{"client/example_test.go", "client.AtExit = append(client.AtExit, ", "_ = ("},
@@ -157,7 +170,9 @@ func runReleasedTests(t *testing.T, sources, overlay, dir, pattern string) {
 		t.Fatalf("the release's tests don't compile: %v\n%s", err, out)
 	}
 
-	run := exec.CommandContext(t.Context(), program, "-test.v", "-test.run", pattern)
+	// Without a timeout of its own, a test that hangs would end this package without its output.
+	run := exec.CommandContext(t.Context(), program,
+		"-test.v", "-test.timeout=10m", "-test.run", pattern)
 	run.Dir = filepath.Join(sources, dir)
 	out, err := run.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS") {
