@@ -436,7 +436,7 @@ test('comparisons are counted by their results', async (t) => {
     consentd.compare(subject, 'news', true);
   }
   consentd.compare('ben', 'typo', true);
-  await consentd.close();
+  while (found.length < 2) await sleep(1);
   assert.deepEqual(found, ['anna', 'anna']);
   assert.deepEqual(consentd.compared, [
     { permission: 'news', own: true, reason: '', count: 3 },

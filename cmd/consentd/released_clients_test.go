@@ -96,16 +96,12 @@ var amendments = []struct{ file, old, new string }{
 		"clients/python/tables_test.py", "for call in self.client.segment, self.client.reasons:",
 		"for call in [self.client.reasons]:",
 	},
-	// Comparisons are dropped after a fixed second. On an overloaded machine, the test then waited
-	// for them forever.
+	// Comparisons are dropped after a fixed second. On an overloaded machine, the test would then
+	// wait for them forever.
 	{
 		"clients/javascript/consentd.test.js", "by their results', async (t) => {",
 		"by their results', async (t) => { const wait = setTimeout; " +
 			"t.mock.method(globalThis, 'setTimeout', (f, ms) => wait(f, 30 * ms));",
-	},
-	{
-		"clients/javascript/consentd.test.js", "while (found.length < 2) await sleep(1);",
-		"await consentd.close();",
 	},
 	// AtExit belongs to the SDK's internal tests. Without it, the server ends with the process.
 	{"client/example_test.go", "client.AtExit = append(client.AtExit, ", "_ = ("},
