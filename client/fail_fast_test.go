@@ -172,14 +172,20 @@ func TestHangingQuestions(t *testing.T) {
 						t.Fatal("a hanging server answered")
 					}
 				}
-				close(back)
+
+				// The late answers close the circuit breaker, so a failure must come before them.
+				if !tt.failsAtOnce {
+					close(back)
+				}
 				time.Sleep(tt.pause)
 				took, err := shortCheck(t, c, cmp.Or(tt.patient, tt.timeout))
 				if took > 0 || errors.Is(err, ErrUnreachable) != tt.failsAtOnce ||
 					!tt.failsAtOnce && err != nil {
 					t.Fatalf("%v after %s, want a failure at once: %t", err, took, tt.failsAtOnce)
 				}
+
 				if tt.failsAtOnce {
+					close(back)
 					time.Sleep(time.Second)
 				}
 				for range 2 {
