@@ -212,3 +212,22 @@ func TestRedials(t *testing.T) {
 		}
 	})
 }
+
+// An answer may close the breaker between two steps of AdmitsCheck.
+func TestClosingBreakerRejectsNoCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 900 * ms
+		m := healthy()
+		for range 500 {
+			timeouts(breakerCount, limit)(m)
+			go m.Answered()
+
+			for i := 0; i < 1000 && m.State() == Stalled; i++ {
+				if !(Set{m}).AdmitsCheck(3 * limit) {
+					t.Fatal("the check is rejected, but it is admitted before and after the answer")
+				}
+			}
+			synctest.Wait()
+		}
+	})
+}

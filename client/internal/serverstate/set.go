@@ -90,7 +90,8 @@ func (s Set) AdmitsCheck(limit time.Duration) bool {
 	admitted := false
 	for _, m := range s {
 		m.apply(func(now time.Time) {
-			if m.breaker.isOpen(now) && m.breaker.admitTrial(now, limit) {
+			hasRecovered := m.next(now) < Stalled // an answer may have arrived meanwhile
+			if hasRecovered || (m.breaker.isOpen(now) && m.breaker.admitTrial(now, limit)) {
 				admitted = true
 			}
 		})
