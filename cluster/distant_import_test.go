@@ -17,7 +17,7 @@ import (
 func TestImportAtADistantLearner(t *testing.T) {
 	const rows, roundTrip = 600, 50 * time.Millisecond
 
-	// On two processors, imports always compete with checks.
+	// On two processors, imports always compete with many checks.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 
 	c := emptyRealCluster(t)
@@ -38,7 +38,9 @@ func TestImportAtADistantLearner(t *testing.T) {
 	defer endChecks()
 	checks.Go(func() {
 		for pause.For(ctx, time.Millisecond) == nil {
-			learner.Pacer().NoteCheck()
+			for range 100 {
+				learner.Pacer().NoteCheck()
+			}
 		}
 	})
 

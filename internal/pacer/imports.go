@@ -30,6 +30,10 @@ const (
 	// eventWork is the work for which the CPU budget is charged before an event is written.
 	eventWork = 30 * time.Microsecond
 
+	// manyChecks is the number of checks in a window from which imports are throttled, which is 100
+	// checks/s. The throttle costs an import most of its rate, however few checks it protects. Long
+	// waits for a processor can't decide this, because an import on two processors causes its own.
+	manyChecks = 10
 	// importProcessors is the number of processors that an import keeps busy by itself.
 	importProcessors = 2
 	// Processors are scarce if more than one wait for them in so many is long. Beside checks alone,
@@ -64,8 +68,9 @@ func (p *Pacer) throttlesImports() bool {
 	now := p.now()
 	switch {
 	case p.budget.allowsAtMost(now, importProcessors):
+		// Once a CPU quota is used up, even a single check waits for most of a period.
 		return true
-	case !p.hasChecks.Load():
+	case max(p.checks.Load(), p.checksBefore.Load()) < manyChecks:
 		return false
 	case p.processors.Load() <= importProcessors:
 		return true

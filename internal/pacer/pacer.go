@@ -62,8 +62,9 @@ type Pacer struct {
 	processors   atomic.Int64 // GOMAXPROCS
 	limitsReadAt atomic.Int64
 
-	checked   atomic.Bool // a check has arrived in the current window
-	hasChecks atomic.Bool // from the first check until a window has passed without one
+	checks       atomic.Int64 // checks in the current window; counting stops at manyChecks
+	checksBefore atomic.Int64 // checks in the previous window
+	hasChecks    atomic.Bool  // from the first check until a window has passed without one
 
 	slots   *semaphore.Weighted // one for each processor
 	waiting atomic.Int64        // jobs that wait for a slot
@@ -149,14 +150,14 @@ func (p *Pacer) resizeSlots(change func()) {
 	}
 }
 
-// NoteCheck is called for each check. Only the first call of a window writes to memory, so that
+// NoteCheck is called for each check. Only the first calls of a window write to memory, so that
 // processors don't contend for it.
 func (p *Pacer) NoteCheck() {
-	if p.checked.Load() {
+	if p.checks.Load() >= manyChecks {
 		return
 	}
 
-	p.checked.Store(true)
+	p.checks.Add(1)
 	if p.hasChecks.CompareAndSwap(false, true) {
 		go p.beginChecks()
 	}
@@ -175,7 +176,9 @@ func (p *Pacer) beginChecks() {
 // nextWindow begins another window if the last one had a check. It uses a timer, so that no
 // goroutine outlives the server.
 func (p *Pacer) nextWindow() {
-	if !p.checked.Swap(false) {
+	checks := p.checks.Swap(0)
+	p.checksBefore.Store(checks)
+	if checks == 0 {
 		p.endChecks()
 		return
 	}
@@ -196,7 +199,7 @@ func (p *Pacer) endChecks() {
 	p.resizeSlots(func() { p.keepsSlot = false })
 
 	p.hasChecks.Store(false)
-	if p.checked.Swap(false) { // this check came just now, and found hasChecks still set
+	if p.checks.Swap(0) > 0 { // this check came just now, and found hasChecks still set
 		p.NoteCheck()
 	}
 }

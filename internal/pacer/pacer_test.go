@@ -48,12 +48,19 @@ func (s *fakeScheduler) waits() (all, long uint64) {
 	return all, 0
 }
 
+// noteManyChecks reports enough checks to throttle imports.
+func noteManyChecks(p *Pacer) {
+	for range manyChecks {
+		p.NoteCheck()
+	}
+}
+
 // withChecks runs a function while checks arrive, and returns once the pacer has seen them end.
 func withChecks(p *Pacer, f func()) {
 	var ended atomic.Bool
 	go func() {
 		for ; !ended.Load(); time.Sleep(time.Millisecond) {
-			p.NoteCheck()
+			noteManyChecks(p)
 		}
 	}()
 	synctest.Wait()
@@ -300,6 +307,30 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// TestOnlyManyChecksThrottleImports changes the rate of checks while processors are scarce.
+func TestOnlyManyChecksThrottleImports(t *testing.T) {
+	for _, processors := range []int{2, 16} {
+		synctest.Test(t, func(t *testing.T) {
+			p := unlimitedPacer(processors, &fakeScheduler{hasLong: true})
+
+			for _, phase := range []struct{ perSecond, size int }{
+				{20, 1000}, {2000, throttledWrite}, {125, throttledWrite}, {80, 1000},
+			} {
+				for i := range phase.perSecond {
+					p.NoteCheck()
+					time.Sleep(time.Second / time.Duration(phase.perSecond))
+
+					isSettled := i >= phase.perSecond/4
+					if size := p.WriteSize(1000); isSettled && size != phase.size {
+						t.Fatalf("%d processors, %d checks/s: WriteSize(1000) = %d, want %d",
+							processors, phase.perSecond, size, phase.size)
+					}
+				}
+			}
+		})
+	}
+}
+
 // TestDistantImports has several imports write for 3 s during checks. A write takes a round trip.
 func TestDistantImports(t *testing.T) {
 	const far, near = 150 * time.Millisecond, distantRoundTrip - time.Millisecond
@@ -465,8 +496,8 @@ func TestNoGoroutineRemains(t *testing.T) {
 		p := unlimitedPacer(2, new(fakeScheduler))
 		p.NoteCheck()
 		synctest.Wait()
-		if size := p.WriteSize(1000); size != throttledWrite {
-			t.Errorf("after a check, an import writes %d events at once", size)
+		if !p.HasChecks() {
+			t.Error("HasChecks() = false after a check, want true")
 		}
 	})
 }
