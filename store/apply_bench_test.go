@@ -15,40 +15,65 @@ import (
 const benchEntryEvents = 512
 
 // BenchmarkApply reports events per second, in entries as a busy leader writes them: many commands
-// with one event each. New events are folded onto the record; late ones require the subject's
-// history.
+// with one consent each, from a form that was never sent before. The consent is a person's first,
+// a further one, or a late one, for which the history is folded again.
 func BenchmarkApply(b *testing.B) {
-	const subjects = 100_000
-	b.Run("new", func(b *testing.B) {
-		benchmarkApply(b, subjects, func(*feeder) consent.Time { return 0 })
+	const people = 50_000
+	known := func(n uint64) Key { return nthKey(mix(n) % people) }
+
+	b.Run("first", func(b *testing.B) {
+		benchmarkApply(b, people, func(n uint64) (Key, consent.Time) {
+			return nthKey(people + n), 0
+		})
+	})
+	b.Run("further", func(b *testing.B) {
+		benchmarkApply(b, people, func(n uint64) (Key, consent.Time) { return known(n), 0 })
 	})
 	b.Run("late", func(b *testing.B) {
-		benchmarkApply(b, subjects, func(f *feeder) consent.Time {
-			return firstStamp - consent.Time(f.ids)
+		benchmarkApply(b, people, func(n uint64) (Key, consent.Time) {
+			return known(n), firstStamp - consent.Time(n)
 		})
 	})
 }
 
-func benchmarkApply(b *testing.B, subjects uint64, at func(*feeder) consent.Time) {
+// nthConsent picks the person and the time of a command's consent. A time of 0 is its arrival.
+type nthConsent func(n uint64) (Key, consent.Time)
+
+func benchmarkApply(b *testing.B, people uint64, nth nthConsent) {
 	f := newFeeder(b, openStore(b, Options{FS: vfs.Default, Dir: b.TempDir()}))
-	feedSubjects(f, subjects)
-	b.ReportAllocs()
-	b.ResetTimer()
-	for b.Loop() {
-		b.StopTimer()
-		var commands []Command
-		for range benchEntryEvents {
-			commands = append(commands,
-				f.command(nthKey(mix(f.ids)%subjects), granted(at(f), benchPermissions[f.ids%4])))
-		}
-		f.stamp += second
-		entry := EncodeEntry(f.stamp, withRules(commands))
-		b.StartTimer()
+	apply := func(entry []byte) {
 		if _, err := f.store.Apply(f.store.Applied()+1, entry); err != nil {
 			b.Fatal(err)
 		}
 	}
+	for f.ids < people {
+		apply(newConsents(f, func(n uint64) (Key, consent.Time) { return nthKey(n), 0 }))
+	}
+
+	b.ReportAllocs()
+	for b.Loop() {
+		b.StopTimer()
+		entry := newConsents(f, nth)
+		b.StartTimer()
+		apply(entry)
+	}
 	b.ReportMetric(float64(b.N)*benchEntryEvents/b.Elapsed().Seconds(), "events/s")
+}
+
+// newConsents returns the next entry.
+func newConsents(f *feeder, nth nthConsent) []byte {
+	commands := make([]Command, benchEntryEvents)
+	for i := range commands {
+		person, at := nth(f.ids)
+		e := granted(at, benchPermissions[f.ids%4])
+		e.Evidence.Reference = fmt.Sprint("form-", f.ids)
+
+		commands[i] = f.command(person, e)
+		commands[i].Rules = consent.NewestRules
+	}
+
+	f.stamp += second
+	return EncodeEntry(f.stamp, commands)
 }
 
 var benchPermissions = [4]string{
