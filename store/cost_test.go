@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store/internal/lengthbound"
 	"pgregory.net/rapid"
 )
 
@@ -267,6 +268,58 @@ func TestFitManyEvents(t *testing.T) {
 	load, err := l.store.EstimateCost(new(longCommands["undo"](l)))
 	if err != nil || load.Events != removalReads*1001 || len(load.Long) > 0 {
 		t.Errorf("the load of an undo is %+v, %v", load, err)
+	}
+}
+
+// TestEstimateScansNoShortHistory estimates a consent of a known id from its bound.
+func TestEstimateScansNoShortHistory(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{}, "consents", 2, 0)
+	st := l.store.state.Load()
+	estimate := func() int {
+		cost, err := l.store.EstimateCost(new(longCommands["consent"](l)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return cost.Events
+	}
+
+	if got := estimate(); got != 3 {
+		t.Errorf("before the scan of the ledger, the estimate is %d events, want 3", got)
+	}
+	if err := l.store.BuildSummaries(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	// Only a scan would notice that the events have left the ledger.
+	history := subjectPrefix(nil, nthKey(1))
+	if err := st.ledger.db.DeleteRange(history, prefixEnd(history), nil); err != nil {
+		t.Fatal(err)
+	}
+	st.histories.recent.cache.Delete(nthKey(1))
+	if got := estimate(); got != 3 {
+		t.Errorf("after the scan of the ledger, the estimate is %d events, want 3", got)
+	}
+}
+
+// TestEstimateFollowsGrowth lets a history outgrow its bound, by events that read it and by events
+// that don't.
+func TestEstimateFollowsGrowth(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"consents", "withdrawals in turns"} {
+		l := newLongID(t, Options{}, kind, 0, 0)
+		if err := l.store.BuildSummaries(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		for want := 2; want < 2*lengthbound.Max; want++ {
+			l.apply(l.command(nthKey(1), historyKinds[kind](want, 0)))
+
+			cost, err := l.store.EstimateCost(new(longCommands["consent"](l)))
+			if err != nil || cost.Events != want {
+				t.Errorf("%s: EstimateCost() = %d events, %v, want %d", kind, cost.Events, err, want)
+			}
+		}
 	}
 }
 

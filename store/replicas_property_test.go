@@ -207,6 +207,18 @@ func (c *replicaSet) step(rules consent.Rules) {
 	c.compareEntry(c.restarted, want)
 	for _, p := range c.people {
 		c.compareWithHistories(p)
+		c.checkBounds(p)
+	}
+}
+
+// checkBounds fails if a history is longer than its bound, which would hide the cost of a write.
+func (c *replicaSet) checkBounds(p *syncedPerson) {
+	st := c.studying.state.Load()
+	for _, id := range p.ids {
+		length := (&eventReader{reader: st.ledger.db}).countEvents(id, unlimited)
+		if bound, ok := st.histories.bound(id); ok && bound < length {
+			c.fail(p, "bound() = %d, want at least %d", bound, length)
+		}
 	}
 }
 
@@ -233,6 +245,11 @@ func (c *replicaSet) prepareReplicas() {
 
 	if c.oneIn(15) {
 		if err := c.restarted.Restore(bytes.NewReader(snapshotOf(c.tb, c.restarted))); err != nil {
+			c.rt.Fatal(err)
+		}
+	}
+	if st := c.studying.state.Load(); !st.histories.isScanned {
+		if err := c.studying.scanHistories(c.tb.Context(), st); err != nil {
 			c.rt.Fatal(err)
 		}
 	}

@@ -187,19 +187,22 @@ func (s *Store) BuildSummaries(ctx context.Context) error {
 			}
 		}
 
-		err := s.findLongHistories(ctx, st)
-		st.histories.isScanned = err == nil
+		err := s.scanHistories(ctx, st)
 		return cmp.Or(err, s.buildPendingSummaries(ctx, st))
 	})
 }
 
-// findLongHistories reads the keys of all events, and notes the subjects with long histories.
-func (s *Store) findLongHistories(ctx context.Context, st *state) error {
+// scanHistories reads the keys of all events. It notes the subjects with long histories, and the
+// bounds of all histories.
+func (s *Store) scanHistories(ctx context.Context, st *state) error {
+	st.histories.beginScan()
+
 	loop := s.options.Pacer.Loop()
 	var subject Key
 	var length, scanned int
-	return scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, _ []byte) error {
+	err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, _ []byte) error {
 		if next := decodeKey(key[1:]); next != subject {
+			st.histories.noteScanned(subject, length)
 			subject = next
 			length = 0
 		}
@@ -216,6 +219,13 @@ func (s *Store) findLongHistories(ctx context.Context, st *state) error {
 		}
 		return ctx.Err()
 	})
+	if err != nil {
+		return err
+	}
+
+	st.histories.noteScanned(subject, length)
+	st.histories.endScan()
+	return nil
 }
 
 // buildPendingSummaries summarizes the long histories that were found so far.

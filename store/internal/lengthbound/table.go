@@ -1,0 +1,54 @@
+// Package lengthbound keeps upper bounds on the lengths of short histories, so that the cost of a
+// write can be estimated without a scan of the ledger.
+//
+// A counter for each id would be exact, but its memory would grow with the ids. So ids share the
+// slots of a fixed table, and a slot's bound holds for all its ids. A bound never falls. Once it
+// exceeds Max, the caller has to count the events of the slot's ids.
+package lengthbound
+
+import "github.com/consentd/consentd/consent"
+
+const (
+	// Max is the highest bound. It limits how much an id's cost is overestimated.
+	Max = 15
+
+	slots = 1 << 20 // 2 MiB
+)
+
+// Table has the bounds. The zero value says that all histories are empty. It isn't safe for
+// concurrent use.
+type Table struct {
+	slots [slots]slot
+}
+
+// slot keeps lengths and growth apart, so that their order doesn't matter: a scan of the ledger may
+// report a length after the history has grown further. Both fields saturate above Max.
+type slot struct {
+	longest uint8 // the maximum of the reported lengths
+	growth  uint8 // the sum of the reported growth
+}
+
+// NoteLength records that a history has, or had, at most so many events.
+func (t *Table) NoteLength(key consent.Pseudonym, events int) {
+	s := t.slotOf(key)
+	s.longest = max(s.longest, saturated(events))
+}
+
+// NoteGrowth records that a history of unknown length has grown by at most so many events.
+func (t *Table) NoteGrowth(key consent.Pseudonym, events int) {
+	s := t.slotOf(key)
+	s.growth = saturated(int(s.growth) + events)
+}
+
+// Bound returns a number of events that a history doesn't exceed. ok is false if the history may
+// have more than Max events.
+func (t *Table) Bound(key consent.Pseudonym) (events int, ok bool) {
+	s := t.slotOf(key)
+	events = int(s.longest + s.growth)
+	return events, events <= Max
+}
+
+// slotOf needs no hash function, because a pseudonym is a keyed hash.
+func (t *Table) slotOf(key consent.Pseudonym) *slot { return &t.slots[key[0]%slots] }
+
+func saturated(events int) uint8 { return uint8(min(events, Max+1)) } //nolint:gosec // it fits
