@@ -89,6 +89,8 @@ columns. You can map these fields:
 			if f.typed, err = newCommandLine(cmd, c.Args, args); err != nil {
 				return err
 			}
+
+			defer cli.SetMinHeap(cli.MinHeapGrowth)()
 			return importLists(cmd.Context(), c, &f, args)
 		}),
 	}
