@@ -11,12 +11,8 @@ const cacheInterval = time.Second
 
 // resizeLedgerCache lets the ledger's cache grow with the records, as far as the memory allows.
 func (n *Node) resizeLedgerCache(context.Context) error {
-	var used, limit int64
-	if n.options.Memory != nil {
-		used, limit = n.options.Memory()
-	}
-
-	_, err := n.store.ResizeCache(spareForCache(used, limit))
+	memory := n.memory.usage()
+	_, err := n.store.ResizeCache(spareForCache(memory.Used, memory.Limit))
 	return err
 }
 

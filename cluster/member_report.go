@@ -31,6 +31,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		return nil, err
 	}
 
+	memory := n.memory.usage()
 	report := &peerv1.ReportResponse{
 		Term:              term,
 		LastIndex:         lastIndex,
@@ -50,6 +51,8 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		LastBackupS:       unixSeconds(n.backedUp.last()),
 		DiskFreeBytes:     max(n.space.Free(), 0),
 		DiskFloorBytes:    max(n.options.MinFreeBytes, 0),
+		MemoryBytes:       memory.Used,
+		MemoryLimitBytes:  memory.Limit,
 		Restore:           n.restoreState(),
 		UnhealthySinceS:   n.promoter.UnhealthySince(),
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
@@ -113,9 +116,6 @@ func (n *Node) addOptionalStats(report *peerv1.ReportResponse) {
 	}
 	if n.options.CertificateExpires != nil {
 		report.CertificateExpiresS = unixSeconds(n.options.CertificateExpires())
-	}
-	if n.options.Memory != nil {
-		report.MemoryBytes, report.MemoryLimitBytes = n.options.Memory()
 	}
 	if lead := n.leader.Current().Local(); lead != nil {
 		report.LeadsSinceS = unixSeconds(lead.Since)

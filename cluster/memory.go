@@ -37,7 +37,8 @@ type memoryWatch struct {
 	warnings *warning.Set
 	log      *slog.Logger
 
-	gate memgate.Gate
+	gate     memgate.Gate
+	measured atomic.Pointer[memgate.Usage] // this replica's last measurement; nil before the first
 
 	// The following fields are for metrics.
 	isRejecting atomic.Bool  // this replica leads, and rejects writes that add data
@@ -80,13 +81,30 @@ func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 	}
 }
 
-// check measures this replica's memory, and updates the gate and the warnings.
-func (w *memoryWatch) check(members []raft.Server, leads bool) {
-	// The gate ignores a member that has applied nothing, but this replica's value is exact.
-	own := memgate.Usage{Applied: max(w.store.Applied(), 1)}
+// usage returns this replica's memory. A measurement reads a dozen files of the kernel, so the last
+// one is reused until an entry is applied, or until check measures again.
+func (w *memoryWatch) usage() memgate.Usage {
+	if last := w.measured.Load(); last != nil && last.Applied == w.store.Applied() {
+		return *last
+	}
+	return w.measureUsage()
+}
+
+func (w *memoryWatch) measureUsage() memgate.Usage {
+	own := memgate.Usage{Applied: w.store.Applied()}
 	if w.measure != nil {
 		own.Used, own.Limit = w.measure()
 	}
+
+	w.measured.Store(new(own))
+	return own
+}
+
+// check measures this replica's memory, and updates the gate and the warnings.
+func (w *memoryWatch) check(members []raft.Server, leads bool) {
+	// The gate ignores a member that has applied nothing, but this replica's value is exact.
+	own := w.measureUsage()
+	own.Applied = max(own.Applied, 1)
 	w.gate.Observe(w.self, own)
 	w.reserve.Store(memlimit.Reserve(own.Limit))
 

@@ -53,6 +53,36 @@ func wantMemoryWarnings(t *testing.T, n *Node, beginnings ...string) {
 	}
 }
 
+// TestIdleReplicasMeasureMemoryRarely counts measurements, each of which reads files of the kernel.
+// The reports of an idle replica add none, but a report after a write does.
+func TestIdleReplicasMeasureMemoryRarely(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var measurements, used atomic.Int64
+		c := newCluster(t, 3, 0, func(o *Options) {
+			o.Memory = func() (int64, int64) {
+				measurements.Add(1)
+				return used.Load(), 1 << 30
+			}
+		})
+		time.Sleep(time.Second)
+
+		const intervals = 10
+		measurements.Store(0)
+		time.Sleep(intervals * memoryInterval)
+		if got, most := measurements.Load(), int64(3*(intervals+1)); got > most {
+			t.Errorf("three idle replicas took %d measurements, want at most %d", got, most)
+		}
+
+		leader := c.node(c.leader())
+		used.Store(1 << 20)
+		mustWrite(t, leader, grant(t, "anna"))
+		report, err := leader.Report(t.Context())
+		if got := report.GetMemoryBytes(); err != nil || got != 1<<20 {
+			t.Errorf("after a write, Report() = %d bytes, %v, want %d", got, err, 1<<20)
+		}
+	})
+}
+
 func TestFullLearnerStopsData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, setUsed := limitedCluster(t)

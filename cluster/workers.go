@@ -17,6 +17,7 @@ import (
 // workerGroup starts goroutines that all end with one context.
 type workerGroup struct {
 	ctx     context.Context
+	began   time.Time // the origin of all intervals
 	running *sync.WaitGroup
 	log     *slog.Logger
 }
@@ -26,13 +27,20 @@ func (g workerGroup) run(work func(context.Context)) {
 	g.running.Go(func() { work(g.ctx) })
 }
 
-// every calls work again and again, after a pause each time.
+// every calls work at the multiples of an interval, with a pause of at least half of it in between.
 func (g workerGroup) every(interval time.Duration, work func(context.Context)) {
 	g.running.Go(func() {
-		for pause.For(g.ctx, interval) == nil {
+		for pause.For(g.ctx, g.untilNext(interval)) == nil {
 			work(g.ctx)
 		}
 	})
+}
+
+// untilNext returns the interval, rounded so that all workers that are due run together. Waking an
+// idle process takes more CPU time than most of their work.
+func (g workerGroup) untilNext(interval time.Duration) time.Duration {
+	elapsed := time.Since(g.began)
+	return (elapsed + interval).Round(interval) - elapsed
 }
 
 // tryEvery is like every, for work that may fail. It logs each error with the message failure,
@@ -58,7 +66,7 @@ func (n *Node) startWorkers() {
 		return nil
 	})
 
-	workers := workerGroup{ctx: ctx, running: &n.workers, log: n.log}
+	workers := workerGroup{ctx: ctx, began: time.Now(), running: &n.workers, log: n.log}
 	n.reaper = reaper.New(deleter{n}, n.log)
 	checkMemory := func(context.Context) { n.memory.check(n.servers(), n.leads()) }
 	checkMemory(ctx) // before the first write

@@ -1,0 +1,35 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestWorkersRunTogether counts how often workers of different durations wake the process.
+func TestWorkersRunTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const interval, rounds = 100 * time.Millisecond, 20
+		ctx, cancel := context.WithTimeout(t.Context(), rounds*interval+interval/2)
+		defer cancel()
+		workers := workerGroup{ctx: ctx, began: time.Now(), running: new(sync.WaitGroup)}
+
+		var mu sync.Mutex
+		wakeups := map[time.Duration]bool{}
+		for _, takes := range []time.Duration{0, time.Millisecond, interval * 9 / 10} {
+			workers.every(interval, func(context.Context) {
+				mu.Lock()
+				wakeups[time.Since(workers.began)] = true
+				mu.Unlock()
+				time.Sleep(takes)
+			})
+		}
+		workers.running.Wait()
+
+		if len(wakeups) != rounds {
+			t.Errorf("the workers woke at %d times, want %d", len(wakeups), rounds)
+		}
+	})
+}
