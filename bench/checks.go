@@ -15,6 +15,16 @@ import (
 // errNoAnswer is counted for a reply without an answer.
 var errNoAnswer = errors.New("the reply has no answer")
 
+// subject returns the ID to check for a number of the keyPicker.
+func (l *load) subject(n uint64) string { return string(l.appendSubject(make([]byte, 0, 32), n)) }
+
+func (l *load) appendSubject(to []byte, n uint64) []byte {
+	if n == newVisitor {
+		return l.appendNewSubject(to)
+	}
+	return l.data.appendSubject(to, n)
+}
+
 // newCheckCaller makes unary Checks without the SDK, which would retry them.
 func newCheckCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	const method = consentv1.PermissionService_Check_FullMethodName
@@ -22,7 +32,7 @@ func newCheckCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	var reply wire.Reply
 	return func(ctx context.Context, i uint64) outcome {
 		n := l.keys.pick(i)
-		question.Subject = l.data.subject(n)
+		question.Subject = l.subject(n)
 		if err := conn.Invoke(ctx, method, &question, &reply); err != nil {
 			return outcome{err: err}
 		}
@@ -58,7 +68,7 @@ func answered(isRight bool) outcome {
 func newSDKCaller(l *load, _ *grpc.ClientConn) callerFunc {
 	return func(ctx context.Context, i uint64) outcome {
 		n := l.keys.pick(i)
-		question := client.Question{Subject: l.data.subject(n), Permission: permission}
+		question := client.Question{Subject: l.subject(n), Permission: permission}
 		answer, err := l.sdk.Check(ctx, question)
 		if err != nil {
 			return outcome{err: err}
@@ -81,7 +91,7 @@ func newBatchCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 		var reply wire.BatchReply
 		return func(ctx context.Context, i uint64) outcome {
 			for k := range size {
-				question.Questions[k].Subject = l.data.subject(l.keys.pick(i*size + k))
+				question.Questions[k].Subject = l.subject(l.keys.pick(i*size + k))
 			}
 
 			if err := conn.Invoke(ctx, method, question, &reply); err != nil {
@@ -184,7 +194,7 @@ func (l *load) packChunk(list *consentv1.SubjectList, from uint64) {
 
 	for k := range uint64(segmentChunk) {
 		before := len(list.GetPacked())
-		list.Packed = l.data.appendSubject(list.GetPacked(), l.keys.pick(from+k))
+		list.Packed = l.appendSubject(list.GetPacked(), l.keys.pick(from+k))
 		length := uint32(len(list.GetPacked()) - before) //nolint:gosec // an ID is short
 		list.Lengths = append(list.GetLengths(), length)
 	}

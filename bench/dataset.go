@@ -71,7 +71,9 @@ func (d dataset) appendSubject(to []byte, n uint64) []byte {
 }
 
 // allows reports whether the n-th subject's answer is ALLOW.
-func (d dataset) allows(n uint64) bool { return mix64(n^d.seed<<1)>>32 < d.allowed }
+func (d dataset) allows(n uint64) bool {
+	return n != newVisitor && mix64(n^d.seed<<1)>>32 < d.allowed
+}
 
 // marker returns the ID of a subject that is written after all others. Each data set has its own,
 // so its presence shows that this data set is complete.
@@ -130,14 +132,21 @@ func (d dataset) rows(from, to uint64, at time.Time) (rows []*consentv1.ImportRo
 	return rows
 }
 
+// newVisitor is the number of every subject that is checked only once. Such a subject gets a new
+// ID, which has no record and is denied.
+const newVisitor = math.MaxUint64
+
 // keyPicker selects the subject of the i-th request, which depends only on the seed.
 type keyPicker struct {
-	n, seed uint64
-	zipf    *zipf // nil for a uniform distribution
+	n, seed     uint64
+	zipf        *zipf  // nil for a uniform distribution
+	newVisitors uint64 // share of the requests, in units of 2^-32
 }
 
 func newKeyPicker(o *Options) keyPicker {
 	d := keyPicker{n: uint64(o.Subjects), seed: mix64(o.Seed + 1)} //nolint:gosec // validated
+	d.newVisitors = uint64(o.NewVisitors * (1 << 32))
+
 	if o.Skew > 0 {
 		zeta := 0.0
 		for rank := range d.n {
@@ -153,9 +162,12 @@ func newKeyPicker(o *Options) keyPicker {
 	return d
 }
 
-// pick returns the subject's number.
+// pick returns the subject's number, or newVisitor.
 func (k keyPicker) pick(i uint64) uint64 {
 	random := mix64(i*0x9E3779B97F4A7C15 + k.seed)
+	if mix64(random)>>32 < k.newVisitors {
+		return newVisitor
+	}
 	if k.zipf == nil {
 		return random % k.n
 	}

@@ -78,3 +78,31 @@ func TestKeyPickerStaysInRange(t *testing.T) {
 		}
 	}
 }
+
+// Every run starts at request 0, and every invocation of the command has a new load.
+func TestNewVisitorsNeverRepeat(t *testing.T) {
+	const loads, runs, requests = 2, 2, 10_000
+	for _, share := range []float64{0, 0.8, 1} {
+		o := &Options{Subjects: 100, Allowed: 1, Skew: 0.5, NewVisitors: share}
+		denied := map[string]bool{}
+		for runID := range uint64(loads) {
+			l := &load{data: newDataset(o), keys: newKeyPicker(o), runID: runID}
+			for i := range uint64(runs * requests) {
+				n := l.keys.pick(i % requests)
+				if l.data.allows(n) {
+					continue
+				}
+				id := l.subject(n)
+				if denied[id] {
+					t.Fatalf("new visitor %s repeats", id)
+				}
+				denied[id] = true
+			}
+		}
+
+		got := float64(len(denied)) / (loads * runs * requests)
+		if math.Abs(got-share) > 0.01 {
+			t.Errorf("share of new visitors = %.3f, want %.1f", got, share)
+		}
+	}
+}

@@ -106,7 +106,7 @@ func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
 		i += l.fleetRuns << 40
 		n := l.keys.pick(i)
 		number := int(mix64(i) % caches) //nolint:gosec // below a length
-		answer, err := l.fleet.Check(ctx, number, l.data.subject(n))
+		answer, err := l.fleet.Check(ctx, number, l.subject(n))
 
 		o := outcome{err: err}
 		if err == nil {

@@ -55,6 +55,9 @@ type Options struct {
 	Skew     float64 // skew of the Zipf distribution of subjects, below 1. 0: uniform
 	Allowed  float64 // share of subjects whose answer is ALLOW. 0: 0.5; negative: none
 	Seed     uint64  // of the data set and the order of requests
+	// Share of the checks, from 0 to 1, for IDs that have no record and never repeat. Each of them
+	// is a miss at a sidecar, and must be denied.
+	NewVisitors float64
 
 	Profiles string // directory for profiles of the measured window. Empty: none
 
@@ -174,6 +177,8 @@ func (o *Options) validate() error {
 		return invalid("a skew of %v: 0 to 0.99", o.Skew)
 	case !(o.Allowed >= 0 && o.Allowed <= 1):
 		return invalid("a share of %v that is allowed: 0 to 1", o.Allowed)
+	case !(o.NewVisitors >= 0 && o.NewVisitors <= 1):
+		return invalid("a share of %v new visitors: 0 to 1", o.NewVisitors)
 	}
 	return nil
 }
@@ -204,7 +209,7 @@ func (o *Options) settings() Settings {
 		Callers: o.Callers, Connections: o.Conns, Repeats: o.Repeats,
 		Seconds: o.Duration.Seconds(), Warmup: o.Warmup.Seconds(),
 		Seed: o.Seed, Subjects: o.Subjects, Skew: o.Skew, Allowed: o.Allowed,
-		Caches: o.Caches, WriteRate: o.WriteRate,
+		NewVisitors: o.NewVisitors, Caches: o.Caches, WriteRate: o.WriteRate,
 	}
 
 	switch o.Scenario {

@@ -36,8 +36,11 @@ func runEmpty(
 	o.Target = o.Empty
 	o.Called = "an empty handler"
 	o.Conn = client.ConnOptions{Plaintext: true}
-	o.Allowed = 1 // The empty handler allows everybody.
 	o.Repeats = 1
+
+	// The empty handler allows everybody.
+	o.Allowed = 1
+	o.NewVisitors = 0
 
 	// These options are about the real server.
 	o.Profiles = ""

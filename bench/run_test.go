@@ -138,6 +138,7 @@ func testScenarios(t *testing.T, _ *stallingState, o bench.Options) {
 			}
 			o := o
 			o.Scenario, o.Rate, o.Timeout = s.Name, 20, time.Minute
+			o.NewVisitors = 0.5
 			switch s.Name {
 			case "batch-1000", "segment-10k", "segment-100k", "import":
 				o.Rate = 2 // a single request

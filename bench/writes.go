@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strconv"
@@ -15,9 +14,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// newSubject returns the ID of a subject without a record.
-func (l *load) newSubject() string {
-	return fmt.Sprintf("newcomer-%s-%d", strconv.FormatUint(l.runID, 36), l.newSubjects.Add(1))
+// newSubject returns an ID that no load has used before, so it has no record.
+func (l *load) newSubject() string { return string(l.appendNewSubject(nil)) }
+
+func (l *load) appendNewSubject(to []byte) []byte {
+	to = strconv.AppendUint(append(to, "newcomer-"...), l.runID, 36)
+	return strconv.AppendUint(append(to, '-'), l.newSubjects.Add(1), 10)
 }
 
 // newWriteCaller writes one grant with each request.

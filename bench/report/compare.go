@@ -137,6 +137,7 @@ func loadDifferences(before, after Settings) []string {
 		{"subjects", before.Subjects, after.Subjects},
 		{"skew", before.Skew, after.Skew},
 		{"share of those allowed", before.Allowed, after.Allowed},
+		{"share of new visitors", before.NewVisitors, after.NewVisitors},
 		{"caches", before.Caches, after.Caches},
 		{"write rate", before.WriteRate, after.WriteRate},
 	}

@@ -95,7 +95,7 @@ func (r *Report) csvRow(number int, run Result) []csvCell {
 		{"server_cpu_us_per_unit", figure("cpu")},
 		{"generator_cpu_us_per_unit", figure("generator-cpu")},
 		{"extra", strings.Join(extra, "; ")}, {"notes", strings.Join(run.Notes, "; ")},
-		{"client", s.Client},
+		{"client", s.Client}, {"new_visitors", s.NewVisitors},
 	}
 }
 

@@ -48,6 +48,8 @@ type Settings struct {
 	Subjects    int     `json:"subjects"`
 	Skew        float64 `json:"skew"`    // of the Zipf distribution; 0: uniform
 	Allowed     float64 `json:"allowed"` // share of subjects whose answer is ALLOW
+	// Share of the checks for IDs that have no record and never repeat.
+	NewVisitors float64 `json:"new_visitors,omitempty"`
 
 	// Only the scenario fleet has caches and a write rate.
 	Caches    int     `json:"caches,omitempty"`

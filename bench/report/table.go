@@ -163,8 +163,13 @@ func (s Settings) datasetText() string {
 	if s.Skew > 0 {
 		distribution = "Zipf distribution with exponent " + FormatNumber(s.Skew)
 	}
-	return fmt.Sprintf("%s ids, %s, %s allowed, seed %d",
+
+	text := fmt.Sprintf("%s ids, %s, %s allowed, seed %d",
 		FormatNumber(float64(s.Subjects)), distribution, shareText(s.Allowed), s.Seed)
+	if s.NewVisitors > 0 {
+		text += "; " + shareText(s.NewVisitors) + " of the checks for new visitors"
+	}
+	return text
 }
 
 func began(r *Report) string {

@@ -17,6 +17,7 @@ func TestTable(t *testing.T) {
 	s := &closed.Settings
 	s.Loop, s.Rate, s.Arrivals, s.Callers = "closed", 0, "", 64
 	s.Scenario, s.Skew, s.Seconds, s.Warmup = "batch-100", 0.99, 600, 0
+	s.NewVisitors = 0.8
 	closed.Runs[0].Unit, closed.Runs[0].Units = "decisions", 999_800
 	closed.Environment, closed.Runs[0].Extra = Environment{}, nil
 	closed.Runs[0].Server = nil

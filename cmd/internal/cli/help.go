@@ -79,8 +79,8 @@ var FlagGroups = map[string][]FlagGroup{
 	},
 	"bench": {
 		{"Load flags", []string{
-			"allowed", "arrivals", "callers", "closed", "connections", "seed", "subjects",
-			"warmup", "zipf",
+			"allowed", "arrivals", "callers", "closed", "connections", "new-visitors", "seed",
+			"subjects", "warmup", "zipf",
 		}},
 		{"Server flags", []string{
 			"ops", "pprof", "reach", "replicas", "server-max-in-flight", "server-processors", "sidecars",
