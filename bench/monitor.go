@@ -79,7 +79,8 @@ func (r *run) drain() *window {
 // result returns the run's figures, after those of a side task. All callers must have ended.
 func (r *run) result(figures []Figure) (*Result, error) {
 	r.drain()
-	ran := min(max(r.ended.Sub(r.began)-r.o.Warmup, 0), r.o.Duration).Seconds()
+	measured := min(max(r.ended.Sub(r.began)-r.o.Warmup, 0), r.o.Duration)
+	ran := measured.Seconds()
 	total := &r.total.counters
 	result := &Result{
 		Seconds: ran, Unit: r.scenario.Unit, Requests: total.requests, Late: total.late,
@@ -106,8 +107,14 @@ func (r *run) result(figures []Figure) (*Result, error) {
 	if err := result.SetLatencies(r.total.latency); err != nil {
 		return nil, err
 	}
-	longest := float64(total.longest) / float64(time.Microsecond)
-	result.Latency.Max = max(result.Latency.Max, longest)
+
+	// A dropped request stays unanswered until the window ends, as planned or by an interruption.
+	longest := total.longest
+	if total.dropped > 0 {
+		windowEnd := r.began.Add(r.o.Warmup + measured)
+		longest = max(longest, windowEnd.Sub(r.firstDrop))
+	}
+	result.Latency.Max = max(result.Latency.Max, float64(longest)/float64(time.Microsecond))
 	r.addUsualLatency(result)
 
 	r.addNotes(result)

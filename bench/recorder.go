@@ -45,7 +45,7 @@ type counters struct {
 	generatorLate                   uint64            // sent late although the caller was free
 	answered, answeredUnits         uint64            // within the window, whenever they were due
 	errorKinds                      map[string]uint64 // number of errors by kind
-	longest                         time.Duration     // that a request failed to get an answer
+	longest                         time.Duration     // latency of the slowest failed request
 }
 
 func (c *counters) add(o counters) {

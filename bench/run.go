@@ -127,6 +127,9 @@ type run struct {
 	issued    atomic.Uint64 // closed loop: number of requests started
 	stopped   atomic.Bool   // closed loop: no more requests start
 
+	// The time at which the first dropped request of the window was due. Only pace sets it.
+	firstDrop time.Time
+
 	// The monitor's.
 	total         *window
 	series        []Moment
@@ -207,11 +210,16 @@ func (r *run) pace(ctx context.Context) {
 	defer timer.close()
 
 	drop := func(i uint64) {
-		if due := r.schedule.due(i); r.inWindow(due) {
-			r.recorders[len(r.recorders)-1].count(func(c *counters) {
-				c.add(counters{requests: 1, dropped: 1, longest: r.o.Warmup + r.o.Duration - due})
-			})
+		due := r.schedule.due(i)
+		if !r.inWindow(due) {
+			return
 		}
+		if r.firstDrop.IsZero() {
+			r.firstDrop = r.began.Add(due)
+		}
+		r.recorders[len(r.recorders)-1].count(func(c *counters) {
+			c.add(counters{requests: 1, dropped: 1})
+		})
 	}
 	last := r.schedule.before(r.o.Warmup + r.o.Duration)
 	i := uint64(0)

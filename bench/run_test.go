@@ -118,6 +118,7 @@ func TestRun(t *testing.T) {
 		{"the remaining time covers all runs", testTimeLeft},
 		{"the time of the progress covers all runs", testProgressTime},
 		{"an interruption keeps results", testInterruption},
+		{"an interruption limits the maximum", testInterruptedMaximum},
 		{"the search for the highest rate goes down", testFindMax},
 		{"a tenant with another policy is refused", testForeignTenant},
 	} {
@@ -287,6 +288,36 @@ func testInterruption(t *testing.T, _ *stallingState, o bench.Options) {
 	}
 	if !r.Interrupted || len(r.Runs) != 1 || r.Runs[0].Requests == 0 || r.Runs[0].Seconds >= 10 {
 		t.Errorf("interrupted: %t, %d runs: %+v", r.Interrupted, len(r.Runs), r.Runs)
+	}
+}
+
+// A dropped request counts until the interruption, not until the planned end of the run.
+func testInterruptedMaximum(t *testing.T, s *stallingState, o bench.Options) {
+	t.Helper()
+	over := make(chan struct{})
+	end := sync.OnceFunc(func() { close(over) })
+	s.stall.Store(&stall{takes: time.Hour, over: over, end: end})
+	defer s.stall.Store(nil)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	o.Duration, o.Timeout, o.Callers = time.Hour, time.Hour, 1
+	o.Observe = func(m bench.Moment, _ time.Duration) {
+		if m.Errors > 0 {
+			cancel()
+			end()
+		}
+	}
+
+	began := time.Now()
+	r, err := bench.Run(ctx, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	run, took := r.Runs[0], float64(time.Since(began).Microseconds())
+	if run.Dropped == 0 || run.Latency.Max > took {
+		t.Errorf("dropped = %d, max = %.0f µs, want drops and at most the run's %.0f µs",
+			run.Dropped, run.Latency.Max, took)
 	}
 }
 
