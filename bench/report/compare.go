@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,11 +20,13 @@ const ComparisonSchema = "consentd.bench.comparison/1"
 
 // A Comparison holds the change in each metric between two reports.
 type Comparison struct {
-	Schema   string   `json:"schema"`
-	Old      string   `json:"old"` // version and time of the measurement
-	New      string   `json:"new"`
-	Warnings []string `json:"warnings,omitempty"` // reasons to doubt the comparison
-	Changes  []Change `json:"changes"`
+	Schema    string   `json:"schema"`
+	Old       string   `json:"old"` // version of the load generator, and time of the measurement
+	New       string   `json:"new"`
+	OldServer string   `json:"old_server,omitempty"` // Environment.ServerInfo, with the version
+	NewServer string   `json:"new_server,omitempty"`
+	Warnings  []string `json:"warnings,omitempty"` // reasons to doubt the comparison
+	Changes   []Change `json:"changes"`
 }
 
 // A Change is the change in one metric between two reports.
@@ -92,6 +95,7 @@ func parseRegress(text string) (Regress, error) {
 //
 // Compare returns ErrIncomparable if scenario, client, loop, rate or data set differ, or if the old
 // report lacks a metric with a limit. Other differences, such as the machine, become warnings.
+// So do the notes of both reports.
 func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 	if all := loadDifferences(before.Settings, after.Settings); len(all) > 0 {
 		return nil, fmt.Errorf("%w: they differ in %s: measure again with the same settings and "+
@@ -103,6 +107,7 @@ func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 
 	c := &Comparison{
 		Schema: ComparisonSchema, Old: before.title(), New: after.title(),
+		OldServer: before.Environment.ServerInfo, NewServer: after.Environment.ServerInfo,
 		Warnings: comparisonWarnings(before, after), Changes: []Change{},
 	}
 	for _, name := range slices.Concat(Figures(), after.extraNames()) {
@@ -149,7 +154,7 @@ func loadDifferences(before, after Settings) []string {
 	return differing("%s (%v, then %v)", load)
 }
 
-// title returns the version that was measured, and when.
+// title returns the version of the load generator, and the time of the measurement.
 func (r *Report) title() string { return joinNonEmpty(", ", r.Environment.program(), began(r)) }
 
 // minRuns is the number of runs that shows their natural variation.
@@ -259,7 +264,13 @@ func (c *Change) relativeText() string {
 
 // WriteTable writes the comparison as a text table.
 func (c *Comparison) WriteTable(w io.Writer) error {
-	lines := []string{"old: " + sanitize(c.Old), "new: " + sanitize(c.New), ""}
+	lines := []string{
+		"old server: " + sanitize(cmp.Or(c.OldServer, "version unknown")),
+		"new server: " + sanitize(cmp.Or(c.NewServer, "version unknown")),
+		"old report: bench " + sanitize(c.Old),
+		"new report: bench " + sanitize(c.New),
+		"",
+	}
 	lines = append(lines, tabulated(func(w io.Writer) {
 		fmt.Fprintln(w, "FIGURE\tOLD\tSPREAD\tNEW\tSPREAD\tCHANGE\tLIMIT\t")
 		for _, change := range c.Changes {
@@ -383,6 +394,9 @@ func (r *Report) flaws(name string) (flaws []string) {
 			flaws = append(flaws, fmt.Sprintf("run %d of the %s report has wrong answers, so its "+
 				"results are invalid", n+1, name))
 		}
+	}
+	for _, note := range r.runNotes() {
+		flaws = append(flaws, name+" report: "+note)
 	}
 	return flaws
 }

@@ -195,6 +195,8 @@ func TestCompareWarns(t *testing.T) {
 	other.Environment.Processor, other.Environment.SameHost, other.Settings.Seed =
 		"Another 1", false, 8
 	other.Interrupted, other.Runs[1].Wrong, other.Settings.Callers = true, 1, 64
+	other.Runs[0].Notes = []string{"the machine is busy"}
+	other.Runs[1].Notes = other.Runs[0].Notes
 	got, err := Compare(sampleReport(2), other, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -204,8 +206,10 @@ func TestCompareWarns(t *testing.T) {
 		"load generator placement changed from the server's host to a separate host",
 		"seed changed from 7 to 8",
 		"in-flight limit changed from 256 to 64",
+		"old report: the load of the machine rose meanwhile (run 2)",
 		"the new report was interrupted",
 		"run 2 of the new report has wrong answers, so its results are invalid",
+		"new report: the machine is busy",
 	}
 	if diff := cmp.Diff(want, got.Warnings); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
@@ -215,6 +219,7 @@ func TestCompareWarns(t *testing.T) {
 func TestComparisonIsWritten(t *testing.T) {
 	slower := reportWithP99(300, 301, 302)
 	slower.Environment.Kernel, slower.Runs[2].Server = "Linux 6.12.0", nil
+	slower.Environment.ServerInfo = "version 0.6.0, cluster size 3, staleness bound 2s"
 	for n := range slower.Runs {
 		slower.Runs[n].Latency.P50 = 88
 	}

@@ -278,8 +278,17 @@ func (r *Report) errorRows() (rows [][2]string) {
 	return rows
 }
 
-// notes returns each distinct note once, with the numbers of its runs unless all have it.
+// notes returns the report's warnings: an interruption, and the notes of the runs.
 func (r *Report) notes() (all []string) {
+	if r.Interrupted {
+		all = append(all, fmt.Sprintf("interrupted: the report has %d of %d runs, and the last "+
+			"may be incomplete", len(r.Runs), max(r.Settings.Repeats, len(r.Runs))))
+	}
+	return append(all, r.runNotes()...)
+}
+
+// runNotes returns each distinct note once, with the numbers of its runs unless all have it.
+func (r *Report) runNotes() (all []string) {
 	var order []string
 	runs := map[string][]string{}
 	for n, run := range r.Runs {
@@ -289,11 +298,6 @@ func (r *Report) notes() (all []string) {
 			}
 			runs[note] = append(runs[note], strconv.Itoa(n+1))
 		}
-	}
-
-	if r.Interrupted {
-		all = append(all, fmt.Sprintf("interrupted: the report has %d of %d runs, and the last "+
-			"may be incomplete", len(r.Runs), max(r.Settings.Repeats, len(r.Runs))))
 	}
 
 	for _, note := range order {
