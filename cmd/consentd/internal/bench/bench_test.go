@@ -336,6 +336,32 @@ func TestBenchUsage(t *testing.T) {
 	}
 }
 
+func TestBenchMentionsIgnoredAddr(t *testing.T) {
+	t.Parallel()
+	addr := "unix://" + filepath.Join(t.TempDir(), "s")
+	variable := "CONSENTD_ADDR=" + addr
+	config := clitest.WriteFile(t, "consentd.yaml", "addr: "+addr+"\n")
+
+	// Each command ends with a usage error, before it starts or contacts a server.
+	for _, test := range []struct {
+		env, args []string
+		want      string // the ignored setting
+	}{
+		{[]string{variable}, []string{"--ops", "127.0.0.1:1"}, "CONSENTD_ADDR"},
+		{[]string{variable}, []string{"--remove"}, "CONSENTD_ADDR"},
+		{nil, []string{"--remove", "--config", config}, "addr in " + config},
+		{[]string{variable}, []string{"--addr", addr, "--replicas", "3"}, ""},
+		{nil, []string{"--remove"}, ""},
+	} {
+		got := clitest.Plain.Run(t, test.env, append([]string{"bench"}, test.args...)...)
+		isMentioned := strings.Contains(got.Stderr, "bench ignores "+test.want)
+		if got.Code != cli.ExitUsage || isMentioned != (test.want != "") {
+			t.Errorf("%q bench %q = %+v, want the ignored setting %q", test.env, test.args, got,
+				test.want)
+		}
+	}
+}
+
 // TestBenchRefusesOtherData: a second data set would make the answers for both of them wrong.
 func TestBenchRefusesOtherData(t *testing.T) {
 	t.Parallel()
