@@ -180,6 +180,7 @@ func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe)
 	o.Observe = func(Moment, time.Duration) {}
 	o.Ops = nil
 	o.Profiles = ""
+	o.BesideEmpty = false
 
 	scenario := &Scenario{newCaller: func(_ *load, conn *grpc.ClientConn) callerFunc {
 		return withdrawals.wrapWriter(conn, newWriteCaller(l, conn))

@@ -141,6 +141,14 @@ func (r *run) addUsualLatency(result *Result) {
 			return s.kind != "" && s.kind != "check"
 		})
 		result.Usual = newIntervals(checks, r.o.Duration).usual(result.Latency)
+
+		for _, check := range checks {
+			if check.latency > 0 {
+				_ = r.allChecks.RecordValue(int64(check.latency)) // ticks clamps the values
+			}
+		}
+		overall := newFigure("overall-p99", micros(r.allChecks, 99), "µs")
+		result.Extra = append(result.Extra, overall)
 	}
 }
 
@@ -175,7 +183,7 @@ func (r *run) addNotes(result *Result) {
 	}
 	if result.Dropped > 0 {
 		say("dropped requests: %d. The load generator was at its limit of %d in flight and %d "+
-			"queued, or the run ended first", result.Dropped, r.o.Callers, cap(r.queue))
+			"queued", result.Dropped, r.o.Callers, cap(r.queue))
 	}
 	held := float64(r.total.counters.late - r.total.counters.generatorLate)
 	if held > maxLateShare*float64(result.Requests) {

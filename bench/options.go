@@ -23,9 +23,10 @@ type Options struct {
 	// Address of an empty handler (see ServeEmpty) on the generator's machine. FindMax uses it as
 	// a baseline, to tell the server's pauses from the machine's. Empty: none.
 	Empty string
-	// BesideEmpty follows each run with a run against Empty, and adds five metrics. usual-p50 and
+	// BesideEmpty follows each run with a run against Empty, and adds metrics. usual-p50 and
 	// usual-p99 are the medians of the per-interval percentiles of the server's checks, empty-p50
-	// and empty-p99 are the same for the handler, and added-p99 is the difference of the p99s.
+	// and empty-p99 are the same for the handler, and added-p50 and added-p99 are the differences.
+	// overall-p99 is the p99 of the server's checks in all runs so far, including pauses.
 	BesideEmpty bool
 	// Tenant for the test data, in which Run installs its own policy. Empty: "bench".
 	Tenant  string

@@ -202,7 +202,7 @@ func (i intervals) usual(whole Latency) *Latency {
 	}
 	at := func(percentile float64) float64 {
 		all := i.percentiles(percentile)
-		return all[len(all)/2]
+		return (all[(len(all)-1)/2] + all[len(all)/2]) / 2
 	}
 	return &Latency{
 		Mean: whole.Mean, Max: whole.Max,

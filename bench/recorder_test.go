@@ -64,3 +64,18 @@ func TestKindsOfRequests(t *testing.T) {
 		t.Errorf("errors %v", by)
 	}
 }
+
+// The generator was paused for the whole run. The server isn't at fault, so nothing is dropped.
+func TestPaceSendsOverdueRequests(t *testing.T) {
+	const requests = 10
+	r := new(load).newRun(Options{Rate: requests, Duration: time.Second, Arrivals: Even}, requests)
+	r.recorders = []*recorder{new(recorder)}
+	r.began = time.Now().Add(-time.Second)
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	r.pace(ended)
+	if len(r.queue) != requests {
+		t.Errorf("pace queued %d requests, want %d", len(r.queue), requests)
+	}
+}

@@ -112,6 +112,7 @@ func compareWithEmpty(ctx context.Context, o Options, result *Result) error {
 	result.Extra = append(result.Extra,
 		newFigure("usual-p50", checks.P50, "µs"), newFigure("usual-p99", checks.P99, "µs"),
 		newFigure("empty-p50", empty.P50, "µs"), newFigure("empty-p99", empty.P99, "µs"),
+		newFigure("added-p50", checks.P50-empty.P50, "µs"),
 		newFigure("added-p99", checks.P99-empty.P99, "µs"))
 	return nil
 }
@@ -222,21 +223,23 @@ func (r *run) pace(ctx context.Context) {
 		})
 	}
 	last := r.schedule.before(r.o.Warmup + r.o.Duration)
-	i := uint64(0)
-	for i < last && ctx.Err() == nil {
+	for i := uint64(0); i < last; {
+		// Overdue requests are sent even after the end. Otherwise a pause of the generator would
+		// drop them.
 		if wait := r.schedule.due(i) - time.Since(r.began); wait > 0 {
+			if ctx.Err() != nil {
+				return
+			}
 			timer.sleep(min(max(wait, batchDelay), 50*time.Millisecond)) // notices an interruption
 			continue
 		}
+
 		select {
 		case r.queue <- i:
 		default:
 			drop(i)
 		}
 		i++
-	}
-	for ; i < last && r.schedule.due(i) < time.Since(r.began); i++ { // overdue at the end
-		drop(i)
 	}
 }
 
