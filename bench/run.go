@@ -293,7 +293,7 @@ type schedule struct {
 	cycle    float64 // duration of one pass through offsets
 }
 
-// gapCount is the number of random intervals for Poisson arrivals. They repeat after that.
+// gapCount is the largest number of random intervals for Poisson arrivals. They repeat after that.
 const gapCount = 1 << 16
 
 func newSchedule(o *Options) schedule {
@@ -301,17 +301,25 @@ func newSchedule(o *Options) schedule {
 	if o.Arrivals == Even {
 		return s
 	}
+
+	// A short window is exactly one cycle. Otherwise its rate would be off by several percent.
+	gaps := float64(gapCount)
+	s.cycle = gaps * s.interval
+	if due := math.Round(o.Rate * o.Duration.Seconds()); due >= 1 && due < gapCount {
+		gaps = due
+		s.cycle = float64(o.Duration)
+	}
+
 	random := rand.New(rand.NewPCG(o.Seed, 3))
-	s.offsets = make([]float64, gapCount) // due times relative to the start of the cycle
+	s.offsets = make([]float64, int(gaps)) // due times relative to the start of the cycle
+	var sum float64
 	for i := range s.offsets {
-		s.offsets[i] = s.cycle
-		s.cycle += random.ExpFloat64() * s.interval
+		s.offsets[i] = sum
+		sum += random.ExpFloat64()
 	}
-	stretch := gapCount * s.interval / s.cycle // makes the mean rate exact
 	for i := range s.offsets {
-		s.offsets[i] *= stretch
+		s.offsets[i] *= s.cycle / sum // makes the mean rate exact
 	}
-	s.cycle *= stretch
 	return s
 }
 
@@ -320,7 +328,8 @@ func (s schedule) due(i uint64) time.Duration {
 	if s.offsets == nil {
 		return time.Duration(float64(i) * s.interval)
 	}
-	return time.Duration(float64(i/gapCount)*s.cycle + s.offsets[i%gapCount])
+	gaps := uint64(len(s.offsets))
+	return time.Duration(float64(i/gaps)*s.cycle + s.offsets[i%gaps])
 }
 
 // before returns how many requests are due before a time.

@@ -45,3 +45,13 @@ func TestPoissonArrivalsAreDrawn(t *testing.T) {
 		t.Error("the same seed gives another schedule")
 	}
 }
+
+func TestShortPoissonWindowHasItsRate(t *testing.T) {
+	const warmup, duration = 100 * time.Millisecond, 500 * time.Millisecond
+	for seed := range uint64(20) {
+		s := newSchedule(&Options{Arrivals: Poisson, Rate: 500, Duration: duration, Seed: seed})
+		if got := s.before(warmup+duration) - s.before(warmup); got != 250 {
+			t.Errorf("seed %d: requests in the window = %d, want 250", seed, got)
+		}
+	}
+}
