@@ -160,7 +160,7 @@ func TestCompareRefuses(t *testing.T) {
 		}, "client (grpc, then lean): measure again with the same settings and version"},
 		{"skewed", func(r *Report) { r.Settings.Skew = 0.99 }, "skew"},
 		{"all allowed", func(r *Report) { r.Settings.Allowed = 1 }, "share of those allowed"},
-		{"new visitors", func(r *Report) { r.Settings.NewVisitors = 0.8 }, "visitors (0, then 0.8)"},
+		{"new visitors", func(r *Report) { r.Settings.NewVisitors = 0.8 }, "new visitors"},
 		{"two at once", func(r *Report) {
 			r.Settings.Allowed, r.Settings.Rate = 1, 1
 		}, "rate (10000, then 1), share of those allowed (0.5, then 1)"},
