@@ -3,6 +3,8 @@ package checkjson
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,6 +41,35 @@ const batch = `{"questions": [{"subject": "a", "permissions": ["p"], "similar_go
 	{"subject": "c"}], "permissions": ["q"], "subject_type": "SUBJECT_TYPE_BUSINESS",
 	"similar_goods": true, "tenant": "t", "consistency": {"minimize_latency": true}}`
 
+// streamLines are messages of a stream that Read knows.
+var streamLines = []string{
+	`{}`, `{"correlation_id": 0}`, `{"check": {}, "also": []}`,
+	`{"correlation_id": "18446744073709551615", "check": ` + clientQuestions[0] + "}\n",
+	`{"also": [{"check": ` + clientQuestions[1] + `, "correlation_id": "2"}, {}],` +
+		` "correlation_id": 9007199254740993, "check": ` + clientQuestions[2] + `}`,
+	`{"also": [` + strings.Repeat(`{"check": {"subject": "a"}}, `, 64) + `{}]}`,
+}
+
+// unusualStreamLines are left to protojson.
+var unusualStreamLines = []string{
+	`{"correlation_id": 1, "correlation_id": 1}`, `{"check": {}, "check": {}}`,
+	`{"also": [], "also": []}`, `{"also": [{"check": {}, "check": {}}]}`,
+	`{"also": [{"also": [{}]}]}`, `{"also": [null]}`, `{"check": null}`, `{"correlationId": 1}`,
+	`{"correlation_id": 18446744073709551616}`, `{"correlation_id": -1}`,
+	`{"correlation_id": 1e3}`, `{"correlation_id": 01}`, `{"correlation_id": "01"}`,
+	`{"correlation_id": ""}`, `{"correlation_id": " 1"}`, `{"correlation_id": "1 "}`,
+	`{"correlation_id": "1}`, `{"correlation_id": 1"}`,
+}
+
+func TestReadOfStreamLines(t *testing.T) {
+	for _, text := range slices.Concat(streamLines, unusualStreamLines) {
+		want := slices.Contains(streamLines, text)
+		if got := Read(text, new(wire.Questions)); got != want {
+			t.Errorf("Read(%s) = %t, want %t", text, got, want)
+		}
+	}
+}
+
 func TestReadKnowsWhatClientsSend(t *testing.T) {
 	for _, text := range clientQuestions {
 		if !Read(text, new(wire.Question)) {
@@ -74,13 +105,19 @@ func TestReadStepsAside(t *testing.T) {
 // FuzzRead compares with protojson: each question that Read reads is the same one there. It also
 // requires that JSON isn't shorter than gRPC's encoding, because the limits are those of gRPC.
 func FuzzRead(f *testing.F) {
-	for _, text := range append(clientQuestions, batch) {
+	for _, text := range slices.Concat(clientQuestions, streamLines, unusualStreamLines) {
 		f.Add(text)
 	}
+	f.Add(batch)
+
 	f.Fuzz(func(t *testing.T, text string) {
 		compare(t, text, new(wire.Question), new(wire.Question), new(consentv1.CheckRequest))
 		compare(t, text, new(wire.BatchQuestions), new(wire.BatchQuestions),
 			new(consentv1.BatchCheckRequest))
+
+		// A stream reuses its message.
+		used := &wire.Questions{List: []wire.StreamQuestion{{ID: 1}}, Deep: true}
+		compare(t, text, used, new(wire.Questions), new(consentv1.StreamCheckRequest))
 	})
 }
 
@@ -100,8 +137,9 @@ func compare(t *testing.T, text string, got, want any, message proto.Message) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want, got, protocmp.Transform(), cmpopts.EquateEmpty(),
-		cmpopts.IgnoreUnexported(wire.Question{}, wire.BatchQuestions{})); diff != "" {
+	diff := cmp.Diff(want, got, protocmp.Transform(), cmpopts.EquateEmpty(),
+		cmpopts.IgnoreUnexported(wire.Question{}, wire.Questions{}, wire.BatchQuestions{}))
+	if diff != "" {
 		t.Errorf("%q is read differently (-protojson):\n%s", text, diff)
 	}
 }
@@ -115,6 +153,17 @@ func compareReplies(t *rapid.T) {
 		Age: drawDuration(t), Considered: considered(t),
 	}
 	compareJSON(t, reply, new(consentv1.CheckResponse))
+
+	answers := new(wire.Answers)
+	for range rapid.IntRange(1, 3).Draw(t, "answers") {
+		answer := wire.Answer{ID: rapid.Uint64().Draw(t, "id"), Check: *reply}
+		if rapid.Bool().Draw(t, "failed") {
+			answer.Status = fault(t)
+		}
+		answers.List = append(answers.List, answer)
+	}
+	compareJSON(t, answers, new(consentv1.StreamCheckResponse))
+
 	written := 0
 	compareJSON(t, &wire.BatchReply{
 		Items: []wire.Item{

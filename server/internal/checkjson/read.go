@@ -5,7 +5,9 @@ package checkjson
 
 import (
 	"encoding/json"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -13,14 +15,17 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// Read decodes a *wire.Question, *wire.BatchQuestions or *wire.Chunk, whose strings may then share
-// the memory of the text. It returns false, with an unusable question, if protojson has to read the
-// text. That is so for all text that protojson refuses.
+// Read decodes a *wire.Question, *wire.Questions, *wire.BatchQuestions or *wire.Chunk, whose
+// strings may then share the memory of the text. It returns false, with an unusable question, if
+// protojson has to read the text. That is so for all text that protojson refuses.
 func Read(text string, question any) bool {
 	r := reader{left: text}
 	switch question := question.(type) {
 	case *wire.Question:
 		r.question(question)
+	case *wire.Questions:
+		question.Reset()
+		r.streamQuestion(question, streamFields)
 	case *wire.BatchQuestions:
 		r.batch(question)
 	case *wire.Chunk:
@@ -52,6 +57,10 @@ var (
 		"questions", "permissions", "similar_goods", "subject_type", "tenant", "consistency",
 	}
 
+	// nestedFields are the fields of a question in "also". Deeper nesting is left to protojson.
+	nestedFields = []string{"correlation_id", "check"}
+	streamFields = slices.Concat(nestedFields, []string{"also"})
+
 	chunkFields   = []string{"segment", "subjects"}
 	segmentFields = []string{
 		"tenant", "permission", "subject_type", "similar_goods", "consistency", "form", "buckets",
@@ -71,6 +80,25 @@ func (r *reader) question(q *wire.Question) {
 			q.Consistency = r.consistency()
 		default:
 			r.batchedField(q, field)
+		}
+	})
+}
+
+// streamQuestion appends a question of a stream to the list, and then the questions nested in it.
+func (r *reader) streamQuestion(q *wire.Questions, fields []string) {
+	// Nested questions may move the list in memory, so the question is addressed by its index.
+	index := len(q.List)
+	q.List = append(q.List, wire.StreamQuestion{None: true})
+
+	r.object(fields, func(field string) {
+		switch field {
+		case "correlation_id":
+			q.List[index].ID = r.uint64()
+		case "check":
+			q.List[index].None = false
+			r.question(&q.List[index].Check)
+		case "also":
+			r.list('[', ']', func() { r.streamQuestion(q, nestedFields) })
 		}
 	})
 }
@@ -307,18 +335,38 @@ func (r *reader) bool() bool {
 	return isTrue
 }
 
-// number reads a whole number of up to nine digits, which always fits into an int32.
-func (r *reader) number() (n int32) {
+// number reads an integer that isn't negative.
+func (r *reader) number() int32 {
 	r.skipSpace()
-	digits := 0
-	for digits < len(r.left) && isDigit(r.left[digits]) {
-		n = 10*n + int32(r.left[digits]-'0')
-		digits++
+	n := r.digits()
+	r.require(n <= math.MaxInt32)
+	return int32(n) //nolint:gosec // a larger number has set slow
+}
+
+// uint64 reads an integer with or without quotes.
+func (r *reader) uint64() uint64 {
+	if !r.take('"') {
+		return r.digits()
 	}
 
-	hasLeadingZero := digits > 1 && r.left[0] == '0' // JSON forbids it
-	r.require(digits > 0 && digits < 10 && !hasLeadingZero)
-	r.left = r.left[digits:]
+	n := r.digits()
+	left, isClosed := strings.CutPrefix(r.left, `"`)
+	r.require(isClosed)
+	r.left = left
+	return n
+}
+
+// digits reads a decimal integer without a sign.
+func (r *reader) digits() uint64 {
+	count := 0
+	for count < len(r.left) && isDigit(r.left[count]) {
+		count++
+	}
+
+	n, err := strconv.ParseUint(r.left[:count], 10, 64)
+	hasLeadingZero := count > 1 && r.left[0] == '0' // JSON forbids it
+	r.require(err == nil && !hasLeadingZero)
+	r.left = r.left[count:]
 	return n
 }
 

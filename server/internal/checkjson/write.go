@@ -23,16 +23,15 @@ var Options = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: t
 // usualReply is the size of most replies in bytes.
 const usualReply = 512
 
-// Marshal returns a *wire.Reply, a *wire.BatchReply or a generated message as JSON. Options would
-// write the same text, apart from the spaces that protojson adds at random.
+// Marshal returns a *wire.Reply, *wire.Answers, *wire.BatchReply or generated message as JSON.
+// Options would write the same text, apart from the spaces that protojson adds at random.
 func Marshal(reply any) ([]byte, error) {
 	w := writer{text: make([]byte, 0, usualReply)}
 	switch reply := reply.(type) {
 	case *wire.Reply:
-		w.results(reply.Results)
-		w.meta(reply.Revision, reply.PolicyVersion, reply.Age)
-		w.considered(reply.Considered)
-		w.stalenessBound(reply.StalenessBound)
+		w.reply(reply)
+	case *wire.Answers:
+		w.streamAnswers(reply.List)
 	case *wire.BatchReply:
 		if reply.Written != nil {
 			defer reply.Written()
@@ -68,6 +67,44 @@ func (w *writer) separate(index int) {
 	if index > 0 {
 		w.add(",")
 	}
+}
+
+// reply begins the object of a check's reply, and adds all of its fields.
+func (w *writer) reply(reply *wire.Reply) {
+	w.results(reply.Results)
+	w.meta(reply.Revision, reply.PolicyVersion, reply.Age)
+	w.considered(reply.Considered)
+	w.stalenessBound(reply.StalenessBound)
+}
+
+// streamAnswers begins the object of the first answer, and nests the other answers in it. The list
+// must not be empty.
+func (w *writer) streamAnswers(answers []wire.Answer) {
+	w.streamAnswer(&answers[0])
+
+	nested := answers[1:]
+	w.add(`,"also":[`)
+	for i := range nested {
+		w.separate(i)
+		w.streamAnswer(&nested[i])
+		w.add(`,"also":[]}`)
+	}
+	w.add("]")
+}
+
+// streamAnswer begins the object of an answer with its id and its result.
+func (w *writer) streamAnswer(answer *wire.Answer) {
+	w.add(`{"correlation_id":"`)
+	w.text = strconv.AppendUint(w.text, answer.ID, 10)
+	w.add(`"`)
+
+	if answer.Status != nil {
+		w.status(answer.Status)
+		return
+	}
+	w.add(`,"check":`)
+	w.reply(&answer.Check)
+	w.add("}")
 }
 
 // items begins the object of a batch's reply with its first field.

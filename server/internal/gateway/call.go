@@ -245,7 +245,8 @@ func (c *call) decodeNext(into any) error {
 	// Questions in the usual form become messages of package wire at once. The limit is for gRPC's
 	// encoding, which is never longer than the JSON.
 	limit := limits.MaxMessageBytes
-	if _, isSingleCheck := into.(*wire.Question); isSingleCheck {
+	switch into.(type) {
+	case *wire.Question, *wire.Questions: // checkjson doesn't measure each check of a line
 		limit = limits.MaxCheckBytes
 	}
 	if len(text) <= limit && checkjson.Read(string(text), into) {

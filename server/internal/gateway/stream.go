@@ -239,9 +239,11 @@ func (c *call) SendMsg(message any) (err error) {
 	return nil
 }
 
-// encode returns the JSON of a reply. A message of package wire is copied to the generated type.
+// encode returns the JSON of a reply. A message that checkjson doesn't know is copied to the
+// generated type.
 func (c *call) encode(message any) ([]byte, error) {
-	if _, isGenerated := message.(proto.Message); isGenerated {
+	switch message.(type) {
+	case *wire.Answers, proto.Message:
 		return checkjson.Marshal(message)
 	}
 
