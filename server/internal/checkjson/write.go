@@ -25,8 +25,11 @@ const usualReply = 512
 
 // Marshal returns a *wire.Reply, *wire.Answers, *wire.BatchReply or generated message as JSON.
 // Options would write the same text, apart from the spaces that protojson adds at random.
-func Marshal(reply any) ([]byte, error) {
-	w := writer{text: make([]byte, 0, usualReply)}
+func Marshal(reply any) ([]byte, error) { return Append(make([]byte, 0, usualReply), reply) }
+
+// Append adds the JSON of Marshal to a text.
+func Append(text []byte, reply any) ([]byte, error) {
+	w := writer{text: text}
 	switch reply := reply.(type) {
 	case *wire.Reply:
 		w.reply(reply)
@@ -41,11 +44,11 @@ func Marshal(reply any) ([]byte, error) {
 		w.stalenessBound(reply.StalenessBound)
 	case *consentv1.CheckSegmentResponse:
 		if !hasUsualTimes(reply) {
-			return Options.Marshal(reply)
+			return Options.MarshalAppend(text, reply)
 		}
 		w.segment(reply)
 	case proto.Message:
-		return Options.Marshal(reply)
+		return Options.MarshalAppend(text, reply)
 	default:
 		return nil, fmt.Errorf("%T has no JSON", reply)
 	}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -59,6 +58,7 @@ type call struct {
 	writing sync.Mutex // held while a message of a stream's reply is written
 	began   bool       // the reply has a message
 	ended   bool       // the reply is complete
+	line    []byte     // memory for the next line of the reply
 }
 
 // serveCall answers a request by a gRPC method. It returns an error, and writes nothing, for a
@@ -205,10 +205,8 @@ func (c *call) writeReply(text []byte) {
 	_ = c.writeTimed(text)
 }
 
-// writeLine writes an object with one key, until the deadline for writing.
-func (c *call) writeLine(key string, text []byte) error {
-	c.w.Header().Set("Content-Type", linesType)
-	line := slices.Concat([]byte(`{"`+key+`":`), text, []byte("}\n"))
+// writeLine writes a line of a stream, until the deadline for writing.
+func (c *call) writeLine(line []byte) error {
 	if !c.isSingleList.Load() {
 		return c.writeTimed(line)
 	}
@@ -218,8 +216,7 @@ func (c *call) writeLine(key string, text []byte) error {
 	return err
 }
 
-// writeTimed writes until the deadline for writing, and then removes the deadline. It would
-// otherwise end an idle stream of HTTP/2, or the next request of the connection.
+// writeTimed writes until the deadline for writing.
 func (c *call) writeTimed(text []byte) error {
 	if _, err := c.w.Write(text); err != nil {
 		return err
@@ -228,7 +225,11 @@ func (c *call) writeTimed(text []byte) error {
 		return err
 	}
 
-	_ = c.conn.SetWriteDeadline(time.Time{})
+	// The deadline would end an idle stream of HTTP/2. Over HTTP/1 it only affects writes, and
+	// postponing it is cheaper than a new timer for each line, which wakes a thread.
+	if !c.isHTTP1 {
+		_ = c.conn.SetWriteDeadline(time.Time{})
+	}
 	return nil
 }
 

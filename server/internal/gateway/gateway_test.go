@@ -17,9 +17,13 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/openapi"
+	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/rpcmethod"
 	"go.yaml.in/yaml/v3"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/protobuf/types/known/anypb"
 )
 
 func routesOfAPI(t *testing.T) routeTable {
@@ -205,5 +209,18 @@ func TestSlowHeaders(t *testing.T) {
 	g.Close()
 	if err := <-served; err != nil {
 		t.Error(err)
+	}
+}
+
+// TestUnknownDetailOnStream encodes an error that a sidecar passes on from a newer replica.
+func TestUnknownDetailOnStream(t *testing.T) {
+	c := call{method: rpcmethod.Method{ServerStreams: true}}
+	failure := &statuspb.Status{Code: 14, Details: []*anypb.Any{{TypeUrl: "example.org/Future"}}}
+
+	line, err := c.encode(&wire.Answers{List: []wire.Answer{{ID: 7, Status: failure}}})
+	const want = `{"result":{"correlation_id":"7",` +
+		`"status":{"code":14,"message":"","details":[]},"also":[]}}` + "\n"
+	if got := strings.ReplaceAll(string(line), " ", ""); got != want || err != nil {
+		t.Errorf("encode() = %q, %v, want %q", got, err, want)
 	}
 }

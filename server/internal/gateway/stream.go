@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -66,6 +67,7 @@ func (c *call) hasUnreadRequest() bool { return c.lines != nil && !c.lines.hasAr
 // Reading short requests ahead of the handler would keep more connections. But it needs a size
 // limit and memory, and a client that waits for a result before it sends more would hang.
 func (c *call) beginReply() {
+	c.w.Header().Set("Content-Type", linesType) // a single message or an error replaces it
 	if c.isHTTP1 && c.hasUnreadRequest() {
 		c.w.Header().Set("Connection", "close")
 	}
@@ -151,7 +153,8 @@ func (c *call) writeStatusLine(callErr error) {
 	}
 
 	_ = c.conn.SetWriteDeadline(time.Now().Add(transferTimeout))
-	_ = c.writeLine("status", text) // fails only if the client is gone
+	line := slices.Concat([]byte(`{"status":`), text, []byte("}\n"))
+	_ = c.writeLine(line) // fails only if the client is gone
 }
 
 func (c *call) Context() context.Context { return c.ctx }
@@ -209,13 +212,13 @@ func (c *call) noteSingleList() {
 func (c *call) SendMsg(message any) (err error) {
 	defer c.recoverTo(&err)
 
+	c.writing.Lock()
+	defer c.writing.Unlock()
+
 	text, err := c.encode(message)
 	if err != nil {
 		return err
 	}
-
-	c.writing.Lock()
-	defer c.writing.Unlock()
 	if c.ended {
 		// The connection may have another request already.
 		return status.FromContextError(context.Canceled).Err()
@@ -233,25 +236,55 @@ func (c *call) SendMsg(message any) (err error) {
 		c.began = true
 	}
 	if c.method.ServerStreams {
-		return c.writeLine("result", text)
+		return c.writeLine(text)
 	}
 	c.writeReply(text)
 	return nil
 }
 
-// encode returns the JSON of a reply. A message that checkjson doesn't know is copied to the
-// generated type.
+// encode returns the JSON of a message, as a line if the reply is a stream. The result is valid
+// until the next call.
 func (c *call) encode(message any) ([]byte, error) {
-	switch message.(type) {
-	case *wire.Answers, proto.Message:
-		return checkjson.Marshal(message)
-	}
-
-	generated := c.method.Output.New().Interface()
-	if err := transcode(message, generated); err != nil {
+	encodable, err := c.encodable(message)
+	if err != nil {
 		return nil, err
 	}
-	return checkjson.Marshal(generated)
+	if !c.method.ServerStreams {
+		return checkjson.Marshal(encodable)
+	}
+
+	line, err := checkjson.Append(append(c.line[:0], `{"result":`...), encodable)
+	if err != nil {
+		return nil, err
+	}
+	line = append(line, "}\n"...)
+
+	// An idle stream shouldn't retain the memory of its largest message.
+	if cap(line) <= largeReply {
+		c.line = line
+	}
+	return line, nil
+}
+
+// encodable returns a message in a form that checkjson can write.
+func (c *call) encodable(message any) (any, error) {
+	switch message := message.(type) {
+	case proto.Message:
+		return message, nil
+
+	case *wire.Answers:
+		// A detail without JSON would end the stream for all checks.
+		for i := range message.List {
+			if answer := &message.List[i]; answer.Status != nil {
+				answer.Status = withKnownDetails(status.FromProto(answer.Status)).Proto()
+			}
+		}
+		return message, nil
+
+	default:
+		generated := c.method.Output.New().Interface()
+		return generated, transcode(message, generated)
+	}
 }
 
 // transcode copies a message to another type with the same encoding, such as one of package wire.
