@@ -89,7 +89,8 @@ func TestJavaScript(t *testing.T) {
 		}
 		t.Skip(err)
 	}
-	command := exec.CommandContext(t.Context(), node, "--test", "javascript/consentd.test.js")
+	command := exec.CommandContext(t.Context(), node, "--test",
+		"javascript/consentd.test.js", "javascript/stream.test.js")
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -36,7 +36,10 @@ function knownOf(options, names) {
   checkOptions('options', options, names);
   const signals = options.signals || {}; // `condition && {…}` may be false
   checkOptions('signals', signals, signalNames);
-  const ids = [options.alsoKnownAs].flat().filter((id) => id !== undefined && id !== null);
+
+  const { alsoKnownAs } = options;
+  const ids = (Array.isArray(alsoKnownAs) ? alsoKnownAs : [alsoKnownAs])
+    .filter((id) => id !== undefined && id !== null);
   if (ids.some((id) => typeof id === 'object' && signalNames.some((name) => name in id))) {
     throw new TypeError('alsoKnownAs has signals: pass them as signals');
   }

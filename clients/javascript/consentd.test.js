@@ -456,7 +456,7 @@ test('a bundle may be an ES module', async (t) => {
     ${readFileSync(join(__dirname, name), 'utf8')}
     return module.exports; }`; // as bundlers wrap files with module.exports
   const bundle = join(folder, 'bundle.mjs');
-  const files = ['consentd.js', 'checks.js', 'replies.js', 'server.js'].map(wrap);
+  const files = require('./package.json').files.filter((name) => name.endsWith('.js')).map(wrap);
   writeFileSync(bundle, `const files = { ${files.join()} };
     const require = (name) => files[name](require);
     export default require('./consentd.js');`);

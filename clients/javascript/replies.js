@@ -24,6 +24,8 @@ function readReply(text, read) {
 // Returns the value of a JSON text. JSON.parse takes the last of two equal fields, this throws.
 function parse(text) {
   const value = JSON.parse(text);
+  if (countFields(value) === countFieldColons(text)) return value;
+
   const objects = [];
   for (const [token, raw, colon] of text.matchAll(/"((?:[^"\\]|\\.)*)"\s*(:)?|[{}]/g)) {
     if (token === '{') objects.push(new Set());
@@ -36,6 +38,34 @@ function parse(text) {
     }
   }
   return value;
+}
+
+/**
+ * Returns the number of fields in a value of JSON, at any depth.
+ * @param {unknown} value
+ * @returns {number}
+ */
+function countFields(value) {
+  if (typeof value !== 'object' || value === null) return 0;
+
+  const children = Array.isArray(value) ? value : Object.values(value);
+  let count = children === value ? 0 : children.length;
+  for (const child of children) count += countFields(child);
+  return count;
+}
+
+/**
+ * Returns an upper bound for the number of fields in a JSON text: the colons that follow a quote or
+ * whitespace.
+ * @param {string} text
+ */
+function countFieldColons(text) {
+  const quote = 0x22; // all whitespace of JSON has lower codes
+  let count = 0;
+  for (let at = text.indexOf(':'); at >= 0; at = text.indexOf(':', at + 1)) {
+    if (text.charCodeAt(at - 1) <= quote) count += 1;
+  }
+  return count;
 }
 
 // Returns the error in a reply, or in the reply of a proxy.

@@ -5,6 +5,7 @@
 const [{ once }, { readFileSync, statSync }, http, https] = [
   'events', 'fs', 'http', 'https',
 ].map((name) => process.getBuiltinModule(`node:${name}`));
+const { CheckMux } = require('./stream.js');
 
 const maxSockets = 256;
 const firstSockets = 8;
@@ -60,6 +61,7 @@ class Server {
   #module;
   #agents;
   #throttle = new Throttle();
+  #checks = new CheckMux(this);
 
   constructor(url, { tokenFile, ca }) {
     const socketPath = /^unix:\/\/(\/.+)$/s.exec(url)?.[1];
@@ -84,8 +86,7 @@ class Server {
   #renewAgents() {
     let ca;
     try {
-      const { ino, size, mtimeMs } = this.#ca ? statSync(this.#ca) : {};
-      const state = `${ino} ${size} ${mtimeMs}`;
+      const state = versionOf(this.#ca);
       if (this.#agents && state === this.#caState) return;
       ca = this.#ca && readFileSync(this.#ca);
       this.#caState = state;
@@ -93,7 +94,7 @@ class Server {
       if (this.#agents) return; // the file is being replaced
       throw error;
     }
-    this.close();
+    this.#closeAgents();
     const { Agent } = this.#module;
     const options = { ...this.#options, ca };
     this.#agents = { questions: new Agent(options), writes: new Agent(options) };
@@ -101,6 +102,11 @@ class Server {
 
   // Closes the idle connections. The others end with their requests.
   close() {
+    this.#checks.close();
+    this.#closeAgents();
+  }
+
+  #closeAgents() {
     for (const agent of Object.values(this.#agents ?? {})) {
       agent.keepAlive = false;
       Object.values(agent.freeSockets).flat().forEach((socket) => socket.destroy());
@@ -109,7 +115,36 @@ class Server {
   }
 
   // Returns the reply, or throws after some milliseconds.
-  async exchange(path, body, milliseconds, isWrite, signal) {
+  exchange(path, body, milliseconds, isWrite, signal) {
+    if (path === '/v1/check') return this.#checks.check(body, milliseconds, signal);
+    return this.#request(path, body, milliseconds, isWrite, signal);
+  }
+
+  /** @type {import('./stream.js').Endpoint['checkOnce']} */
+  checkOnce(body, milliseconds, signal) {
+    return this.#request('/v1/check', body, milliseconds, false, signal);
+  }
+
+  /** @type {import('./stream.js').Endpoint['openStream']} */
+  openStream() {
+    this.#renewAgents();
+    const agent = new this.#module.Agent(this.#agents.questions.options);
+    const options = { method: 'POST', headers: this.#headers(), agent };
+    return this.#module.request(`${this.#url}/v1/checks:stream`, options);
+  }
+
+  /** @type {import('./stream.js').Endpoint['credentialsVersion']} */
+  credentialsVersion() { return versionOf(this.#tokenFile) + versionOf(this.#ca); }
+
+  /** @returns {Record<string, string>} */
+  #headers() {
+    const headers = { 'Content-Type': 'application/json' };
+    if (this.#tokenFile) headers.Authorization = `Bearer ${readToken(this.#tokenFile)}`; // renewed
+    return headers;
+  }
+
+  // Returns the reply to a request of its own, or throws after some milliseconds.
+  async #request(path, body, milliseconds, isWrite, signal) {
     this.#renewAgents();
     const agent = this.#agents[isWrite ? 'writes' : 'questions'];
     const deadline = performance.now() + milliseconds;
@@ -143,10 +178,9 @@ class Server {
   // Returns the first reply. The caller ends the requests and timers that it adds to the lists.
   async #send(agent, path, body, milliseconds, { requests, timers }) {
     const headers = {
-      'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body),
+      ...this.#headers(), 'Content-Length': Buffer.byteLength(body),
       'Grpc-Timeout': `${Math.ceil(milliseconds)}m`,
     };
-    if (this.#tokenFile) headers.Authorization = `Bearer ${readToken(this.#tokenFile)}`; // renewed
     const began = performance.now();
     // If the first of several addresses is away, the next one still has time. Node gives up an
     // address after this time, so that of a question would be too short for a write.
@@ -193,6 +227,20 @@ async function readResponse(request) {
   if (request.socket) request.socket.usedAt = performance.now();
   const { statusCode: status, headers: { 'retry-after': retryAfter } } = response;
   return { status, retryAfter, text: Buffer.concat(parts).toString() };
+}
+
+/**
+ * Returns a string that changes when an optional file is written or replaced.
+ * @param {string | undefined} path
+ */
+function versionOf(path) {
+  if (!path) return '';
+  try {
+    const { ino, size, ctimeMs } = statSync(path);
+    return `${ino} ${size} ${ctimeMs};`;
+  } catch {
+    return 'missing;'; // reading the file reports the cause
+  }
 }
 
 function readToken(path) {

@@ -1,0 +1,178 @@
+// The format of the lines of /v1/checks:stream.
+'use strict';
+
+const { parse } = require('./replies.js');
+
+const maxLineLength = 16 << 20;
+
+/**
+ * @typedef {object} Response
+ * @property {number} status of HTTP
+ * @property {string} [retryAfter] in seconds
+ * @property {string} [text]
+ * @property {object} [message] the parsed text, in its place
+ *
+ * @typedef {{id: number, response: Response}} StreamAnswer
+ */
+
+// These are parts of patterns for JSON. A string has no \u escape, which JSON.stringify writes for
+// half of a surrogate pair.
+const string = String.raw`"[^"\\]*(?:\\[^u][^"\\]*)*"`;
+const plain = String.raw`[ !#-\[\]-~]*`; // the content of a string in ASCII without escapes
+const flag = '(?:true|false|null)';
+const integer = String.raw`(?:0|[1-9]\d{0,8})`;
+/** @param {string} element */
+const list = (element) => String.raw`\[(?:${element}(?:,${element})*)?\]`;
+
+const signal = `(?:"(?:tc_string|gpp)":(?:${string}|null)|"gpc":${flag}|` +
+  `"(?:gpp_sid|vendors)":(?:${list(integer)}|null))`;
+const decodableCheck = new RegExp(
+  `^{"subject":${string},"permissions":${list(string)},"also_known_as":${list(string)},` +
+  `"signals":{(?:${signal},?)*},"similar_goods":${flag},"tenant":${string},` +
+  `"consistency":{(?:"at_least":${string}|"fully_consistent":true)}}$`);
+
+// These match the parts of an answer that a server usually writes, and no repeated field.
+const usualStart = /{"correlation_id":"(\d+)","check":{"results":\[/y;
+const usualResult = new RegExp(
+  `{"permission":"(${plain})","answer":{"allowed":(true|false),"decision":"(\\w+)",` +
+  `"reason":"(\\w+)","basis":"\\w+","obligations":(${list('"\\w+"')}),` +
+  `(?:"next_change":"${plain}",)?(?:"cache_for":"${plain}",)?"allowed_vendors":${list(integer)},` +
+  `(?:"may_ask_from":"${plain}",)?"ignored_signals":(${list('"\\w+"')})}}(?:,(?={)|(?=]))`, 'y');
+const usualEnd = new RegExp(
+  `],"revision":"(${plain})","policy_version":"\\d+","age":"${plain}",` +
+  `(?:"considered":({[^{}]*}),)?"staleness_bound_ms":${integer}},"also":\\[`, 'y');
+
+/**
+ * Returns whether the server can decode a check. Any other check would end the stream.
+ * @param {string} body from JSON.stringify
+ */
+function isDecodable(body) { return decodableCheck.test(body); }
+
+/** Joins the parts of a text to lines. */
+class LineDecoder {
+  #rest = '';
+
+  /**
+   * Returns the lines that a part completes. It throws for a line that is too long.
+   * @param {string} part
+   * @returns {string[]}
+   */
+  push(part) {
+    const lines = part.split('\n');
+    lines[0] = this.#rest + lines[0];
+    if (lines[0].length > maxLineLength) throw new RangeError('a line is too long');
+
+    this.#rest = lines.pop();
+    return lines;
+  }
+}
+
+/**
+ * Returns the answers in a line. It throws for any other line, such as the final status.
+ * @param {string} line
+ * @returns {StreamAnswer[]}
+ */
+function parseAnswers(line) {
+  const usual = new UsualLine(line).answers();
+  if (usual) return usual;
+
+  const { result } = parse(line);
+  return [result, ...result.also].map(
+    (answer) => ({ id: Number(answer.correlation_id), response: responseOf(answer) }));
+}
+
+/** Reads a line of the usual form faster than JSON.parse, without the fields that nobody uses. */
+class UsualLine {
+  #line;
+  #at = 0;
+
+  /** @param {string} line */
+  constructor(line) { this.#line = line; }
+
+  /** @returns {StreamAnswer[] | undefined} nothing for an unusual line */
+  answers() {
+    const first = this.#skip('{"result":') && this.#answer();
+    if (!first) return undefined;
+
+    // The first answer has the others in its field "also".
+    const answers = [first];
+    while (!this.#skip(']}}')) {
+      const next = (answers.length === 1 || this.#skip(',')) && this.#answer();
+      if (!next || !this.#skip(']}')) return undefined;
+      answers.push(next);
+    }
+    return this.#at === this.#line.length ? answers : undefined;
+  }
+
+  /** @returns {StreamAnswer | undefined} */
+  #answer() {
+    const start = this.#match(usualStart);
+    if (!start) return undefined;
+
+    const results = [];
+    while (this.#line[this.#at] === '{') {
+      const found = this.#match(usualResult);
+      if (!found) return undefined;
+
+      const answer = {
+        allowed: found[2] === 'true', decision: found[3], reason: found[4],
+        obligations: parseList(found[5]), ignored_signals: parseList(found[6]),
+      };
+      results.push({ permission: found[1], answer });
+    }
+
+    const end = this.#match(usualEnd);
+    if (!end) return undefined;
+
+    const message = { results, revision: end[1], considered: end[2] && parse(end[2]) };
+    return { id: Number(start[1]), response: { status: 200, message } };
+  }
+
+  /** @param {string} text */
+  #skip(text) {
+    const isNext = this.#line.startsWith(text, this.#at);
+    if (isNext) this.#at += text.length;
+    return isNext;
+  }
+
+  /** @param {RegExp} pattern a sticky pattern */
+  #match(pattern) {
+    pattern.lastIndex = this.#at;
+    const found = pattern.exec(this.#line);
+    if (found) this.#at = pattern.lastIndex;
+    return found;
+  }
+}
+
+/** @param {string} text */
+function parseList(text) { return text === '[]' ? [] : JSON.parse(text); }
+
+// The HTTP statuses of the gRPC codes that lead to a retry or a failover.
+const httpStatuses = { 4: 504, 7: 403, 8: 429, 14: 503, 16: 401 };
+
+/**
+ * Returns an answer on a stream as the response that /v1/check would give.
+ * @param {{check?: object, status?: {code: number, details: {reason?: string}[]}}} answer
+ * @returns {Response}
+ */
+function responseOf({ check, status }) {
+  if (Array.isArray(check?.results) && !status) return { status: 200, message: check };
+
+  const isBusy = status.code === 14 || status.details.some(({ reason }) => reason === 'OVERLOADED');
+  return {
+    status: httpStatuses[status.code] ?? 400,
+    retryAfter: isBusy ? '1' : undefined,
+    text: JSON.stringify(status),
+  };
+}
+
+/**
+ * Returns whether a check got a decision for each permission.
+ * @param {Response} response
+ */
+function isAnswered({ status, text, message }) {
+  if (message) return message.results.every((result) => result?.answer);
+  return status === 200 && !text.includes('"status"');
+}
+
+module.exports = { LineDecoder, isAnswered, isDecodable, parseAnswers };

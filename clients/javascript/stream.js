@@ -1,0 +1,474 @@
+// Sends the checks for a server over POST /v1/checks:stream, which takes a fraction of the CPU time
+// of a request for each. This is only a transport: retries and failover happen above it.
+'use strict';
+
+// An application's tests may replace the global setImmediate.
+const { setImmediate } = process.getBuiltinModule('node:timers');
+const { LineDecoder, isAnswered, isDecodable, parseAnswers } = require('./stream-lines.js');
+
+const checksPerAttempt = 100; // a short program opens no stream
+const maxInFlight = 256; // as many as single requests; a server lets 1,024 checks wait
+const maxQueued = 10_000;
+const checksPerLine = 16; // the server works on a line while the client prepares the next one
+const maxRequestLength = 16_000; // of a check, and of a line's checks: under 64 KiB in UTF-8
+
+// These times are in milliseconds.
+const openTimeout = 5000;
+const lifetime = 60_000; // a load balancer chooses a server only for a new stream
+const firstBackoff = 1000;
+const maxBackoff = 60_000;
+
+/**
+ * @typedef {import('node:http').ClientRequest} ClientRequest
+ * @typedef {import('./stream-lines.js').Response} Response
+ *
+ * @typedef {object} Endpoint A server.
+ * @property {() => ClientRequest} openStream
+ * @property {() => string} credentialsVersion changes with the token file and the CA file
+ * @property {(body: string, milliseconds: number, signal?: AbortSignal) => Promise<Response>}
+ *   checkOnce sends a check in a request of its own
+ */
+
+/** A check that was meant for a stream. */
+class Check {
+  id = 0;
+  /** @type {Stream | undefined} */
+  stream;
+  sentAt = 0;
+  hedgeAt = Infinity;
+  isResent = false; // it has a request of its own
+  isSettled = false;
+
+  /** @type {(response: Response) => void} */
+  resolve;
+  /** @type {(error: unknown) => void} */
+  reject;
+  /** @type {(() => void) | undefined} */
+  onAbort;
+
+  /**
+   * @param {string} body
+   * @param {number} deadline
+   * @param {AbortSignal | undefined} signal
+   */
+  constructor(body, deadline, signal) {
+    this.body = body;
+    this.deadline = deadline;
+    this.signal = signal;
+    /** @type {Promise<Response>} */
+    this.response = new Promise((resolve, reject) => {
+      this.resolve = resolve;
+      this.reject = reject;
+    });
+  }
+}
+
+/** One call of /v1/checks:stream. */
+class Stream {
+  hasAnswered = false; // a check other than the probe
+  heardAt = 0;
+  credentials;
+
+  #owner;
+  #request;
+  #timer;
+  #isProven = false;
+  #isRetired = false;
+  #isClosed = false;
+
+  // A check has a slot until the server answers it. Its id is unique, and implies the slot. A Map
+  // would keep deleted checks alive until a full garbage collection.
+  /** @type {(Check | undefined)[]} */
+  #slots = Array(maxInFlight).fill(undefined);
+  #freeSlots = [...this.#slots.keys()];
+  #sent = 0;
+
+  /**
+   * Opens a stream. An answer to the probe proves that no proxy buffers it.
+   * @param {Endpoint} endpoint
+   * @param {CheckMux} owner
+   * @param {string} probe the JSON of a CheckRequest
+   */
+  constructor(endpoint, owner, probe) {
+    this.#owner = owner;
+    this.credentials = endpoint.credentialsVersion();
+    this.#request = endpoint.openStream();
+    this.#timer = setTimeout(() => this.#close(), openTimeout).unref();
+
+    this.#request
+      .on('socket', (socket) => socket.setNoDelay().unref())
+      .on('response', (response) => this.#listen(response))
+      .on('error', () => this.#close())
+      .on('close', () => this.#close())
+      .write(`{"correlation_id":0,"check":${probe}}\n`);
+  }
+
+  /** The number of further checks that may be sent. */
+  get room() { return this.#freeSlots.length; }
+
+  /** The checks whose callers wait. */
+  get pending() { return this.#slots.filter((check) => check && !check.isSettled); }
+
+  /**
+   * Sends checks in one line.
+   * @param {Check[]} checks
+   */
+  send(checks) {
+    const messages = checks.map((check) => {
+      const slot = this.#freeSlots.pop();
+      this.#slots[slot] = check;
+      this.#sent += 1;
+      check.id = this.#sent * maxInFlight + slot;
+      check.stream = this;
+      return `"correlation_id":${check.id},"check":${check.body}`;
+    });
+
+    const first = messages.shift();
+    const also = messages.length > 0 ? `,"also":[{${messages.join('},{')}}]` : '';
+    const line = `{${first}${also}}\n`;
+
+    // The request would write a chunk in four pieces, and only after this turn.
+    this.#request.socket.write(`${Buffer.byteLength(line).toString(16)}\r\n${line}\r\n`);
+  }
+
+  /** Closes the stream once no caller waits for it. */
+  retire() {
+    this.#isRetired = true;
+    this.closeIfUnused();
+  }
+
+  closeIfUnused() {
+    if (this.#isRetired && this.pending.length === 0) this.#close();
+  }
+
+  /** @param {import('node:http').IncomingMessage} response */
+  #listen(response) {
+    if (response.statusCode !== 200) {
+      this.#close();
+      return;
+    }
+
+    const decoder = new LineDecoder();
+    response.setEncoding('utf8').on('close', () => this.#close()).on('data', (part) => {
+      this.heardAt = performance.now();
+      try {
+        for (const line of decoder.push(part)) parseAnswers(line).forEach(this.#receive, this);
+      } catch { // the status that ends a stream, or no response of consentd
+        this.#close();
+      }
+    });
+  }
+
+  /** @param {import('./stream-lines.js').StreamAnswer} answer */
+  #receive({ id, response }) {
+    if (this.#isClosed) return;
+
+    if (id === 0 && !this.#isProven) {
+      this.#isProven = true;
+      clearTimeout(this.#timer);
+      this.#timer = setTimeout(() => this.#owner.replace(this), lifetime).unref();
+      this.#owner.onProven(this);
+      return;
+    }
+
+    const slot = id % maxInFlight;
+    const check = this.#slots[slot];
+    if (check?.id !== id) throw new RangeError(`no check has the id ${id}`);
+
+    this.#slots[slot] = undefined;
+    this.#freeSlots.push(slot);
+    this.hasAnswered = true;
+    this.#owner.onResponse(check, response);
+  }
+
+  #close() {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+
+    clearTimeout(this.#timer);
+    this.#request.destroy();
+    this.#owner.onClosed(this);
+  }
+}
+
+/** Multiplexes the checks for a server over a stream, which it opens in the background. */
+class CheckMux {
+  #endpoint;
+
+  /** @type {Set<Stream>} All open streams, including the retired ones. */
+  #streams = new Set();
+  /** @type {Stream | undefined} */
+  #current;
+  /** @type {Stream | undefined} It replaces the current stream once it is proven. */
+  #opening;
+
+  #probe = ''; // the last check that got an answer, because any other would count as an error
+  #checksSinceAttempt = 0;
+  #backoff = 0;
+  #retryAt = 0;
+
+  /** @type {Check[]} The checks that aren't sent yet. */
+  #queue = [];
+  #isFlushScheduled = false;
+
+  // One timer serves all checks. It keeps the process alive while a check is pending.
+  #timer;
+  #timerAt = Infinity;
+  #pending = 0;
+
+  /** @param {Endpoint} endpoint */
+  constructor(endpoint) { this.#endpoint = endpoint; }
+
+  /**
+   * Returns the response to a check, or throws after some milliseconds.
+   * @param {string} body the JSON of a CheckRequest
+   * @param {number} milliseconds
+   * @param {AbortSignal} [signal]
+   * @returns {Promise<Response>}
+   */
+  check(body, milliseconds, signal) {
+    const fitsStream = body.length <= maxRequestLength && isDecodable(body);
+    if (!fitsStream || signal?.aborted || this.#queue.length >= maxQueued) {
+      return this.#endpoint.checkOnce(body, milliseconds, signal);
+    }
+
+    this.#checksSinceAttempt += 1;
+    if (!this.#current) return this.#checkAndOpen(body, milliseconds, signal);
+
+    const check = new Check(body, performance.now() + milliseconds, signal);
+    if (signal) {
+      check.onAbort = () => this.#giveUp(check, signal.reason);
+      signal.addEventListener('abort', check.onAbort);
+    }
+
+    this.#wakeBy(check.deadline);
+    this.#timer.ref();
+    this.#pending += 1;
+    this.#queue.push(check);
+    this.#scheduleFlush();
+    return check.response;
+  }
+
+  /** Closes the streams once their checks have ended. */
+  close() {
+    this.#flush();
+    this.#checksSinceAttempt = 0;
+    this.#opening?.retire();
+    this.#retire(this.#current);
+  }
+
+  /**
+   * Retires a stream, but uses it until its successor is proven.
+   * @param {Stream} stream
+   */
+  replace(stream) {
+    if (stream !== this.#current) return;
+
+    this.#tryOpen();
+    if (!this.#opening) this.#retire(stream);
+  }
+
+  /** @param {Stream} stream */
+  onProven(stream) {
+    const previous = this.#current;
+    this.#current = stream;
+    this.#opening = undefined;
+
+    previous?.retire();
+    this.#scheduleFlush();
+  }
+
+  /**
+   * @param {Check} check
+   * @param {Response} response
+   */
+  onResponse(check, response) {
+    if (isAnswered(response)) this.#probe = check.body;
+    if (this.#settle(check)) check.resolve(response);
+    this.#scheduleFlush();
+  }
+
+  /**
+   * Resends the checks of a stream that has ended. The cause, such as a change of the callers file,
+   * may not apply to a new request.
+   * @param {Stream} stream
+   */
+  onClosed(stream) {
+    this.#streams.delete(stream);
+    if (stream.hasAnswered) this.#backoff = 0;
+    else this.#backOff();
+
+    if (stream === this.#opening) {
+      this.#opening = undefined;
+      this.#retire(this.#current);
+    }
+    this.#retire(stream);
+    stream.pending.forEach(this.#resend, this);
+  }
+
+  /**
+   * Sends a check in a request of its own, and then opens a stream if that is due.
+   * @type {CheckMux['check']}
+   */
+  async #checkAndOpen(body, milliseconds, signal) {
+    const response = await this.#endpoint.checkOnce(body, milliseconds, signal);
+    if (isAnswered(response) && !this.#current) {
+      this.#probe = body;
+      this.#tryOpen();
+    }
+    return response;
+  }
+
+  #tryOpen() {
+    const isBusy = this.#checksSinceAttempt >= checksPerAttempt;
+    if (this.#opening || !isBusy || performance.now() < this.#retryAt) return;
+
+    this.#checksSinceAttempt = 0;
+    try {
+      this.#opening = new Stream(this.#endpoint, this, this.#probe);
+      this.#streams.add(this.#opening);
+    } catch { // single requests report an unreadable token file
+      this.#backOff();
+    }
+  }
+
+  #backOff() {
+    this.#backoff = Math.min(maxBackoff, 2 * this.#backoff || firstBackoff);
+    this.#retryAt = performance.now() + this.#backoff;
+  }
+
+  /**
+   * Sends no further checks on a stream.
+   * @param {Stream | undefined} stream
+   */
+  #retire(stream) {
+    if (!stream || stream !== this.#current) return;
+
+    this.#current = undefined;
+    stream.retire();
+    this.#queue.splice(0).forEach(this.#resend, this);
+  }
+
+  #scheduleFlush() {
+    if (this.#isFlushScheduled || this.#queue.length === 0) return;
+
+    this.#isFlushScheduled = true;
+    setImmediate(() => {
+      this.#isFlushScheduled = false;
+      this.#flush();
+    });
+  }
+
+  /** Sends the queued checks, as far as the stream has room. */
+  #flush() {
+    const stream = this.#current;
+    if (stream && stream.credentials !== this.#endpoint.credentialsVersion()) this.#retire(stream);
+
+    while (this.#queue.length > 0 && stream.room > 0) {
+      const checks = this.#dequeue(Math.min(checksPerLine, stream.room));
+      const now = performance.now();
+      for (const check of checks) {
+        check.sentAt = now;
+        check.hedgeAt = (now + check.deadline) / 2;
+        this.#wakeBy(check.hedgeAt);
+      }
+      if (checks.length > 0) stream.send(checks);
+    }
+  }
+
+  /**
+   * Removes the checks for a line from the queue, and returns those whose callers still wait.
+   * @param {number} limit
+   * @returns {Check[]}
+   */
+  #dequeue(limit) {
+    let count = 0;
+    let length = 0;
+    for (const { body } of this.#queue) {
+      length += body.length;
+      if (count === limit || length > maxRequestLength) break;
+      count += 1;
+    }
+    return this.#queue.splice(0, count).filter((check) => !check.isSettled);
+  }
+
+  /** @param {number} time */
+  #wakeBy(time) {
+    if (time >= this.#timerAt) return;
+
+    // After a pause of the process, responses that have arrived are read before checks expire.
+    const wake = () => setImmediate(() => this.#expire());
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(wake, Math.max(1, Math.ceil(time - performance.now())));
+    this.#timerAt = time;
+  }
+
+  /** Hedges or fails the checks that are late, and sets the timer for the others. */
+  #expire() {
+    const now = performance.now();
+    const sent = [...this.#streams].flatMap((stream) => stream.pending);
+
+    let next = Infinity;
+    for (const check of [...this.#queue, ...sent]) {
+      if (now >= check.deadline) this.#giveUp(check, new Error('the time is over'));
+      else if (now >= check.hedgeAt) this.#hedge(check);
+
+      if (!check.isSettled) next = Math.min(next, check.hedgeAt, check.deadline);
+    }
+
+    this.#timerAt = Infinity;
+    this.#wakeBy(next);
+  }
+
+  /**
+   * Resends a check if its stream is silent: a firewall may have dropped the connection. The first
+   * response counts.
+   * @param {Check} check
+   */
+  #hedge(check) {
+    check.hedgeAt = Infinity;
+    if (check.stream.heardAt > check.sentAt) return;
+
+    this.#retire(check.stream);
+    this.#resend(check);
+  }
+
+  /** @param {Check} check */
+  #resend(check) {
+    if (check.isResent || check.isSettled) return;
+
+    check.isResent = true;
+    const left = Math.max(1, check.deadline - performance.now());
+    this.#endpoint.checkOnce(check.body, left, check.signal).then(
+      (response) => this.onResponse(check, response), (error) => this.#giveUp(check, error));
+  }
+
+  /**
+   * Fails a check. The server doesn't know its deadline, and works on it until its stream ends.
+   * @param {Check} check
+   * @param {unknown} error
+   */
+  #giveUp(check, error) {
+    if (!this.#settle(check)) return;
+
+    check.reject(error);
+    if (check.stream) this.replace(check.stream);
+  }
+
+  /**
+   * Ends the wait for a check. It returns false if the wait has ended before.
+   * @param {Check} check
+   */
+  #settle(check) {
+    if (check.isSettled) return false;
+    check.isSettled = true;
+
+    this.#pending -= 1;
+    if (this.#pending === 0) this.#timer.unref();
+    check.signal?.removeEventListener('abort', check.onAbort);
+    check.stream?.closeIfUnused();
+    return true;
+  }
+}
+
+module.exports = { CheckMux };

@@ -1,0 +1,339 @@
+// Tests the checks over /v1/checks:stream.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { execFile } = require('node:child_process');
+const { EventEmitter, once } = require('node:events');
+const { mkdtempSync, rmSync, writeFileSync } = require('node:fs');
+const { createServer } = require('node:http');
+const { tmpdir } = require('node:os');
+const { join } = require('node:path');
+const { createInterface } = require('node:readline');
+const { test } = require('node:test');
+const { promisify } = require('node:util');
+const { Consentd } = require('./consentd.js');
+const { parse, resultOf } = require('./replies.js');
+const { LineDecoder, parseAnswers } = require('./stream-lines.js');
+
+/**
+ * Returns a generator of integers below a limit.
+ * @param {number} seed
+ * @returns {(limit: number) => number}
+ */
+function seeded(seed) {
+  let state = seed;
+  return (limit) => {
+    state = (state * 48271) % 0x7fffffff;
+    return state % limit;
+  };
+}
+
+/**
+ * Returns a CheckResponse as a server writes it. It allows the ids that begin with "yes".
+ * @param {{subject: unknown, permissions: string[]}} check
+ */
+function decide({ subject, permissions }) {
+  const allowed = String(subject).startsWith('yes');
+  const answer = {
+    allowed, decision: allowed ? 'DECISION_ALLOW' : 'DECISION_DENY', reason: 'REASON_CONSENT',
+    basis: 'BASIS_CONSENT', obligations: allowed ? ['OBLIGATION_LOG_USE'] : [], cache_for: '1.5s',
+    allowed_vendors: [], ignored_signals: [],
+  };
+  return {
+    results: permissions.map((permission) => ({ permission, answer })),
+    revision: 'AQ', policy_version: '1', age: '0s', staleness_bound_ms: 2000,
+  };
+}
+
+/**
+ * Returns the line of a response.
+ * @param {object[]} answers
+ */
+function lineOf(answers) {
+  const [first, ...also] = answers.map((answer) => ({ ...answer, also: [] }));
+  return JSON.stringify({ result: { ...first, also } });
+}
+
+/** A server that emits "held" for a streamed check of an id with "held", instead of answering. */
+class MockServer extends EventEmitter {
+  singles = []; // the ids in single requests
+  lines = []; // the ids in each line, without the probes
+  streams = [];
+  buffers = false;
+
+  /** @param {import('node:test').TestContext} t */
+  static async start(t) {
+    const mock = new MockServer();
+    const server = createServer((request, response) => mock.#serve(request, response));
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    t.after(() => server.close().closeAllConnections());
+    mock.url = `http://127.0.0.1:${server.address().port}`;
+    return mock;
+  }
+
+  /**
+   * Sends checks until one arrives on a stream, and clears the lists of ids.
+   * @param {Consentd} consentd
+   */
+  async warmUp(consentd) {
+    this.lines = [];
+    while (this.lines.length === 0) await consentd.allowed('yes', 'news');
+    this.singles = [];
+    this.lines = [];
+  }
+
+  #serve(request, response) {
+    const lines = createInterface({ input: request }).on('error', () => {});
+    if (request.url === '/v1/check') {
+      lines.on('line', (line) => {
+        const check = JSON.parse(line);
+        this.singles.push(check.subject);
+        if (check.subject !== 'held everywhere') response.end(JSON.stringify(decide(check)));
+      });
+      return;
+    }
+
+    const closed = new Promise((resolve) => { response.on('close', resolve); });
+    this.streams.push({ token: request.headers.authorization, response, closed });
+    if (!this.buffers) lines.on('line', (line) => this.#answer(JSON.parse(line), response));
+  }
+
+  #answer(first, response) {
+    const questions = [first, ...first.also ?? []];
+    if (first.correlation_id > 0) this.lines.push(questions.map(({ check }) => check.subject));
+
+    const answers = [];
+    for (const { correlation_id: id, check } of questions.reverse()) {
+      const decided = { check: decide(check) };
+      const answer = (result = decided) => ({ correlation_id: `${id}`, ...result });
+      const send = (result) => response.write(`${lineOf([answer(result)])}\n`);
+      if (id > 0 && check.subject.includes('held')) this.emit('held', send);
+      else answers.push(answer());
+    }
+    if (answers.length > 0) response.write(`${lineOf(answers)}\n`);
+  }
+}
+
+/**
+ * Returns a server, and a client with an open stream to it.
+ * @param {import('node:test').TestContext} t
+ * @param {object} [options]
+ */
+async function streaming(t, options = {}) {
+  const mock = await MockServer.start(t);
+  const consentd = new Consentd(mock.url, { timeout: 60_000, onError() {}, ...options });
+  await mock.warmUp(consentd);
+  return { mock, consentd };
+}
+
+test('the bytes of a response may arrive in any pieces', async (t) => {
+  const { mock, consentd } = await streaming(t);
+  const random = seeded(1);
+  const [{ response }] = mock.streams;
+  const write = response.write.bind(response);
+  t.mock.method(response, 'write', (line) => {
+    for (let left = Buffer.from(line), size; left.length > 0; left = left.subarray(size)) {
+      size = 1 + random(200);
+      write(left.subarray(0, size));
+    }
+  });
+
+  const ids = Array.from({ length: 300 }, (_, i) => `${random(2) ? 'yes' : 'no'} ${i} ü😀`);
+  const answers = await Promise.all(ids.map((id) => consentd.allowed(id, 'grüße😀')));
+  assert.deepEqual(answers, ids.map((id) => id.startsWith('yes')));
+  assert.deepEqual(mock.lines.flat(), ids);
+  assert.ok(mock.lines[0].length > 1, 'checks share a line');
+  assert.deepEqual(mock.singles, []);
+});
+
+test('a line has a size limit', () => {
+  const decoder = new LineDecoder();
+  const part = 'a'.repeat(1 << 20);
+  assert.throws(() => { for (let i = 0; i < 17; i += 1) decoder.push(part); }, /too long/);
+});
+
+test('a mutated line has the answers that JSON has, or none', () => {
+  const summary = (id, { results, revision, considered }) => (
+    { id: Number(id), revision, considered, results: results.map((result) => (
+      [result.permission, resultOf(result)])) });
+  const outcome = (read) => {
+    try {
+      return read();
+    } catch {
+      return 'error';
+    }
+  };
+
+  const line = lineOf(['yes', 'no', 'yes'].map((subject, i) => (
+    { correlation_id: `${i}`, check: decide({ subject, permissions: ['a', 'b'].slice(i % 2) }) })))
+    .replace('"staleness', '"considered":{"gpc":true},$&');
+  const random = seeded(2);
+  for (let i = 0; i < 1500; i += 1) {
+    const [at, from] = [random(line.length + 1), random(line.length)];
+    const inserted = line.slice(from, from + random(3));
+    const text = line.slice(0, at) + inserted + line.slice(at + random(3));
+    const got = outcome(() => parseAnswers(text).map(
+      ({ id, response }) => summary(id, response.message)));
+    const want = outcome(() => {
+      const { result } = parse(text);
+      return [result, ...result.also].map((answer) => summary(answer.correlation_id, answer.check));
+    });
+    assert.deepEqual(got, want, text);
+  }
+
+  for (const repeated of ['"allowed":false,', '"allowed" :false,', '"\\u0061llowed":false,']) {
+    assert.throws(() => parseAnswers(line.replace('"allowed"', `${repeated}$&`)), /twice/);
+  }
+});
+
+test('a check that would end the stream gets its own request', async (t) => {
+  const { mock, consentd } = await streaming(t);
+  const calls = [
+    ['\ud800', 'news'], [{ id: 1 }, 'news'], ['a'.repeat(70_000), 'news'], ['a', 1],
+    ['a', 'news', { similarGoods: 1 }], ['a', 'news', { alsoKnownAs: [[]] }],
+    ...[{ gpc: 'true' }, { gpp: 1 }, { vendors: [-1] }, { gpp_sid: [2 ** 31] }, { vendors: 1 }]
+      .map((signals) => ['a', 'news', { signals }]),
+  ];
+  const signals = { tc_string: 'CQ', gpp: null, gpp_sid: [2], gpc: true, vendors: [1, 755] };
+  const valid = ['"b\\"', 'news', { signals, alsoKnownAs: 7, fullyConsistent: true }];
+
+  await Promise.all([...calls, valid].map((call) => consentd.allowed(...call)));
+  assert.equal(mock.singles.length, calls.length);
+  assert.deepEqual(mock.lines, [[valid[0]]]);
+});
+
+test('a status is handled like the error of a request', async (t) => {
+  const fallback = await MockServer.start(t);
+  for (const [code, reason, failsOver] of [
+    [3, 'INVALID_ARGUMENT', false], [13, 'INTERNAL', false], [4, 'DEADLINE_EXCEEDED', true],
+    [7, 'PERMISSION_DENIED', true], [8, 'OVERLOADED', true], [14, 'STALE', true],
+  ]) {
+    const { mock, consentd } = await streaming(t, { fallbacks: [new Consentd(fallback.url)] });
+    mock.on('held', (send) => send({ status: { code, message: '', details: [{ reason }] } }));
+
+    const answer = consentd.check('yes held', 'news');
+    await (failsOver ? answer : assert.rejects(answer, { reason }));
+    assert.deepEqual([mock.lines, mock.singles], [[['yes held']], []], reason);
+  }
+});
+
+test('the checks of a stream that ends are resent', async (t) => {
+  const check = decide({ subject: 'no', permissions: ['news'] });
+  const wrongId = lineOf([{ correlation_id: '511', check }]); // the slot of an earlier check
+  for (const end of [
+    (response) => response.destroy(), (response) => response.end(),
+    (response) => response.write('{"status":{"code":14}}\n'),
+    (response) => response.write(`${wrongId}\n`),
+  ]) {
+    const { mock, consentd } = await streaming(t);
+    mock.on('held', () => end(mock.streams[0].response));
+    assert.equal(await consentd.allowed('yes held', 'news'), true);
+    assert.deepEqual(mock.singles, ['yes held']);
+  }
+});
+
+test('a check on a silent stream is hedged at half of its time, and then times out', async (t) => {
+  let now = 0;
+  t.mock.method(performance, 'now', () => now);
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const advance = (milliseconds) => {
+    now += milliseconds;
+    t.mock.timers.tick(milliseconds);
+  };
+
+  const { mock, consentd } = await streaming(t);
+  const hedged = consentd.allowed('yes held', 'news');
+  const lost = consentd.check('held everywhere', 'news');
+  await once(mock, 'held');
+
+  advance(30_000);
+  assert.equal(await hedged, true);
+  advance(30_000);
+  await assert.rejects(lost, /the time is over/);
+  await mock.streams[0].closed;
+});
+
+test('a late answer reaches nobody else, and its stream is closed', async (t) => {
+  const { mock, consentd } = await streaming(t);
+  const controller = new AbortController();
+  const aborted = consentd.check('yes held', 'news', { signal: controller.signal });
+  const [sendLate] = await once(mock, 'held');
+  const other = consentd.allowed('no held', 'news');
+  const [sendOther] = await once(mock, 'held');
+
+  controller.abort();
+  await assert.rejects(aborted, { name: 'AbortError' });
+  sendLate();
+  sendOther();
+  assert.equal(await other, false);
+  assert.deepEqual(mock.singles, []);
+  await mock.streams[0].closed;
+});
+
+test('a stream is replaced after a minute, without single requests', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const { mock, consentd } = await streaming(t);
+  for (let i = 0; i < 100; i += 1) await consentd.allowed('yes', 'news');
+
+  t.mock.timers.tick(60_000);
+  while (!mock.streams[0].response.destroyed) await consentd.allowed('yes', 'news');
+  assert.equal(await consentd.allowed('yes', 'news'), true);
+  assert.deepEqual([mock.streams.length, mock.singles], [2, []]);
+});
+
+test('a new token applies to the next check', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'consentd-'));
+  t.after(() => rmSync(folder, { recursive: true }));
+  const tokenFile = join(folder, 'token');
+  writeFileSync(tokenFile, 'old');
+  const { mock, consentd } = await streaming(t, { tokenFile });
+
+  writeFileSync(tokenFile, 'newer');
+  assert.equal(await consentd.allowed('yes', 'news'), true);
+  assert.deepEqual(mock.lines, []);
+  await mock.warmUp(consentd);
+  assert.deepEqual(mock.streams.map(({ token }) => token), ['Bearer old', 'Bearer newer']);
+});
+
+test('a few checks open no stream, and none waits for a proxy that buffers', async (t) => {
+  const mock = await MockServer.start(t);
+  mock.buffers = true;
+  const consentd = new Consentd(mock.url, { timeout: 60_000 });
+  const ask = async (count) => {
+    for (let i = 0; i < count; i += 1) assert.equal(await consentd.allowed('yes', 'news'), true);
+  };
+
+  await ask(99);
+  assert.equal(mock.streams.length, 0);
+  while (mock.streams.length === 0) await ask(1);
+
+  mock.singles = [];
+  await ask(10);
+  assert.deepEqual([mock.streams.length, mock.singles.length], [1, 10]);
+});
+
+test('close lets pending checks finish', async (t) => {
+  const { mock, consentd } = await streaming(t);
+  const held = once(mock, 'held');
+  const answer = consentd.allowed('yes held', 'news');
+  await consentd.close();
+
+  const [send] = await held;
+  send();
+  assert.equal(await answer, true);
+  await mock.streams[0].closed;
+});
+
+test('only a pending check keeps the process alive', async (t) => {
+  const mock = await MockServer.start(t);
+  const script = `const { Consentd } = require('./consentd.js');
+    const consentd = new Consentd('${mock.url}', { timeout: 600_000 });
+    (async () => {
+      for (let i = 0; i < 300; i += 1) await consentd.allowed('yes', 'news');
+      console.log('done');
+    })();`;
+  const options = { cwd: __dirname, timeout: 50_000 };
+  const { stdout } = await promisify(execFile)(process.execPath, ['-e', script], options);
+  assert.equal(stdout, 'done\n');
+  assert.ok(mock.lines.length > 0);
+});
