@@ -149,9 +149,14 @@ class Request:
     body: bytes
     deadline: float  # by time.monotonic
     is_repeated: bool  # then it needs a new connection: a firewall may have forgotten the idle ones
+    may_stream: bool = False  # it is a check that a stream can carry
 
     def time_left(self) -> float:
         return max(self.deadline - time.monotonic(), 0.001)
+
+    def halfway(self) -> float:
+        """Returns the time at which a silent connection is suspected to be dead."""
+        return (time.monotonic() + self.deadline) / 2
 
     def message(self) -> bytes:
         """Returns the request as it is sent."""
@@ -311,11 +316,12 @@ class Client:
 
     async def _call(
         self, path: str, messages: list[dict[str, object]], read: Callable[[bytes, float], _T],
-        timeout: float, rounds: float = math.inf,
+        timeout: float, rounds: float = math.inf, may_stream: bool = False,
     ) -> _T:
         """Returns what read makes of the reply, and of the time when its request was sent.
 
-        A round tries each server once. Requests may be repeated: writes have an id.
+        A round tries each server once. Requests may be repeated: writes have an id. Only
+        the first round may use a stream.
         """
         body = "\n".join(map(_to_json, messages)).encode()
         deadline, pause = time.monotonic() + timeout, 0.0
@@ -326,7 +332,8 @@ class Client:
             # A server or connection that hangs leaves half of the time for another one.
             is_shared = len(self._servers) > 1 or rounds == math.inf
             share = (deadline - sent) / (2 if is_shared else 1)
-            request = Request(self._servers[number], path, body, sent + share, pause > 0)
+            request = Request(
+                self._servers[number], path, body, sent + share, pause > 0, may_stream)
             try:
                 reply = await self._exchange(request)
             except self._no_reply as fault:
@@ -362,6 +369,7 @@ class Client:
             await self._sleep(pause)
             pause = min(1, random.uniform(1, 2) * max(2 * pause, 0.01))
             untried, waits = self._order(deadline), []
+            may_stream = False
 
     def _order(self, deadline: float) -> list[int]:
         """Returns the servers, beginning with the one that worked last, or with the first one if it

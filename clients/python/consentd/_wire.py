@@ -29,7 +29,7 @@ async def read_reply(reader: Reader) -> tuple[Reply, bool]:
     """Returns a reply, and whether its connection may be used again."""
     head = _Head(100)
     while head.status < 200:  # the reply follows
-        head = _parse_head((await reader.readuntil(b"\r\n\r\n"))[:-4])
+        head = parse_head((await reader.readuntil(b"\r\n\r\n"))[:-4])
 
     body = b""
     if head.is_chunked:
@@ -53,13 +53,13 @@ def whole_reply(data: bytes) -> tuple[Reply, bool] | None:
     first packet usually is. Otherwise read_reply has to read it.
     """
     text, end, body = data.partition(b"\r\n\r\n")
-    if not end or (head := _parse_head(text)).length != len(body):
+    if not end or (head := parse_head(text)).length != len(body):
         return None
     return Reply(head.status, head.retry_after, body), head.is_reusable
 
 
 @lru_cache(32)  # the replies of one second have few different heads
-def _parse_head(text: bytes) -> _Head:
+def parse_head(text: bytes) -> _Head:
     """Reads a head without its blank line."""
     first, *lines = text.decode("latin-1").split("\r\n")
     if not (start := re.match(r"HTTP/1\.[01] (\d{3})\b", first)):

@@ -1,0 +1,198 @@
+"""Check streams for threads. See _stream.py for the protocol and its rules.
+
+A stream has one check at a time, so the caller writes and reads the socket itself, and no thread
+has to wake another.
+"""
+
+import socket
+import ssl
+import time
+from collections.abc import Callable, Generator
+from contextlib import suppress
+from typing import TypeVar
+
+from . import _stream
+from ._client import Reply, Server
+
+_T = TypeVar("_T")
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+
+class Stream:
+    """A stream that one thread uses at a time."""
+
+    def __init__(self, sock: socket.socket, token: str) -> None:
+        self.sock = sock
+        self._token = token
+        self._expires_at = time.monotonic() + _stream.LIFETIME
+        self._decoder = _stream.Decoder()
+        self._id = _stream.PROBE_ID  # of the last check
+        self._reply: Reply | None = None  # to the last check
+
+    def is_usable(self, token: str) -> bool:
+        """Returns whether the stream may take a check, and makes its socket non-blocking."""
+        if token != self._token or self._decoder.failure or time.monotonic() >= self._expires_at:
+            return False
+
+        try:
+            self.sock.settimeout(0)
+            self.sock.recv(1)
+        except _WOULD_BLOCK:
+            return True
+        except OSError:
+            pass
+        return False  # only the end of the stream arrives without a check
+
+    def check(self, body: bytes, deadline: float) -> Reply | None:
+        """Sends a check after is_usable. Returns None if it has no answer at the deadline."""
+        self._id += 1
+        self._reply = None
+        chunk = _stream.encode_check(self._id, body)
+        try:
+            sent = self.sock.send(chunk)
+        except _WOULD_BLOCK:
+            sent = 0
+
+        try:
+            if sent < len(chunk):
+                self._set_deadline(deadline)
+                self.sock.sendall(chunk[sent:])
+            while not self._reply:
+                self._set_deadline(deadline)
+                self._receive()
+        except TimeoutError:
+            return None
+        return self._reply
+
+    def has_reply(self) -> bool:
+        """Returns whether the last check has its answer, without waiting."""
+        self.sock.settimeout(0)
+        with suppress(*_WOULD_BLOCK):
+            while not self._reply:
+                self._receive()
+        return self._reply is not None
+
+    def reply(self, _deadline: float) -> tuple[Reply, bool]:
+        """Returns a late answer after has_reply, and that the stream must not be reused."""
+        assert self._reply
+        return self._reply, False
+
+    def _set_deadline(self, deadline: float) -> None:
+        if (left := deadline - time.monotonic()) <= 0:
+            raise TimeoutError("timed out")
+        self.sock.settimeout(left)
+
+    def _receive(self) -> None:
+        data = self.sock.recv(1 << 16)
+        if not data:
+            raise EOFError("the server closed the connection")
+
+        for correlation_id, reply in self._decoder.feed(data):
+            if correlation_id != self._id or self._reply:
+                raise ValueError("the stream answered another check")
+            self._reply = reply
+        if self._decoder.failure and not self._reply:
+            raise self._decoder.failure
+
+
+class Streams:
+    """The streams to a server. Threads share it without a lock, because pop is atomic."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._backoff = _stream.Backoff()
+        self._idle = list[Stream]()
+        self._openings = list[Generator[None, None, None]]()
+
+    def take(self) -> Stream | None:
+        """Returns an idle stream, which the caller has to release or close."""
+        token = self._server.token() if self._idle else ""
+        while stream := _pop(self._idle):
+            if stream.is_usable(token):
+                return stream
+            stream.sock.close()
+        return None
+
+    def release(self, stream: Stream) -> None:
+        self._idle.append(stream)
+
+    def note_answered(self, check: bytes) -> None:
+        """Counts a check that needed a single request, and continues to open a stream."""
+        opening = _pop(self._openings)
+        if not opening and self._backoff.is_due():
+            opening = self._open(check)
+
+        if opening:
+            with suppress(StopIteration, OSError, EOFError, ValueError):
+                next(opening)
+                self._openings.append(opening)
+
+    def close(self) -> None:
+        while opening := _pop(self._openings):
+            opening.close()
+        while stream := _pop(self._idle):
+            stream.sock.close()
+
+    def _open(self, probe: bytes) -> Generator[None, None, None]:
+        """Adds a stream. It yields instead of blocking, so it needs no thread and delays no check.
+
+        It connects to the address that single requests have reached last.
+        """
+        server = self._server
+        token = server.token()
+        deadline = time.monotonic() + _stream.PROBE_TIMEOUT
+
+        family = socket.AF_INET6 if ":" in server.good else socket.AF_INET
+        sock = socket.socket(socket.AF_UNIX if server.socket else family)
+        try:
+            sock.settimeout(0)
+            sock.connect_ex(server.socket or (server.good, server.port))
+            yield from _until(lambda: _is_connected(sock), deadline)
+
+            if not server.socket:
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if tls := server.tls():
+                sock = secure = tls.wrap_socket(
+                    sock, server_hostname=server.host, do_handshake_on_connect=False)
+                yield from _until(lambda: _has_handshake(secure), deadline)
+
+            # The buffer of a new socket has room for this.
+            sock.sendall(_stream.encode_opening(server, token, probe))
+            stream = Stream(sock, token)
+            yield from _until(stream.has_reply, deadline)
+        except BaseException:
+            sock.close()
+            raise
+
+        self._backoff.reset()
+        self._idle.append(stream)
+
+
+def _until(is_done: Callable[[], bool], deadline: float) -> Generator[None, None, None]:
+    while not is_done():
+        if time.monotonic() >= deadline:
+            raise TimeoutError("timed out")
+        yield
+
+
+def _is_connected(sock: socket.socket) -> bool:
+    try:
+        sock.getpeername()
+    except OSError:
+        return False
+    return True
+
+
+def _has_handshake(sock: ssl.SSLSocket) -> bool:
+    try:
+        sock.do_handshake()
+    except _WOULD_BLOCK:
+        return False
+    return True
+
+
+def _pop(items: list[_T]) -> _T | None:
+    try:
+        return items.pop()
+    except IndexError:
+        return None
