@@ -8,6 +8,7 @@ import asyncio
 import math
 import time
 from collections.abc import Callable
+from typing import Any
 
 from . import _stream
 from ._client import Reply, Server
@@ -18,8 +19,9 @@ _MAX_PENDING = 1024
 
 _RENEWAL = _stream.LIFETIME - 10  # the age in seconds at which a stream gets a successor
 
-# The response to a check. For a late check, it is a second future that gets the response.
-Outcome = asyncio.Future[Reply | asyncio.Future[Reply]]
+# The response to a check, or None if the stream has ended. For a late check, it is a second future
+# that gets the response.
+Outcome = asyncio.Future[Reply | asyncio.Future[Reply] | None]
 
 
 class Streams:
@@ -33,9 +35,10 @@ class Streams:
         self._current: _Stream | None = None
         self._renew_at = 0.0
 
-    def check(self, body: bytes, late_at: float) -> Outcome | None:
+    def check(self, body: bytes, late_after: float) -> Outcome | None:
         """Sends a check, or returns None if it needs a single request."""
-        return self._current.check(body, late_at) if self._current else None
+        stream = self._current
+        return stream.check(body, time.monotonic() + late_after) if stream else None
 
     def note_answered(self, check: bytes) -> None:
         """Counts a check, and opens a stream if one is due.
@@ -86,7 +89,7 @@ class _Stream(asyncio.Protocol):
         self._state_timer = self._loop.call_later(_stream.PROBE_TIMEOUT, self.abort)
 
         # The checks without an answer, by correlation id, with the time at which each is late.
-        self._pending = dict[int, tuple[Outcome | asyncio.Future[Reply], float]]()
+        self._pending = dict[int, tuple[asyncio.Future[Any], float]]()
         self._unsent = list[tuple[int, bytes]]()
         self._id = _stream.PROBE_ID  # of the last check
         self._late_timer: asyncio.TimerHandle | None = None
@@ -149,8 +152,8 @@ class _Stream(asyncio.Protocol):
                 self._set_state_timer(_stream.LIFETIME, self.retire)
                 self._on_open(self)
             elif not (check := self._pending.pop(correlation_id, None)):
-                self._decoder.failure = ValueError("the stream answered another check")
-                break
+                self.abort()  # the other answers can't be trusted either
+                return
             elif not check[0].done():  # its caller may have been cancelled
                 check[0].set_result(reply)
 
@@ -174,7 +177,7 @@ class _Stream(asyncio.Protocol):
             late_reply = self._loop.create_future()
             self._pending[correlation_id] = late_reply, math.inf
             if not outcome.done():
-                outcome.set_result(late_reply)  # type: ignore[arg-type]  # it is an Outcome
+                outcome.set_result(late_reply)
 
         self._late_timer_at = math.inf
         next_at = min((late_at for _, late_at in self._pending.values()), default=math.inf)
@@ -203,10 +206,10 @@ class _Stream(asyncio.Protocol):
         if self._late_timer:
             self._late_timer.cancel()
 
-        failure = self._decoder.failure or exc or EOFError("the server closed the connection")
-        for outcome, _ in self._pending.values():
+        for outcome, late_at in self._pending.values():
+            is_late = late_at == math.inf
             if not outcome.done():
-                outcome.set_result(Reply(failure=failure))
+                outcome.set_result(Reply(failure=EOFError("the stream ended")) if is_late else None)
         self._pending.clear()
 
         if not self.closed.done():

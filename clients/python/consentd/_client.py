@@ -21,6 +21,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from functools import lru_cache
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 from uuid import UUID
@@ -139,7 +140,19 @@ def _encode(value: object) -> str:
     raise TypeError(f"{value!r} can't be sent: it is of type {type(value).__name__}, not str")
 
 
-_to_json = json.JSONEncoder(default=_encode).encode  # json.dumps would make an encoder each time
+# json.dumps would make an encoder each time.
+to_json = json.JSONEncoder(default=_encode, separators=(",", ":")).encode
+
+
+def to_fields(message: dict[str, object]) -> str:
+    """Returns the JSON of a message without its braces, so that it can be cached and joined."""
+    return to_json(message)[1:-1]
+
+
+@lru_cache(32)
+def _common_fields(tenant: str, fully_consistent: bool, revision: str) -> str:
+    consistency = {"fully_consistent": True} if fully_consistent else {"at_least": revision}
+    return to_fields({"tenant": tenant, "consistency": consistency})
 
 
 @dataclass(slots=True)
@@ -153,10 +166,6 @@ class Request:
 
     def time_left(self) -> float:
         return max(self.deadline - time.monotonic(), 0.001)
-
-    def halfway(self) -> float:
-        """Returns the time at which a silent connection is suspected to be dead."""
-        return (time.monotonic() + self.deadline) / 2
 
     def message(self) -> bytes:
         """Returns the request as it is sent."""
@@ -315,7 +324,7 @@ class Client:
         await write
 
     async def _call(
-        self, path: str, messages: list[dict[str, object]], read: Callable[[bytes, float], _T],
+        self, path: str, message: str, read: Callable[[bytes, float], _T],
         timeout: float, rounds: float = math.inf, may_stream: bool = False,
     ) -> _T:
         """Returns what read makes of the reply, and of the time when its request was sent.
@@ -323,7 +332,7 @@ class Client:
         A round tries each server once. Requests may be repeated: writes have an id. Only
         the first round may use a stream.
         """
-        body = "\n".join(map(_to_json, messages)).encode()
+        body = message.encode()
         deadline, pause = time.monotonic() + timeout, 0.0
         untried = self._order(deadline)
         waits: list[float] = []
@@ -384,19 +393,17 @@ class Client:
         return sorted(range(len(self._servers)), key=lambda number: number != start)
 
     async def _ask(
-        self, fully_consistent: bool,
-        send: Callable[[dict[str, object]], Coroutine[Any, Any, _T]],
+        self, fully_consistent: bool, send: Callable[[str], Coroutine[Any, Any, _T]],
     ) -> _T:
         """Sends a question with its tenant, about data that includes this client's writes.
+        send gets these two fields as JSON.
 
         With several servers, it includes all that the client has seen, so that no answer is older
         than one before it.
         """
         newest = self._seen if self._tracks_reads() else self._written
-        consistency: dict[str, object] = (
-            {"fully_consistent": True} if fully_consistent else {"at_least": newest})
         try:
-            return await send({"tenant": self._tenant, "consistency": consistency})
+            return await send(_common_fields(self._tenant, bool(fully_consistent), newest))
         except ConsentdError as error:
             if error.reason != "EPOCH_CHANGED" or not newest:
                 raise

@@ -6,7 +6,7 @@ import threading
 from typing import Any
 
 from ._calls import Ids, Signals, Subject, known_of
-from ._client import Client, RareLog, log, run
+from ._client import Client, RareLog, log, run, to_fields
 from ._ids import id_of
 from ._replies import ConsentdError, read_comparisons
 
@@ -78,10 +78,10 @@ def _send(client: ComparingClient, comparisons: Comparisons) -> None:
                 comparisons.sender = None
                 return
             unanswered, comparisons.unanswered = comparisons.unanswered, 0
-        message: dict[str, object] = {"decisions": batch, "unanswered": unanswered}
         try:
+            fields = to_fields({"decisions": batch, "unanswered": unanswered})
             results = run(client._ask(False, lambda common: client._call(
-                "/v1/comparisons", [message | common],
+                "/v1/comparisons", f"{{{fields},{common}}}",
                 lambda reply, _: read_comparisons(reply, batch), _TIMEOUT, rounds=3)))
         except Exception as error:  # it would end the thread
             lost = len(batch)

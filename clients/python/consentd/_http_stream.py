@@ -23,46 +23,25 @@ class Stream:
 
     def __init__(self, sock: socket.socket, token: str) -> None:
         self.sock = sock
-        self._token = token
-        self._expires_at = time.monotonic() + _stream.LIFETIME
+        self.token = token
+        self.expires_at = time.monotonic() + _stream.LIFETIME
         self._decoder = _stream.Decoder()
         self._id = _stream.PROBE_ID  # of the last check
         self._reply: Reply | None = None  # to the last check
 
-    def is_usable(self, token: str) -> bool:
-        """Returns whether the stream may take a check, and makes its socket non-blocking."""
-        if token != self._token or self._decoder.failure or time.monotonic() >= self._expires_at:
-            return False
-
-        try:
-            self.sock.settimeout(0)
-            self.sock.recv(1)
-        except _WOULD_BLOCK:
-            return True
-        except OSError:
-            pass
-        return False  # only the end of the stream arrives without a check
-
-    def check(self, body: bytes, deadline: float) -> Reply | None:
-        """Sends a check after is_usable. Returns None if it has no answer at the deadline."""
+    def check(self, body: bytes, timeout: float) -> Reply:
+        """Returns the response to a check. After TimeoutError, has_reply may still find it."""
         self._id += 1
         self._reply = None
-        chunk = _stream.encode_check(self._id, body)
-        try:
-            sent = self.sock.send(chunk)
-        except _WOULD_BLOCK:
-            sent = 0
+        deadline = time.monotonic() + timeout
 
-        try:
-            if sent < len(chunk):
-                self._set_deadline(deadline)
-                self.sock.sendall(chunk[sent:])
-            while not self._reply:
-                self._set_deadline(deadline)
-                self._receive()
-        except TimeoutError:
-            return None
-        return self._reply
+        self.sock.settimeout(timeout)
+        self.sock.sendall(_stream.encode_check(self._id, body))
+        while not (reply := self._receive()):
+            if (left := deadline - time.monotonic()) <= 0:
+                raise TimeoutError("timed out")
+            self.sock.settimeout(left)
+        return reply
 
     def has_reply(self) -> bool:
         """Returns whether the last check has its answer, without waiting."""
@@ -77,12 +56,7 @@ class Stream:
         assert self._reply
         return self._reply, False
 
-    def _set_deadline(self, deadline: float) -> None:
-        if (left := deadline - time.monotonic()) <= 0:
-            raise TimeoutError("timed out")
-        self.sock.settimeout(left)
-
-    def _receive(self) -> None:
+    def _receive(self) -> Reply | None:
         data = self.sock.recv(1 << 16)
         if not data:
             raise EOFError("the server closed the connection")
@@ -93,6 +67,7 @@ class Stream:
             self._reply = reply
         if self._decoder.failure and not self._reply:
             raise self._decoder.failure
+        return self._reply
 
 
 class Streams:
@@ -101,20 +76,17 @@ class Streams:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._backoff = _stream.Backoff()
-        self._idle = list[Stream]()
+        self.idle = list[Stream]()
         self._openings = list[Generator[None, None, None]]()
 
     def take(self) -> Stream | None:
-        """Returns an idle stream, which the caller has to release or close."""
-        token = self._server.token() if self._idle else ""
-        while stream := _pop(self._idle):
-            if stream.is_usable(token):
+        """Returns an idle stream, which the caller has to close or return to idle."""
+        token = self._server.token() if self.idle else ""
+        while stream := _pop(self.idle):
+            if stream.token == token and time.monotonic() < stream.expires_at:
                 return stream
             stream.sock.close()
         return None
-
-    def release(self, stream: Stream) -> None:
-        self._idle.append(stream)
 
     def note_answered(self, check: bytes) -> None:
         """Counts a check that needed a single request, and continues to open a stream."""
@@ -130,7 +102,7 @@ class Streams:
     def close(self) -> None:
         while opening := _pop(self._openings):
             opening.close()
-        while stream := _pop(self._idle):
+        while stream := _pop(self.idle):
             stream.sock.close()
 
     def _open(self, probe: bytes) -> Generator[None, None, None]:
@@ -165,7 +137,7 @@ class Streams:
             raise
 
         self._backoff.reset()
-        self._idle.append(stream)
+        self.idle.append(stream)
 
 
 def _until(is_done: Callable[[], bool], deadline: float) -> Generator[None, None, None]:

@@ -2,13 +2,14 @@
 
 A stream is one HTTP/1.1 request that stays open, with lines of JSON in both directions. It is only
 a transport: it turns the body of a /v1/check request into the Reply that this request would get.
-A stream that ends is a broken connection, so Client._call retries its pending checks.
 
 Both clients follow the same rules:
 
 - Single requests are used until a stream has answered a probe. A proxy that buffers requests or
   responses never passes that answer on.
 - The server ends a stream at a line that it can't decode, so such a check must not be sent on one.
+- If a stream ends, its pending checks are sent as single requests. The cause, such as a change of
+  the callers file, may not apply to a new request.
 - A check on a stream has no deadline at the server. So a stream is retired when a check has used
   half of its time. That check is also sent as a single request, as on any silent connection.
 """
@@ -35,6 +36,9 @@ _FIRST_ATTEMPT = 32  # single checks before a stream is opened
 _MAX_BACKOFF = 1 << 16  # single checks between two failed attempts
 
 _CHUNK_HEAD = re.compile(rb"([0-9a-fA-F]{1,8})(?:;.*)?\r\n")
+_SINGLE_ANSWER = re.compile(
+    rb'([0-9a-f]{1,3})\r\n\{"result":\{"correlation_id":"(\d{1,20})","check":(.*),'
+    rb'"also":\[\]\}\}\n\r\n')
 
 # The HTTP statuses that Client._call distinguishes, by gRPC code.
 _HTTP_STATUSES = {4: 504, 7: 403, 8: 429, 14: 503, 16: 401}
@@ -137,11 +141,18 @@ class Decoder:
         self._has_head = False
         self._data = b""  # the start of a head or a chunk
         self._line = b""  # the start of a line
+        self._is_between_lines = False
 
     def feed(self, data: bytes) -> list[tuple[int, Reply]]:
         """Returns the answers that the data completes, with their correlation ids. At the end of
         the stream or at invalid data, it sets failure, and returns the answers before that point.
         """
+        # A sequential caller gets one whole answer at a time, and waits while it is decoded.
+        if self._is_between_lines and (single := _SINGLE_ANSWER.fullmatch(data)):
+            size, digits, body = single.groups()
+            if int(size, 16) == len(data) - len(size) - 4:
+                return [(int(digits), Reply(200, "", body))]
+
         answers: list[tuple[int, Reply]] = []
         if self.failure:
             return answers
@@ -157,6 +168,8 @@ class Decoder:
             self.failure = error
         except (AttributeError, KeyError, RecursionError, TypeError) as error:
             self.failure = ValueError(f"invalid line in the stream: {error!r}")
+
+        self._is_between_lines = self._has_head and not (self._data or self._line or self.failure)
         return answers
 
     def _take_head(self) -> bool:
