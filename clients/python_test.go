@@ -17,7 +17,7 @@ import (
 // unclosed connections and forgotten awaits.
 func TestPython(t *testing.T) {
 	t.Parallel()
-	runPython(t, "-m", "unittest", "consentd_test.py", "tables_test.py")
+	runPython(t, "-m", "unittest", "consentd_test.py", "stream_test.py", "tables_test.py")
 }
 
 func runPython(t *testing.T, args ...string) {

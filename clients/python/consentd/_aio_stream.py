@@ -13,9 +13,9 @@ from typing import Any
 from . import _stream
 from ._client import Reply, Server
 
-# The server refuses further checks while so many of one stream are waiting. The limit also bounds
-# the unsent bytes, because a check stays pending until it is answered.
-_MAX_PENDING = 1024
+# Further checks use single requests, because the server lets only 1,024 checks of a stream wait.
+# The limit also bounds the unsent bytes: a check stays pending until it is answered.
+_MAX_PENDING = 512
 
 _RENEWAL = _stream.LIFETIME - 10  # the age in seconds at which a stream gets a successor
 
@@ -34,28 +34,30 @@ class Streams:
         self._streams = list[_Stream]()  # the newest one is last
         self._current: _Stream | None = None
         self._renew_at = 0.0
+        self._is_closed = False
 
     def check(self, body: bytes, late_after: float) -> Outcome | None:
         """Sends a check, or returns None if it needs a single request."""
         stream = self._current
         return stream.check(body, time.monotonic() + late_after) if stream else None
 
-    def note_answered(self, check: bytes) -> None:
+    def note_check(self, check: bytes, reply: Reply) -> None:
         """Counts a check, and opens a stream if one is due.
 
         A busy stream gets its successor before it expires. Otherwise all of its callers would open
         a connection at once.
         """
         has_stream = self._current and not self._current.is_retired
-        if has_stream and time.monotonic() < self._renew_at:
+        if self._is_closed or (has_stream and time.monotonic() < self._renew_at):
             return
 
         self._streams = [stream for stream in self._streams if not stream.closed.done()]
         is_opening = self._streams and self._streams[-1].is_opening
-        if not is_opening and self._backoff.is_due():
+        if not is_opening and _stream.is_answered(reply) and self._backoff.is_due():
             self._streams.append(_Stream(self._server, check, self._timeout, self._use))
 
     async def close(self) -> None:
+        self._is_closed = True
         for stream in self._streams:
             stream.abort()
         await asyncio.gather(*(asyncio.shield(stream.closed) for stream in self._streams))

@@ -151,7 +151,8 @@ def to_fields(message: dict[str, object]) -> str:
 
 @lru_cache(32)
 def _common_fields(tenant: str, fully_consistent: bool, revision: str) -> str:
-    consistency = {"fully_consistent": True} if fully_consistent else {"at_least": revision}
+    consistency: dict[str, object] = (
+        {"fully_consistent": True} if fully_consistent else {"at_least": revision})
     return to_fields({"tenant": tenant, "consistency": consistency})
 
 

@@ -4,6 +4,7 @@ A stream has one check at a time, so the caller writes and reads the socket itse
 has to wake another.
 """
 
+import select
 import socket
 import ssl
 import time
@@ -19,12 +20,16 @@ _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 class Stream:
-    """A stream that one thread uses at a time."""
+    """A stream that one thread uses at a time.
+
+    Its socket is non-blocking, because a socket timeout costs two more system calls per check.
+    """
 
     def __init__(self, sock: socket.socket, token: str) -> None:
         self.sock = sock
         self.token = token
         self.expires_at = time.monotonic() + _stream.LIFETIME
+        self._wait = _waiter(sock)
         self._decoder = _stream.Decoder()
         self._id = _stream.PROBE_ID  # of the last check
         self._reply: Reply | None = None  # to the last check
@@ -33,41 +38,38 @@ class Stream:
         """Returns the response to a check. After TimeoutError, has_reply may still find it."""
         self._id += 1
         self._reply = None
-        deadline = time.monotonic() + timeout
+        self.sock.sendall(_stream.encode_check(self._id, body))  # the buffer is empty
 
-        self.sock.settimeout(timeout)
-        self.sock.sendall(_stream.encode_check(self._id, body))
-        while not (reply := self._receive()):
-            if (left := deadline - time.monotonic()) <= 0:
-                raise TimeoutError("timed out")
-            self.sock.settimeout(left)
-        return reply
+        deadline = time.monotonic() + timeout
+        while timeout > 0 and self._wait(1000 * min(timeout, _stream.LIFETIME)):
+            if self.has_reply():
+                assert self._reply
+                return self._reply
+            timeout = deadline - time.monotonic()
+        raise TimeoutError("timed out")
 
     def has_reply(self) -> bool:
         """Returns whether the last check has its answer, without waiting."""
-        self.sock.settimeout(0)
-        with suppress(*_WOULD_BLOCK):
-            while not self._reply:
-                self._receive()
-        return self._reply is not None
+        while not self._reply:
+            if self._decoder.failure:
+                raise self._decoder.failure
+            try:
+                data = self.sock.recv(1 << 16)
+            except _WOULD_BLOCK:
+                return False
+            if not data:
+                raise EOFError("the server closed the connection")
+
+            for correlation_id, reply in self._decoder.feed(data):
+                if correlation_id != self._id:
+                    raise ValueError("the stream answered another check")
+                self._reply = reply
+        return True
 
     def reply(self, _deadline: float) -> tuple[Reply, bool]:
         """Returns a late answer after has_reply, and that the stream must not be reused."""
         assert self._reply
         return self._reply, False
-
-    def _receive(self) -> Reply | None:
-        data = self.sock.recv(1 << 16)
-        if not data:
-            raise EOFError("the server closed the connection")
-
-        for correlation_id, reply in self._decoder.feed(data):
-            if correlation_id != self._id or self._reply:
-                raise ValueError("the stream answered another check")
-            self._reply = reply
-        if self._decoder.failure and not self._reply:
-            raise self._decoder.failure
-        return self._reply
 
 
 class Streams:
@@ -88,10 +90,10 @@ class Streams:
             stream.sock.close()
         return None
 
-    def note_answered(self, check: bytes) -> None:
+    def note_check(self, check: bytes, reply: Reply) -> None:
         """Counts a check that needed a single request, and continues to open a stream."""
         opening = _pop(self._openings)
-        if not opening and self._backoff.is_due():
+        if not opening and _stream.is_answered(reply) and self._backoff.is_due():
             opening = self._open(check)
 
         if opening:
@@ -138,6 +140,16 @@ class Streams:
 
         self._backoff.reset()
         self.idle.append(stream)
+
+
+def _waiter(sock: socket.socket) -> Callable[[float], object]:
+    """Returns a function that waits some milliseconds for input, and is truthy if there is any."""
+    if not hasattr(select, "poll"):  # on Windows, and with eventlet
+        return lambda milliseconds: select.select([sock], [], [], milliseconds / 1000)[0]
+
+    poller = select.poll()
+    poller.register(sock, select.POLLIN)
+    return poller.poll
 
 
 def _until(is_done: Callable[[], bool], deadline: float) -> Generator[None, None, None]:

@@ -97,8 +97,16 @@ def fits(check: bytes) -> bool:
     return len(check) <= _MAX_CHECK and check.find(b"\\ud") < 0
 
 
+def is_answered(reply: Reply) -> bool:
+    """Returns whether a response has a decision for each permission.
+
+    Only such a check is repeated as a probe. The server would count any other message as an error.
+    """
+    return reply.status == 200 and b'"status"' not in reply.body
+
+
 def encode_opening(server: Server, token: str, probe: bytes) -> bytes:
-    """Returns the head of the request, and the probe: a check that the server has just answered."""
+    """Returns the head of the request, and the chunk with the probe."""
     authorization = f"Authorization: Bearer {token}\r\n" if token else ""
     head = (f"POST {server.path}/v1/checks:stream HTTP/1.1\r\nHost: {server.authority}\r\n"
             f"Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n{authorization}\r\n")
@@ -236,8 +244,13 @@ def _parse_answers(line: bytes) -> list[tuple[int, Reply]]:
         raise EOFError(f"the server ended the stream: {message['status']['message']}")
 
     first = message["result"]
-    return [(int(str(answer["correlation_id"])), _reply_of(answer))
-            for answer in (first, *first.get("also", ()))]
+    return [(_id_of(answer), _reply_of(answer)) for answer in (first, *first.get("also", ()))]
+
+
+def _id_of(answer: Any) -> int:
+    if not (digits := str(answer["correlation_id"])).isdigit():
+        raise ValueError(f"invalid correlation id {digits!r}")
+    return int(digits)
 
 
 def _reply_of(answer: Any) -> Reply:
