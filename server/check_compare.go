@@ -113,7 +113,7 @@ func (s *permissionService) compare(
 		Signals:      wire.SignalsOf(own.GetSignals()),
 		Consistency:  r.GetConsistency(),
 	}
-	response, err := s.check(ctx, q, newResponse(q), mode)
+	response, err := s.check(ctx, q, newResponse(q), mode, nil)
 	if errors.Is(err, views.ErrWouldBlock) {
 		return nil, err
 	}

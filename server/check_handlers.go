@@ -43,7 +43,7 @@ func (s *permissionService) checkHandler() grpc.MethodHandler {
 	newQuestion := func() *wire.Question { return new(wire.Question) }
 	release := func(*wire.Question) {}
 	handle := func(ctx context.Context, q *wire.Question) (any, error) {
-		return s.check(ctx, q, newResponse(q), views.Blocking)
+		return s.check(ctx, q, newResponse(q), views.Blocking, nil)
 	}
 
 	const method = consentv1.PermissionService_Check_FullMethodName

@@ -1,12 +1,11 @@
 package server
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 	"sync"
 
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/limits"
@@ -15,21 +14,16 @@ import (
 	"google.golang.org/grpc"
 )
 
-// maxAsyncQuestions is the number of questions of one stream that may wait at the same time. Each
-// of them has acquired capacity. Further questions are refused at once, because waiting for
-// capacity would block the questions that can be answered immediately.
-const maxAsyncQuestions = 1024
-
 // streamCheck answers the checks of many callers on one stream. A question with local data is
 // answered by the goroutine that reads the stream: it takes about a microsecond, less than a
-// switch to another goroutine. A question that may block gets its own goroutine, so that later
-// questions can overtake it. A message costs several times as much as a check, so questions that
-// arrive in one message are answered in one message.
+// switch to another goroutine. A question that may block is deferred to another goroutine, so that
+// later questions can overtake it. A message costs several times as much as a check, so questions
+// that arrive in one message are answered in one message, and their cache misses in a second one.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	checks := checkStream{
 		service: s,
 		stream:  stream,
-		slots:   make(chan struct{}, maxAsyncQuestions),
+		slots:   make(chan struct{}, maxDeferredQuestions),
 		call:    s.gate.StreamCheckCall(stream.Context()),
 	}
 
@@ -44,15 +38,15 @@ type checkStream struct {
 	stream  grpc.ServerStream
 	call    auth.Call
 
-	// Each question that may block holds an element of slots, and has a goroutine in async.
+	// Each deferred question holds an element of slots. async has their goroutines.
 	slots chan struct{}
 	async sync.WaitGroup
 
-	// These buffers belong to the reading goroutine. They are reused for each message, and are
-	// empty between two messages.
+	// These fields belong to the reading goroutine, and are empty between two messages.
 	questions wire.Questions
 	answers   wire.Answers
-	deferred  []int // indexes of the questions that may block
+	blocked   []deferredQuestion // questions that need a goroutine each
+	misses    *missGroup         // questions that only lack records
 	subjects  [limits.MaxStreamQuestions]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
@@ -83,43 +77,22 @@ func (s *checkStream) run() error {
 	}
 }
 
-// answerMessage sends one message with the answers that need no waiting. Then it starts a goroutine
-// for each question that may block.
+// answerMessage sends one message with the answers that need no waiting. Then it starts the
+// goroutines for the other questions.
 func (s *checkStream) answerMessage() error {
-	s.deferred = s.deferred[:0]
+	s.misses = s.service.getMissGroup()
 	s.prefetch()
 
+	// The goroutines start even if the send fails, because they release their questions' capacity.
+	defer s.startDeferred()
 	for i := range s.questions.List {
-		if question := &s.questions.List[i]; !s.tryAnswer(question) {
-			s.deferred = append(s.deferred, i)
-		}
+		s.answerOrDefer(&s.questions.List[i])
 	}
 
-	if len(s.answers.List) > 0 {
-		if err := s.send(&s.answers); err != nil {
-			return err
-		}
+	if len(s.answers.List) == 0 {
+		return nil
 	}
-
-	for _, i := range s.deferred {
-		s.answerAsync(s.questions.List[i])
-	}
-	return nil
-}
-
-// answerAsync answers a question in a goroutine, which frees the question's slot.
-func (s *checkStream) answerAsync(question wire.StreamQuestion) {
-	// The next message reuses the list of permissions.
-	question.Check.Permissions = slices.Clone(question.Check.Permissions)
-
-	s.async.Go(func() {
-		defer func() { <-s.slots }()
-		err := s.send(s.answerBlocking(&question))
-
-		s.sendMu.Lock()
-		defer s.sendMu.Unlock()
-		s.sendErr = cmp.Or(s.sendErr, err)
-	})
+	return s.send(&s.answers)
 }
 
 // prefetch loads the cache lines of the records that the questions of a message need. It is only an
@@ -153,40 +126,47 @@ func (s *checkStream) prefetch() {
 	s.service.reader.cache.Foresee(tenant, subjects)
 }
 
-// tryAnswer adds the answer to a question. It returns false if the question may block and has
-// acquired a slot.
-func (s *checkStream) tryAnswer(question *wire.StreamQuestion) bool {
+// answerOrDefer adds the answer to a question, or defers a question that may block.
+func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 	answer := s.answers.Add(question.ID, resultCount(&question.Check))
-	_, err := s.check(question, &answer.Check, views.NonBlocking)
-	if errors.Is(err, views.ErrWouldBlock) {
-		select {
-		case s.slots <- struct{}{}:
-			s.answers.Drop()
-			return false
-		default:
-			err = rpcerror.ErrOverloaded
-		}
+	held, err := s.admit(question)
+	if err != nil {
+		s.setError(answer, err)
+		return
 	}
+
+	_, err = s.check(question, &answer.Check, views.NonBlocking, s.misses.records)
+	if errors.Is(err, views.ErrWouldBlock) {
+		if s.tryDefer(question, held, errors.Is(err, errBatched)) {
+			s.answers.Drop()
+			return
+		}
+		err = rpcerror.ErrOverloaded
+	}
+	held.Release()
 	s.setError(answer, err)
-	return true
 }
 
-// answerBlocking returns the answer to one question. It may block.
-func (s *checkStream) answerBlocking(question *wire.StreamQuestion) any {
-	response, err := s.check(question, newResponse(&question.Check), views.Blocking)
-	if proxied, ok := response.(*consentv1.CheckResponse); ok && err == nil {
-		return &consentv1.StreamCheckResponse{
-			CorrelationId: question.ID,
-			Result:        &consentv1.StreamCheckResponse_Check{Check: proxied},
-		}
+// tryDefer keeps a question and its capacity for later. It returns false if no slot is free.
+func (s *checkStream) tryDefer(
+	question *wire.StreamQuestion, held auth.Reservation, isBatched bool,
+) bool {
+	select {
+	case s.slots <- struct{}{}:
+	default:
+		return false
 	}
 
-	answer := wire.Answer{ID: question.ID}
-	if own, ok := response.(*wire.Reply); ok {
-		answer.Check = *own
+	// The next message reuses the list of permissions.
+	deferred := deferredQuestion{*question, held}
+	deferred.Check.Permissions = slices.Clone(question.Check.Permissions)
+
+	if isBatched {
+		s.misses.questions = append(s.misses.questions, deferred)
+	} else {
+		s.blocked = append(s.blocked, deferred)
 	}
-	s.setError(&answer, err)
-	return &wire.Answers{List: []wire.Answer{answer}}
+	return true
 }
 
 // setError replaces the answer by the status of err, unless err is nil.
@@ -205,18 +185,11 @@ func (s *checkStream) send(message any) error {
 
 // check decides a question. A panic becomes the error of this question only.
 func (s *checkStream) check(
-	question *wire.StreamQuestion, response *wire.Reply, mode views.Mode,
+	question *wire.StreamQuestion, response *wire.Reply, mode views.Mode, misses answers.Batch,
 ) (answer any, err error) {
 	ctx := s.stream.Context()
 	defer s.service.tasks.Recover(ctx, &err)
-
-	held, err := s.admit(question)
-	if err != nil {
-		return nil, err
-	}
-	defer held.Release()
-
-	return s.service.check(ctx, &question.Check, response, mode)
+	return s.service.check(ctx, &question.Check, response, mode, misses)
 }
 
 // admit validates a question, and acquires capacity for it.

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 
 	"github.com/consentd/consentd/consent"
@@ -16,8 +17,9 @@ import (
 // concurrent use.
 type recordReader struct {
 	state      State
-	batchState BatchState // the state if it reads several records at once, and otherwise nil
-	cache      CacheState // the state of a sidecar; nil on a replica
+	batchState BatchState      // the state if it reads several records at once, and otherwise nil
+	cache      CacheState      // the state of a sidecar; nil on a replica
+	batcher    answers.Batcher // the cache if it has batches, and otherwise nil
 	views      *views.Loader
 
 	persons sync.Pool // holds *person
@@ -34,14 +36,19 @@ func newRecordReader(o Options, loader *views.Loader, group *tasks.Group) *recor
 	r.batchState, _ = o.State.(BatchState)
 	if cache, ok := o.State.(CacheState); ok && o.Upstream != nil {
 		r.cache = &recoveringCache{cache, group}
+		r.batcher, _ = cache.(answers.Batcher)
 	}
 	return r
 }
+
+// errBatched is returned for a non-blocking check whose missing records were added to its batch.
+var errBatched = fmt.Errorf("the records are in a batch: %w", views.ErrWouldBlock)
 
 // person is a pooled answers.Person with memory for its records.
 type person struct {
 	answers.Person
 	buffers [1 + answers.MaxFurtherIDs]consent.Buffer
+	misses  answers.Batch // has or collects the records that a sidecar lacks; may be nil
 }
 
 func (r *recordReader) getPerson() *person {
@@ -50,6 +57,7 @@ func (r *recordReader) getPerson() *person {
 
 func (r *recordReader) putPerson(p *person) {
 	p.Person = answers.Person{}
+	p.misses = nil
 	r.persons.Put(p)
 }
 
@@ -71,10 +79,16 @@ func (r *recordReader) readPerson(
 		var exact consent.View
 		var err error
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
-		if mode == views.Blocking {
+		switch {
+		case mode == views.Blocking:
 			exact, err = answers.LookAll(ctx, r.cache, tenant, ids, records)
-		} else {
-			exact, err = r.heldRecords(tenant, ids, records)
+		case p.misses == nil:
+			exact, err = heldRecords(r.cache, tenant, ids, records)
+		default:
+			exact, err = heldRecords(p.misses, tenant, ids, records)
+			if err != nil && p.misses.Add(tenant, ids) {
+				err = errBatched
+			}
 		}
 		if err != nil {
 			return view, tenant, err
@@ -134,10 +148,10 @@ func (r *recordReader) readReplica(
 
 // heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
 // record isn't cached, or the tenant has changed, it returns views.ErrWouldBlock.
-func (r *recordReader) heldRecords(
-	t *consent.Tenant, ids []string, records []consent.Record,
+func heldRecords(
+	cache answers.Cache, t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
-	exact, cached := answers.HeldAll(r.cache, t, ids, records)
+	exact, cached := answers.HeldAll(cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
 		return consent.View{}, views.ErrWouldBlock
 	}
@@ -196,7 +210,7 @@ func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *bloc
 
 	for i, subject := range b.subjects[:b.used] {
 		if r.cache != nil {
-			_, err = r.heldRecords(t, b.subjects[i:i+1], b.Records[i:i+1])
+			_, err = heldRecords(r.cache, t, b.subjects[i:i+1], b.Records[i:i+1])
 		} else {
 			b.Records[i], err = r.state.Record(ctx, t, subject, &b.Buffers[i])
 		}

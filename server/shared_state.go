@@ -150,7 +150,8 @@ type permissionService struct {
 	consentv1.UnimplementedPermissionServiceServer
 	*sharedState
 
-	batches sync.Pool // holds *batch
+	batches    sync.Pool // holds *batch
+	missGroups sync.Pool // holds *missGroup
 }
 
 // recordService implements RecordService: writes, imports, and reads of records and histories.

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/cache"
@@ -36,6 +37,7 @@ type Cache struct {
 	watcher    watcher
 	fills      *fillQueue
 	unaryFills sync.WaitGroup
+	batched    atomic.Uint64      // records that batches have received
 	retries    retrybudget.Budget // of unary fills
 	ctx        context.Context    //nolint:containedctx // ends with Close
 	cancel     context.CancelFunc
@@ -272,6 +274,11 @@ func (n *Cache) Stats() Stats {
 		Stats: n.cache.Stats(), Streams: w.streams.Load(), Resets: w.resets.Load(),
 		Moves: w.moves.Load(),
 	}
+
+	batched := n.batched.Load()
+	stats.Misses += batched
+	stats.Fills += batched
+
 	if route := w.route.Load(); route != nil {
 		_, stats.RoundTrip = w.calls.Describe(*route)
 	}

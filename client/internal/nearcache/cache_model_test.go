@@ -279,6 +279,28 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 		w.verifyRecord(exact.Revision, newest, subject, record)
 	}
 	w.verifyAll(near, exact.Tenants["shop"], counts)
+	w.verifyBatch(near, exact.Tenants["shop"], counts)
+}
+
+// verifyBatch fetches records in a batch, and fails unless those that it holds a moment later are
+// exact.
+func (w *clusterModel) verifyBatch(near *Cache, shop *consent.Tenant, counts *answerCounts) {
+	w.t.Helper()
+	asked := w.questions.Perm(subjects)[:3]
+	batch := near.NewBatch()
+	for _, subject := range asked {
+		batch.Add(shop, []string{subjectName(subject)})
+	}
+	batch.Fetch(w.t.Context())
+	_ = pause.For(w.t.Context(), w.randomDelay(20*time.Millisecond))
+
+	for _, subject := range asked {
+		if v, record, isHeld := batch.Held(shop, subjectName(subject)); isHeld {
+			counts.batched++
+			w.verifyView(v)
+			w.verifyRecord(v.Revision, v.Revision, subject, record)
+		}
+	}
 }
 
 // verifyAll reads several records together, and fails unless all are those of one revision.
@@ -302,11 +324,11 @@ func (w *clusterModel) verifyAll(near *Cache, shop *consent.Tenant, counts *answ
 }
 
 // answerCounts counts answers by kind.
-type answerCounts struct{ answered, held, together, refused, stale int }
+type answerCounts struct{ answered, held, together, batched, refused, stale int }
 
 func (j *answerCounts) add(one answerCounts) {
 	j.answered, j.held = j.answered+one.answered, j.held+one.held
-	j.together += one.together
+	j.together, j.batched = j.together+one.together, j.batched+one.batched
 	j.refused, j.stale = j.refused+one.refused, j.stale+one.stale
 }
 
@@ -346,7 +368,7 @@ func TestCacheIsExact(t *testing.T) {
 			t.Run(fmt.Sprintf("run %d, harm %v", run, faultRate), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					one := runHistory(t, newClusterModel(t, seed+run, faultRate))
-					if faultRate == 0 && (one.answered == 0 || one.together == 0) {
+					if faultRate == 0 && min(one.answered, one.together, one.batched) == 0 {
 						t.Errorf("nothing was answered: %+v", one)
 					}
 					sum.add(one)

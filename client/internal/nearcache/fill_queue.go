@@ -96,11 +96,15 @@ func newFillQueue(f filler) *fillQueue {
 	return &fillQueue{filler: f, queued: make(chan struct{}, 1), pending: map[fillKey]*fill{}}
 }
 
-// join returns the subject's pending fill, or starts one. The caller must call wait.
+// join returns the subject's pending fill, or starts one. The caller must call wait or leave.
 func (q *fillQueue) join(wanted cache.FillRequest) (*fill, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return q.joinLocked(wanted)
+}
 
+// joinLocked is join for a caller that holds the lock.
+func (q *fillQueue) joinLocked(wanted cache.FillRequest) (*fill, error) {
 	f := q.pending[fillKey{wanted.AtLeast.Epoch, wanted.Tenant, wanted.Subject}]
 	if f != nil {
 		f.waiters++
@@ -145,14 +149,22 @@ func (q *fillQueue) wait(
 	case <-timer.C:
 	}
 
-	// If the fill has finished meanwhile, it has left the caching of its record to this caller.
+	if !q.leave(f) {
+		return f.reply, f.err
+	}
+	return nil, cmp.Or(ctx.Err(), errNoReply)
+}
+
+// leave stops waiting for a fill. It returns false if the fill has finished meanwhile, and has left
+// the caching of its record to this caller.
+func (q *fillQueue) leave(f *fill) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.pending[f.key()] != f {
-		return f.reply, f.err
+		return false
 	}
 	f.waiters--
-	return nil, cmp.Or(ctx.Err(), errNoReply)
+	return true
 }
 
 // isAwaited reports whether a caller waits for a fill.

@@ -1,0 +1,158 @@
+package nearcache
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cache"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/subjectid"
+)
+
+// batchTimeout is how long a batch waits for its records. It limits how long a late record delays
+// the other checks of its batch. The request goes on, and the Look of its check joins it.
+const batchTimeout = 20 * time.Millisecond
+
+// NewBatch returns an empty set of missing records. It is for consentd's sidecar.
+func (n *Cache) NewBatch() answers.Batch { return &batch{Cache: n} }
+
+// batch implements answers.Batch. It keeps its records itself, because the cache may reject them.
+type batch struct {
+	*Cache
+	misses    []miss
+	isFetched bool
+	next      int // where the search for a miss begins, because checks come in the order of Add
+}
+
+// miss is a record of a batch.
+type miss struct {
+	tenant  *consent.Tenant
+	subject string
+
+	fill   *fill            // nil if the record wasn't requested
+	result cache.FillResult // its revision is zero unless a valid record has arrived
+}
+
+// Add implements answers.Batch.
+func (b *batch) Add(t *consent.Tenant, subjects []string) bool {
+	isUncacheable := func(subject string) bool { return subjectid.RestoredForm(subject) != "" }
+	if b.isFetched || slices.ContainsFunc(subjects, isUncacheable) {
+		return false
+	}
+
+	for _, subject := range subjects {
+		if len(subjects) > 1 {
+			if _, _, isHeld := b.cache.Peek(t, subject); isHeld {
+				continue
+			}
+		}
+		// The subject may share memory that its caller reuses.
+		b.misses = append(b.misses, miss{tenant: t, subject: strings.Clone(subject)})
+	}
+	return true
+}
+
+// Fetch implements answers.Batch.
+func (b *batch) Fetch(ctx context.Context) {
+	b.isFetched = true
+
+	// No record makes a stale cache answer, and Look says so at once.
+	view := b.cache.View()
+	if _, isFresh := view.Age(b.watcher.now()); !isFresh || b.admitFill() != nil {
+		return
+	}
+	b.request(view.Revision)
+
+	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
+	defer cancel()
+	for i := range b.misses {
+		if m := &b.misses[i]; m.fill != nil && b.await(ctx, m.fill) {
+			b.store(m)
+		}
+	}
+}
+
+// request queues all fills at once, so that they share a message.
+func (b *batch) request(atLeast consent.Revision) {
+	b.fills.mu.Lock()
+	defer b.fills.mu.Unlock()
+
+	for i := range b.misses {
+		m := &b.misses[i]
+		wanted := cache.FillRequest{Tenant: m.tenant.Name, Subject: m.subject, AtLeast: atLeast}
+		m.fill, _ = b.fills.joinLocked(wanted) // Look gets the error of a full queue too
+	}
+}
+
+// await reports whether a fill has its reply before the context ends.
+func (b *batch) await(ctx context.Context, f *fill) bool {
+	// Most fills have finished with the first, and a select with one channel is much cheaper.
+	select {
+	case <-f.done:
+		return f.err == nil
+	default:
+	}
+
+	select {
+	case <-f.done:
+	case <-ctx.Done():
+	}
+	return !b.fills.leave(f) && f.err == nil
+}
+
+// store validates the reply to a miss, and adds its record to the batch and to the cache.
+func (b *batch) store(m *miss) {
+	result, err := b.resultOf(m.fill.reply, m.fill.wanted)
+	if err == nil && b.cache.Add(m.fill.wanted, result) == nil {
+		m.result = result
+		b.batched.Add(1)
+	}
+}
+
+// Held returns a record of the batch if it is still exact, or else one of the cache.
+func (b *batch) Held(t *consent.Tenant, subject string) (consent.View, consent.Record, bool) {
+	if m := b.find(t, subject); m != nil {
+		if view, isExact := b.exactView(m); isExact {
+			return view, m.result.Record, true
+		}
+	}
+	return b.cache.Peek(t, subject)
+}
+
+// find returns the fetched miss of a subject, or nil.
+func (b *batch) find(t *consent.Tenant, subject string) *miss {
+	if !b.isFetched {
+		return nil
+	}
+	for range b.misses {
+		m := &b.misses[b.next]
+		b.next = (b.next + 1) % len(b.misses)
+		if m.subject == subject && m.tenant == t {
+			return m
+		}
+	}
+	return nil
+}
+
+// Reset implements answers.Batch.
+func (b *batch) Reset() {
+	clear(b.misses)
+	*b = batch{Cache: b.Cache, misses: b.misses[:0]}
+}
+
+// exactView returns the current view, and whether a record is exact in it. The condition is
+// invariant 4 of cache.Cache.
+func (b *batch) exactView(m *miss) (view consent.View, isExact bool) {
+	view = b.cache.View()
+	at := m.result.Revision
+	if view.Head == nil || at.Epoch != view.Revision.Epoch || at.Epoch != m.tenant.Epoch {
+		return view, false
+	}
+	isCurrent := at.Index <= view.Revision.Index && at.Index >= b.cache.LastChange(m.result.Bucket)
+
+	// A reset in between would have replaced the positions of LastChange. It replaces the head too.
+	return view, isCurrent && b.cache.View().Head == view.Head
+}

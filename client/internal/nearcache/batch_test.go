@@ -1,0 +1,124 @@
+package nearcache
+
+import (
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/test/watchtest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// startBatch fetches the records of some subjects in a goroutine. It returns the batch, the request
+// that the replica gets, and a channel that is closed when Fetch has returned.
+func (r *fixture) startBatch(
+	subjects ...string,
+) (answers.Batch, *consentv1.WatchFills, <-chan struct{}) {
+	r.t.Helper()
+	b := r.NewBatch()
+	for _, subject := range subjects {
+		if !b.Add(r.shop(), []string{subject}) {
+			r.t.Fatalf("the batch rejects %q", subject)
+		}
+	}
+
+	fetched := make(chan struct{})
+	go func() {
+		defer close(fetched)
+		b.Fetch(r.t.Context())
+	}()
+	return b, <-r.stream.Fills, fetched
+}
+
+func TestBatchSharesOneMessage(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.beginWithFills(1000)
+		var subjects []string
+		for i := range maxStreamFills {
+			subjects = append(subjects, strconv.Itoa(i+1))
+		}
+
+		b, fills, fetched := r.startBatch(append(subjects, "1")...)
+		if n := len(fills.GetRequests()); n != len(subjects) {
+			r.t.Fatalf("%d requests in the message, want %d", n, len(subjects))
+		}
+		r.stream.Send(filled(r.t, fills))
+		<-fetched
+
+		synctest.Wait()
+		for i, subject := range subjects {
+			for _, cache := range []answers.Cache{b, r.Cache} {
+				_, record, isHeld := cache.Held(r.shop(), subject)
+				if !isHeld || record.Index() != uint64(i+1) {
+					r.t.Fatalf("%T holds %v for subject %s", cache, record, subject)
+				}
+			}
+		}
+		if stats := r.Stats(); stats.Misses != maxStreamFills+1 {
+			r.t.Errorf("%d misses, want one for each check", stats.Misses)
+		}
+	})
+}
+
+// TestBatchDropsOutdatedRecords changes the state between the arrival of a record and its check.
+func TestBatchDropsOutdatedRecords(t *testing.T) {
+	const bucket = 5 // as in filled
+	shop := watchtest.Tenant("shop", 1, 1)
+	for name, tt := range map[string]struct {
+		change *consentv1.WatchResponse
+		isHeld bool
+	}{
+		"another bucket changes": {watchtest.Changes(1001, []uint32{bucket + 1}), true},
+		"its bucket changes":     {watchtest.Changes(1001, []uint32{bucket}), false},
+		"the stream has a gap":   {watchtest.Reset(7, 1001, shop), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, nil, func(r *fixture) {
+				r.beginWithFills(1000)
+				tenant := r.shop()
+				b, fills, fetched := r.startBatch("4")
+				r.stream.Send(filled(r.t, fills))
+				<-fetched
+
+				r.stream.Send(tt.change)
+				synctest.Wait()
+				view, _, isHeld := b.Held(tenant, "4")
+				if isHeld != tt.isHeld || (isHeld && view.Revision.Index != 1001) {
+					r.t.Errorf("held: %t, at %+v", isHeld, view.Head)
+				}
+			})
+		})
+	}
+}
+
+// TestLateRecordIsRequestedOnce lets a batch time out. The check's own lookup gets the record from
+// the request of the batch.
+func TestLateRecordIsRequestedOnce(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.beginWithFills(1000)
+		began := time.Now()
+		b, fills, fetched := r.startBatch("4")
+		<-fetched
+		if _, _, isHeld := b.Held(r.shop(), "4"); isHeld || time.Since(began) != batchTimeout {
+			r.t.Fatalf("held: %t, after %s", isHeld, time.Since(began))
+		}
+
+		reply := filled(r.t, fills)
+		time.AfterFunc(batchTimeout, func() { r.stream.Send(reply) })
+		_, record, err := b.Look(r.t.Context(), r.shop(), "4")
+		if err != nil || record.Index() != 4 || len(r.stream.Fills) > 0 {
+			r.t.Errorf("record %v, %v, %d more requests", record, err, len(r.stream.Fills))
+		}
+	})
+}
+
+func TestBatchLeavesChangedIDsToReplicas(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.beginWithFills(1000)
+		if r.NewBatch().Add(r.shop(), []string{"anna", "16.0"}) {
+			r.t.Error("the batch accepts an id whose answer depends on two records")
+		}
+	})
+}

@@ -1,0 +1,134 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/consentd/consentd/internal/answers"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/consentd/consentd/server/internal/views"
+)
+
+// maxDeferredQuestions is the number of questions of one stream that may wait at the same time.
+// Further questions are refused at once, because waiting for a slot would block the questions that
+// can be answered immediately.
+const maxDeferredQuestions = 1024
+
+// deferredQuestion is a question of a stream that waits for a record, a revision or a replica. It
+// was admitted once, and holds its capacity and a slot until it is answered.
+type deferredQuestion struct {
+	wire.StreamQuestion
+	held auth.Reservation
+}
+
+// missGroup has the questions of one message whose records a sidecar lacks. It is pooled.
+type missGroup struct {
+	questions []deferredQuestion
+	records   answers.Batch // nil unless the server is a sidecar
+	answers   wire.Answers
+}
+
+func (s *permissionService) getMissGroup() *missGroup {
+	if group, ok := s.missGroups.Get().(*missGroup); ok {
+		return group
+	}
+
+	group := new(missGroup)
+	if s.reader.batcher != nil {
+		group.records = s.reader.batcher.NewBatch()
+	}
+	return group
+}
+
+func (s *permissionService) putMissGroup(group *missGroup) {
+	clear(group.questions)
+	group.questions = group.questions[:0]
+	group.answers.Reset()
+	if group.records != nil {
+		group.records.Reset()
+	}
+	s.missGroups.Put(group)
+}
+
+// startDeferred starts one goroutine for the cache misses of a message, and one for each of its
+// other deferred questions.
+func (s *checkStream) startDeferred() {
+	for _, question := range s.blocked {
+		s.startBlocking(question)
+	}
+
+	if misses := s.misses; len(misses.questions) > 0 {
+		s.async.Go(func() { s.answerMisses(misses) })
+	} else {
+		s.service.putMissGroup(misses)
+	}
+	s.blocked, s.misses = nil, nil
+}
+
+func (s *checkStream) startBlocking(question deferredQuestion) {
+	s.async.Go(func() { s.answerBlocking(&question) })
+}
+
+// answerMisses fetches the records of some questions, and sends their answers in one message. A
+// question whose record is late, or has changed since it was read, goes on in its own goroutine.
+func (s *checkStream) answerMisses(group *missGroup) {
+	defer s.service.putMissGroup(group)
+	ctx := s.stream.Context()
+	_ = s.service.tasks.Try(ctx, func() error { // after a panic, each question goes on alone
+		group.records.Fetch(ctx)
+		return nil
+	})
+
+	for i := range group.questions {
+		question := &group.questions[i]
+		answer := group.answers.Add(question.ID, resultCount(&question.Check))
+
+		_, err := s.check(&question.StreamQuestion, &answer.Check, views.NonBlocking, group.records)
+		if errors.Is(err, views.ErrWouldBlock) {
+			group.answers.Drop()
+			s.startBlocking(*question)
+			continue
+		}
+		question.held.Release()
+		s.setError(answer, err)
+	}
+
+	if n := len(group.answers.List); n > 0 {
+		s.sendDeferred(&group.answers, n)
+	}
+}
+
+// answerBlocking sends the answer to one question. It may block.
+func (s *checkStream) answerBlocking(question *deferredQuestion) {
+	response, err := s.check(
+		&question.StreamQuestion, newResponse(&question.Check), views.Blocking, nil)
+	question.held.Release()
+
+	if proxied, ok := response.(*consentv1.CheckResponse); ok && err == nil {
+		s.sendDeferred(&consentv1.StreamCheckResponse{
+			CorrelationId: question.ID,
+			Result:        &consentv1.StreamCheckResponse_Check{Check: proxied},
+		}, 1)
+		return
+	}
+
+	answer := wire.Answer{ID: question.ID}
+	if own, ok := response.(*wire.Reply); ok {
+		answer.Check = *own
+	}
+	s.setError(&answer, err)
+	s.sendDeferred(&wire.Answers{List: []wire.Answer{answer}}, 1)
+}
+
+// sendDeferred sends a message with the answers to some deferred questions, and frees their slots.
+func (s *checkStream) sendDeferred(message any, questions int) {
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
+	s.sendErr = cmp.Or(s.sendErr, s.stream.SendMsg(message))
+
+	for range questions {
+		<-s.slots
+	}
+}
