@@ -48,6 +48,7 @@ var (
 //     answer has arrived, a goroutine takes over.
 //   - Calls are pooled and stored in slots. The lower half of an id is the slot and the upper half
 //     a counter, so a duplicate or late answer matches no call.
+//   - With few callers on a Unix socket, a call bypasses gRPC's goroutines: see directConns.
 //
 // An abandoned call keeps its slot until its answer arrives and is dropped. When a stream breaks,
 // its calls end with ErrUnreachable and are retried on another one. A stream that leaves questions
@@ -68,7 +69,10 @@ type checkStream struct {
 	received        uint64           // number of messages
 	draining        bool             // the stream accepts no more calls
 	reached         consent.Revision // newest revision of any answer
+	lastToken       string           // revision of the last reply, undecoded and decoded
+	lastRevision    consent.Revision
 	silence         silence
+	direct          directConns
 	// deadlineTimer ends calls whose context has no deadline. It is nil before the first such call.
 	deadlineTimer *time.Timer
 	nextDeadline  time.Time // when deadlineTimer fires; zero if it isn't running
@@ -79,17 +83,23 @@ type checkStream struct {
 	outgoing    wire.Questions
 	permissions []string // backing array for the permissions in outgoing
 
-	// These fields belong to the receiver.
-	incoming     wire.Answers
-	completed    []*call // calls that the last message answered
-	lastToken    string  // revision of the last reply, undecoded and decoded
-	lastRevision consent.Revision
+	inbox // belongs to the receiver
 }
 
-// submit adds a call to the queue, and sends the queue unless another goroutine does or will. It
-// returns errDraining or errStreamFull if the stream doesn't accept the call.
+// inbox is the reused memory of a goroutine that receives answers.
+type inbox struct {
+	incoming  wire.Answers
+	completed []*call // calls that the last message answered
+}
+
+// submit sends a call on a direct connection. Or it adds the call to the queue, and sends the queue
+// unless another goroutine does or will. It returns errDraining or errStreamFull if the stream
+// doesn't accept the call.
 func (s *checkStream) submit(ctx context.Context, c *call, required consent.Consistency) error {
 	send, err := s.enqueue(c, required)
+	if c.direct != nil {
+		s.exchange(ctx, c)
+	}
 	if send {
 		// Other callers get a chance to add their questions. If callers are still waking up, the
 		// send is due only because the message is full.
@@ -101,7 +111,8 @@ func (s *checkStream) submit(ctx context.Context, c *call, required consent.Cons
 	return err
 }
 
-// enqueue adds a call to the queue, and reports whether the caller must send the queue.
+// enqueue gives a call a direct connection or adds it to the queue. It reports whether the caller
+// must send the queue.
 func (s *checkStream) enqueue(c *call, required consent.Consistency) (send bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,12 +131,16 @@ func (s *checkStream) enqueue(c *call, required consent.Consistency) (send bool,
 
 	s.assignSlot(c)
 	s.unansweredBytes += c.size
-	s.queue = append(s.queue, c)
-
 	if !s.silence.running {
 		s.watchSilence()
 	}
 	s.armTimer(c.deadline)
+
+	if c.direct = s.takeDirect(c); c.direct != nil {
+		c.sent = true
+		return false, nil
+	}
+	s.queue = append(s.queue, c)
 	return s.startSending(), nil
 }
 
@@ -224,34 +239,36 @@ func (s *checkStream) nextMessage() bool {
 }
 
 // deliver hands the answers of a message to their calls.
-func (s *checkStream) deliver() {
+func (s *checkStream) deliver(in *inbox) {
 	s.replica.noteAnswer()
-	s.completed = s.completed[:0]
+	in.completed = in.completed[:0]
 	s.mu.Lock()
 	s.received++
-	for i := range s.incoming.List {
-		s.complete(&s.incoming.List[i])
+	for i := range in.incoming.List {
+		if c := s.complete(&in.incoming.List[i]); c != nil {
+			in.completed = append(in.completed, c)
+		}
 	}
 	done := s.draining && s.unansweredBytes == 0
 	s.mu.Unlock()
 
-	wake(s.completed)
-	clear(s.completed)
+	wake(in.completed)
+	clear(in.completed)
 	if done {
 		s.cancel()
 	}
 }
 
 // complete stores an answer in its call, if that is still in its slot and was sent, and frees the
-// slot.
-func (s *checkStream) complete(answer *wire.Answer) {
+// slot. It returns the call if its caller still waits, and otherwise nil.
+func (s *checkStream) complete(answer *wire.Answer) *call {
 	slot := uint32(answer.ID) //nolint:gosec // the lower half
 	if int(slot) >= len(s.slots) {
-		return
+		return nil
 	}
 	c := s.slots[slot]
 	if c == nil || c.id != answer.ID || !c.sent {
-		return
+		return nil
 	}
 
 	s.slots[slot] = nil
@@ -276,12 +293,12 @@ func (s *checkStream) complete(answer *wire.Answer) {
 	}
 
 	if !s.finish(c, err) {
-		return
+		return nil
 	}
 	if err == nil {
 		c.reply = replyOf(&answer.Check, revision)
 	}
-	s.completed = append(s.completed, c)
+	return c
 }
 
 // revisionOf decodes the revision of a reply and updates reached. If the epoch has changed, the
@@ -410,6 +427,9 @@ func (s *checkStream) expire() {
 		case !now.Before(c.deadline):
 			s.finish(c, errTimeout)
 			late = append(late, c)
+			if c.direct != nil {
+				c.direct.Interrupt()
+			}
 		case next.IsZero() || c.deadline.Before(next):
 			next = c.deadline
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/client/internal/nearcache"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/direct"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
@@ -41,6 +42,7 @@ type streamPool struct {
 	client        consentv1.PermissionServiceClient
 	ctx           context.Context //nolint:containedctx // the parent of all streams
 	cancel        context.CancelFunc
+	mayUseDirect  bool // see directConns
 	current       atomic.Pointer[checkStream]
 	disabledUntil atomic.Int64 // no stream is tried before, in nanoseconds of Unix time
 	// drainedAt is when a stream was last drained because its replica couldn't answer, in
@@ -156,6 +158,9 @@ func (p *streamPool) get(ctx context.Context, deadline time.Time) (*checkStream,
 func (p *streamPool) run(o *streamOpening) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
+	if p.mayUseDirect {
+		ctx = direct.RequestKey(ctx)
+	}
 	stream, err := p.client.StreamCheck(ctx)
 	if err != nil {
 		p.publish(o, nil, p.endError(err))
@@ -169,11 +174,14 @@ func (p *streamPool) run(o *streamOpening) {
 	p.goroutines.Go(func() { p.expire(ctx, s) })
 
 	p.publish(o, s, nil)
+	if p.mayUseDirect {
+		s.enableDirect(ctx)
+	}
 	for {
 		if err = stream.RecvMsg(&s.incoming); err != nil {
 			break
 		}
-		s.deliver()
+		s.deliver(&s.inbox)
 	}
 
 	err = p.endError(err)
@@ -262,10 +270,11 @@ type call struct {
 	id       uint64 // unique on the call's stream
 	size     int    // maximum size of the question in bytes
 	question wire.Question
-	single   [1]string // backing array for a single permission
-	deadline time.Time // the call fails then; zero if the context has a deadline
-	sent     bool      // the question was copied into a message
-	finished bool      // answered, failed or abandoned: later answers are dropped
+	single   [1]string   // backing array for a single permission
+	deadline time.Time   // the call fails then; zero if the context has a deadline
+	direct   *directConn // the connection of the question; nil for gRPC
+	sent     bool        // the question was copied into a message
+	finished bool        // answered, failed or abandoned: later answers are dropped
 
 	done  chan struct{} // buffered for one signal
 	reply reply
@@ -315,6 +324,7 @@ func newCall(deadline time.Time, tenant string, q *Question, permissions []strin
 func (c *call) recycle() {
 	c.question = wire.Question{}
 	c.single[0] = ""
+	c.direct = nil
 	c.reply = reply{}
 	callPool.Put(c)
 }

@@ -80,6 +80,8 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	c.permissions = consentv1.NewPermissionServiceClient(c.conn)
 	c.records = consentv1.NewRecordServiceClient(c.conn)
 	c.streams.client = c.permissions
+	// The program's own interceptors, stats handlers and dialers have to see every message.
+	c.streams.mayUseDirect = !o.onlyGRPC && len(o.conn.More) == 0
 	c.streams.ctx, c.streams.cancel = context.WithCancel(withRoute(context.Background()))
 
 	if err := c.openNear(); err != nil {

@@ -35,6 +35,7 @@
 //
 //	Check ─▶ in-process cache, if there is one ─▶ decision in this process
 //	   └─▶ one stream, shared by all callers ─▶ sidecar or replica
+//	          ├─▶ direct connection, for a few callers on a Unix socket
 //	          └─▶ unary call, if no stream accepts the check
 //
 // With [WithNearCache], the client follows a replica's change feed, and decides from cached

@@ -20,6 +20,7 @@ type options struct {
 	nearBytes    int64
 	nearTenants  []string
 	unary        bool
+	onlyGRPC     bool
 	lazy         bool
 	logger       *slog.Logger // the near cache's logger
 	mistakes     *slog.Logger // nil for slog.Default()
@@ -80,7 +81,8 @@ func WithPlaintext() Option { return func(o *options) { o.conn.Plaintext = true 
 // interruptions of the in-process cache's change stream, which aren't logged by default.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger, o.mistakes = l, l } }
 
-// WithDialOptions adds gRPC options to the connection, for example for tracing.
+// WithDialOptions adds gRPC options to the connection, for example for tracing. It implies
+// WithoutDirectConnections, so that the options apply to every check.
 func WithDialOptions(more ...grpc.DialOption) Option {
 	return func(o *options) { o.conn.More = append(o.conn.More, more...) }
 }
@@ -88,6 +90,11 @@ func WithDialOptions(more ...grpc.DialOption) Option {
 // WithUnaryCalls sends each check as a unary call instead of using the shared stream. It is slower,
 // but lets a proxy balance the calls over replicas.
 func WithUnaryCalls() Option { return func(o *options) { o.unary = true } }
+
+// WithoutDirectConnections sends all checks over gRPC. By default, a client with few concurrent
+// checks opens up to four more connections to a Unix socket. On these, the goroutine of a check
+// writes and reads the socket itself, which halves its latency. The behavior is the same.
+func WithoutDirectConnections() Option { return func(o *options) { o.onlyGRPC = true } }
 
 // WithoutWaiting makes Dial return at once. Calls fail until a replica can be reached.
 func WithoutWaiting() Option { return func(o *options) { o.lazy = true } }

@@ -150,6 +150,17 @@ func (r *replica) expectResponse() {
 	}
 }
 
+// noteRead notes that a direct connection has received a message. So the server responds, although
+// its gRPC connection is quiet.
+func (r *replica) noteRead() {
+	if r == nil {
+		return
+	}
+	if m := r.monitor.Load(); m != nil {
+		m.conn.reads.Add(1)
+	}
+}
+
 // noteAnswer notes that the server has answered a check, in time or not.
 func (r *replica) noteAnswer() {
 	if r != nil {

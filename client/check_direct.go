@@ -1,0 +1,127 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/consentd/consentd/internal/direct"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+// maxDirectCalls is the number of concurrent calls up to which a stream uses direct connections.
+// With more, gRPC is cheaper, because the calls share its messages.
+const maxDirectCalls = 4
+
+// directConns are the direct connections of a checkStream: see package direct. A call that gets one
+// writes its question and reads the answer itself, so no other goroutine has to be woken.
+//
+// In all other respects it is a call of the stream. It has a slot, the stream's timers end it, and
+// its answer is delivered like any other. So it is never sent twice, and a late answer is dropped.
+type directConns struct {
+	dial   func() (*direct.Conn, error) // nil unless the server offers direct connections
+	dialed int                          // includes failed attempts, which aren't retried
+	idle   []*directConn
+}
+
+// directConn is a connection for one call at a time.
+type directConn struct {
+	*direct.Conn
+	inbox
+	outgoing wire.Questions
+}
+
+// enableDirect lets the stream open direct connections, if its response headers offer them. They
+// are closed when the context ends.
+func (s *checkStream) enableDirect(ctx context.Context) {
+	headers, _ := s.stream.Header() // a failed stream has none
+	key := direct.Key(headers)
+	if key == "" || s.replica == nil {
+		return
+	}
+
+	// A proxy on a TCP port may pass on the key of a server that listens on a socket.
+	path := strings.TrimPrefix(s.replica.address, "unix://")
+	if !strings.HasPrefix(path, "/") {
+		return
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.direct.dial = func() (*direct.Conn, error) { return direct.Dial(ctx, path, key) }
+}
+
+// takeDirect returns an idle connection for a call that has a slot, or nil if the call has to use
+// gRPC. No call waits for a new connection. The caller holds the lock.
+func (s *checkStream) takeDirect(c *call) *directConn {
+	conns := &s.direct
+	callers := len(s.slots) - len(s.freeSlots) + int(s.waking.Load())
+	if conns.dial == nil || callers > maxDirectCalls || c.size > direct.MaxRequestBytes {
+		return nil
+	}
+
+	if n := len(conns.idle); n > 0 {
+		conn := conns.idle[n-1]
+		conns.idle = conns.idle[:n-1]
+		return conn
+	}
+	if conns.dialed < maxDirectCalls {
+		conns.dialed++
+		s.pool.spawn(s.dialDirect)
+	}
+	return nil
+}
+
+// dialDirect adds a connection. Without it, calls just use gRPC.
+func (s *checkStream) dialDirect() {
+	if conn, err := s.direct.dial(); err == nil {
+		s.releaseDirect(&directConn{Conn: conn})
+	}
+}
+
+func (s *checkStream) releaseDirect(conn *directConn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.direct.idle = append(s.direct.idle, conn)
+}
+
+// exchange sends the question of a call on its direct connection, and delivers the answer. If the
+// context or the call's deadline ends first, it leaves the answer to a goroutine.
+func (s *checkStream) exchange(ctx context.Context, c *call) {
+	conn := c.direct
+	if ctx.Done() != nil {
+		defer context.AfterFunc(ctx, conn.Interrupt)()
+	}
+
+	question := wire.StreamQuestion{ID: c.id, Check: c.question}
+	conn.outgoing.List = append(conn.outgoing.List[:0], question)
+	err := conn.SendMsg(&conn.outgoing)
+	if err == nil {
+		err = conn.RecvMsg(&conn.incoming)
+	}
+	if !errors.Is(err, direct.ErrInterrupted) {
+		s.deliverDirect(conn, err)
+		return
+	}
+
+	s.pool.spawn(func() {
+		for errors.Is(err, direct.ErrInterrupted) {
+			err = conn.RecvMsg(&conn.incoming)
+		}
+		s.deliverDirect(conn, err)
+	})
+}
+
+// deliverDirect passes on the result of a read, and frees the connection for the next call.
+func (s *checkStream) deliverDirect(conn *directConn, err error) {
+	// A server closes the connection only with its stream. So the stream is broken, and its calls
+	// are retried on another one.
+	if err != nil {
+		s.cancel()
+		return
+	}
+
+	s.replica.noteRead()
+	s.deliver(&conn.inbox)
+	s.releaseDirect(conn)
+}

@@ -1,0 +1,129 @@
+// Package direct carries messages of StreamCheck over a Unix socket without HTTP/2.
+//
+// grpc-go passes a message between three goroutines at either end, and each handoff wakes a thread.
+// On a direct connection, the goroutine that needs a message reads or writes the socket itself.
+//
+// A direct connection is an extension of one gRPC stream:
+//
+//  1. The client opens the stream with the header consentd-direct. On a Unix socket without TLS,
+//     the server returns a random key in the same header. An older server ignores the header.
+//  2. The client connects to the same socket again, and sends the preface and the key. The server
+//     repeats the preface.
+//  3. Both ends send messages of StreamCheck, each after its length in four big-endian bytes.
+//
+// The connection has the credentials of its stream, and ends with it. So it needs no token, status
+// or health check: the stream has these.
+package direct
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/proto/wire"
+	"google.golang.org/grpc/mem"
+)
+
+const (
+	// MaxRequestBytes limits a client's message. A request fits into the socket's buffer on every
+	// system, so a client with one unanswered request never blocks in a write.
+	MaxRequestBytes = 4 << 10
+	// maxResponseBytes limits a server's message. The largest response repeats the vendors of its
+	// request for each of 64 permissions.
+	maxResponseBytes = 1 << 20
+
+	lengthBytes = 4
+)
+
+var (
+	// ErrInterrupted is returned by a RecvMsg that Interrupt has ended.
+	ErrInterrupted = errors.New("the read was interrupted")
+
+	errTooLarge = errors.New("the message is too large for a direct connection")
+)
+
+// Conn is a direct connection. One goroutine may send while another one receives.
+type Conn struct {
+	socket   net.Conn
+	codec    wire.Codec
+	maxBytes uint32 // of a received message
+
+	reader   *bufio.Reader
+	received []byte // the part of the next message that has arrived, with its length
+	sent     []byte // reused buffer
+}
+
+// newConn returns a connection that is closed when the context ends.
+func newConn(ctx context.Context, socket net.Conn, maxBytes uint32) *Conn {
+	context.AfterFunc(ctx, func() { _ = socket.Close() })
+	return &Conn{
+		socket: socket, codec: wire.NewCodec(), maxBytes: maxBytes, reader: bufio.NewReader(socket),
+	}
+}
+
+// SendMsg writes a message with one system call.
+func (c *Conn) SendMsg(message any) error {
+	data, err := c.codec.Marshal(message)
+	if err != nil {
+		return err
+	}
+	defer data.Free()
+
+	size := uint32(data.Len()) //nolint:gosec // no message has 4 GiB
+	c.sent = binary.BigEndian.AppendUint32(c.sent[:0], size)
+	for _, piece := range data {
+		c.sent = append(c.sent, piece.ReadOnlyData()...)
+	}
+
+	_, err = c.socket.Write(c.sent)
+	return err
+}
+
+// RecvMsg reads a message, which shares no memory with the connection. After ErrInterrupted, the
+// next call continues with the same message. After any other error, the connection is unusable.
+func (c *Conn) RecvMsg(message any) error {
+	if err := c.readUpTo(lengthBytes); err != nil {
+		return err
+	}
+	size := binary.BigEndian.Uint32(c.received)
+	if size > c.maxBytes {
+		return errTooLarge
+	}
+	if err := c.readUpTo(lengthBytes + int(size)); err != nil {
+		return err
+	}
+
+	encoded := c.received[lengthBytes:]
+	c.received = c.received[:0]
+	return c.codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(encoded)}, message)
+}
+
+// readUpTo reads until received has at least the given size.
+func (c *Conn) readUpTo(size int) error {
+	arrived := len(c.received)
+	if arrived >= size {
+		return nil
+	}
+
+	c.received = slices.Grow(c.received, size-arrived)
+	n, err := io.ReadFull(c.reader, c.received[arrived:size])
+	c.received = c.received[:arrived+n]
+
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		_ = c.socket.SetReadDeadline(time.Time{}) // the next read fails if this does
+		return ErrInterrupted
+	}
+	return err
+}
+
+// Interrupt ends the running RecvMsg, or else the next one that has to wait. Any goroutine may call
+// it. A deadline for each read would do the same, but setting a timer wakes another thread.
+func (c *Conn) Interrupt() {
+	_ = c.socket.SetReadDeadline(time.Unix(1, 0)) // a closed connection has no reader
+}

@@ -1,0 +1,65 @@
+package direct
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+
+	"google.golang.org/grpc/metadata"
+)
+
+const (
+	// header asks for a key, and has the key in the response.
+	header = "consentd-direct"
+	// preface begins a connection. Its first byte differs from those of HTTP/2 and TLS.
+	preface = "consentd direct 1\n"
+	// keyBytes is the length of a key, which is 128 random bits in hexadecimal.
+	keyBytes = 32
+)
+
+var errPreface = errors.New("the other end doesn't accept a direct connection")
+
+// RequestKey returns the context for a stream that asks its server for a key.
+func RequestKey(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, header, "1")
+}
+
+// Key returns the key in the response headers of a stream, or "" if the server offers none.
+func Key(headers metadata.MD) string {
+	if keys := headers[header]; len(keys) == 1 && len(keys[0]) == keyBytes {
+		return keys[0]
+	}
+	return ""
+}
+
+// Dial opens a connection for the stream with the key, and returns once the server has accepted it.
+// The context is that of the stream: when it ends, the connection is closed.
+func Dial(ctx context.Context, path, key string) (*Conn, error) {
+	socket, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	if err != nil {
+		return nil, err
+	}
+
+	c := newConn(ctx, socket, maxResponseBytes)
+	if err := c.greet(key); err != nil {
+		return nil, errors.Join(err, socket.Close())
+	}
+	return c, nil
+}
+
+// greet sends the preface and the key, and waits for the server's preface.
+func (c *Conn) greet(key string) error {
+	if _, err := io.WriteString(c.socket, preface+key); err != nil {
+		return err
+	}
+
+	var response [len(preface)]byte
+	if _, err := io.ReadFull(c.reader, response[:]); err != nil {
+		return err
+	}
+	if string(response[:]) != preface {
+		return errPreface
+	}
+	return nil
+}
