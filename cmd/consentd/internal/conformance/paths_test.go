@@ -1,0 +1,226 @@
+//go:build unix
+
+// Package conformance_test runs the same tests over each path on which clients send checks, against
+// real processes. A test begins once the server's metrics show that the path is in use.
+package conformance_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/consentd/internal/root"
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+func TestMain(m *testing.M) { clitest.Main(m, root.Main, root.Run) }
+
+// path is a client with a transport.
+type path struct {
+	name string
+	// streams is the number of streams that the server has once the path is in use.
+	streams int
+	options []client.Option // of the Go SDK
+	driver  []string        // the command of another language
+}
+
+var paths = []path{
+	{name: "gRPC", streams: 1, options: []client.Option{client.WithoutDirectConnections()}},
+	{name: "direct", streams: 2},
+	{name: "Node", streams: 1, driver: []string{"node", "testdata/driver.js"}},
+	{name: "Python", streams: 1, driver: python("threads")},
+	{name: "asyncio", streams: 1, driver: python("asyncio")},
+}
+
+func python(concurrency string) []string {
+	return []string{"python3", "-B", "testdata/driver.py", concurrency}
+}
+
+// forEachPath runs a test over each path.
+func forEachPath(t *testing.T, test func(*testing.T, path)) {
+	t.Helper()
+	for _, p := range paths {
+		t.Run(p.name, func(t *testing.T) {
+			t.Parallel()
+			if p.driver != nil {
+				requireProgram(t, p.driver[0])
+			}
+			test(t, p)
+		})
+	}
+}
+
+func requireProgram(t *testing.T, name string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skipf("without -short, this runs %s", name)
+	}
+	if _, err := exec.LookPath(name); err != nil && os.Getenv("CI") != "true" {
+		t.Skip(err)
+	}
+}
+
+// clientConfig has the options of a client.
+type clientConfig struct {
+	URL       string `json:"url"`
+	Fallback  string `json:"fallback,omitempty"`
+	TokenFile string `json:"tokenFile,omitempty"`
+	Timeout   int    `json:"timeout"` // in milliseconds
+}
+
+// driverCall is a call of a client.
+type driverCall struct {
+	ID          int    `json:"id"`
+	Action      string `json:"action"` // "check" or "withdraw"
+	Subject     string `json:"subject"`
+	Permission  string `json:"permission"`
+	CancelAfter int    `json:"cancelAfter,omitempty"` // in milliseconds
+}
+
+// driverResult is the outcome of a call: the reason of an answer, "done" for a write, "canceled",
+// or "error " and the error's reason.
+type driverResult struct {
+	ID      int    `json:"id"`
+	Outcome string `json:"outcome"`
+}
+
+// caller makes a call, and returns its outcome. It is safe for concurrent use.
+type caller func(driverCall) string
+
+func (c caller) check(subject string) string {
+	return c(driverCall{Action: "check", Subject: subject, Permission: permission})
+}
+
+// address returns the address of a server for the path.
+func (p path) address(s *server) string {
+	if p.driver != nil {
+		return s.httpAddr
+	}
+	return s.Addr
+}
+
+// connect returns a client that ends with the test.
+func (p path) connect(t *testing.T, config clientConfig) caller {
+	t.Helper()
+	if p.driver != nil {
+		return startDriver(t, p.driver, config)
+	}
+
+	token := client.WithTokenFile(config.TokenFile)
+	options := append([]client.Option{
+		token, client.WithoutWaiting(), client.WithLogger(slog.New(slog.DiscardHandler)),
+		client.WithTimeout(time.Duration(config.Timeout) * time.Millisecond),
+		client.WithWriteTimeout(time.Minute),
+	}, p.options...)
+	if config.Fallback != "" {
+		options = append(options, client.WithFallback(config.Fallback, token))
+	}
+
+	c, err := client.Dial(t.Context(), config.URL, options...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return func(call driverCall) string { return callSDK(t.Context(), c, call) }
+}
+
+func callSDK(ctx context.Context, c *client.Client, call driverCall) (outcome string) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if call.CancelAfter > 0 {
+		time.AfterFunc(time.Duration(call.CancelAfter)*time.Millisecond, cancel)
+	}
+
+	var err error
+	if call.Action == "withdraw" {
+		outcome, err = "done", c.Withdraw(ctx, call.Subject, call.Permission)
+	} else {
+		var answer client.Answer
+		question := client.Question{Subject: call.Subject, Permission: call.Permission}
+		answer, err = c.Check(ctx, question)
+		outcome = answer.Reason.String()
+	}
+
+	switch failure, hasReason := errors.AsType[*client.Error](err); {
+	case err == nil:
+		return outcome
+	case errors.Is(err, context.Canceled):
+		return "canceled"
+	case hasReason:
+		return "error " + failure.Reason
+	default:
+		return "error "
+	}
+}
+
+// driver is a program in testdata that makes calls with the client of another language.
+type driver struct {
+	mu      sync.Mutex
+	calls   *json.Encoder
+	waiting []chan string // by the id of a call
+	ended   chan struct{}
+}
+
+func startDriver(t *testing.T, command []string, config clientConfig) caller {
+	t.Helper()
+	encoded, err := json.Marshal(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	args := slices.Concat(command[1:], []string{string(encoded)})
+	cmd := exec.CommandContext(t.Context(), command[0], args...)
+	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../../clients/python")
+	cmd.Stderr = t.Output()
+
+	input, inputErr := cmd.StdinPipe()
+	output, outputErr := cmd.StdoutPipe()
+	if err := errors.Join(inputErr, outputErr, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
+
+	d := &driver{calls: json.NewEncoder(input), ended: make(chan struct{})}
+	go d.readResults(output)
+	return d.call
+}
+
+func (d *driver) readResults(output io.Reader) {
+	defer close(d.ended)
+	results := json.NewDecoder(output)
+	for {
+		var result driverResult
+		if results.Decode(&result) != nil {
+			return
+		}
+		d.mu.Lock()
+		d.waiting[result.ID] <- result.Outcome
+		d.mu.Unlock()
+	}
+}
+
+func (d *driver) call(call driverCall) string {
+	outcome := make(chan string, 1)
+	d.mu.Lock()
+	call.ID = len(d.waiting)
+	d.waiting = append(d.waiting, outcome)
+	_ = d.calls.Encode(call) // fails only if the driver has ended
+	d.mu.Unlock()
+
+	select {
+	case result := <-outcome:
+		return result
+	case <-d.ended:
+		return "the driver has ended"
+	case <-time.After(2 * time.Minute):
+		return "the call hangs"
+	}
+}

@@ -1,0 +1,29 @@
+// Makes the calls of paths_test.go with the Node client. The argument is a clientConfig. Each line
+// of the input is a driverCall, and gets a line with a driverResult.
+'use strict';
+
+const { createInterface } = require('node:readline');
+const { Consentd, ConsentdError, Denied } = require('../../../../../clients/javascript');
+
+const config = JSON.parse(process.argv[2]);
+const options = { tokenFile: config.tokenFile, timeout: config.timeout, writeTimeout: 60_000 };
+const fallbacks = config.fallback ? [new Consentd(config.fallback, options)] : [];
+const client = new Consentd(config.url, { ...options, fallbacks });
+
+async function outcomeOf({ action, subject, permission, cancelAfter }) {
+  const signal = cancelAfter ? AbortSignal.timeout(cancelAfter) : undefined;
+  try {
+    if (action === 'withdraw') return await client.withdraw(subject, permission) ?? 'done';
+    return (await client.check(subject, permission, { signal })).reason;
+  } catch (error) {
+    if (error instanceof Denied) return error.reason;
+    if (error instanceof ConsentdError) return `error ${error.reason}`;
+    if (error === signal?.reason) return 'canceled';
+    throw error;
+  }
+}
+
+createInterface({ input: process.stdin }).on('line', async (line) => {
+  const call = JSON.parse(line);
+  console.log(JSON.stringify({ id: call.id, outcome: await outcomeOf(call) }));
+});
