@@ -12,6 +12,7 @@ const list = 100; // ids
 // A call gets the position of its first id, and returns how many ids are allowed.
 const calls = {
   check: (client, at) => client.allowed(ids[at], permission),
+  redis: async (client, at) => await client.get(ids[at]) === '1',
   async segment(client, at) {
     const allowed = [];
     for await (const id of client.segment(permission, ids.slice(at, at + list))) allowed.push(id);
@@ -19,21 +20,34 @@ const calls = {
   },
 };
 
+function connect(way, url) {
+  if (way === 'redis') return new (require('ioredis'))(url); // the other ways don't need it
+  return new Consentd(url, { ca, onError(error) { throw error; } });
+}
+
+const nanosecondsSince = (began) => Math.round(1e6 * (performance.now() - began));
+
 async function main() {
   const clients = {};
-  const onError = (error) => { throw error; };
   for await (const line of createInterface({ input: process.stdin })) {
-    const { way, url, positions } = JSON.parse(line);
-    clients[url] ??= new Consentd(url, { ca, onError });
+    const { way, url, positions, callers = 1 } = JSON.parse(line);
+    clients[url] ??= connect(way, url);
 
     let allowed = 0;
     const nanoseconds = [];
-    for (const at of positions) {
-      const began = performance.now();
-      allowed += Number(await calls[way](clients[url], at));
-      nanoseconds.push(Math.round(1e6 * (performance.now() - began)));
-    }
-    console.log(JSON.stringify({ allowed, nanoseconds }));
+    const left = positions.values();
+    const caller = async () => {
+      for (const at of left) {
+        const began = performance.now();
+        const found = Number(await calls[way](clients[url], at));
+        nanoseconds.push(nanosecondsSince(began));
+        allowed += found;
+      }
+    };
+
+    const began = performance.now();
+    await Promise.all(Array.from({ length: callers }, caller));
+    console.log(JSON.stringify({ allowed, nanoseconds, elapsed: nanosecondsSince(began) }));
   }
 }
 
