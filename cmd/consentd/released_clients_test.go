@@ -103,6 +103,11 @@ var amendments = []struct{ file, old, new string }{
 		"by their results', async (t) => { const wait = setTimeout; " +
 			"t.mock.method(globalThis, 'setTimeout', (f, ms) => wait(f, 30 * ms));",
 	},
+	// The test of bundles lists the files of the package, as a bundler would find them.
+	{
+		"clients/javascript/consentd.test.js", "'server.js'].map(wrap)",
+		"'server.js', 'stream.js', 'stream-lines.js'].map(wrap)",
+	},
 	// AtExit belongs to the SDK's internal tests. Without it, the server ends with the process.
 	{"client/example_test.go", "client.AtExit = append(client.AtExit, ", "_ = ("},
 }
