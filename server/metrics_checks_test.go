@@ -318,6 +318,7 @@ func TestHTTPChecksAreCounted(t *testing.T) {
 			"/v1/checks:stream", line + line + "{\n" + line, "",
 			counted{"check answered": 2, rejected + "INVALID_ARGUMENT": 1},
 		},
+		"ping":              {"/v1/checks:stream", "\n", "Consentd-Ping: true", counted{}},
 		"visitor":           {visitor, "", hasID, counted{"check answered": 1}},
 		"anonymous visitor": {visitor, "", "", counted{rejected + "SUBJECT_MISSING": 1}},
 		"proxy's permission": {

@@ -129,7 +129,8 @@ class Server {
   openStream() {
     this.#renewAgents();
     const agent = new this.#module.Agent(this.#agents.questions.options);
-    const options = { method: 'POST', headers: this.#headers(), agent };
+    const headers = { ...this.#headers(), 'Consentd-Ping': 'true' };
+    const options = { method: 'POST', headers, agent };
     return this.#module.request(`${this.#url}/v1/checks:stream`, options);
   }
 

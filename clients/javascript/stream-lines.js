@@ -166,13 +166,4 @@ function responseOf({ check, status }) {
   };
 }
 
-/**
- * Returns whether a check got a decision for each permission.
- * @param {Response} response
- */
-function isAnswered({ status, text, message }) {
-  if (message) return message.results.every((result) => result?.answer);
-  return status === 200 && !text.includes('"status"');
-}
-
-module.exports = { LineDecoder, isAnswered, isDecodable, parseAnswers };
+module.exports = { LineDecoder, isDecodable, parseAnswers };

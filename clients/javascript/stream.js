@@ -4,7 +4,7 @@
 
 // An application's tests may replace the global setImmediate.
 const { setImmediate } = process.getBuiltinModule('node:timers');
-const { LineDecoder, isAnswered, isDecodable, parseAnswers } = require('./stream-lines.js');
+const { LineDecoder, isDecodable, parseAnswers } = require('./stream-lines.js');
 
 const checksPerAttempt = 100; // a short program opens no stream
 const maxInFlight = 256; // as many as single requests; a server lets 1,024 checks wait
@@ -65,7 +65,7 @@ class Check {
 
 /** One call of /v1/checks:stream. */
 class Stream {
-  hasAnswered = false; // a check other than the probe
+  hasAnswered = false;
   heardAt = 0;
   credentials;
 
@@ -84,12 +84,12 @@ class Stream {
   #sent = 0;
 
   /**
-   * Opens a stream. An answer to the probe proves that no proxy buffers it.
+   * Opens a stream with a ping, which is a blank line. Its echo proves that no proxy buffers the
+   * stream. An older server sends none.
    * @param {Endpoint} endpoint
    * @param {CheckMux} owner
-   * @param {string} probe the JSON of a CheckRequest
    */
-  constructor(endpoint, owner, probe) {
+  constructor(endpoint, owner) {
     this.#owner = owner;
     this.credentials = endpoint.credentialsVersion();
     this.#request = endpoint.openStream();
@@ -100,7 +100,7 @@ class Stream {
       .on('response', (response) => this.#listen(response))
       .on('error', () => this.#close())
       .on('close', () => this.#close())
-      .write(`{"correlation_id":0,"check":${probe}}\n`);
+      .write('\n');
   }
 
   /** The number of further checks that may be sent. */
@@ -152,24 +152,28 @@ class Stream {
     response.setEncoding('utf8').on('close', () => this.#close()).on('data', (part) => {
       this.heardAt = performance.now();
       try {
-        for (const line of decoder.push(part)) parseAnswers(line).forEach(this.#receive, this);
+        for (const line of decoder.push(part)) {
+          if (line === '') this.#onEcho();
+          else parseAnswers(line).forEach(this.#receive, this);
+        }
       } catch { // the status that ends a stream, or no response of consentd
         this.#close();
       }
     });
   }
 
+  #onEcho() {
+    if (this.#isClosed || this.#isProven) return;
+
+    this.#isProven = true;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#owner.replace(this), lifetime).unref();
+    this.#owner.onProven(this);
+  }
+
   /** @param {import('./stream-lines.js').StreamAnswer} answer */
   #receive({ id, response }) {
     if (this.#isClosed) return;
-
-    if (id === 0 && !this.#isProven) {
-      this.#isProven = true;
-      clearTimeout(this.#timer);
-      this.#timer = setTimeout(() => this.#owner.replace(this), lifetime).unref();
-      this.#owner.onProven(this);
-      return;
-    }
 
     const slot = id % maxInFlight;
     const check = this.#slots[slot];
@@ -202,7 +206,6 @@ class CheckMux {
   /** @type {Stream | undefined} It replaces the current stream once it is proven. */
   #opening;
 
-  #probe = ''; // the last check that got an answer, because any other would count as an error
   #checksSinceAttempt = 0;
   #backoff = 0;
   #retryAt = 0;
@@ -283,7 +286,6 @@ class CheckMux {
    * @param {Response} response
    */
   onResponse(check, response) {
-    if (isAnswered(response)) this.#probe = check.body;
     if (this.#settle(check)) check.resolve(response);
     this.#scheduleFlush();
   }
@@ -312,10 +314,7 @@ class CheckMux {
    */
   async #checkAndOpen(body, milliseconds, signal) {
     const response = await this.#endpoint.checkOnce(body, milliseconds, signal);
-    if (isAnswered(response) && !this.#current) {
-      this.#probe = body;
-      this.#tryOpen();
-    }
+    if (response.status === 200 && !this.#current) this.#tryOpen();
     return response;
   }
 
@@ -325,7 +324,7 @@ class CheckMux {
 
     this.#checksSinceAttempt = 0;
     try {
-      this.#opening = new Stream(this.#endpoint, this, this.#probe);
+      this.#opening = new Stream(this.#endpoint, this);
       this.#streams.add(this.#opening);
     } catch { // single requests report an unreadable token file
       this.#backOff();

@@ -57,7 +57,7 @@ function lineOf(answers) {
 /** A server that emits "held" for a streamed check of an id with "held", instead of answering. */
 class MockServer extends EventEmitter {
   singles = []; // the ids in single requests
-  lines = []; // the ids in each line, without the probes
+  lines = []; // the ids in each line
   streams = [];
   buffers = false;
 
@@ -95,19 +95,24 @@ class MockServer extends EventEmitter {
 
     const closed = new Promise((resolve) => { response.on('close', resolve); });
     this.streams.push({ token: request.headers.authorization, response, closed });
-    if (!this.buffers) lines.on('line', (line) => this.#answer(JSON.parse(line), response));
+    if (this.buffers) return;
+
+    lines.on('line', (line) => {
+      if (line !== '') this.#answer(JSON.parse(line), response);
+      else if (request.headers['consentd-ping']) response.write('\n');
+    });
   }
 
   #answer(first, response) {
     const questions = [first, ...first.also ?? []];
-    if (first.correlation_id > 0) this.lines.push(questions.map(({ check }) => check.subject));
+    this.lines.push(questions.map(({ check }) => check.subject));
 
     const answers = [];
     for (const { correlation_id: id, check } of questions.reverse()) {
       const decided = { check: decide(check) };
       const answer = (result = decided) => ({ correlation_id: `${id}`, ...result });
       const send = (result) => response.write(`${lineOf([answer(result)])}\n`);
-      if (id > 0 && check.subject.includes('held')) this.emit('held', send);
+      if (check.subject.includes('held')) this.emit('held', send);
       else answers.push(answer());
     }
     if (answers.length > 0) response.write(`${lineOf(answers)}\n`);

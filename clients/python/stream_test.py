@@ -24,7 +24,6 @@ from consentd._client import Reply
 
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 END = {"status": {"code": 14, "message": "shutting down", "details": []}}
-UNKNOWN = {"code": 5, "message": "", "details": [{"reason": "UNKNOWN_PERMISSION"}]}
 OVERLOADED = {"code": 8, "message": "busy", "details": [{"reason": "OVERLOADED"}]}
 
 
@@ -181,8 +180,6 @@ class Handler(BaseHTTPRequestHandler):
 
         check = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         message = response(self.note(check, "single"))
-        if check["permissions"] == ["unknown"]:
-            message["results"] = [{"permission": "unknown", "status": UNKNOWN}]
         body = compact(message)
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
 
@@ -200,7 +197,8 @@ class Handler(BaseHTTPRequestHandler):
             self.rfile.read()
             return
 
-        self.wfile.write(HEAD)
+        assert self.headers["Consentd-Ping"] and self.rfile.read(6) == chunk(b"\n")
+        self.wfile.write(HEAD + chunk(b"\n"))
         held = dict[int, dict[str, Any]]()  # answered with the next line
         for line in self.lines():
             answers, held = held, {}
@@ -269,17 +267,10 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(await self.check(f"user-{number}"), ["single"])
         self.assertEqual(self.server.streams, 0)
 
-    async def test_failed_check_is_no_probe(self) -> None:
-        self.connect(on_error=lambda _: None)
-        for _ in range(40):
-            await self.call("allowed", "anna", "unknown")
-        await self.open_stream()
-        self.assertNotIn("stream", self.server.transports("anna"))
-
     async def test_buffering_proxy(self) -> None:
         self.server.is_buffering = True
         self.connect()
-        with mock.patch.object(_stream, "PROBE_TIMEOUT", 0.01):
+        with mock.patch.object(_stream, "OPEN_TIMEOUT", 0.01):
             for number in range(150):
                 self.assertEqual(await self.check(f"user-{number}"), ["single"])
         self.assertLessEqual(self.server.streams, 2)

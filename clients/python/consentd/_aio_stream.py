@@ -41,7 +41,7 @@ class Streams:
         stream = self._current
         return stream.check(body, time.monotonic() + late_after) if stream else None
 
-    def note_check(self, check: bytes, reply: Reply) -> None:
+    def note_check(self, reply: Reply) -> None:
         """Counts a check, and opens a stream if one is due.
 
         A busy stream gets its successor before it expires. Otherwise all of its callers would open
@@ -53,8 +53,8 @@ class Streams:
 
         self._streams = [stream for stream in self._streams if not stream.closed.done()]
         is_opening = self._streams and self._streams[-1].is_opening
-        if not is_opening and _stream.is_answered(reply) and self._backoff.is_due():
-            self._streams.append(_Stream(self._server, check, self._timeout, self._use))
+        if not is_opening and reply.status == 200 and self._backoff.is_due():
+            self._streams.append(_Stream(self._server, self._timeout, self._use))
 
     async def close(self) -> None:
         self._is_closed = True
@@ -74,10 +74,9 @@ class _Stream(asyncio.Protocol):
     """A stream. It opens in the background, takes checks until it is retired, and then closes."""
 
     def __init__(
-        self, server: Server, probe: bytes, timeout: float, on_open: Callable[["_Stream"], None],
+        self, server: Server, timeout: float, on_open: Callable[["_Stream"], None],
     ) -> None:
         self._server = server
-        self._probe = probe
         self._timeout = timeout  # of a check
         self._on_open = on_open
         self._loop = asyncio.get_running_loop()
@@ -88,12 +87,12 @@ class _Stream(asyncio.Protocol):
         self.is_opening = True
         self.is_retired = False
         self.closed: asyncio.Future[None] = self._loop.create_future()
-        self._state_timer = self._loop.call_later(_stream.PROBE_TIMEOUT, self.abort)
+        self._state_timer = self._loop.call_later(_stream.OPEN_TIMEOUT, self.abort)
 
         # The checks without an answer, by correlation id, with the time at which each is late.
         self._pending = dict[int, tuple[asyncio.Future[Any], float]]()
         self._unsent = list[tuple[int, bytes]]()
-        self._id = _stream.PROBE_ID  # of the last check
+        self._id = _stream.PING_ID  # of the last check
         self._late_timer: asyncio.TimerHandle | None = None
         self._late_timer_at = math.inf
 
@@ -121,7 +120,7 @@ class _Stream(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # uvloop has another class
         assert self._transport
-        self._transport.write(_stream.encode_opening(self._server, self._token, self._probe))
+        self._transport.write(_stream.encode_opening(self._server, self._token))
 
     def check(self, body: bytes, late_at: float) -> Outcome | None:
         """Queues a check for this iteration's line, or returns None if the stream can't take it."""
@@ -149,7 +148,7 @@ class _Stream(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         for correlation_id, reply in self._decoder.feed(data):
-            if self.is_opening and correlation_id == _stream.PROBE_ID:
+            if self.is_opening and correlation_id == _stream.PING_ID:
                 self.is_opening = False
                 self._set_state_timer(_stream.LIFETIME, self.retire)
                 self._on_open(self)

@@ -31,7 +31,7 @@ class Stream:
         self.expires_at = time.monotonic() + _stream.LIFETIME
         self._wait = _waiter(sock)
         self._decoder = _stream.Decoder()
-        self._id = _stream.PROBE_ID  # of the last check
+        self._id = _stream.PING_ID  # of the last check
         self._reply: Reply | None = None  # to the last check
 
     def check(self, body: bytes, timeout: float) -> Reply:
@@ -90,11 +90,11 @@ class Streams:
             stream.sock.close()
         return None
 
-    def note_check(self, check: bytes, reply: Reply) -> None:
+    def note_check(self, reply: Reply) -> None:
         """Counts a check that needed a single request, and continues to open a stream."""
         opening = _pop(self._openings)
-        if not opening and _stream.is_answered(reply) and self._backoff.is_due():
-            opening = self._open(check)
+        if not opening and reply.status == 200 and self._backoff.is_due():
+            opening = self._open()
 
         if opening:
             with suppress(StopIteration, OSError, EOFError, ValueError):
@@ -107,14 +107,14 @@ class Streams:
         while stream := _pop(self.idle):
             stream.sock.close()
 
-    def _open(self, probe: bytes) -> Generator[None, None, None]:
+    def _open(self) -> Generator[None, None, None]:
         """Adds a stream. It yields instead of blocking, so it needs no thread and delays no check.
 
         It connects to the address that single requests have reached last.
         """
         server = self._server
         token = server.token()
-        deadline = time.monotonic() + _stream.PROBE_TIMEOUT
+        deadline = time.monotonic() + _stream.OPEN_TIMEOUT
 
         family = socket.AF_INET6 if ":" in server.good else socket.AF_INET
         sock = socket.socket(socket.AF_UNIX if server.socket else family)
@@ -131,7 +131,7 @@ class Streams:
                 yield from _until(lambda: _has_handshake(secure), deadline)
 
             # The buffer of a new socket has room for this.
-            sock.sendall(_stream.encode_opening(server, token, probe))
+            sock.sendall(_stream.encode_opening(server, token))
             stream = Stream(sock, token)
             yield from _until(stream.has_reply, deadline)
         except BaseException:

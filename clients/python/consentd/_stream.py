@@ -5,8 +5,8 @@ a transport: it turns the body of a /v1/check request into the Reply that this r
 
 Both clients follow the same rules:
 
-- Single requests are used until a stream has answered a probe. A proxy that buffers requests or
-  responses never passes that answer on.
+- Single requests are used until a stream has echoed a ping, which is a blank line. An older server
+  sends no echo, and a proxy that buffers requests or responses never passes it on.
 - The server ends a stream at a line that it can't decode, so such a check must not be sent on one.
 - If a stream ends, its pending checks are sent as single requests. The cause, such as a change of
   the callers file, may not apply to a new request.
@@ -24,8 +24,8 @@ from ._replies import parse
 from ._wire import parse_head
 
 LIFETIME = 60.0  # seconds, so that a load balancer can choose another server
-PROBE_TIMEOUT = 5.0  # seconds for connecting, and for the answer to the probe
-PROBE_ID = 0
+OPEN_TIMEOUT = 5.0  # seconds for connecting, and for the echo
+PING_ID = 0  # the echo is decoded as an answer with this id
 
 _MAX_CHECK = 8 << 10  # bytes
 _MAX_LINE = 60 << 10  # bytes of checks. The server decodes lines over 64 KiB more slowly.
@@ -56,7 +56,7 @@ class Backoff:
         self.reset()
 
     def reset(self) -> None:
-        """Records that a stream has answered its probe."""
+        """Records that a stream has opened."""
         self._interval = self._left = _FIRST_ATTEMPT
 
     def is_due(self) -> bool:
@@ -97,20 +97,13 @@ def fits(check: bytes) -> bool:
     return len(check) <= _MAX_CHECK and check.find(b"\\ud") < 0
 
 
-def is_answered(reply: Reply) -> bool:
-    """Returns whether a response has a decision for each permission.
-
-    Only such a check is repeated as a probe. The server would count any other message as an error.
-    """
-    return reply.status == 200 and b'"status"' not in reply.body
-
-
-def encode_opening(server: Server, token: str, probe: bytes) -> bytes:
-    """Returns the head of the request, and the chunk with the probe."""
+def encode_opening(server: Server, token: str) -> bytes:
+    """Returns the head of the request, and the chunk with the ping."""
     authorization = f"Authorization: Bearer {token}\r\n" if token else ""
     head = (f"POST {server.path}/v1/checks:stream HTTP/1.1\r\nHost: {server.authority}\r\n"
-            f"Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n{authorization}\r\n")
-    return head.encode("ascii") + encode_check(PROBE_ID, probe)
+            "Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n"
+            f"Consentd-Ping: true\r\n{authorization}\r\n")
+    return head.encode("ascii") + b"1\r\n\n\r\n"
 
 
 def encode_check(correlation_id: int, check: bytes) -> bytes:
@@ -239,6 +232,9 @@ def _slice_answers(line: bytes) -> list[tuple[int, Reply]]:
 
 def _parse_answers(line: bytes) -> list[tuple[int, Reply]]:
     """Returns the answers in any line. Raises EOFError for the status that ends the stream."""
+    if not line:
+        return [(PING_ID, Reply(200))]
+
     message = parse(line)
     if "status" in message:
         raise EOFError(f"the server ended the stream: {message['status']['message']}")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/strictjson"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/checkjson"
 	"github.com/consentd/consentd/server/internal/limits"
@@ -29,6 +30,9 @@ import (
 const (
 	jsonType  = "application/json"
 	linesType = "application/x-ndjson"
+
+	// pingHeader asks a check stream for a blank line, see answerPing.
+	pingHeader = "Consentd-Ping"
 
 	// largeReply is the size from which a reply may not fit into the buffers of the connection.
 	largeReply = 64 << 10
@@ -46,10 +50,11 @@ type call struct {
 	contentEncoding string // the request's header
 	isHTTP1         bool
 
-	reading sync.Mutex            // held while a message of the request is read
-	message []byte                // the request's only message, or nil once it is read
-	lines   *lineReader           // the request of a stream, or nil
-	fault   atomic.Pointer[error] // the first fault in the request
+	reading  sync.Mutex            // held while a message of the request is read
+	message  []byte                // the request's only message, or nil once it is read
+	lines    *lineReader           // the request of a stream, or nil
+	fault    atomic.Pointer[error] // the first fault in the request
+	owesPing bool                  // the client has sent pingHeader, and nothing is read yet
 
 	// isSingleList is set once the request has turned out to be a segment with one chunk. The
 	// status follows its only result at once, so both leave in one write.
@@ -120,6 +125,8 @@ func (g *Gateway) answerUnary(ctx context.Context, c *call) error {
 func (c *call) openBody(r *http.Request) error {
 	if c.method.ClientStreams {
 		c.lines = newLineReader(r.Body, r.ContentLength)
+		c.owesPing = r.Header.Get(pingHeader) != "" &&
+			c.method.Name == consentv1.PermissionService_StreamCheck_FullMethodName
 		_ = c.conn.SetReadDeadline(time.Time{}) // a stream may take any time
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,6 +24,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcmethod"
 	"go.yaml.in/yaml/v3"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
@@ -222,5 +225,23 @@ func TestUnknownDetailOnStream(t *testing.T) {
 		`"status":{"code":14,"message":"","details":[]},"also":[]}}` + "\n"
 	if got := strings.ReplaceAll(string(line), " ", ""); got != want || err != nil {
 		t.Errorf("encode() = %q, %v, want %q", got, err, want)
+	}
+}
+
+// brokenConnection is the response to a client that has left.
+type brokenConnection struct{ httptest.ResponseRecorder }
+
+func (*brokenConnection) Write([]byte) (int, error) { return 0, syscall.EPIPE }
+
+// A client that closes a stream with a pending check must not look like a bug of the server.
+func TestFailedWriteMeansCanceled(t *testing.T) {
+	w := new(brokenConnection)
+	c := &call{
+		method: routesOfAPI(t)["/v1/checks:stream"]["POST"].method, ctx: t.Context(), w: w,
+		conn: http.NewResponseController(w),
+	}
+
+	if err := c.SendMsg(new(consentv1.StreamCheckResponse)); status.Code(err) != codes.Canceled {
+		t.Errorf("error %v, want the code Canceled", err)
 	}
 }

@@ -172,6 +172,11 @@ func (c *call) RecvMsg(into any) (err error) {
 	defer c.reading.Unlock()
 	defer c.recoverTo(&err)
 
+	if c.owesPing {
+		c.owesPing = false
+		c.answerPing()
+	}
+
 	// Nothing is read after a fault, or a restore could take the rest for the end of its file.
 	var readErr error
 	if fault := c.fault.Load(); fault != nil {
@@ -198,6 +203,18 @@ func (c *call) RecvMsg(into any) (err error) {
 		c.services.CountRejected(c.ctx, c.method.Name, readErr)
 	}
 	return io.EOF
+}
+
+// ping is the message that SendMsg writes as a blank line.
+type ping struct{}
+
+// answerPing sends a blank line once the request's first byte has arrived. That tells the client
+// that it is authorized, and that no proxy buffers either direction. A check would tell the same,
+// but metrics and rate limits would count it.
+func (c *call) answerPing() {
+	if _, err := c.lines.buffer.Peek(1); err == nil {
+		_ = c.SendMsg(ping{}) // the next read fails too
+	}
 }
 
 // noteSingleList sets isSingleList if the request has ended after a question and one chunk.
@@ -235,16 +252,25 @@ func (c *call) SendMsg(message any) (err error) {
 		c.beginReply()
 		c.began = true
 	}
-	if c.method.ServerStreams {
-		return c.writeLine(text)
+	if !c.method.ServerStreams {
+		c.writeReply(text)
+		return nil
 	}
-	c.writeReply(text)
+
+	// A write fails if the client has left, or has stopped reading. Neither is the server's fault.
+	if c.writeLine(text) != nil {
+		return status.FromContextError(context.Canceled).Err()
+	}
 	return nil
 }
 
 // encode returns the JSON of a message, as a line if the reply is a stream. The result is valid
 // until the next call.
 func (c *call) encode(message any) ([]byte, error) {
+	if _, isPing := message.(ping); isPing {
+		return []byte("\n"), nil
+	}
+
 	encodable, err := c.encodable(message)
 	if err != nil {
 		return nil, err
