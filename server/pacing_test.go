@@ -71,6 +71,14 @@ func takeAllSlots(t *testing.T, p *pacer.Pacer) (release func()) {
 	}
 }
 
+// checkOften makes enough checks for the pacer to throttle imports.
+func checkOften(t *testing.T, r *rig) {
+	t.Helper()
+	for range 20 {
+		r.check(t, anna, "crm_storage")
+	}
+}
+
 // TestChecksThrottleOnlyImports checks on two processors, where imports always compete with checks.
 func TestChecksThrottleOnlyImports(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
@@ -80,7 +88,7 @@ func TestChecksThrottleOnlyImports(t *testing.T) {
 	// The pacer forgets a check 100 ms after it has reserved a slot for checks. A slow machine
 	// needs longer to begin an import. While all slots are taken, that time doesn't begin.
 	defer takeAllSlots(t, p)()
-	r.check(t, anna, "crm_storage")
+	checkOften(t, r)
 
 	const rowCount = 200
 	start := importStart(&consentv1.Import{})
@@ -116,9 +124,9 @@ func TestDistantImportsOverlap(t *testing.T) {
 	p := r.server.shared.pacer
 	p.NoteRoundTrip(150 * time.Millisecond)
 
-	// While all slots are taken, the pacer doesn't forget the check.
+	// While all slots are taken, the pacer doesn't forget the checks.
 	defer takeAllSlots(t, p)()
-	r.check(t, anna, "crm_storage")
+	checkOften(t, r)
 
 	session := importSession{sharedState: r.server.shared}
 	endWrite, err := session.beginWrite(t.Context(), 1)
@@ -162,7 +170,7 @@ func TestDistantImportsHaveARateLimit(t *testing.T) {
 		p := r.server.shared.pacer
 		p.NoteRoundTrip(150 * time.Millisecond)
 		defer takeAllSlots(t, p)()
-		r.check(t, anna, "crm_storage")
+		checkOften(t, r)
 
 		session := importSession{sharedState: r.server.shared}
 		session.write = func(context.Context, consent.Write) (consent.WriteResult, error) {
