@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rawconn"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -121,7 +122,7 @@ func (c trackedCredentials) ClientHandshake(
 
 	// In a list, gRPC passes the name of each endpoint, although a server name is configured.
 	authority = cmp.Or(c.serverName, authority)
-	conn, info, err := c.transportFor(raw).ClientHandshake(ctx, authority, raw)
+	conn, info, err := c.transportFor(raw).ClientHandshake(ctx, authority, rawconn.Wrap(raw))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/internal/rawconn"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -86,7 +87,9 @@ type dispatcher struct {
 
 // ServerHandshake implements credentials.TransportCredentials. gRPC limits its time.
 func (d dispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	if _, isSocket := raw.(*net.UnixConn); !isSocket {
+	_, isUnix := raw.(*net.UnixConn)
+	raw = rawconn.Wrap(raw)
+	if !isUnix {
 		return d.TransportCredentials.ServerHandshake(raw)
 	}
 

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/internal/rawconn"
 	"github.com/consentd/consentd/server/internal/limits"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -115,7 +116,7 @@ func New(o Options) (*Gateway, error) {
 	}
 
 	g := &Gateway{
-		listener: o.Listener,
+		listener: rawconn.Listener{Listener: o.Listener},
 		services: o.Services,
 		identity: o.Identity,
 		logger:   o.Logger,
