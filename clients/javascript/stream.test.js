@@ -342,3 +342,24 @@ test('only a pending check keeps the process alive', async (t) => {
   assert.equal(stdout, 'done\n');
   assert.ok(mock.lines.length > 0);
 });
+
+test('a check without options names the revision of the last write', async (t) => {
+  const bodies = [];
+  const server = createServer(async (request, response) => {
+    const [body] = await once(request, 'data');
+    const message = JSON.parse(body);
+    bodies.push(message);
+    const written = { revision: 'Ag', effects: ['EFFECT_APPLIED'] };
+    response.end(JSON.stringify(message.events ? written : decide(message)));
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close().closeAllConnections());
+  const consentd = new Consentd(`http://127.0.0.1:${server.address().port}`, { tenant: 'shop' });
+
+  await consentd.allowed('a"', 'news');
+  await consentd.withdraw('a"', 'news');
+  await consentd.allowed('a"', 'news');
+  await consentd.allowed('a"', 'news', {});
+  assert.equal(bodies[2].consistency.at_least, 'Ag');
+  assert.deepEqual(bodies[2], bodies[3]);
+});
