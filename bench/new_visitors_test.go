@@ -33,6 +33,11 @@ func BenchmarkNewVisitors(b *testing.B) {
 			f.addLatency("replica-", direct)
 			f.addRatios("", missed, direct)
 			f.add("p99-ratio", missed.Latency.P99/direct.Latency.P99)
+
+			// A replica on another machine has no direct connections.
+			overTCP := g.measure(replica.address, load...)
+			f.addLatency("tcp-", overTCP)
+			f.add("tcp-p99-ratio", missed.Latency.P99/overTCP.Latency.P99)
 		}
 		f.reportMedians(b)
 	})
