@@ -194,7 +194,7 @@ func TestConnectionBelongsToItsStream(t *testing.T) {
 	path := startSocketServer(t)
 	for _, name := range []string{"shop", "ads"} {
 		ctx, endStream := context.WithCancel(RequestKey(t.Context()))
-		defer endStream()
+		t.Cleanup(endStream)
 		key := openStream(metadata.AppendToOutgoingContext(ctx, "name", name), t, "unix:"+path)
 
 		conn, err := Dial(t.Context(), path, key)
