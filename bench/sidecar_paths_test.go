@@ -106,7 +106,7 @@ func mustDial(b *testing.B, dial dialer) net.Conn {
 	return conn
 }
 
-// startEcho returns a round trip to a goroutine that returns what it reads.
+// startEcho starts an echo server, and returns a function that makes one round trip.
 func startEcho(b *testing.B) (roundTrip func() error) {
 	b.Helper()
 	listener, dial := listen(b, "unix")

@@ -27,7 +27,7 @@ const usualReply = 512
 // Options would write the same text, apart from the spaces that protojson adds at random.
 func Marshal(reply any) ([]byte, error) { return Append(make([]byte, 0, usualReply), reply) }
 
-// Append adds the JSON of Marshal to a text.
+// Append is like Marshal, but appends to a buffer.
 func Append(text []byte, reply any) ([]byte, error) {
 	w := writer{text: text}
 	switch reply := reply.(type) {
