@@ -274,7 +274,12 @@ const (
 )
 
 // isWriteRetryable reports whether a write is worth a retry with the same request id.
-func isWriteRetryable(err error) bool { return apierrors.Write.After(err) }
+func isWriteRetryable(err error) bool {
+	return apierrors.Write.After(err) && !errors.Is(err, errNoRetry)
+}
+
+// errNoRetry marks an otherwise retryable error that the caller handles itself.
+var errNoRetry = errors.New("not retried")
 
 // isReplicaError reports whether an error is about the replica and not about the question.
 func isReplicaError(err error) bool {

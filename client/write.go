@@ -102,6 +102,14 @@ func (c *Client) Write(
 		c.logWriteWarnings(request, reply)
 		return reply, err
 	}
+	return c.runWrite(ctx, blocks, write)
+}
+
+// runWrite runs a write within its timeout. A write with a blocking event outlives its caller.
+func (c *Client) runWrite(
+	ctx context.Context, blocks bool,
+	write func(context.Context) (*consentv1.WriteEventsResponse, error),
+) (*consentv1.WriteEventsResponse, error) {
 	if blocks {
 		return writeDetached(ctx, c, write)
 	}
@@ -122,7 +130,7 @@ func (c *Client) Withdraw(ctx context.Context, subject string, permissions ...st
 // Grant records a subject's consent to permissions, one at least, with its proof: a method, a
 // source, and a reference or the hash of the notice. Retries and errors are those of Write. If the
 // policy doesn't declare one of the names, the error is an ErrUnknownPermission, and nothing was
-// granted.
+// granted. A consent that has no effect is only logged, so prefer RecordForm.
 func (c *Client) Grant(
 	ctx context.Context, subject string, proof *consentv1.Evidence, permissions ...string,
 ) error {
@@ -130,6 +138,26 @@ func (c *Client) Grant(
 		return invalid("proof."+field, "is missing: a consent has to be proven")
 	}
 	return c.record(ctx, consentv1.EventKind_EVENT_KIND_GRANTED, subject, proof, permissions)
+}
+
+// Erase erases a person's data when they delete their account (Art. 17 GDPR). Pass every id of
+// the person. The ids are denied afterwards, and their opt-outs are kept. The caller needs the
+// erase role. Retries and errors are those of Write.
+func (c *Client) Erase(ctx context.Context, subject string, otherIDs ...string) error {
+	request := &consentv1.WriteEventsRequest{}
+	for _, id := range append([]string{subject}, otherIDs...) {
+		if id == "" {
+			return invalid("subject", "is empty: pass the person's id")
+		}
+		request.Events = append(request.Events,
+			&consentv1.Event{Subject: id, Kind: consentv1.EventKind_EVENT_KIND_ERASED})
+	}
+
+	reply, err := c.Write(ctx, request)
+	if err != nil || len(reply.GetUncovered()) == 0 {
+		return err
+	}
+	return uncoveredError(reply) // the tenant has no policy
 }
 
 // missingProof returns the first field that a consent needs and doesn't have, or nothing.
@@ -164,7 +192,11 @@ func (c *Client) record(
 	if err != nil || len(reply.GetUncovered()) == 0 {
 		return err
 	}
+	return uncoveredError(reply)
+}
 
+// uncoveredError returns the error for a write that has used names outside the policy.
+func uncoveredError(reply *consentv1.WriteEventsResponse) error {
 	var names []string
 	for _, n := range reply.GetUncovered() {
 		names = append(names, strconv.Quote(n.GetName()))

@@ -20,11 +20,7 @@ func (c *Client) logWriteWarnings(
 		c.logWriteWarning(level, text, r, unknown.GetKind(), unknown.GetName())
 	}
 
-	for _, later := range reply.GetLaterConsents() {
-		c.logWriteWarning(slog.LevelWarn, "later consent is stronger than an opt-out: if the "+
-			"person opted out after it, write the opt-out again without a time", r, "permission",
-			later.GetPermission())
-	}
+	c.logLaterConsents(r, reply)
 
 	for i, event := range r.GetEvents() {
 		text := eventWarning(event, i, reply)
@@ -39,6 +35,17 @@ func (c *Client) logWriteWarnings(
 		for _, name := range names {
 			c.logWriteWarning(slog.LevelWarn, text, r, "permission", name)
 		}
+	}
+}
+
+// logLaterConsents logs the consents that still apply because they are newer than an opt-out.
+func (c *Client) logLaterConsents(
+	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
+) {
+	for _, later := range reply.GetLaterConsents() {
+		c.logWriteWarning(slog.LevelWarn, "later consent is stronger than an opt-out: if the "+
+			"person opted out after it, write the opt-out again without a time", r, "permission",
+			later.GetPermission())
 	}
 }
 
@@ -68,15 +75,14 @@ func uncoveredWarning(
 
 // eventWarning returns the log line for the i-th event of a write, or "" if the event is fine.
 func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsResponse) string {
-	isGrant := event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
-	isConsent := isGrant || event.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
+	isConsent := isGrant(event) || event.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
 
 	switch {
 	case slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
 		return "opt-out of an id without a record: check its spelling"
 	case isConsent && hasEffect(reply, i, consentv1.Effect_EFFECT_SUPERSEDED):
 		return "consent has no effect: an opt-out is stronger, or its reference was used before"
-	case isGrant && reply != nil && missingProof(event.GetEvidence()) != "":
+	case isGrant(event) && reply != nil && missingProof(event.GetEvidence()) != "":
 		return "consent allows nothing without a proof: add a method, a source and a reference"
 	default:
 		return ""

@@ -126,6 +126,8 @@ func comparedAnswers(
 			After:        protoAnswer(consent.Decide(p, change.After, usual, now)),
 			WidestBefore: protoAnswer(consent.Decide(p, change.Before, widest, now)),
 			WidestAfter:  protoAnswer(consent.Decide(p, change.After, widest, now)),
+
+			NeedsConfirmation: p.DoubleOptIn,
 		}
 
 		gains := allowsOnlySecond(answer.Before, answer.After) ||

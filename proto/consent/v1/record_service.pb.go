@@ -522,9 +522,12 @@ type ComparedAnswer struct {
 	WidestAfter  *Answer `protobuf:"bytes,5,opt,name=widest_after,json=widestAfter,proto3" json:"widest_after,omitempty"`
 	// Before the write, the person had opted out of this permission and hadn't consented again. Set
 	// only if the write allows the permission.
-	HadOptedOut   *bool `protobuf:"varint,6,opt,name=had_opted_out,json=hadOptedOut,proto3,oneof" json:"had_opted_out,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HadOptedOut *bool `protobuf:"varint,6,opt,name=had_opted_out,json=hadOptedOut,proto3,oneof" json:"had_opted_out,omitempty"`
+	// The permission requires a double opt-in, so a new consent allows it only after its
+	// confirmation. Until then, the answer may keep the reason of an earlier denial.
+	NeedsConfirmation bool `protobuf:"varint,7,opt,name=needs_confirmation,json=needsConfirmation,proto3" json:"needs_confirmation,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ComparedAnswer) Reset() {
@@ -595,6 +598,13 @@ func (x *ComparedAnswer) GetWidestAfter() *Answer {
 func (x *ComparedAnswer) GetHadOptedOut() bool {
 	if x != nil && x.HadOptedOut != nil {
 		return *x.HadOptedOut
+	}
+	return false
+}
+
+func (x *ComparedAnswer) GetNeedsConfirmation() bool {
+	if x != nil {
+		return x.NeedsConfirmation
 	}
 	return false
 }
@@ -2925,7 +2935,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\asubject\x18\x01 \x01(\tB\x03\xe0A\x03R\asubject\x12\x1a\n" +
 	"\x06is_new\x18\x02 \x01(\bB\x03\xe0A\x03R\x05isNew\x12\x1b\n" +
 	"\x06linked\x18\x03 \x01(\bB\x03\xe0A\x03R\x06linked\x129\n" +
-	"\aanswers\x18\x04 \x03(\v2\x1a.consent.v1.ComparedAnswerB\x03\xe0A\x03R\aanswers\"\xcf\x02\n" +
+	"\aanswers\x18\x04 \x03(\v2\x1a.consent.v1.ComparedAnswerB\x03\xe0A\x03R\aanswers\"\x83\x03\n" +
 	"\x0eComparedAnswer\x12#\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
@@ -2934,7 +2944,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\x05after\x12<\n" +
 	"\rwidest_before\x18\x04 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\fwidestBefore\x12:\n" +
 	"\fwidest_after\x18\x05 \x01(\v2\x12.consent.v1.AnswerB\x03\xe0A\x03R\vwidestAfter\x12,\n" +
-	"\rhad_opted_out\x18\x06 \x01(\bB\x03\xe0A\x03H\x00R\vhadOptedOut\x88\x01\x01B\x10\n" +
+	"\rhad_opted_out\x18\x06 \x01(\bB\x03\xe0A\x03H\x00R\vhadOptedOut\x88\x01\x01\x122\n" +
+	"\x12needs_confirmation\x18\a \x01(\bB\x03\xe0A\x03R\x11needsConfirmationB\x10\n" +
 	"\x0e_had_opted_out\"\x8a\x01\n" +
 	"\fLaterConsent\x12\x19\n" +
 	"\x05event\x18\x01 \x01(\rB\x03\xe0A\x03R\x05event\x12#\n" +
