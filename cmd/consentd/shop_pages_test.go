@@ -271,6 +271,9 @@ func TestShopPagesUndelivered(t *testing.T) {
 	if page := v.open(preferences); !strings.Contains(page, `value="`+news+`">`) {
 		t.Errorf("the page doesn't show that the box is off: %s", page)
 	}
+
+	// The queued withdrawal would cancel a consent that overtakes it.
+	v.submit(preferences, http.StatusServiceUnavailable, url.Values{"on": {news, "invitations/email"}})
 }
 
 // TestShopPagesPolicy opens the preferences while the policy lacks one of their permissions.

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // permissions are those of the policy that the shop asks for, in the order of decision.
@@ -18,16 +17,13 @@ var permissions = []string{"recommendations/web", "ad_personalization/web"}
 
 const (
 	noticeVersion = 3 // of the privacy notice that the shop's form links to
-	writeTimeout  = 5 * time.Second
 	noAnswer      = "NO_ANSWER"
 )
 
 // consentd is the part of *client.Client that the shop uses.
 type consentd interface {
 	CheckAll(ctx context.Context, q client.Question, permissions ...string) ([]client.Result, error)
-	Write(
-		ctx context.Context, r *consentv1.WriteEventsRequest,
-	) (*consentv1.WriteEventsResponse, error)
+	RecordForm(ctx context.Context, f client.Form) error
 }
 
 // decision says which uses of a visitor's profile are allowed. The zero value allows none.
@@ -95,34 +91,27 @@ func visitorOf(r *http.Request) string {
 
 // saveAnswer records a visitor's answer to "May we choose products and ads for you?".
 func saveAnswer(w http.ResponseWriter, r *http.Request, c consentd) {
-	event := &consentv1.Event{
-		Subject: visitorOf(r), Scope: &consentv1.Scope{Permissions: permissions},
-	}
-	switch answer := r.FormValue("answer"); {
-	case event.Subject == "":
+	visitor, answer := visitorOf(r), r.FormValue("answer")
+	switch {
+	case visitor == "":
 		http.Error(w, "please log in", http.StatusUnauthorized)
 		return
-	case answer == "yes":
-		event.Kind = consentv1.EventKind_EVENT_KIND_GRANTED
-		event.Evidence = &consentv1.Evidence{
-			NoticeVersion: noticeVersion, Method: consentv1.Method_METHOD_WEB_FORM,
-			Source: "privacy page",
-			// A real shop stores the form under this reference.
-			Reference: "forms/" + rand.Text(),
-		}
-	case answer == "no":
-		event.Kind = consentv1.EventKind_EVENT_KIND_REFUSED
-	default:
+	case answer != "yes" && answer != "no":
 		http.Error(w, "answer yes or no", http.StatusBadRequest)
 		return
 	}
 
-	// An opt-out must not be lost, so it gets more time than a check, and outlives a closed
-	// browser.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeTimeout)
-	defer cancel()
-	_, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{event}})
-	if err != nil {
+	form := client.Form{
+		Subject: visitor, Choices: map[string]bool{}, SubmittedAt: time.Now(),
+		Method: "web_form", Source: "privacy page", NoticeVersion: noticeVersion,
+		Reference: "forms/" + rand.Text(), // a real shop stores the form under this reference
+	}
+	for _, permission := range permissions {
+		form.Choices[permission] = answer == "yes"
+	}
+
+	// The client finishes an opt-out even if the visitor closes the browser.
+	if err := c.RecordForm(r.Context(), form); err != nil {
 		slog.Error("answer not saved", "error", err)
 		http.Error(w, "your answer isn't saved: please try again", http.StatusServiceUnavailable)
 		return

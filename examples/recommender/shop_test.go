@@ -3,19 +3,18 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"google.golang.org/protobuf/testing/protocmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // fakeConsentd gives the same answer to every question.
@@ -23,8 +22,7 @@ type fakeConsentd struct {
 	results []client.Result
 	err     error
 	asked   []client.Question
-	written []*consentv1.Event
-	within  context.Context // of the last write
+	forms   []client.Form
 }
 
 func (f *fakeConsentd) CheckAll(
@@ -34,14 +32,9 @@ func (f *fakeConsentd) CheckAll(
 	return f.results, f.err
 }
 
-func (f *fakeConsentd) Write(
-	ctx context.Context, r *consentv1.WriteEventsRequest,
-) (*consentv1.WriteEventsResponse, error) {
-	f.written, f.within = append(f.written, r.GetEvents()...), ctx
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	return &consentv1.WriteEventsResponse{}, f.err
+func (f *fakeConsentd) RecordForm(_ context.Context, form client.Form) error {
+	f.forms = append(f.forms, form)
+	return f.err
 }
 
 func decided(allowed bool, reason consent.Reason, obligations consent.Obligations) client.Result {
@@ -161,37 +154,26 @@ func TestShopSellsWithoutConsentd(t *testing.T) {
 }
 
 func TestAnswersAreRecorded(t *testing.T) {
-	scope := &consentv1.Scope{Permissions: permissions}
+	form := func(yes bool) []client.Form {
+		return []client.Form{{
+			Subject: "anna", Choices: map[string]bool{permissions[0]: yes, permissions[1]: yes},
+			Method: "web_form", Source: "privacy page", NoticeVersion: noticeVersion,
+			SubmittedAt: time.Now(),
+		}}
+	}
 	fromOtherSite := func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "cross-site") }
 	for _, test := range []struct {
 		name, visitor, answer string
 		err                   error
 		change                []func(*http.Request)
 		status                int
-		want                  *consentv1.Event
+		want                  []client.Form
 	}{
-		{
-			name: "yes", visitor: "anna", answer: "yes", status: http.StatusNoContent,
-			want: &consentv1.Event{
-				Subject: "anna", Kind: consentv1.EventKind_EVENT_KIND_GRANTED, Scope: scope,
-				Evidence: &consentv1.Evidence{
-					NoticeVersion: noticeVersion, Method: consentv1.Method_METHOD_WEB_FORM,
-					Source: "privacy page",
-				},
-			},
-		},
-		{
-			name: "no", visitor: "anna", answer: "no", status: http.StatusNoContent,
-			want: &consentv1.Event{
-				Subject: "anna", Kind: consentv1.EventKind_EVENT_KIND_REFUSED, Scope: scope,
-			},
-		},
+		{name: "yes", visitor: "anna", answer: "yes", status: http.StatusNoContent, want: form(true)},
+		{name: "no", visitor: "anna", answer: "no", status: http.StatusNoContent, want: form(false)},
 		{
 			name: "no, and the visitor is told that it isn't saved", visitor: "anna", answer: "no",
-			err: consent.ErrOutcomeUnknown, status: http.StatusServiceUnavailable,
-			want: &consentv1.Event{
-				Subject: "anna", Kind: consentv1.EventKind_EVENT_KIND_REFUSED, Scope: scope,
-			},
+			err: consent.ErrOutcomeUnknown, status: http.StatusServiceUnavailable, want: form(false),
 		},
 		{name: "neither", visitor: "anna", answer: "maybe", status: http.StatusBadRequest},
 		{name: "nobody", answer: "no", status: http.StatusUnauthorized},
@@ -203,42 +185,22 @@ func TestAnswersAreRecorded(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			c := &fakeConsentd{err: test.err}
 			w := request(c, http.MethodPost, "/privacy", test.visitor, test.answer, test.change...)
-			var want []*consentv1.Event
-			if test.want != nil {
-				want = append(want, test.want)
-			}
-			diff := cmp.Diff(want, c.written, protocmp.Transform(),
-				protocmp.IgnoreFields(&consentv1.Evidence{}, "reference"))
+
+			diff := cmp.Diff(test.want, c.forms, cmpopts.EquateApproxTime(time.Hour),
+				cmpopts.IgnoreFields(client.Form{}, "Reference"))
 			if w.Code != test.status || diff != "" {
-				t.Errorf("%d %s, want %d; events (-want +got):\n%s", w.Code, w.Body, test.status, diff)
+				t.Errorf("%d %s, want %d; forms (-want +got):\n%s", w.Code, w.Body, test.status, diff)
 			}
 		})
 	}
 }
 
-// Consents with the same reference are the same consent, so a second yes needs its own.
-func TestEachConsentHasItsOwnProof(t *testing.T) {
+func TestEachFormHasItsOwnProof(t *testing.T) {
 	c := new(fakeConsentd)
 	for range 2 {
 		request(c, http.MethodPost, "/privacy", "anna", "yes")
 	}
-	if first, second := c.written[0].GetEvidence().GetReference(),
-		c.written[1].GetEvidence().GetReference(); first == second || first == "" {
+	if first, second := c.forms[0].Reference, c.forms[1].Reference; first == second || first == "" {
 		t.Errorf("references %q and %q", first, second)
-	}
-}
-
-func TestNoSurvivesAClosedBrowser(t *testing.T) {
-	c := new(fakeConsentd)
-	ctx, cancel := context.WithCancelCause(t.Context())
-	cancel(errors.New("the browser was closed"))
-	w := request(c, http.MethodPost, "/privacy", "anna", "no", func(r *http.Request) {
-		*r = *r.WithContext(ctx)
-	})
-	if w.Code != http.StatusNoContent {
-		t.Errorf("%d %s", w.Code, w.Body)
-	}
-	if _, hasDeadline := c.within.Deadline(); !hasDeadline {
-		t.Error("the write may take for ever")
 	}
 }

@@ -38,6 +38,7 @@ database.execute("CREATE TABLE IF NOT EXISTS forms (id TEXT PRIMARY KEY, address
 database.execute("""CREATE TABLE IF NOT EXISTS undelivered
     (number INTEGER PRIMARY KEY AUTOINCREMENT, address, kind, permissions)""")
 stored = threading.Event()  # there is a new opt-out to deliver
+delivering = threading.Lock()  # no opt-out may be in flight while a later consent is sent
 
 
 class BadRequest(Exception):
@@ -102,21 +103,35 @@ def record_no(address: str, kind: str, permissions: list[str]) -> None:
     stored.set()
 
 
+def deliver_opt_outs(address: str) -> None:
+    """Records the stored opt-outs of an address. An opt-out that fails stays stored."""
+    select = "SELECT number, kind, permissions FROM undelivered WHERE address = ? ORDER BY number"
+    rejection = None
+    with delivering:
+        for number, kind, permissions in database.execute(select, [address]).fetchall():
+            try:
+                record(address, kind, json.loads(permissions))
+            except Undeclared:
+                traceback.print_exc()
+            except Refused as error:  # it mustn't delay the other opt-outs
+                rejection = error
+                continue
+            database.execute("DELETE FROM undelivered WHERE number = ?", [number])
+    if rejection:
+        raise rejection
+
+
 def deliver() -> None:
     """Records each stored opt-out with consentd, also those from before a restart of the shop."""
     while True:
         stored.clear()
         try:
-            select = "SELECT number, address, kind, permissions FROM undelivered ORDER BY number"
-            for number, address, kind, permissions in database.execute(select).fetchall():
+            select = "SELECT DISTINCT address FROM undelivered"
+            for [address] in database.execute(select).fetchall():
                 try:
-                    record(address, kind, json.loads(permissions))
-                except Undeclared:
+                    deliver_opt_outs(address)
+                except Refused:  # continue with the other addresses
                     traceback.print_exc()
-                except Refused:  # keep it, and go on with the others
-                    traceback.print_exc()
-                    continue
-                database.execute("DELETE FROM undelivered WHERE number = ?", [number])
         except Exception:  # mostly, consentd doesn't answer
             traceback.print_exc()
         stored.wait(1)
@@ -124,6 +139,8 @@ def deliver() -> None:
 
 def grant(address: str, permissions: list[str], source: str, fields: Fields) -> str:
     """Records a consent, with the stored form as its proof. Returns the id of the form."""
+    deliver_opt_outs(address)  # an earlier opt-out that arrived later would cancel the consent
+
     form = str(uuid.uuid4())  # a repeated reference would repeat the earlier consent
     values = form, address, json.dumps(fields), time.time()
     database.execute("INSERT INTO forms (id, address, fields, at) VALUES (?, ?, ?, ?)", values)
