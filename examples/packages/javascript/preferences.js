@@ -1,56 +1,63 @@
-// This program serves a preference page with a box for each permission.
+// This program serves a preference page with a checkbox for each permission. It stores each
+// submission in the outbox, so run outbox.js too.
 'use strict';
 
-const { randomUUID } = require('node:crypto');
 const { createServer } = require('node:http');
 const { text } = require('node:stream/consumers');
 const { Consentd } = require('consentd');
+const outbox = require('./outbox.js');
 
 const consentd = new Consentd('http://127.0.0.1:7436');
 
 /** @type {Record<string, string>} */
-const boxes = { recommendations: 'Choose products for me', statistics: 'Count my visits' };
-const names = Object.keys(boxes);
+const labels = { recommendations: 'Choose products for me', statistics: 'Count my visits' };
+const names = Object.keys(labels);
 
-/** @type {(customer: string, form: URLSearchParams) => Promise<void>} */
-async function save(customer, form) {
-  const on = form.getAll('on');
-  const wasOn = form.getAll('was_on');
+/** @type {(customer: string, form: URLSearchParams) => void} */
+function save(customer, form) {
+  /** @type {Record<string, boolean>} */
+  const choices = {};
+  for (const name of names) {
+    const isChecked = form.getAll('on').includes(name);
 
-  // An empty box is a refusal, also if it was empty before.
-  const off = names.filter((name) => !on.includes(name));
-  if (off.length > 0) await consentd.record(customer, 'refused', off);
-
-  // A box that was ticked already is no new consent: the person may have opted out since.
-  const ticked = names.filter((name) => on.includes(name) && !wasOn.includes(name));
-  if (ticked.length > 0) {
-    const reference = `forms/${randomUUID()}`; // Store the form under this id: it is the proof.
-    await consentd.record(customer, 'granted', ticked, {
-      evidence: { notice_version: 1, method: 'web_form', source: 'preferences', reference },
-    });
+    // A box that the page had checked is no new consent: the customer may have opted out since.
+    const isUntouched = isChecked && form.getAll('was_on').includes(name);
+    if (!isUntouched) choices[name] = isChecked;
   }
+  outbox.store(customer, choices);
 }
 
-/** @type {(request: import('node:http').IncomingMessage) => Promise<string>} */
-async function answer(request) {
-  const customer = 'customer-1001'; // Take it from the session, never from the request.
-  if (request.method === 'POST') await save(customer, new URLSearchParams(await text(request)));
+/** @type {(customer: string, path?: string) => Promise<string>} */
+async function show(customer, path) {
+  // The outbox is read first, so that a form that is delivered meanwhile is in one of the two.
+  const pending = outbox.pending(customer);
+  const answers = await consentd.checkAll(customer, names, { fullyConsistent: true });
 
-  const allowed = await consentd.checkAll(customer, names, { fullyConsistent: true });
-  if (request.url === '/allowed') return JSON.stringify(allowed); // for scripts in the browser
+  if (path === '/allowed') { // for scripts in the browser: a queued yes allows nothing yet
+    const isAllowed = (/** @type {string} */ name) => answers[name] && pending[name] !== false;
+    return JSON.stringify(Object.fromEntries(names.map((name) => [name, isAllowed(name)])));
+  }
 
+  const checked = { ...answers, ...pending };
   const lines = names.map((name) => `<p><label><input type=checkbox name=on value=${name}
-    ${allowed[name] ? 'checked' : ''}> ${boxes[name]}</label>
-    ${allowed[name] ? `<input type=hidden name=was_on value=${name}>` : ''}`);
+    ${checked[name] ? 'checked' : ''}> ${labels[name]}</label>
+    ${checked[name] ? `<input type=hidden name=was_on value=${name}>` : ''}`);
   return `<!doctype html><title>Preferences</title>
     <form method=post>${lines.join('')}<p><button>Save</button></form>`;
 }
 
 createServer(async (request, response) => {
+  const customer = 'customer-1001'; // Take it from the session, never from the request.
   try {
-    const body = await answer(request);
-    const type = request.url === '/allowed' ? 'application/json' : 'text/html';
-    response.setHeader('Content-Type', type);
+    response.setHeader('Content-Type', 'text/html');
+    if (request.method === 'POST') { // Saving works even while consentd is unavailable.
+      save(customer, new URLSearchParams(await text(request)));
+      response.end('<!doctype html><title>Saved</title><p>Saved. <a href=/>Back</a>');
+      return;
+    }
+
+    const body = await show(customer, request.url);
+    if (request.url === '/allowed') response.setHeader('Content-Type', 'application/json');
     response.end(body);
   } catch (error) {
     console.error(error);

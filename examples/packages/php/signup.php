@@ -1,31 +1,24 @@
 <?php
 
-// This page is a sign-up form with a box for recommendations.
+// This page is a sign-up form with a checkbox for recommendations. It stores each submission in the
+// outbox, so run outbox.php too.
 
 declare(strict_types=1);
 
-use Consentd\{Consentd, ConsentdError};
+use Consentd\Consentd;
 
-require 'vendor/autoload.php';
+require_once 'outbox.php';
 
-$consentd = new Consentd('http://127.0.0.1:7436');
+$consentd = new Consentd('http://127.0.0.1:7436', timeout: 0.05);
 $customer = 'customer-1001'; // the id of the new account
+$db = connect();
 
-if (isset($_POST['recommendations'])) { // The person ticked the box.
-    $form = bin2hex(random_bytes(8));
-    file_put_contents("form-$form.json", json_encode($_POST)); // the proof
-
-    try {
-        $consentd->record($customer, 'granted', 'recommendations', [
-            'notice_version' => 1, 'method' => 'web_form', 'source' => 'sign-up',
-            'reference' => "forms/$form",
-        ]);
-    } catch (ConsentdError $error) { // The sign-up goes on, without this consent.
-        error_log($error->getMessage());
-    }
+if ($_SERVER['REQUEST_METHOD'] === 'POST') {
+    store($db, $customer, ['recommendations' => isset($_POST['recommendations'])]);
 }
 
-$isPersonal = $consentd->allowed($customer, 'recommendations');
+$hasQueuedNo = (pending($db, $customer)['recommendations'] ?? null) === false;
+$isPersonal = !$hasQueuedNo && $consentd->allowed($customer, 'recommendations');
 ?>
 <!doctype html>
 <title>Sign up</title>

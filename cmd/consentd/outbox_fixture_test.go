@@ -1,0 +1,279 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/google/uuid"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testnet"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/server"
+)
+
+// outboxExample is the outbox of one language with an application around it, from testdata/outbox.
+// The application reads lines such as "anna ads=true stats=false", and stores the choices, if
+// there are any. It answers each line with the customer's pending choices.
+type outboxExample struct {
+	folder     string
+	grpc, http string // the addresses of its server
+
+	input  io.Writer
+	output *bufio.Reader
+
+	workerCommand []string
+	mu            sync.Mutex
+	worker        *exec.Cmd
+}
+
+// startOutboxExample starts the application, but neither the worker nor the server.
+func startOutboxExample(t *testing.T, language string) *outboxExample {
+	t.Helper()
+	o := &outboxExample{
+		folder: t.TempDir(), grpc: testnet.FreeAddress(t), http: testnet.FreeAddress(t),
+	}
+	var command []string
+	command, o.workerCommand = o.install(t, language)
+
+	app := o.command(t, command)
+	input, err := app.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	output, err := app.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := app.Start(); err != nil {
+		t.Fatal(err)
+	}
+	o.input, o.output = input, bufio.NewReader(output)
+
+	t.Cleanup(func() {
+		o.killWorker()
+		kill(app)
+		if t.Failed() {
+			t.Log(o.log(t))
+		}
+	})
+	return o
+}
+
+// install puts the programs into the folder, and returns their commands.
+func (o *outboxExample) install(t *testing.T, language string) (app, worker []string) {
+	t.Helper()
+	add := func(example, application string) {
+		text := readCheckout(t, "examples/packages/"+language+"/"+example)
+		writeProgram(t, o.folder, example, strings.ReplaceAll(text, "127.0.0.1:7436", o.http))
+		writeProgram(t, o.folder, application,
+			readCheckout(t, "cmd/consentd/testdata/outbox/"+application))
+	}
+	script := func(runtime, extension string) (app, worker []string) {
+		installClient(t, language, o.folder)
+		add("outbox"+extension, "app"+extension)
+		return []string{runtime, "app" + extension}, []string{runtime, "outbox" + extension}
+	}
+
+	switch language {
+	case "python":
+		return script(lookRuntime(t, "/usr/bin/python3"), ".py")
+	case "javascript":
+		return script(nodeWithSQLite(t), ".js")
+	case "php":
+		return script(lookRuntime(t, "php"), ".php")
+	case "java":
+		add("Outbox.java", "App.java")
+		java := compileWithJavaClient(t, o.folder)
+		return slices.Concat(java, []string{"App"}), slices.Concat(java, []string{"Outbox"})
+	}
+
+	// The SQLite driver is in a module of its own, so that users of the SDK don't download it.
+	goTool, program := lookRuntime(t, "go"), filepath.Join(o.folder, "app")
+	module := filepath.Join(checkout(t), "cmd/consentd/testdata/outbox")
+	workspace := []string{"GOWORK=" + filepath.Join(o.folder, "go.work"), goTool}
+	mustRun(t, o.folder, "env", append(workspace, "work", "init", checkout(t), module)...)
+	mustRun(t, o.folder, "env", append(workspace, "build", "-o", program, module)...)
+	return []string{program}, []string{program, o.grpc}
+}
+
+// compileWithJavaClient compiles the Java files in a folder, and returns the command that runs
+// one of their classes.
+func compileWithJavaClient(t *testing.T, folder string) (java []string) {
+	t.Helper()
+	javac := lookRuntime(t, "javac")
+	const driver = "/usr/share/java/sqlite-jdbc.jar"
+	if _, err := os.Stat(driver); err != nil {
+		missing(t, "%s isn't installed: .ci/run installs it", driver)
+	}
+
+	library := filepath.Join(checkout(t), "clients/java/src/main/java/io/github/consentd/*.java")
+	mustRun(t, folder, "sh", "-c", `"$0" -Xlint:all -Werror -d . ./*.java $1`, javac, library)
+	return []string{lookRuntime(t, "java"), "-cp", ".:" + driver}
+}
+
+// nodeWithSQLite returns a Node that is new enough for the outbox. The oldest supported one isn't.
+func nodeWithSQLite(t *testing.T) string {
+	t.Helper()
+	for _, node := range []string{lookRuntime(t, "node"), "node24"} {
+		if exec.CommandContext(t.Context(), node, "-e", "require('node:sqlite')").Run() == nil {
+			return node
+		}
+	}
+	missing(t, "no Node with node:sqlite, which needs 22.13 or later")
+	return ""
+}
+
+// command returns a command that appends its errors to the log.
+func (o *outboxExample) command(t *testing.T, words []string) *exec.Cmd {
+	t.Helper()
+	log, err := os.OpenFile(filepath.Join(o.folder, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { log.Close() })
+
+	cmd := exec.Command(words[0], words[1:]...)
+	cmd.Dir, cmd.Stderr = o.folder, log
+	return cmd
+}
+
+func (o *outboxExample) log(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(o.folder, "log"))
+	if err != nil {
+		t.Error(err)
+	}
+	return string(text)
+}
+
+// submit stores a form, unless it has no choices, and returns the customer's pending choices.
+func (o *outboxExample) submit(t *testing.T, customer string, choices ...string) []string {
+	t.Helper()
+	fmt.Fprintln(o.input, strings.Join(append([]string{customer}, choices...), " "))
+	line, err := o.output.ReadString('\n')
+	if err != nil {
+		t.Fatalf("storing %v for %q: %v", choices, customer, err)
+	}
+	return slices.Sorted(strings.FieldsSeq(line))
+}
+
+// waitUntilPending waits until the customer's pending choices are the given ones. It restarts the
+// worker if the test has killed it.
+func (o *outboxExample) waitUntilPending(t *testing.T, customer string, want ...string) {
+	t.Helper()
+	testwait.For(t, fmt.Sprintf("the pending choices of %s to be %v", customer, want), func() bool {
+		o.runWorker(t)
+		return slices.Equal(o.submit(t, customer), want)
+	})
+}
+
+// runWorker starts the worker, unless it is running.
+func (o *outboxExample) runWorker(t *testing.T) {
+	t.Helper()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.worker != nil {
+		return
+	}
+
+	o.worker = o.command(t, o.workerCommand)
+	if err := o.worker.Start(); err != nil {
+		o.worker = nil
+		t.Fatal(err)
+	}
+}
+
+func (o *outboxExample) killWorker() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.worker != nil {
+		kill(o.worker)
+		o.worker = nil
+	}
+}
+
+func kill(cmd *exec.Cmd) {
+	_ = cmd.Process.Kill()
+	_ = cmd.Wait()
+}
+
+// writeFault decides what happens to a write: an error instead of the write, or after it.
+type writeFault interface {
+	before(w consent.Write) error
+	after() error
+}
+
+// faultyRecords injects faults into the writes of a real replica.
+type faultyRecords struct {
+	*cluster.Node
+	fault writeFault
+}
+
+func (r faultyRecords) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+	if err := r.fault.before(w); err != nil {
+		return consent.WriteResult{}, err
+	}
+	result, err := r.Node.Write(ctx, w)
+	if err != nil {
+		return result, err
+	}
+	return result, r.fault.after()
+}
+
+// serve starts the example's server, and returns a client for it.
+func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
+	t.Helper()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true})
+	check(err)
+	t.Cleanup(func() { check(node.Close()) })
+	testwait.For(t, "the replica", func() bool { return node.Ready() == nil })
+	_, _, err = node.PutPolicy(t.Context(), consent.PolicyPut{
+		Tenant: "default", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+		Document: []byte("purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}"),
+	})
+	check(err)
+
+	api, err := server.Listen(t.Context(), o.grpc, server.ListenOptions{})
+	check(err)
+	web, err := server.Listen(t.Context(), o.http, server.ListenOptions{})
+	check(err)
+	s, err := server.New(server.Options{
+		State: node, Records: faultyRecords{node, fault}, Policies: node, Watching: node,
+		Ready: node.Ready, Logger: slog.New(slog.DiscardHandler),
+		HTTP: &server.HTTPOptions{Listener: web},
+	})
+	check(err)
+
+	served := make(chan error, 1)
+	go func() { served <- s.Serve(api) }()
+	t.Cleanup(func() {
+		o.killWorker()
+		check(s.Drain(context.Background()))
+		check(<-served)
+	})
+
+	sdk, err := client.Dial(t.Context(), o.grpc)
+	check(err)
+	t.Cleanup(sdk.Close)
+	return sdk
+}
