@@ -31,13 +31,17 @@ import (
 //     that a segment yields
 //   - "copies": how often a segment has its "subjects"
 //   - "withdraw_during": the client withdraws ben's consent after the first subject of a segment
-//   - "counts_without_id": the result of a segment has the number of subjects without an id
+//   - "counts_without_id": the result of a segment or filter has the number of subjects without
+//     an id
+//   - "of": the call whose failures "unanswered" counts (default: "allowed")
+//   - "form": the arguments of record_form that differ from reference "forms/1", source "settings",
+//     method "web_form" and submitted_at "2026-01-10T09:00:00Z"
 //   - "fork": another process goes on after each call
 type testCase struct {
 	exchange
 	Name string `json:"name"`
-	// Call is "check", "segment", "record", "withdraw", or "unanswered" for the number of questions
-	// without an answer. Without it, all methods that ask for permissions ask the same.
+	// Call is a method's name in Python, or "unanswered" for the number of failed checks. Without
+	// it, all methods that check permissions make the same check.
 	Call     string          `json:"call"`
 	Subject  json.RawMessage `json:"subject"` // "anna" by default
 	Question json.RawMessage `json:"question"`
@@ -46,7 +50,8 @@ type testCase struct {
 	Token    bool            `json:"token"`
 	// Want is the result of check, from which resultOf derives those of the others. "refused" means
 	// that the client sends nothing, and "reported" that it calls on_error. The ignored signals
-	// follow the reason, in alphabetical order.
+	// follow the reason, in alphabetical order. The error of a form is followed by ", opt-outs
+	// recorded" and ", must retry" if they apply.
 	Want          string `json:"want"`
 	HTTPOnly      string `json:"http_only"` // why the Go SDK skips the case
 	WithdrawFirst bool   `json:"withdraw_first"`
@@ -328,15 +333,12 @@ func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, 
 	if server.Requests != nil && len(seen) != *server.Requests {
 		t.Errorf("%s: %s sent %d requests, want %d", c.Name, call, len(seen), *server.Requests)
 	}
-	connections, writes := map[string]bool{}, map[string]bool{}
+	connections := map[string]bool{}
 	for _, request := range seen {
 		if !milliseconds.MatchString(request.timeout) {
 			t.Errorf("%s: %s sent the timeout %q", c.Name, call, request.timeout)
 		}
 		connections[request.connection] = true
-		if request.path == "/v1/events" {
-			writes[request.body] = true
-		}
 		if want := map[bool]string{true: "Bearer cd_example"}[c.Token]; request.token != want {
 			t.Errorf("%s: %s sent the token %q, want %q", c.Name, call, request.token, want)
 		}
@@ -345,9 +347,7 @@ func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, 
 		t.Errorf("%s: %s used %d connections, want %d", c.Name, call, len(connections),
 			server.Connections)
 	}
-	if len(writes) > 1 && !c.WithdrawFirst {
-		t.Errorf("%s: a repeated write differs: %v", c.Name, writes)
-	}
+	checkWrites(t, c, seen)
 	if server.Request != nil && len(seen) > 0 {
 		want, got := decodeLines(t, string(server.Request)), decodeLines(t, seen[len(seen)-1].body)
 		if diff := cmp.Diff(want, got); diff != "" {
@@ -355,6 +355,30 @@ func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, 
 		}
 	}
 }
+
+// checkWrites checks that a retry is identical to its write. Only a form has a second write, which
+// needs a new request id.
+func checkWrites(t *testing.T, c *testCase, seen []seenRequest) {
+	t.Helper()
+	bodies, ids, contents := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	for _, request := range seen {
+		if request.path == "/v1/events" {
+			id := requestIDField.FindString(request.body)
+			bodies[request.body] = true
+			ids[id] = true
+			contents[strings.Replace(request.body, id, "", 1)] = true
+		}
+	}
+
+	if len(ids) != len(bodies) || len(contents) != len(bodies) {
+		t.Errorf("%s: want one request id for each distinct write, got %v", c.Name, bodies)
+	}
+	if len(bodies) > 1 && c.Call != "record_form" && !c.WithdrawFirst {
+		t.Errorf("%s: a retried write differs: %v", c.Name, bodies)
+	}
+}
+
+var requestIDField = regexp.MustCompile(`"request_id":\s*"[^"]*"`)
 
 // resultOf returns what a method makes of the right result. Only check has the reason of a denial,
 // and only check and answer that of an allowed permission. Allowed reports an error and denies.
@@ -403,13 +427,16 @@ func decodeLines(t *testing.T, text string) (messages []any) {
 	return messages
 }
 
-// roundTime replaces the time that a client gave an event by "now", or else by its hour.
+// roundTime replaces the time that a client gave an event by "now", or else by its hour. A
+// caller's time only gets a canonical format.
 func roundTime(event any) {
 	fields, _ := event.(map[string]any)
 	text, _ := fields["occurred_at"].(string)
 	at, err := time.Parse(time.RFC3339, text)
 	switch {
-	case fields["stamped"] != true || err != nil:
+	case err != nil:
+	case fields["stamped"] != true:
+		fields["occurred_at"] = at.Format(time.RFC3339Nano)
 	case time.Since(at).Abs() < 10*time.Minute:
 		fields["occurred_at"] = "now"
 	default:
