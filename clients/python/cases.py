@@ -6,9 +6,15 @@ import os
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from datetime import datetime
 from typing import Any
 
-from consentd import Answer, AsyncConsentd, Consentd, ConsentdError, Difference
+from consentd import Answer, AsyncConsentd, Consentd, ConsentdError, Difference, FormError
+
+FORM = {
+    "reference": "forms/1", "source": "settings", "method": "web_form",
+    "submitted_at": "2026-01-10T09:00:00Z"}
 
 loop = asyncio.new_event_loop()
 
@@ -45,9 +51,9 @@ class Awaited:
 def call(consentd: Any, method: str, case: dict[str, Any]) -> str:
     permission, question, subject = (
         "news/email", case.get("question", {}), case.get("subject", "anna"))
-    if method == "segment":
+    if method in ("segment", "filter"):
         found, subjects = [], case["subjects"] * case.get("copies", 1)
-        for one in consentd.segment(permission, subjects, **question):
+        for one in getattr(consentd, method)(permission, subjects, **question):
             found.append(one)
             if case.get("withdraw_during") and len(found) == 1:
                 consentd.withdraw("ben", permission)
@@ -58,6 +64,16 @@ def call(consentd: Any, method: str, case: dict[str, Any]) -> str:
         consentd.record(subject, case["kind"], case.get("permissions", permission),
                         evidence=case.get("evidence"), **case.get("fields", {}))
         return "recorded"
+    if method == "record_form":
+        form = FORM | case.get("form", {})
+        if text := form["submitted_at"]:
+            form["submitted_at"] = datetime.strptime(
+                text, "%Y-%m-%dT%H:%M:%S.%f%z" if "." in text else "%Y-%m-%dT%H:%M:%S%z")
+        consentd.record_form(subject, case["choices"], **form)
+        return "recorded"
+    if method == "erase":
+        consentd.erase(*case["subjects"])
+        return "recorded"
     if method == "withdraw":
         consentd.withdraw(subject, case["permissions"])
         return "recorded"
@@ -65,7 +81,8 @@ def call(consentd: Any, method: str, case: dict[str, Any]) -> str:
         consentd.compare(subject, permission, True, **question)
         return "compared"
     if method == "unanswered":
-        consentd.allowed(subject, permission)
+        with suppress(ConsentdError):
+            call(consentd, case.get("of", "allowed"), case)
         return str(consentd.unanswered)
     if method == "allowed":
         return "allowed" if consentd.allowed(subject, permission, **question) else "denied"
@@ -107,6 +124,9 @@ def run(case: dict[str, Any], method: str, url: str, client: Any) -> str:
         for found in differences:
             own = str(found.own).lower()
             result += f", {found.subject} {found.permission} {own} {found.reason}"
+    except FormError as error:
+        return (f"error {error.reason}".strip() + ", opt-outs recorded" * error.opt_outs_recorded
+                + ", must retry" * error.must_retry)
     except ConsentdError as error:
         return f"error {error.reason}".strip()
     except (TypeError, ValueError):

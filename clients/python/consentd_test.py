@@ -16,12 +16,13 @@ import time
 import unittest
 import warnings
 from contextlib import suppress
+from datetime import datetime, timezone
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 from unittest import mock
 
-from consentd import Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference
+from consentd import Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference, FormError
 from consentd._aio import _Connection, _Pool
 from consentd._client import Reply, Request, Server, run
 from consentd._ids import id_of
@@ -153,7 +154,7 @@ class TestAnswers(unittest.TestCase):
         uses: list[Any] = [
             bool, lambda made: all([made]), lambda made: any([made]), lambda made: made == True,
             lambda made: made != False, lambda made: list(filter(None, [made]))]
-        for name in ("allowed", "answer", "answers", "check", "check_all"):
+        for name in ("allowed", "answer", "answers", "check", "check_all", "filter"):
             for number, use in enumerate(uses):
                 made = getattr(AsyncConsentd(URL), name)("anna", "news")
                 with self.subTest(name, use=number), self.assertRaisesRegex(TypeError, "await"):
@@ -202,7 +203,10 @@ class TestAnswers(unittest.TestCase):
         """Frameworks await them, and mocks of them are awaited."""
         client = AsyncConsentd(URL)
         mocks = mock.create_autospec(client), mock.create_autospec(AsyncConsentd)
-        for name in ("allowed", "answer", "answers", "check", "check_all", "record", "withdraw"):
+        for name in (
+            "allowed", "answer", "answers", "check", "check_all", "erase", "filter", "record",
+            "record_form", "withdraw",
+        ):
             method = getattr(client, name)
             with self.subTest(name):
                 self.assertTrue(inspect.iscoroutinefunction(method))
@@ -259,6 +263,13 @@ class TestSegment(unittest.TestCase):
         with self.assertLogs("consentd") as logged:
             self.assertEqual([], list(client.segment("news", rows)))
         self.assertEqual((len(rows), 1), (client.without_id, len(logged.output)))
+
+    def test_failed_reasons_are_counted(self) -> None:
+        client = Canned(URL, on_error=lambda _: None)
+        client.reply = Reply(404)
+        with self.assertRaises(ConsentdError):
+            client.reasons("news", ["anna", "ben"])
+        self.assertEqual(client.unanswered, 1)
 
     def test_write_meanwhile(self) -> None:
         """Another thread withdraws while the segment is asked, and gets an error."""
@@ -446,53 +457,55 @@ class TestTime(unittest.TestCase):
             self.assertTrue(self.ask(Consentd, found, timeout=60)[0])
 
 
-class TestHangingServer(unittest.IsolatedAsyncioTestCase):
-    async def test_questions_fail_at_once_for_a_second(self) -> None:
-        client, now, sent = AsyncConsentd(URL, on_error=lambda _: None), 0.0, 0
+class TestForm(unittest.IsolatedAsyncioTestCase):
+    FORM: dict[str, Any] = {
+        "reference": "forms/1", "source": "settings", "method": "web_form",
+        "submitted_at": datetime(2026, 1, 10, tzinfo=timezone.utc)}
 
-        async def hang(_: Request) -> Reply:
-            nonlocal now, sent
-            sent += 1
-            await asyncio.sleep(0)
-            now += 5
-            return Reply(failure=TimeoutError())
+    def test_invalid_arguments(self) -> None:
+        for name, value in (
+            ("subject", ["anna"]), ("subject", 1.5), ("choices", ["ads"]), ("choices", {1: True}),
+            ("submitted_at", datetime(2026, 1, 10)), ("submitted_at", "2026-01-10T09:00:00Z"),
+        ):
+            arguments = {"subject": "anna", "choices": {"ads": True}, **self.FORM, name: value}
+            with self.subTest(value), self.assertRaises(FormError) as raised:
+                Canned(URL).record_form(**arguments)
+            self.assertEqual(raised.exception.reason, "INVALID_ARGUMENT")
+            self.assertTrue(raised.exception.must_retry)
 
-        async def ask(questions: int) -> int:
-            """Returns how many of some questions at once were sent."""
-            before = sent
-            await asyncio.gather(*(client.allowed("anna", "news") for _ in range(questions)))
-            return sent - before
+    def test_error_survives_pickling(self) -> None:
+        client = Canned(URL)
+        client.reply = Reply(200, body=json.dumps({
+            "revision": "AQ", "effects": ["EFFECT_SUPERSEDED"] * 3,
+            "comparison": {"subjects": [{"answers": [
+                {"permission": "news", "after": {"reason": "REASON_REFUSED"}}]}]}}).encode())
+        with self.assertRaises(FormError) as raised:
+            client.record_form("anna", {"ads": False, "news": True, "stats": True}, **self.FORM)
 
-        setattr(client, "_exchange", hang)
-        with mock.patch("consentd._client.time", mock.Mock(monotonic=lambda: now)):
-            self.assertEqual([await ask(3), await ask(5)], [3, 0])
-            now += 1
-            self.assertEqual([await ask(5), await ask(5)], [1, 0], "after each further silence")
-            now += 1
-            await ask(1)
-            now += 1
-            self.assertEqual(await ask(5), 5, "after a second without questions")
+        error = pickle.loads(pickle.dumps(raised.exception))
+        self.assertEqual(
+            (type(error), error.reason, error.opt_outs_recorded, error.must_retry),
+            (FormError, "NO_EFFECT", True, False))
+        self.assertEqual(
+            str(error),
+            "NO_EFFECT: the consent has no effect: news is still denied (REFUSED), stats is "
+            "superseded by a later opt-out or erasure; the form's opt-outs are recorded")
 
-    async def test_slow_questions_make_no_others_fail(self) -> None:
-        client, now = AsyncConsentd(URL, on_error=lambda _: None), 0.0
-        is_over = asyncio.Event()
+    async def test_cancelled_caller_loses_no_opt_out(self) -> None:
+        class Rejecting(AwaitedCanned):
+            async def _exchange(self, request: Request) -> Reply:
+                if b"evidence" not in request.body:
+                    return await super()._exchange(request)
+                page.cancel()
+                await asyncio.sleep(0)
+                return Reply(400)
 
-        async def question(is_slow: bool) -> bool:
-            if is_slow:
-                await is_over.wait()
-                raise ConsentdError("the time is over")
-            return True
-
-        with mock.patch("consentd._client.time", mock.Mock(monotonic=lambda: now)):
-            slow = asyncio.gather(*(client._ask_in_time(question(True)) for _ in range(3)),
-                                  return_exceptions=True)
-            await asyncio.sleep(0)
-            now += 1
-            await client._ask_in_time(question(False))
-            now += 5
-            is_over.set()
-            await slow
-            self.assertTrue(await client._ask_in_time(question(False)))
+        with self.assertLogs("consentd", "ERROR"):
+            async with Rejecting(URL) as client:
+                page = asyncio.create_task(client.record_form("anna", {"ads": False}, **self.FORM))
+                with self.assertRaises(asyncio.CancelledError):
+                    await page
+        self.assertEqual(client.replies, 1)
 
 
 class TestLog(unittest.TestCase):

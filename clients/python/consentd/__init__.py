@@ -1,16 +1,18 @@
 """Client for consentd: checks permissions and records events. See README.md for examples."""
 
 from ._aio import AsyncConsentd
-from ._calls import Evidence, Kind, Signals
+from ._calls import Evidence, Kind, Method, Signals
+from ._form import FormError
 from ._http import Consentd
 from ._reasons import ALLOWING_REASONS
 from ._replies import Answer, Answers, ConsentdError, Difference
 
 __all__ = [
     "ALLOWING_REASONS", "Answer", "Answers", "AsyncConsentd", "Consentd", "ConsentdError",
-    "Difference", "Evidence", "Kind", "Signals"]
+    "Difference", "Evidence", "FormError", "Kind", "Method", "Signals"]
 
 for _public in (
-    Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference, Evidence, Signals,
+    Answer, Answers, AsyncConsentd, Consentd, ConsentdError, Difference, Evidence, FormError,
+    Signals,
 ):
     _public.__module__ = __name__  # for tracebacks and pickles

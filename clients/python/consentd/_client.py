@@ -257,8 +257,8 @@ class Client:
         fallbacks are clients for other servers, each with its own URL, token_file and ca. They are
         used while the first server is unavailable or rejects its token.
 
-        on_error receives the errors that make allowed() return False, and warnings about recorded
-        events. Without it, failed checks are logged at most once a minute.
+        on_error receives the errors that allowed() and filter() turn into denials, and warnings
+        about recorded events. Without it, failed checks are logged at most once a minute.
 
         on_difference receives the mismatches that compare() finds, in a background thread.
         """
@@ -278,18 +278,14 @@ class Client:
 
     def _start_afresh(self) -> None:
         """Sets what a copy doesn't share: counts, connections, and this machine's times."""
-        self.unanswered = 0  # questions without an answer
-        self.without_id = 0  # rows without a usable id that segment() and reasons() have had
+        self.unanswered = 0  # failed checks, filters and segments
+        self.without_id = 0  # subjects without a usable id in filters and segments
         # How often compare() has had each permission, own decision, and reason of consentd to
         # decide otherwise; the reason is empty where both agree.
         self.compared = Counter[tuple[str, bool, str]]()
         self._writes = 0  # also those that failed
         self._rare_log = RareLog()
 
-        # Questions in a row that got no answer in time, and when to send the next one.
-        self._silences, self._ask_at = 0, 0.0
-        self._answered_at = 0.0
-        self._is_busy = False  # a question has failed at once since the last one that was sent
         # The server that worked last, and when to try the first one again.
         self._start, self._return_at = 0, 0.0
         self._behind = timedelta(0)  # of this machine's clock, compared with the leader's
@@ -327,11 +323,12 @@ class Client:
     async def _call(
         self, path: str, message: str, read: Callable[[bytes, float], _T],
         timeout: float, rounds: float = math.inf, may_stream: bool = False,
+        not_retried: tuple[str, ...] = (),
     ) -> _T:
         """Returns what read makes of the reply, and of the time when its request was sent.
 
         A round tries each server once. Requests may be repeated: writes have an id. Only
-        the first round may use a stream.
+        the first round may use a stream. An error with a reason in not_retried is raised at once.
         """
         body = message.encode()
         deadline, pause = time.monotonic() + timeout, 0.0
@@ -365,7 +362,9 @@ class Client:
             else:
                 error = read_error(reply.status, reply.body)
             is_refused = reply.status in (401, 403)  # other servers have tokens of their own
-            if reply.status not in (429, 502, 503, 504) and not error._may_pass and not is_refused:
+            is_unfinished = reply.status == 200 and error._may_pass
+            is_outage = reply.status in (429, 502, 503, 504) or is_unfinished
+            if error.reason in not_retried or not (is_outage or is_refused):
                 raise error
             if number == 0:  # a job may have lost half a minute
                 self._return_at = time.monotonic() + max(1, 10 * (time.monotonic() - sent))
@@ -375,6 +374,7 @@ class Client:
                 continue
             pause, rounds = max(pause, min(waits)), rounds - 1
             if rounds == 0 or time.monotonic() + pause >= deadline:
+                error._is_outage = is_outage
                 raise error from reply.failure
             await self._sleep(pause)
             pause = min(1, random.uniform(1, 2) * max(2 * pause, 0.01))
@@ -436,34 +436,6 @@ class Client:
         with self._lock:
             self._stamp = max(self._stamp, stamp)
             self._behind = max(timedelta(0), self._stamp - _now() + timedelta(milliseconds=1))
-
-    async def _ask_in_time(self, question: Coroutine[Any, Any, _T]) -> _T:
-        """Returns the answer to a question. After three that got none in time, only one a second is
-        sent, and the others fail at once, so that a server that hangs doesn't hang a site. After a
-        second without questions, all are sent again: they may be those of one page.
-        """
-        began = time.monotonic()
-        if self._silences >= 3:
-            if began < self._ask_at:
-                self._is_busy = True
-                question.close()
-                raise ConsentdError("the last questions got no answer in time: the next one is "
-                                    "sent within a second")
-            if self._is_busy:
-                self._ask_at, self._is_busy = began + 1, False
-        try:
-            answer = await question
-        except ConsentdError:
-            if self._answered_at > began:  # the server answers other questions
-                raise
-            now = time.monotonic()
-            is_silent = now - began > self._timeout / 2
-            self._silences = self._silences + 1 if is_silent else 0
-            if self._silences >= 3:
-                self._ask_at = now + 1
-            raise
-        self._silences, self._answered_at = 0, time.monotonic()
-        return answer
 
     def _count_unanswered(self, error: ConsentdError) -> None:
         with self._lock:

@@ -83,6 +83,7 @@ class ConsentdError(Exception):
         super().__init__(f"{reason}: {message}" if reason else message)
         self.reason = reason  # one of docs/errors.md, or empty if consentd gave none
         self._may_pass = False  # another try may succeed
+        self._is_outage = False  # the request was retried until its time or its attempts ran out
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -226,7 +227,8 @@ def read_segment(reply: bytes, subjects: int) -> SegmentAnswers:
     result = read_result(reply, subjects)
     allowed = sorted(result["allowed"])
     unusable = sorted(result.get("unusable") or ())
-    if any(not 0 <= index < subjects for index in allowed + unusable):
+    extremes = allowed[:1] + allowed[-1:] + unusable[:1] + unusable[-1:]
+    if any(not 0 <= index < subjects for index in extremes):
         raise ValueError("it answers for other subjects")
 
     cache_for = re.fullmatch(r"(\d+(?:\.\d+)?)s", result.get("cache_for") or "0s")
