@@ -3,9 +3,12 @@
 
 const { readFileSync } = require('node:fs');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { Consentd, ConsentdError, Denied } = require('consentd');
+const { Consentd, ConsentdError, Denied, FormError } = require('consentd');
 
 const permission = 'news/email';
+const defaultForm = {
+  reference: 'forms/1', source: 'settings', method: 'web_form', submittedAt: '2026-01-10T09:00:00Z',
+};
 const word = (allowed) => (allowed === true ? 'allowed' : 'denied');
 const describe = (answer) => [answer.reason, ...answer.ignoredSignals.sort()].join(', ignored ');
 
@@ -36,6 +39,20 @@ async function call(consentd, method, test) {
       await consentd.record(subject, kind, permissions, { evidence, ...fields });
       return 'recorded';
     }
+    case 'filter': {
+      const allowed = await consentd.filter(permission, test.subjects, question);
+      const without = test.counts_without_id ? `, ${consentd.withoutId} without an id` : '';
+      return allowed.join(' ') + without;
+    }
+    case 'record_form': {
+      const form = { ...defaultForm, ...optionsOf(test.form) };
+      form.submittedAt &&= new Date(form.submittedAt);
+      await consentd.recordForm(subject, test.choices, form);
+      return 'recorded';
+    }
+    case 'erase':
+      await consentd.erase(...test.subjects);
+      return 'recorded';
     case 'withdraw':
       await consentd.withdraw(subject, test.permissions);
       return 'recorded';
@@ -43,7 +60,7 @@ async function call(consentd, method, test) {
       consentd.compare(subject, permission, true, question);
       return 'compared';
     case 'unanswered':
-      await consentd.answer(subject, permission).catch(() => {});
+      await call(consentd, test.of ?? 'answer', test).catch(() => {});
       return String(consentd.unanswered);
     case 'allowed':
       return word(await consentd.allowed(subject, permission, question));
@@ -70,7 +87,7 @@ async function run(test, method, url) {
     try {
       consentd ??= new Consentd(url.replace('127.0.0.1', test.host ?? '127.0.0.1'), {
         tokenFile: test.token && 'token', ca: test.ca && 'ca.pem',
-        timeout: (test.timeout ?? 5) * 1000, onError() { isReported = true; },
+        timeout: (test.timeout ?? 5) * 1000, onError() { isReported = method !== 'unanswered'; },
         onDifference,
         fallbacks: test.fallback && [new Consentd(`${url}-fallback`)], ...optionsOf(test.options),
       });
@@ -81,6 +98,8 @@ async function run(test, method, url) {
       else if (error instanceof ConsentdError) result = `error ${error.reason}`.trim();
       else if (error instanceof TypeError) result = 'refused';
       else throw error;
+      if (error instanceof FormError && error.optOutsRecorded) result += ', opt-outs recorded';
+      if (error instanceof FormError && error.mustRetry) result += ', must retry';
     }
     if (test.times) await sleep((test.pause ?? 0) * 1000);
   }

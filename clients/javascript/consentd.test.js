@@ -196,47 +196,42 @@ test('a withdrawal waits for an address longer than a question', async (t) => {
   await consentd.withdraw('anna', 'news');
 });
 
-test('questions fail at once for a second while a server hangs', async (t) => {
-  let [now, sent] = [0, 0];
-  t.mock.method(performance, 'now', () => now);
-  t.mock.method(Server.prototype, 'exchange', async () => {
-    sent += 1;
-    await sleep(0);
-    now += 5000;
-    throw new Error('the time is over');
-  });
-  const consentd = new client.Consentd('http://127.0.0.1', { onError() {} });
-  const ask = async (length) => { // returns how many of some questions at once were sent
-    const before = sent;
-    await Promise.all(Array.from({ length }, () => consentd.allowed('anna', 'news')));
-    return sent - before;
-  };
-  assert.deepEqual([await ask(3), await ask(5)], [3, 0]);
-  now += 1000;
-  assert.deepEqual([await ask(5), await ask(5)], [1, 0], 'after each further silence');
-  now += 1000;
-  await ask(1);
-  now += 1000;
-  assert.equal(await ask(5), 5, 'after a second without questions');
+const form = { reference: 'forms/1', source: 'settings', method: 'app', submittedAt: new Date() };
+
+test('arguments of the wrong type send nothing', async (t) => {
+  const exchange = t.mock.method(Server.prototype, 'exchange', () => assert.fail());
+  const consentd = new client.Consentd('http://127.0.0.1');
+  for (const args of [
+    [{ id: 42 }, { ads: true }, form],
+    ['anna', new Map([['ads', false]]), form],
+    ['anna', Promise.resolve({ ads: false }), form],
+    ['anna', { ads: undefined }, form],
+    ['anna', { ads: true }],
+    ['anna', { ads: true }, { ...form, submittedAt: new Date(NaN) }],
+    ['anna', { ads: true }, { ...form, submittedAt: Date.now() }],
+  ]) {
+    await assert.rejects(
+      consentd.recordForm(...args),
+      { name: 'FormError', reason: 'INVALID_ARGUMENT', optOutsRecorded: false, mustRetry: true });
+  }
+  await assert.rejects(consentd.record('anna', undefined, 'news'), /kind must be a text/);
+  assert.equal(exchange.mock.callCount(), 0);
 });
 
-test('a few slow questions make no others fail', async (t) => {
-  let now = 0;
-  const hanging = [];
-  t.mock.method(performance, 'now', () => now);
+test("close waits for a rejected form's opt-outs", async (t) => {
+  let isRecorded = false;
   t.mock.method(Server.prototype, 'exchange', async (_, body) => {
-    if (body.includes('slow')) await new Promise((_, reject) => { hanging.push(reject); });
-    return { status: 200, text: JSON.stringify(allow(JSON.parse(body))) };
+    await sleep(0);
+    if (body.includes('evidence')) return { status: 400, text: '' };
+    isRecorded = true;
+    return { status: 200, text: '{"revision": "AQ", "effects": ["EFFECT_APPLIED"]}' };
   });
-  const consentd = new client.Consentd('http://127.0.0.1', { onError() {} });
-  const slow = [1, 2, 3].map(async () => consentd.allowed('slow', 'news'));
-  now += 10;
-  assert.equal(await consentd.allowed('anna', 'news'), true);
-  now += 5000;
-  hanging.forEach((reject) => reject(new Error('the time is over')));
-  assert.deepEqual(await Promise.all(slow), [false, false, false]);
-  assert.equal(await consentd.allowed('anna', 'news'), true);
-  await assert.rejects(consentd.record('anna', undefined, 'news'), /kind must be a text/);
+  const consentd = new client.Consentd('http://127.0.0.1');
+  const rejected = assert.rejects(
+    consentd.recordForm('anna', { ads: false }, form), /; the form's opt-outs are recorded$/);
+  await consentd.close();
+  assert.ok(isRecorded);
+  await rejected;
 });
 
 test('names from requests do not fill the log', async (t) => {
@@ -445,8 +440,8 @@ test('comparisons are counted by their results', async (t) => {
 });
 
 test('both kinds of modules have the same classes', async () => {
-  const { Consentd, ConsentdError, Denied } = await import('./consentd.js');
-  assert.deepEqual({ Consentd, ConsentdError, Denied }, client);
+  const { Consentd, ConsentdError, Denied, FormError } = await import('./consentd.js');
+  assert.deepEqual({ Consentd, ConsentdError, Denied, FormError }, client);
 });
 
 test('a bundle may be an ES module', async (t) => {

@@ -2,6 +2,7 @@
 'use strict';
 
 const mayPass = Symbol('another try may succeed');
+const isOutage = Symbol('the request was retried until its time or its attempts ran out');
 
 /** There is no answer, or an event may not be recorded. */
 class ConsentdError extends Error {
@@ -131,6 +132,6 @@ function countResult(counts, { permission, own, reason }) {
 }
 
 module.exports = {
-  ConsentdError, countResult, errorOf, mayPass, obligationsOf, parse, readComparisons, readReply,
-  resultOf, statusError,
+  ConsentdError, countResult, errorOf, isOutage, mayPass, obligationsOf, parse, readComparisons,
+  readReply, resultOf, statusError,
 };

@@ -1,5 +1,5 @@
 // Type-checked in a project with the package. The compiler has to find each marked mistake.
-import { type Answer, Consentd, Denied } from 'consentd';
+import { type Answer, Consentd, Denied, FormError } from 'consentd';
 
 async function use(consentd: Consentd): Promise<string[]> {
   const permissions = ['news/email', 'news/post'] as const;
@@ -27,6 +27,21 @@ async function use(consentd: Consentd): Promise<string[]> {
   for await (const id of consentd.segment('news/email', [42, null])) numbers.push(id);
   const { reason } = await consentd.check('anna', 'news/email').catch((error: Denied) => error);
   return email && post ? allowed : [reason];
+}
+
+async function save(consentd: Consentd): Promise<number[]> {
+  const form = {
+    reference: 'forms/1', source: 'settings', method: 'app', submittedAt: new Date(),
+  } as const;
+  await consentd.recordForm(42, { ads: true }, form).catch((error: unknown) => {
+    if (!(error instanceof FormError) || error.mustRetry) throw error;
+  });
+  // @ts-expect-error: a checkbox's value isn't a boolean
+  await consentd.recordForm(42, { ads: 'off' }, form);
+  await consentd.erase(42, 'cookie-81');
+  // @ts-expect-error: a lone id would be taken for a list of letters
+  await consentd.filter('ads', 'anna');
+  return consentd.filter('ads', [42, null], { fullyConsistent: true });
 }
 
 // Mocks need no ignored signals.

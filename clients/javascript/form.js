@@ -1,0 +1,211 @@
+// Records a submitted form. Its opt-outs are recorded even if the rest of it is rejected.
+'use strict';
+
+const { inspect, types } = process.getBuiltinModule('node:util');
+const { checkOptions, checkPlain, idOf } = require('./checks.js');
+const { ConsentdError, isOutage } = require('./replies.js');
+
+// The reasons for which a retry of the same form fails again.
+const permanentReasons = [
+  'NO_EFFECT', 'INVALID_ARGUMENT', 'UNKNOWN_PERMISSION', 'HISTORY_TOO_LONG', 'TOO_MANY_NAMES',
+  'MESSAGE_TOO_LARGE'];
+// In these states the server still accepts opt-outs, so a retry would only delay them.
+const notRetried = ['STORAGE_FULL', 'RESTORING'];
+const methods = ['web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person', 'banner'];
+const optionNames = ['reference', 'source', 'method', 'submittedAt', 'noticeVersion'];
+const maxClockSkew = 5 * 60_000; // milliseconds
+
+/**
+ * @typedef {import('./consentd').Form} Form
+ * @typedef {{subject: string, kind: string, scope: {permissions: string[]}, occurred_at: Date}}
+ *   Event
+ * @typedef {<T>(events: Event[], read: (response: any) => T,
+ *   options: {compare?: boolean, notRetried?: string[]}) => Promise<T>} Write
+ */
+
+/** A form wasn't fully recorded, or one of its consents has no effect. */
+class FormError extends ConsentdError {
+  /**
+   * @param {string} message
+   * @param {string} reason
+   * @param {{optOutsRecorded?: boolean, cause?: unknown}} options
+   */
+  constructor(message, reason = '', options = {}) {
+    super(message, reason, options);
+    this.name = 'FormError';
+    this.optOutsRecorded = options.optOutsRecorded ?? false;
+    this.mustRetry = !(this.optOutsRecorded && permanentReasons.includes(reason));
+  }
+}
+
+/**
+ * Writes the whole form, or only its opt-outs if it is rejected.
+ * @param {Write} write
+ * @param {unknown} subject
+ * @param {Record<string, boolean>} choices
+ * @param {Form} form
+ */
+async function recordForm(write, subject, choices, form) {
+  const hasNo = Object.values(choices ?? {}).includes(false);
+  const failure = (cause, optOutsRecorded) => formError(cause, hasNo, optOutsRecorded);
+
+  let events;
+  try {
+    events = eventsOf(subject, choices, form?.submittedAt);
+  } catch (error) {
+    throw failure(error, false);
+  }
+  if (events.length === 0) return;
+
+  let ineffective;
+  try {
+    ineffective = await writeForm(write, events, form);
+  } catch (error) {
+    if (error.reason === 'UNCOVERED') throw failure(error, false); // the intended name is allowed
+    if (error[isOutage]) throw failure(error, !hasNo);
+
+    if (hasNo) {
+      const refusals = events.filter((event) => !isConsent(event));
+      await write(refusals, () => {}, { notRetried }).catch((secondError) => {
+        throw failure(secondError, false);
+      });
+    }
+    throw failure(error, true);
+  }
+
+  if (ineffective.length > 0) {
+    const message = `the consent has no effect: ${ineffective.join(', ')}`;
+    throw failure(new ConsentdError(message, 'NO_EFFECT'), true);
+  }
+}
+
+/**
+ * Returns an event without evidence for each choice, sorted by permission.
+ * @param {any} subject
+ * @param {Record<string, unknown>} choices
+ * @param {unknown} submittedAt
+ * @returns {Event[]}
+ */
+function eventsOf(subject, choices, submittedAt) {
+  checkPlain('choices', choices);
+  const permissions = Object.keys(choices).sort();
+  if (permissions.length === 0) return [];
+
+  const id = subject && idOf(subject.toJSON?.() ?? subject);
+  if (!id || typeof id !== 'string') throw invalid('subject', subject, "the person's id");
+  if (!types.isDate(submittedAt) || Number.isNaN(submittedAt.getTime())) {
+    throw invalid('submittedAt', submittedAt, 'a valid Date');
+  }
+
+  return permissions.map((permission) => {
+    const choice = choices[permission];
+    if (typeof choice !== 'boolean') {
+      throw invalid(`choice for ${permission}`, choice, 'true or false');
+    }
+    return {
+      subject: id, kind: choice ? 'EVENT_KIND_GRANTED' : 'EVENT_KIND_REFUSED',
+      scope: { permissions: [permission] }, occurred_at: new Date(submittedAt),
+    };
+  });
+}
+
+/**
+ * Writes all events with the form's evidence, and returns why consents have no effect.
+ * @param {Write} write
+ * @param {Event[]} events
+ * @param {Form} form
+ * @returns {Promise<string[]>}
+ */
+async function writeForm(write, events, form) {
+  const evidence = evidenceOf(form);
+  const hasYes = events.some(isConsent);
+
+  // The server would date the consent by its arrival, so a retry could undo a later opt-out.
+  if (hasYes && form.submittedAt.getTime() > Date.now() + maxClockSkew) {
+    throw new ConsentdError(`submittedAt ${form.submittedAt.toISOString()} is in the future: ` +
+      'check the time zone and the clock', 'FUTURE_TIME');
+  }
+
+  return write(
+    events.map((event) => ({ ...event, evidence })),
+    (response) => ineffectiveConsents(events, response), { compare: hasYes, notRetried });
+}
+
+/** @param {Form} form */
+function evidenceOf(form) {
+  checkOptions('the form', form, optionNames);
+  const { reference, source, method, noticeVersion } = form;
+
+  for (const [name, value] of Object.entries({ reference, source })) {
+    if (typeof value !== 'string' || !value) throw invalid(name, value, 'a non-empty string');
+  }
+  if (!methods.includes(method)) throw invalid('method', method, `one of ${methods.join(', ')}`);
+  if (!Number.isInteger(noticeVersion ?? 0)) {
+    throw invalid('noticeVersion', noticeVersion, 'an integer');
+  }
+
+  const evidence = { method: `METHOD_${method.toUpperCase()}`, source, reference };
+  return noticeVersion ? { ...evidence, notice_version: noticeVersion } : evidence;
+}
+
+/**
+ * Returns an explanation for each consent that has no effect.
+ * @param {Event[]} events
+ * @param {any} response
+ * @returns {string[]}
+ */
+function ineffectiveConsents(events, { effects, comparison }) {
+  // There are no answers if the caller lacks the check role.
+  const answers = comparison?.subjects?.[0]?.answers ?? [];
+
+  return events.flatMap((event, i) => {
+    const [permission] = event.scope.permissions;
+    const answer = answers.find((one) => one.permission === permission);
+    const why = isConsent(event) && whyIneffective(effects[i], answer);
+    return why ? [`${permission} ${why}`] : [];
+  });
+}
+
+/**
+ * Returns why a consent has no effect, or an empty string if it has one.
+ * @param {string} effect
+ * @param {any} answer
+ */
+function whyIneffective(effect, answer) {
+  const isSuperseded = effect === 'EFFECT_SUPERSEDED';
+  if (!answer) return isSuperseded ? 'is superseded by a later opt-out or erasure' : '';
+  if (answer.after.allowed === true) return '';
+
+  // Older servers don't send needs_confirmation.
+  const reason = String(answer.after.reason).replace('REASON_', '');
+  const awaitsOptIn = answer.needs_confirmation === true || reason === 'UNCONFIRMED';
+  return awaitsOptIn && !isSuperseded ? '' : `is still denied (${reason})`;
+}
+
+/** @param {Event} event */
+function isConsent(event) {
+  return event.kind === 'EVENT_KIND_GRANTED';
+}
+
+/**
+ * @param {string} name
+ * @param {unknown} value
+ * @param {string} expected
+ */
+function invalid(name, value, expected) {
+  return new TypeError(`invalid ${name} ${inspect(value)}: must be ${expected}`);
+}
+
+/**
+ * @param {ConsentdError | TypeError} cause A TypeError is about an argument.
+ * @param {boolean} hasNo
+ * @param {boolean} optOutsRecorded
+ */
+function formError(cause, hasNo, optOutsRecorded) {
+  const reason = cause instanceof ConsentdError ? cause.reason : 'INVALID_ARGUMENT';
+  let message = reason ? cause.message.replace(`${reason}: `, '') : cause.message;
+  if (hasNo) message += `; the form's opt-outs ${optOutsRecorded ? 'are' : 'may not be'} recorded`;
+  return new FormError(message, reason, { optOutsRecorded, cause });
+}
+
+module.exports = { FormError, recordForm };
