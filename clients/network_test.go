@@ -304,9 +304,9 @@ func TestSlowFirstAttempt(t *testing.T) {
 	}
 }
 
-// TestHangingServer: only the first questions wait for a server that hangs, so that a site goes on.
-// Once the server replies, so does the client.
-func TestHangingServer(t *testing.T) {
+// TestCheckAfterTimeouts expects an answer to the first check after several timeouts. A client
+// can't tell whether the server or its own process has stalled, so it must not fail fast.
+func TestCheckAfterTimeouts(t *testing.T) {
 	t.Parallel()
 	eachLanguage(t, func(t language) {
 		var works atomic.Bool
@@ -318,19 +318,13 @@ func TestHangingServer(t *testing.T) {
 			_, _ = io.WriteString(w, yes)
 		}))
 		t.Cleanup(server.CloseClientConnections)
-		client := t.start(server.URL, "0.5", "")
-		if _, took := client.ask(20, "in-turn"); took > 5*time.Second {
-			t.Errorf("20 questions of 0.5 s took %s", took)
-		}
+
+		client := t.start(server.URL, "1", "")
+		client.ask(3, "together")
+
 		works.Store(true)
-		for began := time.Now(); ; {
-			if allowed, _ := client.ask(1, "alone"); allowed == 1 {
-				break
-			}
-			if time.Since(began) > 10*time.Second {
-				t.Fatal("no answers after the server had hung")
-			}
-			time.Sleep(100 * time.Millisecond) // between two pages
+		if allowed, _ := client.ask(1, "alone"); allowed != 1 {
+			t.Error("the check after three timeouts was denied, want allowed")
 		}
 	})
 }

@@ -13,9 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -89,53 +87,6 @@ func TestPHPLog(t *testing.T) {
 					questions, tt.lines, tt.questions)
 			}
 		})
-	}
-}
-
-// TestPHPPagesWithHangingServer checks that pages share what they know of a server that hangs: only
-// the first questions wait for it, and then one a second.
-func TestPHPPagesWithHangingServer(t *testing.T) {
-	t.Parallel()
-	project := install(t, "php-checkout").project
-	if err := os.WriteFile(filepath.Join(project, "page.php"), []byte(strings.Replace(page,
-		"getenv('CONSENTD_URL')", "getenv('CONSENTD_URL'), timeout: 0.3", 1)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var questions atomic.Int64
-	hanging := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		questions.Add(1)
-		<-r.Context().Done()
-	}))
-	defer hanging.Close()
-	server := exec.CommandContext(t.Context(), "php", "-S", "127.0.0.1:0", "page.php")
-	server.Dir = project
-	server.Env = append(os.Environ(), "CONSENTD_URL="+hanging.URL, "TMPDIR="+t.TempDir())
-	log, err := server.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer server.Wait()
-	defer server.Process.Kill()
-	scanner := bufio.NewScanner(log)
-	for scanner.Scan() && !phpServer.MatchString(scanner.Text()) {
-	}
-	go io.Copy(io.Discard, log)
-	began := time.Now()
-	for range 30 {
-		reply, err := http.Get(phpServer.FindStringSubmatch(scanner.Text())[1])
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = reply.Body.Close()
-	}
-	// A question is sent a second time if its connection is slow to open.
-	most := 2 * (4 + int64(time.Since(began)/time.Second))
-	if asked := questions.Load(); asked < 3 || asked > most {
-		t.Errorf("30 pages sent %d questions, want 3 to %d", asked, most)
 	}
 }
 

@@ -9,11 +9,16 @@ use Consentd\Consentd;
 use Consentd\ConsentdError;
 use Consentd\Denied;
 use Consentd\Difference;
+use Consentd\FormError;
 
 require 'vendor/autoload.php';
 
 const PERMISSION = 'news/email';
 const METHODS = ['allowed', 'answer', 'answers', 'check', 'check_all'];
+const FORM = [
+    'reference' => 'forms/1', 'source' => 'settings', 'method' => 'web_form',
+    'submittedAt' => '2026-01-10T09:00:00Z',
+];
 
 /** Returns options by their names in PHP. */
 function named(array $options): array
@@ -37,7 +42,7 @@ function pause(array $case): void
     usleep((int) (($case['pause'] ?? 0) * 1e6));
 }
 
-function segment(Consentd $consentd, array $case): string
+function segment(Consentd $consentd, string $method, array $case): string
 {
     $subjects = $case['subjects'];
     if (isset($case['copies'])) {
@@ -45,7 +50,7 @@ function segment(Consentd $consentd, array $case): string
     }
     $allowed = [];
     $options = named($case['question'] ?? []);
-    foreach ($consentd->segment(PERMISSION, $subjects, ...$options) as $subject) {
+    foreach ($consentd->$method(PERMISSION, $subjects, ...$options) as $subject) {
         if ($allowed === [] && ($case['withdraw_during'] ?? false)) {
             $consentd->withdraw('ben', PERMISSION);
         }
@@ -63,11 +68,22 @@ function call(Consentd $consentd, string $method, array $case): string
     $word = fn (bool $allowed) => $allowed ? 'allowed' : 'denied';
     switch ($method) {
         case 'segment':
-            return segment($consentd, $case);
+        case 'filter':
+            return segment($consentd, $method, $case);
         case 'record':
             $permissions = ($case + ['permissions' => PERMISSION])['permissions'];
             $details = [$case['evidence'] ?? [], $case['fields'] ?? []];
             $consentd->record($subject, $case['kind'], $permissions, ...$details);
+            return 'recorded';
+        case 'record_form':
+            $form = named($case['form'] ?? []) + FORM;
+            if ($form['submittedAt'] !== null) {
+                $form['submittedAt'] = new DateTimeImmutable($form['submittedAt']);
+            }
+            $consentd->recordForm($subject, $case['choices'], ...$form);
+            return 'recorded';
+        case 'erase':
+            $consentd->erase(...$case['subjects']);
             return 'recorded';
         case 'withdraw':
             $consentd->withdraw($subject, $case['permissions']);
@@ -77,7 +93,10 @@ function call(Consentd $consentd, string $method, array $case): string
             $consentd->sendComparisons();
             return 'compared';
         case 'unanswered':
-            $consentd->allowed($subject, PERMISSION);
+            try {
+                call($consentd, $case['of'] ?? 'allowed', $case);
+            } catch (ConsentdError) { // a segment throws
+            }
             return (string) $consentd->unanswered;
         case 'allowed':
             return $word($consentd->allowed($subject, PERMISSION, ...$options));
@@ -124,6 +143,10 @@ function run(array $case, string $method, string $url): string
             $result = call($consentd, $method, $case);
         } catch (Denied $denied) {
             $result = 'denied ' . describe($denied);
+        } catch (FormError $error) {
+            $result = trim("error $error->reason")
+                . ($error->optOutsRecorded ? ', opt-outs recorded' : '')
+                . ($error->mustRetry ? ', must retry' : '');
         } catch (ConsentdError $error) {
             $result = trim("error $error->reason");
         } catch (Error) { // such as a ValueError, or an unknown named argument

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** The interface of Consentd, so that applications can mock it in tests. */
+/** An interface of Consentd, so that applications can mock it. ExtendedClient adds to it. */
 interface Client
 {
     /**

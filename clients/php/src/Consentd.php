@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Consentd;
 
 /** Client for consentd: checks permissions and records events. See README.md for examples. */
-final class Consentd implements Client
+final class Consentd implements ExtendedClient
 {
     /** Kinds of events that can allow something, unless they have a value of these: */
     private const OPENING = [
@@ -15,11 +15,12 @@ final class Consentd implements Client
     private const SIGNALS = ['tc_string', 'gpp', 'gpp_sid', 'gpc', 'vendors'];
     private const VOID_METHODS = ['METHOD_PRE_TICKED', 'METHOD_IMPLIED', 'METHOD_BOUGHT_LIST'];
     private const NOES = [false, 'RELATIONSHIP_NONE', 'RELATIONSHIP_FORMER_CUSTOMER'];
+    private const CHECK_ROUNDS = 3; // attempts at each server
 
-    /** The number of checks that got no answer, excluding those of segment() */
+    /** The number of failed checks, filters and segments */
     public int $unanswered = 0;
 
-    /** The number of subjects that segment() skipped because they had no valid id */
+    /** The number of subjects that filter() and segment() skipped because they had no valid id */
     public int $withoutId = 0;
 
     /** @var non-empty-list<Server> */
@@ -34,14 +35,14 @@ final class Consentd implements Client
     private array $decisions = []; // own ones of the application, which wait for a comparison
     private bool $sendsAtEnd = false; // sendComparisons() is called at the end of the page
     private int $uncompared = 0; // comparisons without an answer, which the next request reports
-    private readonly CircuitBreaker $breaker;
     private int $behind = 0; // milliseconds by which this machine's clock is behind the leader's
 
     /**
      * @param ?string $ca a PEM file with the CA that signed the server's certificate
      * @param float $timeout the timeout of a check in seconds, including retries
-     * @param ?callable(ConsentdError): void $onError receives the errors that make allowed() return
-     *     false, and warnings about recorded events. By default, each kind is logged once a minute
+     * @param ?callable(ConsentdError): void $onError receives the errors that allowed() and
+     *     filter() turn into denials, and warnings about recorded events. By default, each kind is
+     *     logged once a minute
      * @param ?float $writeTimeout the timeout of a write. Default: 5, or $timeout if that is longer
      * @param list<self> $fallbacks clients for other servers, used when this one doesn't respond
      * @param ?callable(Difference): void $onDifference receives the mismatches that compare() finds
@@ -60,7 +61,6 @@ final class Consentd implements Client
         $this->onDifference = $onDifference === null ? null : \Closure::fromCallable($onDifference);
         $further = array_map(fn (self $client) => $client->servers, array_values($fallbacks));
         $this->servers = array_merge([new Server($url, $tokenFile, $ca)], ...$further);
-        $this->breaker = new CircuitBreaker($url);
     }
 
     public function allowed(
@@ -124,7 +124,7 @@ final class Consentd implements Client
     ): void {
         try {
             $decision = [
-                'subject' => self::idOf($subject), 'permission' => self::idOf($permission),
+                'subject' => Ids::idOf($subject), 'permission' => Ids::idOf($permission),
                 'decision' => $own ? 'DECISION_ALLOW' : 'DECISION_DENY',
             ] + self::known($alsoKnownAs, $signals, $similarGoods);
             json_encode($decision, JSON_THROW_ON_ERROR); // else no other could be sent with it
@@ -172,16 +172,68 @@ final class Consentd implements Client
         }
     }
 
+    public function filter(
+        string $permission, iterable $subjects, bool $similarGoods = false,
+        bool $fullyConsistent = false,
+    ): array {
+        $candidates = $ids = [];
+        foreach ($subjects as $subject) {
+            if (($id = $this->idOfRow($subject)) !== '') {
+                $candidates[] = $subject;
+                $ids[] = $id;
+            }
+        }
+        if ($ids === []) {
+            return [];
+        }
+
+        $segment = ['permission' => $permission, 'similar_goods' => $similarGoods];
+        try {
+            [$allowed] = $this->askSegment(
+                $segment, $ids, $this->timeout, self::CHECK_ROUNDS, $fullyConsistent);
+        } catch (ConsentdError $error) {
+            $this->countUnanswered($error);
+            $this->onError?->__invoke($error);
+            return [];
+        }
+        return array_values(array_intersect_key($candidates, $allowed));
+    }
+
+    /**
+     * Sends one chunk of a segment.
+     *
+     * @param list<string> $ids
+     * @return array{array<int, string>, float} the allowed ids by their index, and the seconds
+     *     until the answers expire
+     */
+    private function askSegment(
+        array $segment, array $ids, float $timeout, int $rounds = PHP_INT_MAX,
+        bool $fullyConsistent = false,
+    ): array {
+        $segment['form'] = 'SEGMENT_FORM_ALLOWED';
+        $messages = fn (array $common) => [
+            ['segment' => $segment + $common], ['subjects' => ['ids' => $ids]],
+        ];
+        $read = fn (string $text) => Reply::allowedOf($text, $ids);
+        return $this->ask('/v1/segments', $messages, $read, $timeout, $rounds, $fullyConsistent);
+    }
+
     public function segment(
         string $permission, iterable $subjects, bool $similarGoods = false, float $timeout = 60,
     ): \Generator {
         $segment = ['permission' => $permission, 'similar_goods' => $similarGoods];
-        $segment['form'] = 'SEGMENT_FORM_ALLOWED';
         $patience = max($timeout, $this->timeout);
         foreach ($this->chunksOf($subjects, 5000) as $chunk) {
             $size = count($chunk);
             while ($chunk !== []) {
-                [$allowed, $size, $isUsable] = $this->usable($segment, $chunk, $size, $patience);
+                try {
+                    $answers = $this->usable($segment, $chunk, $size, $patience);
+                } catch (ConsentdError $error) {
+                    $this->countUnanswered($error);
+                    throw $error;
+                }
+
+                [$allowed, $size, $isUsable] = $answers;
                 $next = 0;
                 foreach ($allowed as $index => $subject) {
                     if (!$isUsable()) {
@@ -213,9 +265,7 @@ final class Consentd implements Client
             $size = count($asked);
             $writes = $this->writes;
             [$sent, $sentAt] = [self::now(), microtime(true)];
-            [$allowed, $cacheFor] = $this->ask('/v1/segments', fn (array $common) => [
-                ['segment' => $segment + $common], ['subjects' => ['ids' => $asked]],
-            ], fn (string $text) => Reply::allowedOf($text, $asked), $deadline - $sent);
+            [$allowed, $cacheFor] = $this->askSegment($segment, $asked, $deadline - $sent);
             // The monotonic clock stands still while the machine is suspended.
             $age = fn () => max(self::now() - $sent, microtime(true) - $sentAt);
             $isUsable = fn () => $age() < $cacheFor && $this->writes === $writes;
@@ -238,10 +288,7 @@ final class Consentd implements Client
     {
         $chunk = [];
         foreach ($subjects as $subject) {
-            $id = self::isUnusable($subject) ? '' : self::idOf($subject);
-            if ($id === '' || preg_match('//u', $id) !== 1) { // a bad row doesn't end a job
-                $this->withoutId++;
-                Log::withoutId();
+            if (($id = $this->idOfRow($subject)) === '') {
                 continue;
             }
             $chunk[] = $id;
@@ -253,6 +300,17 @@ final class Consentd implements Client
         if ($chunk !== []) {
             yield $chunk;
         }
+    }
+
+    /** Returns a subject's id, or counts the subject and returns an empty string. */
+    private function idOfRow(mixed $subject): string
+    {
+        $id = Ids::usableIdOf($subject);
+        if ($id === '') {
+            $this->withoutId++;
+            Log::withoutId();
+        }
+        return $id;
     }
 
     public function record(
@@ -275,25 +333,66 @@ final class Consentd implements Client
                 $fields[$name] = $value->format('Y-m-d\TH:i:s.vP');
             }
         }
-        $event = $fields + [
-            'subject' => self::subjectOf($subject), 'kind' => 'EVENT_KIND_' . strtoupper($kind),
-            // The server refuses an event that lifts an opt-out if this is empty, but not without
-            // it.
-            'scope' => ['permissions' => array_values((array) $permissions)],
-        ];
+        $event = $fields + self::event($subject, $kind, array_values((array) $permissions));
         if ($evidence !== []) {
             $method = 'METHOD_' . strtoupper($evidence['method'] ?? 'unspecified');
             $event['evidence'] = ['method' => $method] + $evidence;
         }
-        $now = self::milliseconds();
-        $events = $this->timed($event, strtolower($kind), $now + $this->behind);
-        $stamp = sprintf('%012x', $now); // the id is a UUID of version 7
+        $events = $this->timed($event, strtolower($kind), self::milliseconds() + $this->behind);
+        $this->write($events, fn (array $reply) => $this->reportWarnings($events[0], $reply));
+    }
+
+    public function recordForm(
+        mixed $subject, mixed $choices, mixed $reference, mixed $source, mixed $method,
+        mixed $submittedAt, mixed $noticeVersion = 0,
+    ): void {
+        if ($choices === []) {
+            return;
+        }
+        (new Form($subject, $choices, $submittedAt))->record($this->write(...), [
+            'method' => $method, 'source' => $source, 'reference' => $reference,
+            'notice_version' => $noticeVersion,
+        ]);
+    }
+
+    public function erase(mixed $subject, mixed ...$otherIds): void
+    {
+        $ids = [$subject, ...array_values($otherIds)];
+        $events = array_map(fn (mixed $id) => self::event($id, 'erased', []), $ids);
+        $this->write($events, fn () => null);
+    }
+
+    /** @return array<string, mixed> */
+    private static function event(mixed $subject, string $kind, array $permissions): array
+    {
+        // The server refuses an event that lifts an opt-out if its scope is empty, but not without
+        // one.
+        return [
+            'subject' => Ids::subjectOf($subject), 'kind' => 'EVENT_KIND_' . strtoupper($kind),
+            'scope' => ['permissions' => $permissions],
+        ];
+    }
+
+    /**
+     * Writes events under a new request id, and returns what $read makes of the response.
+     *
+     * @param list<string> $notRetried as in call()
+     */
+    private function write(
+        array $events, \Closure $read, bool $compare = false, array $notRetried = [],
+    ): mixed {
+        $stamp = sprintf('%012x', self::milliseconds()); // the id is a UUID of version 7
         $id = substr_replace("{$stamp}7" . bin2hex(random_bytes(10)), '8', 16, 1);
         $id = vsprintf('%s%s-%s-%s-%s-%s%s%s', str_split(substr($id, 0, 32), 4));
-        $write = ['tenant' => $this->tenant, 'request_id' => $id, 'events' => $events];
-        $read = fn (string $text) => $this->recorded($text, $events);
+        $request = ['tenant' => $this->tenant, 'request_id' => $id, 'events' => $events];
+        if ($compare) {
+            $request['compare'] = true;
+        }
+
         $this->writes++; // also if it fails, because it may be recorded nevertheless
-        $this->call('/v1/events', [$write], $read, self::now() + $this->writeTimeout);
+        return $this->call(
+            '/v1/events', [$request], fn (string $text) => $read($this->recorded($text, $events)),
+            self::now() + $this->writeTimeout, notRetried: $notRetried);
     }
 
     /**
@@ -339,7 +438,8 @@ final class Consentd implements Client
         }
     }
 
-    private function recorded(string $text, array $events): void
+    /** Returns the decoded response to a write. */
+    private function recorded(string $text, array $events): array
     {
         $reply = Reply::parse($text);
         if ($reply['revision'] === '' || count($reply['effects']) !== count($events)) {
@@ -353,30 +453,36 @@ final class Consentd implements Client
         if ($names = implode(', ', array_column($reply['uncovered'] ?? [], 'name'))) {
             throw new ConsentdError("recorded, but the policy doesn't cover $names", 'UNCOVERED');
         }
-        $doubts = [];
-        [['kind' => $kind, 'evidence' => $evidence]] = [$events[0] + ['evidence' => []]];
+        if ($reply['later_consents'] ?? []) {
+            $this->warn('a later consent is stronger than this event: if the person opted out '
+                . 'after it, record the opt-out again without occurred_at');
+        }
+        return $reply;
+    }
+
+    private function reportWarnings(array $event, array $reply): void
+    {
+        ['kind' => $kind, 'evidence' => $evidence] = $event + ['evidence' => []];
         $isConsent = in_array($kind, ['EVENT_KIND_GRANTED', 'EVENT_KIND_CONFIRMED'], true);
         if ($isConsent && in_array('EFFECT_SUPERSEDED', $reply['effects'], true)) {
-            $doubts[] = 'the consent has no effect, because an opt-out is stronger, or its '
-                . 'reference was used before: a new consent needs a new one';
+            $this->warn('the consent has no effect, because an opt-out is stronger, or its '
+                . 'reference was used before: a new consent needs a new one');
         }
         $given = array_filter($evidence, fn (mixed $value) => (string) $value !== '');
         $isProven = isset($given['source']) && ($given['method'] ?? '') !== 'METHOD_UNSPECIFIED'
             && (isset($given['reference']) || isset($given['notice_hash']));
         if ($kind === 'EVENT_KIND_GRANTED' && !$isProven) {
-            $doubts[] = 'the consent allows nothing without a proof: its evidence needs a method, '
-                . 'a source and a reference';
-        }
-        if ($reply['later_consents'] ?? []) {
-            $doubts[] = 'a later consent is stronger than this event: if the person opted out '
-                . 'after it, record the opt-out again without occurred_at';
+            $this->warn('the consent allows nothing without a proof: its evidence needs a method, '
+                . 'a source and a reference');
         }
         if (($reply['unknown_subjects'] ?? []) && $kind === 'EVENT_KIND_WITHDRAWN') {
-            $doubts[] = 'recorded for an id without a record: is it right?';
+            $this->warn('recorded for an id without a record: is it right?');
         }
-        foreach ($doubts as $doubt) {
-            ($this->onError ?? Log::doubt(...))(new ConsentdError($doubt));
-        }
+    }
+
+    private function warn(string $message): void
+    {
+        ($this->onError ?? Log::doubt(...))(new ConsentdError($message));
     }
 
     /** @return list<array{bool, Answer}> */
@@ -386,7 +492,7 @@ final class Consentd implements Client
     ): array {
         $permissions = array_values($permissions);
         $known = self::known($alsoKnownAs, $signals, $similarGoods);
-        if (self::isNobody($subject)) { // such as a visitor who isn't logged in
+        if (Ids::isNobody($subject)) { // such as a visitor who isn't logged in
             return array_fill(0, count($permissions), [false, new Answer('NO_ID', [])]);
         }
         $expected = [
@@ -397,16 +503,20 @@ final class Consentd implements Client
         ];
         $read = fn (string $text) => Reply::answers($text, $permissions, $expected);
         try {
-            $question = ['subject' => self::subjectOf($subject), 'permissions' => $permissions];
-            return $this->breaker->ask($this->timeout, fn () => $this->ask('/v1/check',
-                fn (array $common) => [$question + $known + $common], $read, $this->timeout, 3,
-                $fullyConsistent));
+            $question = ['subject' => Ids::subjectOf($subject), 'permissions' => $permissions];
+            return $this->ask('/v1/check', fn (array $common) => [$question + $known + $common],
+                $read, $this->timeout, self::CHECK_ROUNDS, $fullyConsistent);
         } catch (ConsentdError $error) {
-            $this->unanswered++;
-            if ($this->onError === null) {
-                Log::unanswered($error);
-            }
+            $this->countUnanswered($error);
             throw $error;
+        }
+    }
+
+    private function countUnanswered(ConsentdError $error): void
+    {
+        $this->unanswered++;
+        if ($this->onError === null) {
+            Log::unanswered($error);
         }
     }
 
@@ -426,45 +536,9 @@ final class Consentd implements Client
         $signals = array_map(
             fn (mixed $value) => is_array($value) ? array_values($value) : $value, $signals);
         return [
-            'also_known_as' => array_map(self::idOf(...), array_values($ids)),
+            'also_known_as' => array_map(Ids::idOf(...), array_values($ids)),
             'signals' => (object) $signals, 'similar_goods' => $similarGoods,
         ];
-    }
-
-    private static function isNobody(mixed $subject): bool
-    {
-        return in_array($subject, [null, false, '', 0, 0.0], true);
-    }
-
-    /** Returns whether a value is nobody's id. PHP would make true the customer 1. */
-    private static function isUnusable(mixed $subject): bool
-    {
-        $isNumber = is_int($subject) || is_float($subject) && fmod($subject, 1) === 0.0
-            && abs($subject) < 2 ** 53; // from there on, it is rounded
-        return self::isNobody($subject)
-            || is_scalar($subject) && !is_string($subject) && !$isNumber;
-    }
-
-    /** Returns the subject of a question or event as a text. */
-    private static function subjectOf(mixed $subject): string
-    {
-        if (self::isUnusable($subject)) {
-            throw new ConsentdError('an id must be a text, or a whole number other than 0 and '
-                . 'below 2^53', 'INVALID_ARGUMENT');
-        }
-        return self::idOf($subject);
-    }
-
-    /** Returns an id as a text. Keys such as '1001' become numbers in arrays. */
-    private static function idOf(mixed $id): string
-    {
-        if (is_string($id) || is_int($id) || $id instanceof \Stringable) {
-            return (string) $id;
-        }
-        if (is_float($id) && fmod($id, 1) === 0.0 && abs($id) < 2 ** 53) {
-            return (string) (int) $id;
-        }
-        throw new \TypeError('an id must be a text, not ' . get_debug_type($id));
     }
 
     private static function checkNames(string $what, array $given, array $known): void
@@ -506,9 +580,12 @@ final class Consentd implements Client
     /**
      * Returns what $read makes of the reply. While servers don't answer, it asks all of them in
      * each round, and pauses between rounds. Requests may be repeated: writes have an id.
+     *
+     * @param list<string> $notRetried the reasons of errors to throw at once
      */
     private function call(
         string $path, array $messages, \Closure $read, float $deadline, int $rounds = PHP_INT_MAX,
+        array $notRetried = [],
     ): mixed {
         $lines = array_map(json_encode(...), $messages);
         if (in_array(false, $lines, true)) {
@@ -526,7 +603,6 @@ final class Consentd implements Client
                 $part = $count > 1 || $rounds === PHP_INT_MAX ? 2 : 1;
                 [$status, $after, $text] = $this->servers[$server]->exchange(
                     $path, $body, ($deadline - $began) / $part);
-                $error = null;
                 if ($status === 200) {
                     try {
                         $result = Reply::read($text, $read);
@@ -537,19 +613,25 @@ final class Consentd implements Client
                             throw $error;
                         } // as of a segment, by a server that shuts down
                     }
-                } elseif (in_array($status, [401, 403], true)) {
-                    $after = INF; // other servers have tokens of their own
-                } elseif (!in_array($status, [0, 429, 502, 503, 504], true)) {
-                    throw Reply::error($status, $text); // another server would repeat it
+                } else {
+                    $error = $status ? Reply::error($status, $text) : new ConsentdError($text);
+                }
+
+                // Another server would repeat a rejection, but it has a token of its own.
+                $isRefused = in_array($status, [401, 403], true);
+                $isOutage = in_array($status, [0, 200, 429, 502, 503, 504], true);
+                if (in_array($error->reason, $notRetried, true) || !($isOutage || $isRefused)) {
+                    throw $error;
                 }
                 if ($server === 0) { // a job may have lost half a minute
                     $this->firstAgain = self::now() + max(1, 10 * (self::now() - $began));
                 }
-                $retryAfter = min($retryAfter, $after);
+                $retryAfter = min($retryAfter, $isRefused ? INF : $after);
             }
             $pause = max($pause, $retryAfter);
             if ($round === $rounds || self::now() + $pause + 0.001 >= $deadline) {
-                throw $error ?? ($status ? Reply::error($status, $text) : new ConsentdError($text));
+                $error->isOutage = $isOutage;
+                throw $error;
             }
             usleep((int) ($pause * 1e6));
             $pause = min(1, random_int(100, 200) / 100 * max(2 * $pause, 0.01));

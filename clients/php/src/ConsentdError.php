@@ -5,8 +5,11 @@ declare(strict_types=1);
 namespace Consentd;
 
 /** A check failed, or an event may not have been recorded. */
-final class ConsentdError extends \RuntimeException
+class ConsentdError extends \RuntimeException
 {
+    /** @internal the request was retried until its time or its attempts ran out */
+    public bool $isOutage = false;
+
     /**
      * @param string $reason one of docs/errors.md, or empty if consentd gave none
      * @param int $code the gRPC code, or zero

@@ -84,7 +84,7 @@ final class Log
     }
 
     /** Returns the folder that all pages share, or null if there is none. */
-    public static function folder(): ?string
+    private static function folder(): ?string
     {
         static $folder = false;
         if ($folder !== false) {
