@@ -1,0 +1,175 @@
+package io.github.consentd;
+
+import io.github.consentd.ResponseParser.Response;
+import java.io.Closeable;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.SocketAddress;
+import java.net.StandardProtocolFamily;
+import java.net.StandardSocketOptions;
+import java.nio.ByteBuffer;
+import java.nio.channels.SelectionKey;
+import java.nio.channels.Selector;
+import java.nio.channels.SocketChannel;
+import javax.net.ssl.SSLEngine;
+import javax.net.ssl.SSLException;
+
+/**
+ * An HTTP/1.1 connection, used by one thread at a time. The channel is non-blocking, so that every
+ * wait has a deadline, and an interrupt doesn't close it.
+ */
+final class Connection implements Closeable {
+  private final ByteBuffer received = ByteBuffer.allocate(TlsChannel.BUFFER_BYTES);
+  private SocketChannel channel;
+  private Selector selector;
+  private TlsChannel tls; // null for plain HTTP
+
+  private ByteBuffer request;
+  private ResponseParser parser;
+  private Response response;
+  private long usedAt;
+
+  /** Connects. If there is an engine, its handshake is part of the first request. */
+  Connection(SocketAddress address, SSLEngine engine, Waiter waiter, long deadline)
+      throws IOException {
+    try {
+      boolean isTcp = address instanceof InetSocketAddress;
+      channel = isTcp ? SocketChannel.open() : SocketChannel.open(StandardProtocolFamily.UNIX);
+      channel.configureBlocking(false);
+      if (isTcp) {
+        channel.setOption(StandardSocketOptions.TCP_NODELAY, true);
+      }
+      selector = Selector.open();
+
+      channel.register(selector, SelectionKey.OP_CONNECT);
+      channel.connect(address);
+      while (!channel.finishConnect()) {
+        waiter.select(selector, deadline);
+      }
+      tls = engine == null ? null : new TlsChannel(channel, engine);
+    } catch (IOException | RuntimeException e) {
+      close();
+      throw new IOException(e.getMessage() == null ? e.toString() : e.getMessage(), e);
+    }
+  }
+
+  /** Sets the next request, which {@link #await} sends. */
+  void start(byte[] message) {
+    request = ByteBuffer.wrap(message);
+    parser = new ResponseParser();
+    response = null;
+  }
+
+  /** Waits for the response. After a SocketTimeoutException, the request is still in flight. */
+  void await(Waiter waiter, long deadline) throws IOException {
+    while (!advance(selector)) {
+      waiter.select(selector, deadline);
+    }
+  }
+
+  /** Returns the connection that gets its response first. It fails only if both fail. */
+  static Connection race(Connection first, Connection second, Waiter waiter, long deadline)
+      throws IOException {
+    Connection survivor;
+    try (Selector both = Selector.open()) {
+      while (true) {
+        survivor = second;
+        try {
+          if (first.advance(both)) {
+            return first;
+          }
+          survivor = first;
+          if (second.advance(both)) {
+            return second;
+          }
+        } catch (IOException e) {
+          break;
+        }
+        waiter.select(both, deadline);
+      }
+    }
+    survivor.await(waiter, deadline);
+    return survivor;
+  }
+
+  /** Returns the response, and releases the buffers of the exchange. */
+  Response finish() {
+    Response result = response;
+    request = null;
+    parser = null;
+    response = null;
+    usedAt = System.nanoTime();
+    return result;
+  }
+
+  /** Returns whether the exchange ended cleanly. Extra bytes would pass for the next response. */
+  boolean isReusable() {
+    boolean tlsIsDrained = tls == null || !tls.hasUnreadBytes() && !tls.hasUnsentBytes();
+    return response.keepAlive() && !request.hasRemaining() && !received.hasRemaining()
+        && tlsIsDrained;
+  }
+
+  /** Returns whether the server has closed this idle connection, or sent something on it. */
+  boolean isStale() {
+    try {
+      return channel.read(received.clear()) != 0;
+    } catch (IOException e) {
+      return true;
+    }
+  }
+
+  boolean isIdleSince(long time) {
+    return usedAt - time < 0;
+  }
+
+  /** Does all I/O that needs no wait, and returns whether the response is complete. */
+  private boolean advance(Selector next) throws IOException {
+    int count;
+    do {
+      // A server can reject a large request and close the connection. Its response says why.
+      IOException writeFailure = write();
+      count = tls == null ? channel.read(received.clear()) : tls.read(received.clear());
+      if (count <= 0 && writeFailure != null) {
+        throw writeFailure;
+      }
+
+      received.flip();
+      response = count < 0 ? parser.finish() : parser.feed(received);
+      if (response != null) {
+        return true;
+      }
+    } while (count > 0);
+
+    boolean wantsToWrite = tls == null ? request.hasRemaining() : tls.hasUnsentBytes();
+    channel.register(next, SelectionKey.OP_READ | (wantsToWrite ? SelectionKey.OP_WRITE : 0));
+    return false;
+  }
+
+  private IOException write() throws SSLException {
+    try {
+      if (tls != null) {
+        tls.write(request);
+      } else if (request.hasRemaining()) {
+        channel.write(request);
+      }
+      return null;
+    } catch (SSLException e) {
+      throw e;
+    } catch (IOException e) {
+      return e;
+    }
+  }
+
+  @Override
+  public void close() {
+    for (Closeable resource : new Closeable[] {selector, channel}) {
+      try {
+        if (resource != null) {
+          resource.close();
+        }
+      } catch (IOException e) {
+        // The descriptor is released anyway, and nothing else depends on it.
+      }
+    }
+  }
+}

@@ -1,0 +1,63 @@
+package io.github.consentd;
+
+/** A check got no answer, or a write may not have been recorded. A denial is not an exception. */
+public sealed class ConsentdException extends RuntimeException permits FormException {
+  private static final long serialVersionUID = 1;
+
+  private static final long RESOURCE_EXHAUSTED = 8;
+  private static final long UNAVAILABLE = 14;
+
+  /** The reason, or an empty string. */
+  private final String reason;
+
+  /** Whether the client retries this error until its timeout. */
+  private boolean retryable;
+
+  ConsentdException(String reason, String message) {
+    this(reason, message, null);
+  }
+
+  ConsentdException(String reason, String message, Throwable cause) {
+    super(reason.isEmpty() ? message : reason + ": " + message, cause);
+    this.reason = reason;
+  }
+
+  ConsentdException(ConsentdException cause, String suffix) {
+    super(cause.getMessage() + suffix, cause.getCause());
+    this.reason = cause.reason;
+  }
+
+  /** Decodes a google.rpc.Status. */
+  static ConsentdException of(Json status) {
+    String reason = "";
+    for (Json detail : status.get("details").required().list()) {
+      if (reason.isEmpty()) {
+        reason = detail.get("reason").string();
+      }
+    }
+
+    long code = status.get("code").integer();
+    boolean isOverloaded = code == RESOURCE_EXHAUSTED && !reason.equals("MESSAGE_TOO_LARGE");
+    return new ConsentdException(reason, status.get("message").required().string())
+        .retryable(isOverloaded || code == UNAVAILABLE);
+  }
+
+  /**
+   * Returns the reason from consentd's error reference. Match on it, not on the message.
+   *
+   * @return a reason such as {@code UNKNOWN_PERMISSION}, or an empty string if there is none, as
+   *     after a timeout
+   */
+  public final String reason() {
+    return reason;
+  }
+
+  final boolean isRetryable() {
+    return retryable;
+  }
+
+  final ConsentdException retryable(boolean value) {
+    retryable = value;
+    return this;
+  }
+}

@@ -1,0 +1,180 @@
+package io.github.consentd;
+
+import java.util.ArrayList;
+import java.util.HexFormat;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+
+/** A strict parser for RFC 8259. It also rejects duplicate fields, which could hide a denial. */
+final class JsonParser {
+  static final int MAX_DEPTH = 32;
+  private static final int MAX_LONG_DIGITS = 18;
+
+  private final String text;
+  private int position;
+
+  private JsonParser(String text) {
+    this.text = text;
+  }
+
+  /** Returns a value for {@link Json}, or throws IllegalArgumentException. */
+  static Object parse(String text) {
+    var parser = new JsonParser(text);
+    Object value = parser.value(0);
+    parser.skipWhitespace();
+    parser.require(parser.position == text.length(), "data after the value");
+    return value;
+  }
+
+  private Object value(int depth) {
+    require(depth <= MAX_DEPTH, "nested too deeply");
+    skipWhitespace();
+    return switch (peek()) {
+      case '{' -> object(depth + 1);
+      case '[' -> array(depth + 1);
+      case '"' -> string();
+      case 't' -> literal("true", true);
+      case 'f' -> literal("false", false);
+      case 'n' -> literal("null", null);
+      default -> number();
+    };
+  }
+
+  private Map<String, Object> object(int depth) {
+    var object = new LinkedHashMap<String, Object>();
+    expect('{');
+    if (acceptToken('}')) {
+      return object;
+    }
+
+    do {
+      String name = string();
+      require(!object.containsKey(name), "duplicate field");
+      expect(':');
+      object.put(name, value(depth));
+    } while (acceptToken(','));
+    expect('}');
+    return object;
+  }
+
+  private List<Object> array(int depth) {
+    var array = new ArrayList<Object>();
+    expect('[');
+    if (acceptToken(']')) {
+      return array;
+    }
+
+    do {
+      array.add(value(depth));
+    } while (acceptToken(','));
+    expect(']');
+    return array;
+  }
+
+  private String string() {
+    expect('"');
+    StringBuilder unescaped = null; // most strings have no escapes
+    int start = position;
+    for (char c = next(); c != '"'; c = next()) {
+      require(c >= ' ', "control character in a string");
+      if (c == '\\') {
+        unescaped = unescaped == null ? new StringBuilder() : unescaped;
+        unescaped.append(text, start, position - 1).append(escape());
+        start = position;
+      }
+    }
+
+    String rest = text.substring(start, position - 1);
+    return unescaped == null ? rest : unescaped.append(rest).toString();
+  }
+
+  private char escape() {
+    if (accept('u')) {
+      require(position + 4 <= text.length(), "unexpected end");
+      position += 4;
+      return (char) HexFormat.fromHexDigits(text, position - 4, position);
+    }
+
+    int index = "\"\\/bfnrt".indexOf(next());
+    require(index >= 0, "unknown escape");
+    return "\"\\/\b\f\n\r\t".charAt(index);
+  }
+
+  private Object number() {
+    int start = position;
+    accept('-');
+    if (!accept('0')) {
+      digits();
+    }
+
+    int integerEnd = position;
+    if (accept('.')) {
+      digits();
+    }
+    if (accept('e') || accept('E')) {
+      if (!accept('+')) {
+        accept('-');
+      }
+      digits();
+    }
+
+    if (position == integerEnd && position - start <= MAX_LONG_DIGITS) {
+      return Long.parseLong(text, start, position, 10);
+    }
+    return Double.parseDouble(text.substring(start, position));
+  }
+
+  private void digits() {
+    int start = position;
+    while (peek() >= '0' && peek() <= '9') {
+      position++;
+    }
+    require(position > start, "unexpected character");
+  }
+
+  private Object literal(String word, Object value) {
+    require(text.startsWith(word, position), "unexpected character");
+    position += word.length();
+    return value;
+  }
+
+  private void skipWhitespace() {
+    for (char c = peek(); c == ' ' || c == '\n' || c == '\r' || c == '\t'; c = peek()) {
+      position++;
+    }
+  }
+
+  private void expect(char token) {
+    require(acceptToken(token), "unexpected character");
+  }
+
+  private boolean acceptToken(char token) {
+    skipWhitespace();
+    return accept(token);
+  }
+
+  private boolean accept(char c) {
+    if (peek() != c) {
+      return false;
+    }
+    position++;
+    return true;
+  }
+
+  /** Returns the next character, or NUL at the end. */
+  private char peek() {
+    return position < text.length() ? text.charAt(position) : '\0';
+  }
+
+  private char next() {
+    require(position < text.length(), "unexpected end");
+    return text.charAt(position++);
+  }
+
+  private void require(boolean condition, String problem) {
+    if (!condition) {
+      throw new IllegalArgumentException("invalid JSON at offset " + position + ": " + problem);
+    }
+  }
+}

@@ -1,0 +1,167 @@
+package io.github.consentd;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import io.github.consentd.ResponseParser.Response;
+import java.io.IOException;
+import java.lang.ref.Cleaner;
+import java.time.DateTimeException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+
+/** Retries and failover. A round tries each server once, and rounds are separated by a backoff. */
+final class Servers {
+  /** How a call is retried. */
+  enum Retry {
+    /** Up to three rounds, because a user is waiting. */
+    CHECK,
+    /** Until the deadline. */
+    JOB,
+    /** Until the deadline, even if the thread is interrupted. */
+    WRITE,
+    /** Like WRITE, unless the server accepts only opt-outs: the form's opt-outs must not wait. */
+    FORM
+  }
+
+  /** Decodes a successful response. It throws IllegalArgumentException for a malformed one. */
+  interface Decoder<T> {
+    T decode(String body, long sentAt);
+  }
+
+  private static final int CHECK_ROUNDS = 3;
+  private static final long NEVER = Long.MAX_VALUE / 2;
+  private static final Set<Integer> TRANSIENT_STATUSES = Set.of(429, 502, 503, 504);
+  private static final Set<String> ONLY_OPT_OUTS = Set.of("STORAGE_FULL", "RESTORING");
+
+  /** Spark deserializes a client for each task, and never closes it. */
+  private static final Cleaner CLEANER = Cleaner.create();
+
+  private final List<Pool> pools = new ArrayList<>();
+  private volatile int preferred; // the server that responded last
+  private volatile long retryFirstAt = System.nanoTime();
+
+  Servers(List<Endpoint.Config> configs) {
+    for (Endpoint.Config config : configs) {
+      var pool = new Pool(new Endpoint(config));
+      pools.add(pool);
+      CLEANER.register(this, pool::close);
+    }
+  }
+
+  void close() {
+    pools.forEach(Pool::close);
+  }
+
+  /** Returns the decoded response, or throws the last error. */
+  <T> T call(String path, String message, Retry retry, long deadline, Decoder<T> decoder) {
+    byte[] body = message.getBytes(UTF_8);
+
+    // A server that hangs must leave time for another attempt.
+    int shares = retry == Retry.CHECK && pools.size() == 1 ? 1 : 2;
+
+    try (var waiter = new Waiter(retry == Retry.CHECK || retry == Retry.JOB)) {
+      long backoff = 0;
+      for (int round = 1; ; round++) {
+        ConsentdException error = null;
+        long retryAfter = NEVER;
+        int first = firstServer(deadline);
+
+        for (int turn = 0; turn < pools.size(); turn++) {
+          if (waiter.isCancelled()) {
+            throw new ConsentdException("", "the calling thread was interrupted", error);
+          }
+
+          int server = turn == 0 ? first : turn <= first ? turn - 1 : turn;
+          long sentAt = System.nanoTime();
+          Response response = null;
+          try {
+            response = send(pools.get(server), path, body, waiter, Waiter.share(deadline, shares));
+            T result = decode(response, sentAt, decoder);
+            preferred = server;
+            return result;
+          } catch (ConsentdException e) {
+            error = e;
+          }
+
+          retryAfter = Math.min(retryAfter, retryDelay(error, response, retry));
+          if (server == 0) { // the longer it took to fail, the later it is tried again
+            long now = System.nanoTime();
+            retryFirstAt = now + Math.max(SECONDS.toNanos(1), 10 * (now - sentAt));
+          }
+        }
+
+        backoff = Math.max(backoff, retryAfter);
+        boolean isLastRound = retry == Retry.CHECK && round == CHECK_ROUNDS;
+        if (isLastRound || backoff >= deadline - System.nanoTime()) {
+          throw error;
+        }
+        waiter.sleepUntil(System.nanoTime() + backoff);
+        backoff = nextBackoff(backoff);
+      }
+    }
+  }
+
+  /** Returns the server that responded last. Now and then, one call probes the first server. */
+  private int firstServer(long deadline) {
+    int server = preferred;
+    if (server != 0 && System.nanoTime() - retryFirstAt >= 0) {
+      retryFirstAt = deadline;
+      return 0;
+    }
+    return server;
+  }
+
+  private static Response send(Pool pool, String path, byte[] body, Waiter waiter, long deadline) {
+    try {
+      return pool.send(path, body, waiter, deadline);
+    } catch (IOException e) {
+      String cause = e.getMessage() == null ? e.toString() : e.getMessage();
+      throw new ConsentdException("", "no response from " + pool.url() + ": " + cause, e)
+          .retryable(true);
+    }
+  }
+
+  private static <T> T decode(Response response, long sentAt, Decoder<T> decoder) {
+    if (response.status() != 200) {
+      throw errorIn(response).retryable(TRANSIENT_STATUSES.contains(response.status()));
+    }
+
+    try {
+      return decoder.decode(response.body(), sentAt);
+    } catch (IllegalArgumentException | DateTimeException e) {
+      throw new ConsentdException("", "unexpected response: " + e.getMessage(), e);
+    }
+  }
+
+  private static ConsentdException errorIn(Response response) {
+    try {
+      return ConsentdException.of(Json.parse(response.body()));
+    } catch (IllegalArgumentException e) {
+      return new ConsentdException("",
+          "HTTP status " + response.status() + " from a proxy or another server: check the URL");
+    }
+  }
+
+  /** Returns when the same server may be retried. Throws the error if no other server can help. */
+  private static long retryDelay(ConsentdException error, Response response, Retry retry) {
+    if (response == null) {
+      return 0;
+    }
+    if (response.status() == 401 || response.status() == 403) { // fallbacks have their own tokens
+      return NEVER;
+    }
+    if (!error.isRetryable() || retry == Retry.FORM && ONLY_OPT_OUTS.contains(error.reason())) {
+      throw error.retryable(false);
+    }
+    return SECONDS.toNanos(response.retryAfterSeconds());
+  }
+
+  private static long nextBackoff(long backoff) {
+    long least = Math.max(2 * backoff, MILLISECONDS.toNanos(10));
+    return Math.min(SECONDS.toNanos(1), ThreadLocalRandom.current().nextLong(least, 2 * least));
+  }
+}
