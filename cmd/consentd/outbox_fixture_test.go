@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -100,12 +101,13 @@ func (o *outboxExample) install(t *testing.T, language string) (app, worker []st
 		return slices.Concat(java, []string{"App"}), slices.Concat(java, []string{"Outbox"})
 	}
 
-	// The SQLite driver is in a module of its own, so that users of the SDK don't download it.
+	// The SQLite driver is added to a copy of go.mod, so that users of the SDK don't download it.
 	goTool, program := lookRuntime(t, "go"), filepath.Join(o.folder, "app")
-	module := filepath.Join(checkout(t), "cmd/consentd/testdata/outbox")
-	workspace := []string{"GOWORK=" + filepath.Join(o.folder, "go.work"), goTool}
-	mustRun(t, o.folder, "env", append(workspace, "work", "init", checkout(t), module)...)
-	mustRun(t, o.folder, "env", append(workspace, "build", "-o", program, module)...)
+	writeProgram(t, o.folder, "go.sum", readCheckout(t, "go.sum"))
+	module := writeProgram(t, o.folder, "go.mod",
+		readCheckout(t, "go.mod")+"\nrequire modernc.org/sqlite v1.64.0\n")
+	mustRun(t, checkout(t), goTool, "build", "-mod=mod", "-modfile", module, "-ldflags=-w",
+		"-o", program, "./cmd/consentd/testdata/outbox")
 	return []string{program}, []string{program, o.grpc}
 }
 
@@ -174,9 +176,17 @@ func (o *outboxExample) submit(t *testing.T, customer string, choices ...string)
 // worker if the test has killed it.
 func (o *outboxExample) waitUntilPending(t *testing.T, customer string, want ...string) {
 	t.Helper()
+	// Each read locks the database, so frequent reads would starve the worker.
+	poll := time.NewTicker(50 * time.Millisecond)
+	defer poll.Stop()
+
 	testwait.For(t, fmt.Sprintf("the pending choices of %s to be %v", customer, want), func() bool {
 		o.runWorker(t)
-		return slices.Equal(o.submit(t, customer), want)
+		if slices.Equal(o.submit(t, customer), want) {
+			return true
+		}
+		<-poll.C
+		return false
 	})
 }
 

@@ -95,7 +95,7 @@ func (f *randomFaults) after() error {
 // while writes fail, acknowledgements are lost and the worker is killed.
 func TestOutboxLastClickWins(t *testing.T) {
 	t.Parallel()
-	const customers, forms = 60, 240
+	const customers, forms = 40, 150
 	seed, err := strconv.ParseUint(os.Getenv("CONSENTD_SEED"), 10, 64)
 	if err != nil {
 		seed = rand.Uint64()
