@@ -17,8 +17,9 @@
 //	}
 //
 // [Client.Check] also returns the reason and the obligations. [Client.CheckAll] checks several
-// permissions of one person, and [Client.CheckSegment] one permission for any number of people.
-// [Client.Withdraw], [Client.Grant] and [Client.Write] record events.
+// permissions of one person, [Client.Filter] a list of candidates, and [Client.CheckSegment] an
+// audience of any size. [Client.RecordForm] records a person's choices, [Client.Erase] an account
+// deletion, and [Client.Write] any other event.
 //
 // # Failing closed
 //
@@ -70,7 +71,7 @@
 // opt-out if it arrived late.
 //
 // An opt-out returns at its caller's deadline, and the write goes on in the background. Its outcome
-// is unknown then, even if nothing was sent yet. So store an opt-out in an outbox before you
+// is unknown then, even if nothing was sent yet. So store each form in an outbox before you
 // confirm it to the person, and retry until it is acknowledged.
 //
 // # Testing

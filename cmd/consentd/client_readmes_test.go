@@ -76,10 +76,33 @@ func (p clientProgram) install(t *testing.T, api string) (folder string) {
 // installWithServer starts a server as the README describes it, and installs the program for it.
 func (p clientProgram) installWithServer(t *testing.T) (folder string) {
 	t.Helper()
-	api := testnet.FreeAddress(t)
+	return p.install(t, p.startServer(t))
+}
+
+// installWithOutbox is installWithServer for a program that uses the outbox. It starts the worker.
+func (p clientProgram) installWithOutbox(t *testing.T, runtime string) (folder string) {
+	t.Helper()
+	api := p.startServer(t)
+	folder = p.install(t, api)
+
+	outbox := exampleProgram(t, p.language, "outbox"+filepath.Ext(p.name))
+	writeProgram(t, folder, outbox.name, strings.ReplaceAll(outbox.text, "127.0.0.1:7436", api))
+	worker := exec.Command(runtime, outbox.name)
+	worker.Dir = folder
+	if err := worker.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { kill(worker) })
+	return folder
+}
+
+// startServer starts a server with the README's policy, and returns its HTTP address.
+func (p clientProgram) startServer(t *testing.T) (api string) {
+	t.Helper()
+	api = testnet.FreeAddress(t)
 	clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--http-listen", api,
 		"--policy", clitest.WriteFile(t, "policy.yaml", p.policy))
-	return p.install(t, api)
+	return api
 }
 
 // installClient makes the package of a language available to the programs in a folder.
@@ -143,11 +166,11 @@ func TestServerForTests(t *testing.T) {
 
 func TestPreferencePageInJavaScript(t *testing.T) {
 	t.Parallel()
-	node, page := lookRuntime(t, "node"), testnet.FreeAddress(t)
+	node, page := nodeWithSQLite(t), testnet.FreeAddress(t)
 	host, port, _ := strings.Cut(page, ":")
 	program := exampleProgram(t, "javascript", "preferences.js")
 	program.text = strings.ReplaceAll(program.text, "8000, '127.0.0.1'", port+", '"+host+"'")
-	home := servePage(t, program.installWithServer(t), page, node, program.name)
+	home := servePage(t, program.installWithOutbox(t, node), page, node, program.name)
 
 	for _, save := range []struct {
 		form url.Values
@@ -160,9 +183,14 @@ func TestPreferencePageInJavaScript(t *testing.T) {
 		},
 	} {
 		postPage(t, home, save.form)
-		if got := postPage(t, home+"allowed", nil); got != save.want {
-			t.Errorf("after saving %v, %s is allowed, want %s", save.form, got, save.want)
+
+		// The page shows a form at once, whether or not it is delivered.
+		if got := postPage(t, home, nil); !strings.Contains(got, "was_on value="+save.form.Get("on")) {
+			t.Errorf("after saving %v, the page is:\n%s", save.form, got)
 		}
+		testwait.For(t, "/allowed to be "+save.want, func() bool {
+			return postPage(t, home+"allowed", nil) == save.want
+		})
 	}
 }
 
@@ -170,14 +198,17 @@ func TestSignUpFormInPHP(t *testing.T) {
 	t.Parallel()
 	php, page := lookRuntime(t, "php"), testnet.FreeAddress(t)
 	program := exampleProgram(t, "php", "signup.php")
-	home := servePage(t, program.installWithServer(t), page, php, "-S", page, program.name)
+	home := servePage(t, program.installWithOutbox(t, php), page, php, "-S", page, program.name)
 
 	if got := postPage(t, home, nil); !strings.Contains(got, "bestsellers") {
 		t.Errorf("without a consent, the page is:\n%s", got)
 	}
-	got := postPage(t, home, url.Values{"recommendations": {"on"}})
-	if !strings.Contains(got, "Chosen for you") {
-		t.Errorf("after the consent, the page is:\n%s", got)
+	postPage(t, home, url.Values{"recommendations": {"on"}})
+	testwait.For(t, "a personalized page", func() bool {
+		return strings.Contains(postPage(t, home, nil), "Chosen for you")
+	})
+	if got := postPage(t, home, url.Values{}); !strings.Contains(got, "bestsellers") {
+		t.Errorf("after an unchecked box, the page is:\n%s", got)
 	}
 }
 
@@ -189,10 +220,7 @@ func servePage(t *testing.T, folder, page, command string, args ...string) strin
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-	})
+	t.Cleanup(func() { kill(cmd) })
 	home := "http://" + page + "/"
 	testwait.For(t, "the page", func() bool {
 		reply, err := http.Get(home)

@@ -169,7 +169,7 @@ func TestLinesOfPHPReadme(t *testing.T) {
 
 // goNames declares what the lines in docs/sdk.md take from the application, or from each other.
 const goNames = `
-import ("context"; "net/http"; "slices"; "time")
+import ("context"; "errors"; "net/http"; "slices"; "time")
 
 var (
 	ctx           context.Context
@@ -178,6 +178,7 @@ var (
 	answer        client.Answer
 	ids           []string
 	consentString string
+	submittedAt   time.Time
 	r             *http.Request
 )
 

@@ -16,7 +16,7 @@ import (
 
 // pageBlock matches the commands of a page, which are indented, and its programs with their names.
 var pageBlock = regexp.MustCompile(
-	"(?m)^(?:(?:    .*\n)+|.*(?i:save this as) `([a-z.]+)`(?s:.*?)```python\n(?s:(.*?\n))```\n)")
+	"(?m)^(?:(?:    .*\n)+|.*(?i:save this as) `([A-Za-z.]+)`(?s:.*?)```[a-z]+\n(?s:(.*?\n))```\n)")
 
 // TestReadme runs the commands of README.md that check a request and filter an audience.
 func TestReadme(t *testing.T) {
@@ -39,13 +39,42 @@ func TestReadmeMeasures(t *testing.T) {
 	}
 }
 
-// TestQuickstart runs docs/quickstart.md, and both programs once more after the withdrawal.
-func TestQuickstart(t *testing.T) {
+// TestGettingStarted runs the quickstart in each language. The commands of the next two pages
+// follow the one in Python.
+func TestGettingStarted(t *testing.T) {
 	t.Parallel()
-	again := pageBlocks(t, "docs/quickstart.md", "examples/quickstart")[0] + "python3 shop.py\n"
-	runPage(t, "quickstart.md", "\n## 1. ", "\n## Next steps", again,
-		"DENY", "NO_CONSENT", "APPLIED", `"allowed":true`, "personalized ad", "personalized ad",
-		"WITHDRAWN", "contextual ad", "contextual ad")
+	quickstart := readCheckout(t, "docs/quickstart.md")
+	section := func(heading string) string {
+		_, text, found := strings.Cut(quickstart, "# "+heading+"\n")
+		if !found {
+			t.Fatalf("the quickstart has no section %q", heading)
+		}
+		text, _, _ = strings.Cut(text, "\n##")
+		return text
+	}
+
+	for language, runtime := range map[string]string{
+		"Go": "go", "Python": "python3", "Java": "javac", "JavaScript": "npm", "PHP": "composer",
+	} {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			lookRuntime(t, runtime)
+			page := section("1. Start a server") + section(language) + section("3. See why")
+			wants := []string{"Chosen for you\nstatistics: off\nallowed: user-42\n", "ERASED"}
+
+			var last string
+			if language == "Python" {
+				page += readCheckout(t, "docs/events.md") + readCheckout(t, "docs/checks.md")
+				wants = append(wants, "NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "user-7 is allowed")
+				last = `for try in $(seq 600); do
+					consentd check user-7 recommendations --addr "unix://$PWD/consentd.sock" &&
+						echo user-7 is allowed && break
+					sleep 0.1
+				done`
+			}
+			runPageText(t, page, last+"\ntrue", wants...)
+		})
+	}
 }
 
 // TestPagesQuoteTheirPrograms checks that the lines on a page are those that the tests run.
@@ -53,8 +82,7 @@ func TestPagesQuoteTheirPrograms(t *testing.T) {
 	block := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```")
 	indentation := regexp.MustCompile(`(?m)^[ \t]+`)
 	for _, tt := range []struct{ page, heading, program string }{
-		{"README.md", "# consentd", "examples/quickstart/main.go"},
-		{"docs/quickstart.md", "## 3. Check", "examples/quickstart/main.go"},
+		{"README.md", "# consentd", "docs/quickstart.md"},
 		{"docs/comparing.md", "## 2. Report", "examples/comparing/compare.py"},
 		{"docs/comparing.md", "## 5. Enforce", "examples/comparing/decide.py"},
 	} {
@@ -89,7 +117,6 @@ func TestComparing(t *testing.T) {
 // last commands. The output has to contain the given texts, in this order.
 func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	t.Helper()
-	python := lookRuntime(t, "/usr/bin/python3")
 	text, err := os.ReadFile("../../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
@@ -100,6 +127,14 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 		t.Fatalf("the page lacks %q or %q", from, until)
 	}
 
+	runPageText(t, page, last, wants...)
+}
+
+// runPageText is runPage for a given text.
+func runPageText(t *testing.T, page, last string, wants ...string) {
+	t.Helper()
+	python := lookRuntime(t, "/usr/bin/python3")
+
 	// The reader starts this server in a separate terminal.
 	page = regexp.MustCompile(`(?m)^    \S*consentd serve --dev .*`).ReplaceAllString(page,
 		"$0 >log 2>&1 &\n    until grep -qs 'is ready' log; do kill -0 $$! || exit; sleep 0.1; done")
@@ -108,14 +143,14 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 	page = strings.NewReplacer(
 		"bin/", "",
 		"127.0.0.1:7433", replica, "127.0.0.1:7436", api,
-		"127.0.0.1:7444", testnet.FreeAddress(t),
+		"127.0.0.1:7434", testnet.FreeAddress(t), "127.0.0.1:7444", testnet.FreeAddress(t),
+		"127.0.0.1:7446", testnet.FreeAddress(t),
 	).Replace(page)
 
 	// The programs give a check some milliseconds, which a busy machine may exceed.
-	const goProgram = `go -C "$CONSENTD" run ./examples/quickstart`
 	page = strings.NewReplacer(
-		"timeout=0.05", "timeout=30",
-		goProgram+"   #", "for try in $(seq 20); do "+goProgram+" | grep personalized && break; done #",
+		"timeout=0.05", "timeout=30", "timeout: 0.05", "timeout: 30", "timeout: 50 ", "timeout: 30000 ",
+		"50*time.Millisecond", "30*time.Second", "ofMillis(50)", "ofSeconds(30)",
 	).Replace(page)
 
 	folder := clitest.ShortDir(t)
@@ -124,17 +159,21 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 		t.Fatal(err)
 	}
 	cmd := clitest.Plain.Command(t)
-	if err := os.Symlink(cmd.Path, filepath.Join(folder, "consentd")); err != nil {
+	bin := t.TempDir()
+	if err := os.Symlink(cmd.Path, filepath.Join(bin, "consentd")); err != nil {
 		t.Fatal(err)
 	}
-	script := "trap 'kill $(jobs -p); wait' EXIT\nPATH=$PWD:$PATH\n" +
+	script := "trap 'kill $(jobs -p); wait' EXIT\nPATH=" + bin + ":$PATH\n" +
 		"python3() { " + python + " \"$@\"; }\n"
 	for _, block := range pageBlock.FindAllStringSubmatch(page, -1) {
-		if name, program := block[1], block[2]; name != "" {
-			checkPythonTypes(t, writeProgram(t, folder, name, program))
-			script += "python3 " + name + "\n"
-		} else {
+		name, program := block[1], block[2]
+		if name == "" {
 			script += regexp.MustCompile("(?m)^    ").ReplaceAllString(block[0], "")
+			continue
+		}
+
+		if path := writeProgram(t, folder, name, program); filepath.Ext(path) == ".py" {
+			checkPythonTypes(t, path)
 		}
 	}
 

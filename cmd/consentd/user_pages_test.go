@@ -31,9 +31,7 @@ func TestUserPages(t *testing.T) {
 	for page, wants := range map[string][]string{
 		"cli.md":             {`"allowed": false`, `"cache_for"`, `"type":"answer"`, `"type":"current"`},
 		"policy.md":          {"marketing_without_consent", "PKE"},
-		"checks.md":          {"NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "SIGNAL_OBJECTED"},
-		"events.md":          {"ALLOW CONSENT", "DENY ERASED", "EFFECT_APPLIED"},
-		"event-reference.md": {"APPLIED", "APPLIED"},
+		"event-reference.md": {"EFFECT_APPLIED", "APPLIED", "APPLIED"},
 		"audiences.md":       {"2 ids: 1 allowed, 1 denied", "including the 1 denied"},
 		"decisions.md": {
 			"NO_CONSENT", "LEGITIMATE_INTEREST", "DENY PENDING", "ALLOW CONSENT", "DENY WITHDRAWN",
@@ -65,14 +63,8 @@ func runUserPage(t *testing.T, page string) (output string) {
 	}
 
 	policy := userPagesPolicy
-	switch page {
-	case "audiences.md":
+	if page == "audiences.md" {
 		policy = "purposes: {recommendations: {bases: [consent], expires_after: 13mo}}"
-	case "checks.md", "events.md":
-		// These pages continue with the policy of the quickstart.
-		if policy, err = runScript(t, t.TempDir(), "consentd policy template --for ads"); err != nil {
-			t.Fatalf("%v:\n%s", err, policy)
-		}
 	}
 	api, folder := testnet.FreeAddress(t), t.TempDir()
 	addr := clitest.StartServer(t, "--policy", clitest.WriteFile(t, "p.yaml", policy),

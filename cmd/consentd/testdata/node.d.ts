@@ -1,8 +1,8 @@
 // These are the parts of Node.js that the examples use. @types/node needs a newer compiler than the
 // one in Debian, which the tests use.
 
-declare const process: { argv: string[] };
-declare const console: { log(...values: unknown[]): void; error(...values: unknown[]): void };
+declare const console: Record<'log' | 'warn' | 'error', (...values: unknown[]) => void>;
+declare const require: { (name: string): any; main: unknown };
 
 declare class URLSearchParams {
   constructor(query: string);
@@ -23,10 +23,6 @@ declare function fetch(
     body?: string;
   },
 ): Promise<{ ok: boolean; json(): Promise<any> }>;
-
-declare module 'node:crypto' {
-  function randomUUID(): string;
-}
 
 declare module 'node:http' {
   interface IncomingMessage extends AsyncIterable<Uint8Array> {
@@ -51,7 +47,10 @@ declare module 'node:sqlite' {
   class DatabaseSync {
     constructor(path: string);
     exec(sql: string): void;
-    prepare(sql: string): { run(...values: Value[]): void; all(): Record<string, Value>[] };
+    prepare(sql: string): {
+      run(...values: (Value | Record<string, Value>)[]): void;
+      all(...values: Value[]): Record<string, Value>[];
+    };
   }
 }
 
