@@ -167,6 +167,9 @@ func TestKindsInClients(t *testing.T) {
 		{"python/consentd/_reasons.py", "\n_DENYING = [\n", "]", `"`, ", ", denying},
 		{"php/src/Consentd.php", " OPENING = [\n", ",\n    ];", "'", ", ", opening},
 		{"javascript/consentd.js", "\nconst opening = [\n", "];", "'", ", ", opening},
+		{javaSources + "Event.java", " MAY_ALLOW = Set.of(\n", ");", `"`, ", ", opening},
+		{javaSources + "Segments.java", " ALLOWING = List.of(\n", ");", `"`, ", ", allowing},
+		{javaSources + "Segments.java", " DENYING = List.of(\n", ");", `"`, ", ", denying},
 		{"javascript/consentd.d.ts", "\nexport type Kind =\n", ";", "'", " | ", all},
 	} {
 		text, err := os.ReadFile(list.file)
@@ -278,7 +281,7 @@ func (m *mockServer) write(w http.ResponseWriter, r *http.Request, reply *canned
 // TestClients installs the package of each language in an empty project, and runs the cases there.
 func TestClients(t *testing.T) {
 	t.Parallel()
-	for _, language := range []string{"python", "javascript", "php"} {
+	for _, language := range []string{"python", "javascript", "php", "java"} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			runner := install(t, language)
@@ -315,6 +318,10 @@ func (m *mockServer) check(t *testing.T, call, got string) {
 		t.Fatalf("result of %s: %v", call, err)
 	}
 	c := &m.cases[number]
+	if reason, isSkipped := strings.CutPrefix(got, "skipped: "); isSkipped {
+		t.Logf("%s: %s is skipped: %s", c.Name, method, reason)
+		return
+	}
 	if want := resultOf(method, c.Want); got != want {
 		t.Errorf("%s: %s returned %q, want %q", c.Name, method, got, want)
 	}

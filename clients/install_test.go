@@ -32,6 +32,10 @@ func install(t *testing.T, language string) runner {
 		t.Skip("without -short, this installs packages of other languages")
 	}
 	project := t.TempDir()
+	if language == "java" {
+		installJava(t)
+		return runner{runners[language], project}
+	}
 	command := exec.CommandContext(t.Context(), "./install.sh", language, project)
 	if out, err := command.CombinedOutput(); err != nil {
 		if os.Getenv("CI") == "true" || command.ProcessState.ExitCode() != missingTool {

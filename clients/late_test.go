@@ -73,6 +73,9 @@ func TestLateConsent(t *testing.T) {
 	if testing.Short() {
 		t.Skip("without -short, this runs other languages")
 	}
+	if hasJavaTools() {
+		installJava(t)
+	}
 	server := consenttest.Start(t, "purposes: {news: {bases: [consent]}}")
 	var lock sync.Mutex
 	var late []*http.Request

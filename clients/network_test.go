@@ -161,6 +161,9 @@ func (t language) start(url, timeout, ca string) asker {
 // lookFor skips a test without an interpreter or a Python package, except in CI.
 func lookFor(t *testing.T, name, command string) {
 	t.Helper()
+	if name == "java" {
+		installJava(t)
+	}
 	_, err := exec.LookPath(command)
 	if err == nil && (name == "gevent" || name == "uvloop") {
 		err = exec.CommandContext(t.Context(), command, "-c", "import "+name).Run()

@@ -242,7 +242,7 @@ public final class Consentd implements AutoCloseable, Serializable {
    */
   public void withdraw(String subject, String permission, String... otherPermissions) {
     String[] permissions = join(permission, otherPermissions).toArray(new String[0]);
-    record(Event.of(subject, Event.Kind.WITHDRAWN, permissions));
+    record(Event.of(subject, Event.Kind.WITHDRAWN).withPermissions(permissions));
   }
 
   /**

@@ -81,17 +81,28 @@ public final class Event {
   }
 
   /**
-   * Creates an event.
+   * Creates an event without permissions. Such an opt-out applies to all permissions.
    *
    * @param subject the person's id
    * @param kind what happened
-   * @param permissions the permissions concerned. An opt-out without any applies to all of them.
    * @return the event
    */
-  public static Event of(String subject, Kind kind, String... permissions) {
-    // An empty scope, unlike a missing one, makes the server refuse to revoke all opt-outs.
-    return new Event(subject, Objects.requireNonNull(kind, "kind"),
-        Json.object("scope", Json.object("permissions", List.of(permissions))));
+  public static Event of(String subject, Kind kind) {
+    return new Event(subject, Objects.requireNonNull(kind, "kind"), Map.of());
+  }
+
+  /**
+   * Limits the event to some permissions.
+   *
+   * @param permissions at least one permission
+   * @return a copy with the permissions as its scope
+   * @throws IllegalArgumentException without permissions, or if the event already has a scope
+   */
+  public Event withPermissions(String... permissions) {
+    if (permissions.length == 0) {
+      throw new IllegalArgumentException("no permissions: the event would apply to all of them");
+    }
+    return with("scope", Map.of("permissions", List.of(permissions)));
   }
 
   /**
@@ -125,15 +136,15 @@ public final class Event {
    * @param value a String, Number, Boolean or Instant, or a Map or Collection of these
    * @return a copy with the field
    * @throws IllegalArgumentException if the value is null or of another type, or if the field
-   *     would replace an argument of {@link #of}
+   *     would replace the event's subject, kind or scope
    */
   public Event with(String field, Object value) {
     if (value == null) { // without its time, an old event would be recorded as a new one
       throw new IllegalArgumentException(field + " is null: pass a value, or omit the field");
     }
-    boolean hasPermissions = !get("scope").get("permissions").list().isEmpty();
-    if (field.equals("subject") || field.equals("kind") || field.equals("scope") && hasPermissions) {
-      throw new IllegalArgumentException(field + " is already set by Event.of: omit one of them");
+    boolean replacesScope = field.equals("scope") && get("scope").isPresent();
+    if (field.equals("subject") || field.equals("kind") || replacesScope) {
+      throw new IllegalArgumentException("the event already has a " + field + ": set it only once");
     }
 
     var changed = new LinkedHashMap<>(fields);
@@ -169,7 +180,10 @@ public final class Event {
     if (subject == null || subject.isEmpty()) {
       throw new ConsentdException("INVALID_ARGUMENT", Subject.INVALID_ID);
     }
-    Map<String, Object> plain = Json.object("subject", subject, "kind", "EVENT_KIND_" + kind);
+
+    // An empty scope, unlike a missing one, makes the server refuse to revoke all opt-outs.
+    Map<String, Object> plain = Json.object("subject", subject, "kind", "EVENT_KIND_" + kind,
+        "scope", Map.of("permissions", List.of()));
     plain.putAll(fields);
     if (!needsStamp()) {
       return List.of(plain);

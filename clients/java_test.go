@@ -1,0 +1,150 @@
+package clients_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/consentd/consentd/client/consenttest"
+	"github.com/consentd/consentd/internal/test/testca"
+)
+
+const javaSources = "java/src/main/java/io/github/consentd/"
+
+// javaProject is a temporary copy of clients/java, in which Maven builds the client for all tests.
+var javaProject string
+
+func TestMain(m *testing.M) {
+	var err error
+	if javaProject, err = os.MkdirTemp("", "consentd-java-"); err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(javaProject)
+
+	runners["java"] = javaProgram("Cases")
+	askers["java"] = javaProgram("Asker")
+	if hasJavaTools() {
+		lateConsents["java"] = javaProgram("LateConsent")
+	}
+	m.Run()
+}
+
+// javaProgram returns the command for a program in java/src/test, which uses the built jar.
+func javaProgram(class string) []string {
+	jars := filepath.Join(javaProject, "target", "*")
+	programs := filepath.Join(javaProject, "target", "test-classes")
+	return []string{
+		"java", "-XX:TieredStopAtLevel=1", "-cp", jars + ":" + programs, "io.github.consentd." + class,
+	}
+}
+
+// hasJavaTools reports whether Debian's packages for an offline build are installed. CI needs them.
+func hasJavaTools() bool {
+	_, err := exec.LookPath("mvn")
+	for _, artifact := range []string{
+		"org/junit/jupiter",
+		"org/apache/maven/plugins/maven-compiler-plugin/3.10.1",
+		"org/apache/maven/plugins/maven-install-plugin/3.1.0",
+		"org/apache/maven/plugins/maven-jar-plugin/3.3.0",
+		"org/apache/maven/plugins/maven-resources-plugin/3.3.0",
+		"org/apache/maven/plugins/maven-surefire-plugin/2.22.3",
+	} {
+		if err == nil {
+			_, err = os.Stat("/usr/share/maven-repo/" + artifact)
+		}
+	}
+	return err == nil || os.Getenv("CI") == "true"
+}
+
+func maven(args ...string) error {
+	command := exec.Command("mvn", append([]string{"-B", "-q", "-s", "debian.xml"}, args...)...)
+	command.Dir = javaProject
+	command.Env = append(os.Environ(), "MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
+	if out, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("mvn %v: %w\n%s", args, err, out)
+	}
+	return nil
+}
+
+var buildJava = sync.OnceValue(func() error {
+	copySources := exec.Command("cp", "-R",
+		"java/pom.xml", "java/debian.xml", "java/LICENSE", "java/src", javaProject)
+	if out, err := copySources.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w\n%s", err, out)
+	}
+	return maven("install", "-DskipTests")
+})
+
+// installJava builds the jar and the test programs, or skips the test.
+func installJava(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("without -short, this runs Maven")
+	}
+	if !hasJavaTools() {
+		t.Skip("Debian 12's Maven plugins aren't installed: .ci/run installs them")
+	}
+	if err := buildJava(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestJava runs the JUnit tests, including those that need a server.
+func TestJava(t *testing.T) {
+	t.Parallel()
+	installJava(t)
+	server := consenttest.Start(t, "purposes: {news: {bases: [consent]}, ads: {bases: [consent]}}")
+
+	if err := maven("surefire:test", "-Dconsentd.url="+server.URL); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestJavaVerifiesHostName has a trusted certificate for another host. SSLEngine accepts that by
+// default.
+func TestJavaVerifiesHostName(t *testing.T) {
+	t.Parallel()
+	installJava(t)
+	files := testca.New(t).Issue(t, "api", func(c *x509.Certificate) {
+		c.DNSNames, c.IPAddresses = []string{"localhost"}, nil
+	})
+	certificate, err := tls.LoadX509KeyPair(files.Cert, files.Key)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var requests atomic.Int32
+	server := httptest.NewUnstartedServer(http.HandlerFunc(
+		func(w http.ResponseWriter, _ *http.Request) {
+			requests.Add(1)
+			_, _ = io.WriteString(w, yes)
+		}))
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{certificate}}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // of refused certificates
+	server.StartTLS()
+	t.Cleanup(server.Close)
+
+	java := language{t, askers["java"]}
+	if allowed, _ := java.start(server.URL, "30", files.CA).ask(1, "alone"); allowed != 0 {
+		t.Error("a certificate for localhost was accepted for 127.0.0.1")
+	}
+	if got := requests.Load(); got != 0 {
+		t.Errorf("the wrong host got %d requests, want 0", got)
+	}
+
+	byName := strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
+	if allowed, _ := java.start(byName, "30", files.CA).ask(1, "alone"); allowed != 1 {
+		t.Error("a certificate for localhost was rejected for localhost")
+	}
+}
