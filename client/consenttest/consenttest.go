@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"testing"
 	"time"
 
@@ -37,6 +38,9 @@ type Server struct {
 	node   *cluster.Node
 	server *server.Server
 	served chan error
+
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Start starts a server with a policy, a YAML document, until the test ends. If that fails, so does
@@ -105,8 +109,14 @@ func New(policy string) (_ *Server, err error) {
 	return s, err
 }
 
-// Close stops the server, and its data is gone.
+// Close stops the server and deletes its data. A test may call it to simulate an outage. Repeated
+// and concurrent calls wait for the first call, and return its result.
 func (s *Server) Close() error {
+	s.closeOnce.Do(func() { s.closeErr = s.stop() })
+	return s.closeErr
+}
+
+func (s *Server) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 

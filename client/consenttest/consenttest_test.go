@@ -3,6 +3,7 @@ package consenttest_test
 import (
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/consentd/consentd/client"
@@ -60,4 +61,20 @@ func BenchmarkStart(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+}
+
+// TestCloseIsIdempotent closes a server concurrently, and then once more in the test's cleanup.
+func TestCloseIsIdempotent(t *testing.T) {
+	t.Parallel()
+	s := consenttest.Start(t, policy)
+
+	var closing sync.WaitGroup
+	for range 3 {
+		closing.Go(func() {
+			if err := s.Close(); err != nil {
+				t.Errorf("Close() = %v, want nil", err)
+			}
+		})
+	}
+	closing.Wait()
 }
