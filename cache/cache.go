@@ -191,6 +191,20 @@ func (c *Cache) put(k key, e entry) {
 	}
 }
 
+// waitForRoom waits until ristretto has emptied its queue, if that is full. A goroutine that adds
+// many records in a row outruns ristretto, which would lose the rest.
+func (c *Cache) waitForRoom() {
+	if c.store.queued.Load() < maxQueued {
+		return
+	}
+
+	c.storeMu.RLock()
+	defer c.storeMu.RUnlock()
+	if !c.refs.closed.Load() {
+		c.store.Wait()
+	}
+}
+
 // Stats are counters since the cache was created, and its current size.
 type Stats struct {
 	Hits      uint64 // lookups by Get, Record and Peek that found a valid record

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"math"
+	"runtime"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -96,5 +98,25 @@ func TestRecordIsFilledOnce(t *testing.T) {
 	}
 	if s := c.Stats(); s.Hits != 3 || s.Misses != 2 || s.Fills != 1 || s.Entries != 1 {
 		t.Errorf("stats %+v", s)
+	}
+}
+
+// TestAddKeepsABurst adds more records than ristretto's queue holds, without a processor for it.
+func TestAddKeepsABurst(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	c := open(t, Options{})
+	c.Reset(at(1), tenants(shop(7)))
+
+	const records = 4 * maxQueued
+	for i := range records {
+		request := FillRequest{Tenant: "shop", Subject: strconv.Itoa(i), AtLeast: at(1)}
+		if err := c.Add(request, FillResult{Revision: at(1)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	c.store.Wait()
+	if got := c.Stats().Entries; got != records {
+		t.Errorf("%d entries, want %d", got, records)
 	}
 }

@@ -173,9 +173,10 @@ func (c *Cache) fill(ctx context.Context, request FillRequest, k key) (entry, er
 	return filled, nil
 }
 
-// Add caches the result of a request that Options.Fill had abandoned, because its context ended. As
-// any record, it is used only at revisions at which it is exact. Add returns an error, and caches
-// nothing, for an invalid result, and consent.ErrNotReady if the request's epoch is over.
+// Add caches a record that was requested in a batch, or that arrived after Options.Fill had
+// returned. As any record, it is used only at revisions at which it is exact. Add returns an error,
+// and caches nothing, for an invalid result, and consent.ErrNotReady if the request's epoch is
+// over.
 func (c *Cache) Add(request FillRequest, result FillResult) error {
 	if err := c.checkFill(request.AtLeast, &result); err != nil {
 		return err
@@ -187,6 +188,7 @@ func (c *Cache) Add(request FillRequest, result FillResult) error {
 		return consent.ErrNotReady
 	}
 
+	c.waitForRoom()
 	k := c.hasher.key(tenant.Number, request.Subject)
 	c.put(k, newEntry(k, result))
 	return nil

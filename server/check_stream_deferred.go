@@ -2,7 +2,9 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"time"
 
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -15,6 +17,10 @@ import (
 // Further questions are refused at once, because waiting for a slot would block the questions that
 // can be answered immediately.
 const maxDeferredQuestions = 1024
+
+// missTimeout limits how long a late record delays the other misses of its message. The request
+// goes on, and the check that needs the record joins it.
+const missTimeout = 20 * time.Millisecond
 
 // deferredQuestion is a question of a stream that waits for a record, a revision or a replica. It
 // was admitted once, and holds its capacity and a slot until it is answered.
@@ -75,7 +81,8 @@ func (s *checkStream) startBlocking(question deferredQuestion) {
 // question whose record is late, or has changed since it was read, goes on in its own goroutine.
 func (s *checkStream) answerMisses(group *missGroup) {
 	defer s.service.putMissGroup(group)
-	ctx := s.stream.Context()
+	ctx, cancel := context.WithTimeout(s.stream.Context(), missTimeout)
+	defer cancel()
 	_ = s.service.tasks.Try(ctx, func() error { // after a panic, each question goes on alone
 		group.records.Fetch(ctx)
 		return nil

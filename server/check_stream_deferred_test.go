@@ -38,6 +38,9 @@ type memoryBatch struct {
 }
 
 func (b *memoryBatch) Add(_ *consent.Tenant, subjects []string) bool {
+	if b.fetched != nil {
+		return false
+	}
 	b.added = append(b.added, subjects...)
 	return true
 }

@@ -41,7 +41,7 @@ type Options struct {
 	Now        func() time.Time      // needs a monotonic reading. Default: time.Now
 
 	// MaxInFlight is the capacity for running calls, beyond which calls are refused. Large calls
-	// get half of it. Default: DefaultInFlight.
+	// get half of it, and small lists three quarters. Default: DefaultInFlight.
 	MaxInFlight int64
 
 	// ClusterID returns the id by which clients know the cluster. A sidecar asks Upstream instead.

@@ -33,10 +33,10 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 
 	soon, cancel := context.WithTimeout(background(t), 50*time.Millisecond)
 	defer cancel()
-	if err := batchOf(soon, answers.MaxPermissions+1); status.Code(err) != codes.DeadlineExceeded {
+	if err := batchOf(soon, answers.MaxListIDs+1); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("a large batch: %v", err)
 	}
-	if err := batchOf(background(t), answers.MaxPermissions); err != nil {
+	if err := batchOf(background(t), answers.MaxListIDs); err != nil {
 		t.Errorf("a small batch: %v", err)
 	}
 	long := &consentv1.CheckQuestion{Subject: strings.Repeat("a", 200)}
@@ -45,6 +45,18 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 		Questions:   slices.Repeat([]*consentv1.CheckQuestion{long}, answers.MaxPermissions),
 	}); err != nil {
 		t.Errorf("a small batch with long ids: %v", err)
+	}
+	ids := slices.Repeat([]string{anna}, answers.MaxListIDs)
+	for _, list := range []*consentv1.SubjectList{packed(ids...), {Ids: ids}} {
+		if _, err := filterChunks(background(t), r.permissions, list); err != nil {
+			t.Errorf("a small segment: %v", err)
+		}
+	}
+	soon, cancel = context.WithTimeout(background(t), 50*time.Millisecond)
+	defer cancel()
+	_, err := filterChunks(soon, r.permissions, packed(ids...), packed(anna))
+	if status.Code(err) != codes.DeadlineExceeded {
+		t.Errorf("a large segment with small chunks: %v", err)
 	}
 	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
 	if _, err := r.permissions.Check(background(t), check); err != nil {

@@ -178,6 +178,8 @@ type block struct {
 	subjects [consent.BlockSize]string // normalized
 	indexes  [consent.BlockSize]int    // each subject's position in its batch or chunk
 	used     int
+
+	misses *missList // collects the subjects that a sidecar lacks; nil unless the list is small
 }
 
 func (r *recordReader) getBlock() *block {
@@ -186,6 +188,7 @@ func (r *recordReader) getBlock() *block {
 
 func (r *recordReader) putBlock(b *block) {
 	b.empty()
+	b.misses = nil
 	r.blocks.Put(b)
 }
 
@@ -201,11 +204,14 @@ func (b *block) add(subject string, index int) {
 	b.used++
 }
 
-// readBlock reads the records of a block's subjects. On a sidecar it returns views.ErrWouldBlock if
-// a record isn't cached.
+// readBlock reads the records of a block's subjects. If a sidecar lacks a record, the subject moves
+// to the block's misses. If that isn't possible, readBlock returns views.ErrWouldBlock.
 func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *block) (err error) {
 	if r.batchState != nil {
 		return r.batchState.Records(ctx, t, b.subjects[:b.used], &b.Block)
+	}
+	if b.misses != nil {
+		return b.misses.readBlock(t, b)
 	}
 
 	for i, subject := range b.subjects[:b.used] {

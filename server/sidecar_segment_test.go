@@ -7,11 +7,13 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"
@@ -23,7 +25,7 @@ import (
 // chunk has an opt-out at another position, so a reply that belongs to another chunk is noticed.
 func TestSegmentSurvivesLostConnection(t *testing.T) {
 	const chunks, cutAt = 12, 3
-	const minForwardedIDs = 1000
+	const chunkIDs = answers.MaxListIDs + 1
 	r := newRig(t)
 	r.write(t, event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 
@@ -39,7 +41,7 @@ func TestSegmentSurvivesLostConnection(t *testing.T) {
 
 	var records atomic.Int32
 	r.memory.failWith(func(call string) error {
-		if call == "Record" && records.Add(1) == cutAt*minForwardedIDs {
+		if call == "Record" && records.Add(1) == cutAt*chunkIDs {
 			listener.cut()
 		}
 		return nil
@@ -60,7 +62,7 @@ func TestSegmentSurvivesLostConnection(t *testing.T) {
 		},
 	}})
 	for i := range chunks {
-		ids := make([]string, minForwardedIDs)
+		ids := make([]string, chunkIDs)
 		for n := range ids {
 			ids[n] = fmt.Sprintf("s%d", n)
 		}
@@ -81,7 +83,7 @@ func TestSegmentSurvivesLostConnection(t *testing.T) {
 			t.Errorf("reply %d has the opt-out at position %d", i, at)
 		}
 	}
-	if records.Load() < chunks*minForwardedIDs {
+	if records.Load() < chunks*chunkIDs {
 		t.Errorf("the replica has read only %d records", records.Load())
 	}
 }
@@ -107,7 +109,8 @@ func (s *oneChunkStream) RecvMsg(into any) error {
 			},
 		}
 	case 2:
-		chunk.Packed, chunk.Lengths = "a", []uint32{1}
+		const ids = answers.MaxListIDs + 1 // a small list would count as a check itself
+		chunk.Packed, chunk.Lengths = strings.Repeat("a", ids), slices.Repeat([]uint32{1}, ids)
 	default:
 		return io.EOF
 	}

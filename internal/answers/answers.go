@@ -11,3 +11,8 @@ const (
 	// MaxQuestions limits the questions of a batch.
 	MaxQuestions = 10_000
 )
+
+// MaxListIDs is the size up to which a batch or a whole segment is a small list: online traffic,
+// such as the candidates of a ranking service. A small list fills caches, and doesn't wait behind
+// jobs. The limit is below the 5,000 ids of a job's chunk.
+const MaxListIDs = 2_000

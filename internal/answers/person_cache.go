@@ -29,13 +29,14 @@ type Batcher interface{ NewBatch() Batch }
 
 // Batch is a Cache with the missing records of many checks, which cost a fraction of a Look each.
 // It is only an optimization, and has no errors: a check whose record isn't held after Fetch calls
-// Look, which waits for it or reports the cause. It isn't safe for concurrent use.
+// Look, or is sent to a replica. It isn't safe for concurrent use.
 type Batch interface {
 	Cache
 	// Add notes the subjects of a check, of which at least one isn't held. It returns false if they
 	// need Look.
 	Add(t *consent.Tenant, subjects []string) bool
-	// Fetch requests the added records, and waits briefly for them. Add fails from then on.
+	// Fetch requests the added records, and waits for them until the context ends, or for a part of
+	// the staleness bound. Add fails from then on.
 	Fetch(ctx context.Context)
 	// Reset empties the batch for its next use.
 	Reset()

@@ -16,7 +16,8 @@
 // Without checks, and without jobs that wait for a slot, Pace only loads three words.
 //
 // An import needs more, because its loops are the smaller part of its cost: see Pacer.BeginWrite,
-// and Loop.Rest for the compactions that follow it.
+// and Loop.Rest for the compactions that follow it. A small list is no bulk work: see
+// Pacer.BeginList.
 package pacer
 
 import (
@@ -76,6 +77,7 @@ type Pacer struct {
 	polledAt   atomic.Int64 // when a loop last had the network polled
 	mayYieldAt atomic.Int64 // see chargeYield
 
+	lists   listSlots
 	budget  cpuBudget
 	imports importThrottle
 }
@@ -103,10 +105,12 @@ func newPacer(root fs.FS, s scheduler) *Pacer {
 		scheduler: s,
 		created:   time.Now(),
 		slots:     semaphore.NewWeighted(maxSlots),
+		lists:     listSlots{free: semaphore.NewWeighted(maxSlots)},
 		imports:   importThrottle{writing: semaphore.NewWeighted(1)},
 	}
 
 	p.slots.TryAcquire(maxSlots)
+	p.lists.free.TryAcquire(maxSlots)
 	p.readLimits()
 	return p
 }
@@ -126,6 +130,7 @@ func (p *Pacer) refreshLimits(now time.Duration) {
 func (p *Pacer) readLimits() {
 	processors, cores := p.scheduler.processors()
 	p.budget.setQuota(cgroup.ReadCPUQuota(p.root, cores))
+	p.lists.resize(int64(max(processors-1, 1)))
 	p.resizeSlots(func() { p.processors.Store(int64(processors)) })
 }
 
@@ -217,6 +222,7 @@ func (p *Pacer) acquire(ctx context.Context) error {
 // Loop paces the work of one goroutine. The zero Loop paces nothing.
 type Loop struct {
 	pacer     *Pacer
+	listOf    *Pacer // set instead of pacer while the loop holds a slot for lists
 	hasSlot   bool
 	isUrgent  bool // withdrawals may wait for it, so it doesn't wait for the CPU budget
 	stepBegan time.Duration
@@ -282,6 +288,10 @@ func (p *Pacer) BeginUnlessBusy(ctx context.Context) Loop {
 
 // End releases the loop's slot, if it has one.
 func (l *Loop) End() {
+	if l.listOf != nil {
+		l.listOf.endList()
+		l.listOf = nil
+	}
 	if !l.hasSlot {
 		return
 	}

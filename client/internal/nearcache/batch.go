@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
@@ -12,11 +11,15 @@ import (
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
-// batchTimeout is how long a batch waits for its records. It limits how long a late record delays
-// the other checks of its batch. The request goes on, and the Look of its check joins it.
-const batchTimeout = 20 * time.Millisecond
+// A batch waits at most bound/batchWaitPart for its records, which leaves its caller the time to
+// try another replica. The requests go on, and late records are cached.
+const batchWaitPart = 4
 
-// NewBatch returns an empty set of missing records. It is for consentd's sidecar.
+// maxBacklog is the number of pending fills at which a batch of several messages requests nothing.
+// Fills are answered in order, so a flood of lists would delay the misses of single checks.
+const maxBacklog = answers.MaxListIDs
+
+// NewBatch returns an empty set of missing records. It is for consentd's sidecar and SDK.
 func (n *Cache) NewBatch() answers.Batch { return &batch{Cache: n} }
 
 // batch implements answers.Batch. It keeps its records itself, because the cache may reject them.
@@ -66,7 +69,7 @@ func (b *batch) Fetch(ctx context.Context) {
 	}
 	b.request(view.Revision)
 
-	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
+	ctx, cancel := context.WithTimeout(ctx, view.Bound/batchWaitPart)
 	defer cancel()
 	for i := range b.misses {
 		if m := &b.misses[i]; m.fill != nil && b.await(ctx, m.fill) {
@@ -75,10 +78,13 @@ func (b *batch) Fetch(ctx context.Context) {
 	}
 }
 
-// request queues all fills at once, so that they share a message.
+// request queues all fills at once, so that they share messages and one round trip.
 func (b *batch) request(atLeast consent.Revision) {
 	b.fills.mu.Lock()
 	defer b.fills.mu.Unlock()
+	if len(b.misses) > maxStreamFills && len(b.fills.pending) >= maxBacklog {
+		return
+	}
 
 	for i := range b.misses {
 		m := &b.misses[i]

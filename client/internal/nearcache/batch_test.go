@@ -99,6 +99,7 @@ func TestLateRecordIsRequestedOnce(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
 		began := time.Now()
+		batchTimeout := r.cache.View().Bound / batchWaitPart
 		b, fills, fetched := r.startBatch("4")
 		<-fetched
 		if _, _, isHeld := b.Held(r.shop(), "4"); isHeld || time.Since(began) != batchTimeout {
@@ -106,7 +107,7 @@ func TestLateRecordIsRequestedOnce(t *testing.T) {
 		}
 
 		reply := filled(r.t, fills)
-		time.AfterFunc(batchTimeout, func() { r.stream.Send(reply) })
+		time.AfterFunc(time.Millisecond, func() { r.stream.Send(reply) })
 		_, record, err := b.Look(r.t.Context(), r.shop(), "4")
 		if err != nil || record.Index() != 4 || len(r.stream.Fills) > 0 {
 			r.t.Errorf("record %v, %v, %d more requests", record, err, len(r.stream.Fills))
@@ -119,6 +120,32 @@ func TestBatchLeavesChangedIDsToReplicas(t *testing.T) {
 		r.beginWithFills(1000)
 		if r.NewBatch().Add(r.shop(), []string{"anna", "16.0"}) {
 			r.t.Error("the batch accepts an id whose answer depends on two records")
+		}
+	})
+}
+
+// TestBacklogStopsOnlyLists adds fills while the replica owes the records of a whole list.
+func TestBacklogStopsOnlyLists(t *testing.T) {
+	inBubble(t, nil, func(r *fixture) {
+		r.beginWithFills(1000)
+		request := func(prefix string, n int) (pending int) {
+			b := r.NewBatch().(*batch)
+			for i := range n {
+				b.Add(r.shop(), []string{prefix + strconv.Itoa(i)})
+			}
+			b.request(r.cache.View().Revision)
+
+			r.fills.mu.Lock()
+			defer r.fills.mu.Unlock()
+			return len(r.fills.pending)
+		}
+
+		request("first", maxBacklog)
+		if got := request("list", maxStreamFills+1); got != maxBacklog {
+			r.t.Errorf("%d pending fills after a further list, want %d", got, maxBacklog)
+		}
+		if got := request("check", 1); got != maxBacklog+1 {
+			r.t.Errorf("%d pending fills after a check, want %d", got, maxBacklog+1)
 		}
 	})
 }

@@ -21,8 +21,8 @@ const (
 )
 
 // admission limits the load of running calls. A call beyond the capacity is refused at once,
-// because a queue would only delay all calls. Large calls may use half of the capacity, so they are
-// shed before single checks.
+// because a queue would only delay all calls. Large calls may use half of the capacity, and small
+// lists three quarters. So jobs are shed first, and single checks last.
 type admission struct {
 	capacity int64
 	running  atomic.Int64 // the total weight of the running calls
@@ -61,6 +61,13 @@ func (a *admission) acquireLarge(caller *callerLoad, questions int) (Reservation
 	half := max(a.capacity/2, 1)
 	weight := min(1+int64(questions)/questionsPerUnit, half)
 	return a.reserve(caller, weight, half)
+}
+
+// acquireList admits a small list with so many questions. It fits beside any large calls.
+func (a *admission) acquireList(caller *callerLoad, questions int) (Reservation, error) {
+	quarter := a.capacity / 4
+	weight := min(1+int64(questions)/questionsPerUnit, max(quarter, 1))
+	return a.reserve(caller, weight, a.capacity-quarter)
 }
 
 // acquireBackup admits a backup, within the whole capacity.

@@ -100,3 +100,24 @@ func TestCheckRate(t *testing.T) {
 		}
 	})
 }
+
+// TestListsFitBetweenJobsAndChecks fills the capacity with each kind of call in turn.
+func TestListsFitBetweenJobsAndChecks(t *testing.T) {
+	admitted := admission{capacity: 1000}
+	for _, tt := range []struct {
+		name    string
+		acquire func() (Reservation, error)
+		want    int64
+	}{
+		{"jobs", func() (Reservation, error) { return admitted.acquireLarge(nil, 1) }, 500},
+		{"lists", func() (Reservation, error) { return admitted.acquireList(nil, 500) }, 750},
+		{"checks", func() (Reservation, error) { return admitted.acquire(nil) }, 1000},
+	} {
+		for range 1000 {
+			_, _ = tt.acquire() // until it is refused
+		}
+		if got := admitted.running.Load(); got != tt.want {
+			t.Errorf("weight after the %s = %d, want %d", tt.name, got, tt.want)
+		}
+	}
+}

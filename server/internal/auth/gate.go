@@ -132,6 +132,15 @@ func (g *Gate) AcquireLarge(ctx context.Context, checks int) (Reservation, error
 	return g.admission.acquireLarge(g.loads.of(callerOf(ctx)), checks)
 }
 
+// AcquireList is AcquireLarge for a batch or a chunk. If that is a small list, it may use three
+// quarters of the capacity, so that jobs can't crowd it out.
+func (g *Gate) AcquireList(ctx context.Context, checks int, isSmall bool) (Reservation, error) {
+	if !isSmall {
+		return g.AcquireLarge(ctx, checks)
+	}
+	return g.admission.acquireList(g.loads.of(callerOf(ctx)), checks)
+}
+
 // AcquireBackup admits a backup or a restore. It may use the whole capacity, so that batches don't
 // block an operator.
 func (g *Gate) AcquireBackup() (Reservation, error) { return g.admission.acquireBackup() }

@@ -93,9 +93,9 @@ func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return c.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(whole)}, r.into)
 }
 
-// unmarshalPaced is Unmarshal for a request with lower priority than checks.
+// unmarshalPaced is Unmarshal for a request that may have lower priority than checks.
 func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
-	r.job = newDecodingJob(r.ctx, c.pacer, r.method)
+	r.job = decodingJob{ctx: r.ctx, pacer: c.pacer, loop: c.pacer.Loop()}
 	job := &r.job
 	defer job.loop.End()
 
@@ -104,6 +104,7 @@ func (c limitingCodec) unmarshalPaced(data mem.BufferSlice, r *receiver) error {
 		whole = append(whole, piece.ReadOnlyData()...)
 		job.loop.Pace()
 	}
+	job.begin(r.method, whole)
 
 	r.refusal = r.check(whole)
 	if r.refusal != nil {

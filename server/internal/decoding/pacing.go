@@ -3,8 +3,10 @@ package decoding
 import (
 	"context"
 
+	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // maxUnpacedBytes is the size up to which each request is decoded at once.
@@ -20,37 +22,81 @@ func mayBeJob(method string, size int) bool {
 		method == consentv1.RecordService_ImportEvents_FullMethodName
 }
 
+// The numbers of fields in a BatchCheckRequest, a CheckSegmentRequest, and a SubjectList.
+const (
+	questionsField         protowire.Number = 2
+	subjectsField          protowire.Number = 2
+	idsField, lengthsField protowire.Number = 1, 3
+)
+
+// maxListBytes bounds the time for decoding a small list. It allows ids of the greatest length.
+const maxListBytes = 1 << 20
+
+// isSmallList reports whether an encoded request is a batch or a chunk with few ids.
+func isSmallList(method string, request []byte) bool {
+	if len(request) > maxListBytes {
+		return false
+	}
+
+	switch method {
+	case consentv1.PermissionService_BatchCheck_FullMethodName:
+		return occursRarely(request, questionsField)
+	case consentv1.PermissionService_CheckSegment_FullMethodName:
+		list, _ := lastContent(request, subjectsField)
+		if !occursRarely(list, idsField) {
+			return false
+		}
+		lengths, _ := lastContent(list, lengthsField)
+		return len(lengths) <= 2*answers.MaxListIDs // an id's length takes one or two bytes
+	default:
+		return false
+	}
+}
+
+// occursRarely reports whether a repeated field has no more elements than a small list.
+func occursRarely(message []byte, field protowire.Number) bool {
+	elements := 0
+	for range contentsOf(message, field) {
+		elements++
+		if elements > answers.MaxListIDs {
+			return false
+		}
+	}
+	return true
+}
+
 // decodingJob paces the decoding of a request. It needs a slot, because it would otherwise take the
 // processor that is kept for checks, for some 0.3 ms.
 type decodingJob struct {
-	ctx      context.Context
-	pacer    *pacer.Pacer
-	loop     pacer.Loop
-	hasBegun bool
+	ctx       context.Context
+	pacer     *pacer.Pacer
+	loop      pacer.Loop
+	needsSlot bool // the next call of Pace waits for a slot
 }
 
-// newDecodingJob returns the job for a request of a method for which mayBeJob is true.
-func newDecodingJob(ctx context.Context, p *pacer.Pacer, method string) decodingJob {
-	job := decodingJob{ctx: ctx, pacer: p}
-	switch method {
-	case consentv1.PermissionService_BatchCheck_FullMethodName:
+// begin sets the priority of the decoding, once the request has been copied. Until then, the job
+// has no slot.
+func (j *decodingJob) begin(method string, request []byte) {
+	switch {
+	case isSmallList(method, request):
+		// A small list has the priority of a check.
+		j.loop = pacer.Loop{}
+	case method == consentv1.RecordService_ImportEvents_FullMethodName:
+		// An import takes no slot, because its opt-outs mustn't wait behind segments.
+	case method == consentv1.PermissionService_BatchCheck_FullMethodName:
 		// A batch with long consent strings may still be a check. So it waits for a slot only once
 		// its decoder has found many questions, and calls Pace.
-	case consentv1.RecordService_ImportEvents_FullMethodName:
-		// An import takes no slot, because its opt-outs mustn't wait behind segments.
-		job.loop = p.Loop()
-		job.hasBegun = true
+		j.needsSlot = true
 	default:
-		job.Pace()
+		j.loop = j.pacer.BeginUnlessBusy(j.ctx)
 	}
-	return job
 }
 
 // Pace implements wire.Pacer.
 func (j *decodingJob) Pace() {
-	if !j.hasBegun {
+	if j.needsSlot {
 		j.loop = j.pacer.BeginUnlessBusy(j.ctx)
-		j.hasBegun = true
+		j.needsSlot = false
 	}
 	j.loop.Pace()
 }

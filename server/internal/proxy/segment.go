@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/chunkstream"
@@ -28,6 +29,10 @@ import (
 // The pipeline is only a prefetch. Its response is used if it meets the rules of a proxied read at
 // the moment when it is due. In any other case the chunk is answered like a small chunk: from the
 // cache, or else by proxyChunk. So errors and failover have a single path.
+//
+// A segment is a small list while its chunks total at most answers.MaxListIDs ids. These chunks go
+// to the cache, which fetches their missing records. Later chunks fetch nothing, so that a job with
+// small chunks doesn't flush the cache.
 //
 // A stream for each chunk would be simpler. But the responses of several replicas would go back in
 // time, and one job would take several slots of a pacer.
@@ -63,7 +68,7 @@ type SegmentCache interface {
 	// DecideLocally answers a chunk with some ids. If that needs a replica, it returns
 	// views.ErrWouldBlock, and a view that meets the segment's consistency.
 	DecideLocally(
-		ctx context.Context, chunk *wire.Chunk, ids convert.IDList,
+		ctx context.Context, chunk *wire.Chunk, ids convert.IDList, isSmall bool,
 	) (*consentv1.CheckSegmentResponse, consent.View, error)
 }
 
@@ -93,12 +98,15 @@ type segmentProxy struct {
 
 	// reading delivers the caller's next message. It is nil unless a goroutine reads ahead.
 	reading chan *queuedChunk
+	// received counts the ids of all chunks. It belongs to the goroutine that reads.
+	received int
 }
 
 // queuedChunk is a message of the caller, or the error that ends the caller's messages.
 type queuedChunk struct {
 	message wire.Chunk
 	ids     convert.IDList
+	isSmall bool // the segment is a small list up to and including this chunk
 	err     error
 
 	// These fields are set when the chunk is forwarded.
@@ -150,7 +158,10 @@ func (p *segmentProxy) receive(c *queuedChunk) (err error) {
 	if err := p.caller.RecvMsg(&c.message); err != nil {
 		return err
 	}
+
 	c.ids, err = convert.ChunkIDs(&c.message)
+	p.received += c.ids.Len()
+	c.isSmall = p.received <= answers.MaxListIDs
 	return err
 }
 
@@ -182,7 +193,7 @@ func (p *segmentProxy) cancelPipeline() {
 func (p *segmentProxy) answer(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
-	held, err := p.gate.AcquireLarge(ctx, oldest.ids.Len())
+	held, err := p.gate.AcquireList(ctx, oldest.ids.Len(), oldest.isSmall)
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +208,7 @@ func (p *segmentProxy) answer(
 		return p.answerForwarded(ctx, oldest)
 	}
 
-	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
+	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids, oldest.isSmall)
 	if errors.Is(err, views.ErrWouldBlock) {
 		return p.proxyChunk(ctx, view, oldest.message.Message())
 	}
@@ -218,7 +229,7 @@ func (p *segmentProxy) answerForwarded(
 	}
 	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
 
-	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids)
+	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids, oldest.isSmall)
 	if !errors.Is(err, views.ErrWouldBlock) {
 		if isLate {
 			p.backoffUntil = p.now().Add(forwardingBackoff)
@@ -308,7 +319,8 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 
 // shouldForward reports whether a replica is asked for a chunk before the cache.
 func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
-	return c.err == nil && c.ids.Len() >= minForwardedIDs && !p.now().Before(p.backoffUntil)
+	isLarge := !c.isSmall && c.ids.Len() >= minForwardedIDs
+	return c.err == nil && isLarge && !p.now().Before(p.backoffUntil)
 }
 
 // forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/chunkstream"
@@ -76,7 +77,7 @@ func newSegmentRig(t *testing.T, isCached bool) *segmentRig {
 }
 
 func (r *segmentRig) DecideLocally(
-	ctx context.Context, _ *wire.Chunk, ids convert.IDList,
+	ctx context.Context, _ *wire.Chunk, ids convert.IDList, _ bool,
 ) (*consentv1.CheckSegmentResponse, consent.View, error) {
 	view, _ := r.View(ctx, consent.Consistency{})
 	if !r.isCached {
@@ -254,7 +255,7 @@ func (s *scriptedStream) fail(err error) {
 func TestLargeChunksArePipelined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
-		sizes := []int{1000, 1001, 1002, 1003, 1004, 1005}
+		sizes := []int{3000, 3001, 3002, 3003, 3004, 3005}
 		r.send(sizes...)
 		close(r.requests)
 
@@ -280,13 +281,13 @@ func TestLargeChunksArePipelined(t *testing.T) {
 func TestSmallChunksKeepTheirPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
-		r.send(1000, 999, 1001, 0)
+		r.send(3000, 999, 3001, 0)
 
 		r.stream(0).answer(r.revision(0))
-		r.want(1000, "replica")
+		r.want(3000, "replica")
 		r.want(999, "cache")
 		r.stream(1).answer(r.revision(0))
-		r.want(1001, "replica")
+		r.want(3001, "replica")
 		if err := r.wantEnd(); err == nil || !strings.HasPrefix(err.Error(), "subjects: ") {
 			t.Errorf("an empty chunk ends with %v, want an invalid field", err)
 		}
@@ -312,7 +313,7 @@ func TestOverloadedSidecarForwardsNothing(t *testing.T) {
 		if _, err := r.proxy.gate.AcquireLarge(t.Context(), math.MaxInt32); err != nil {
 			t.Fatal(err)
 		}
-		r.send(1000)
+		r.send(3000)
 		if err := r.wantEnd(); !errors.Is(err, consent.ErrOverloaded) || len(r.streams) > 0 {
 			t.Errorf("error %v after %d streams, want an overload and none", err, len(r.streams))
 		}
@@ -324,7 +325,7 @@ func TestStaleSidecarForwardsNothing(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
 		r.loseReplicas()
 		time.Sleep(testBound)
-		r.send(1000)
+		r.send(3000)
 		if err := r.wantEnd(); !errors.Is(err, consent.ErrStale) || len(r.streams) > 0 {
 			t.Errorf("error %v after %d streams, want STALE and none", err, len(r.streams))
 		}
@@ -337,13 +338,13 @@ func TestLaggingReplyIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, nothingCached)
 		before := r.revision(0)
-		r.send(1000)
+		r.send(3000)
 		r.advance()
-		r.send(1001)
+		r.send(3001)
 
 		lagging := r.stream(0)
 		lagging.answer(before)
-		r.want(1000, "replica")
+		r.want(3000, "replica")
 		lagging.answer(before)
 
 		again := r.stream(1)
@@ -352,7 +353,7 @@ func TestLaggingReplyIsDropped(t *testing.T) {
 				again.atLeast, r.revision(0))
 		}
 		again.answer(r.revision(0))
-		if got := r.want(1001, "replica").GetRevision(); got != r.revision(0) {
+		if got := r.want(3001, "replica").GetRevision(); got != r.revision(0) {
 			t.Errorf("revision %s, want %s", got, r.revision(0))
 		}
 	})
@@ -362,9 +363,9 @@ func TestLaggingReplyIsDropped(t *testing.T) {
 func TestReplyAheadOfTheSidecarIsHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
-		r.send(1000)
+		r.send(3000)
 		r.stream(0).answer(r.revision(1))
-		r.want(1000, "cache")
+		r.want(3000, "cache")
 	})
 }
 
@@ -373,18 +374,18 @@ func TestRepliesAgeInThePipeline(t *testing.T) {
 	for _, pause := range []time.Duration{testBound / 4, testBound} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newSegmentRig(t, nothingCached)
-			r.send(1000, 1001)
+			r.send(3000, 3001)
 			r.stream(0).answer(r.revision(0))
 			r.stream(0).answer(r.revision(0))
 			time.Sleep(pause)
-			r.want(1000, "replica")
+			r.want(3000, "replica")
 
 			wantAge := pause
 			if pause == testBound {
 				r.stream(1).answer(r.revision(0))
 				wantAge = 0
 			}
-			reply := r.want(1001, "replica")
+			reply := r.want(3001, "replica")
 			age, cacheFor := reply.GetAge().AsDuration(), reply.GetCacheFor().AsDuration()
 			if age != wantAge || cacheFor > testBound-wantAge {
 				t.Errorf("after %s: age %s and cache_for %s, want the age %s", pause, age, cacheFor,
@@ -409,11 +410,11 @@ func TestCacheAnswersLargeChunksInAnOutage(t *testing.T) {
 				r := newSegmentRig(t, everythingCached)
 				r.loseReplicas()
 				began := time.Now()
-				r.send(1000, 1001, 1002)
+				r.send(3000, 3001, 3002)
 
 				for i := range 3 {
 					tt.outage(r.streams[len(r.streams)-1])
-					r.want(1000+i, "cache")
+					r.want(3000+i, "cache")
 				}
 				if took := time.Since(began); took != tt.takes {
 					t.Errorf("the answers took %s, want %s", took, tt.takes)
@@ -426,13 +427,13 @@ func TestCacheAnswersLargeChunksInAnOutage(t *testing.T) {
 func TestForwardingResumesAfterBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
-		r.send(1000)
-		r.want(1000, "cache")
+		r.send(3000)
+		r.want(3000, "cache")
 
 		time.Sleep(forwardingBackoff)
-		r.send(1001)
+		r.send(3001)
 		r.stream(1).answer(r.revision(0))
-		r.want(1001, "replica")
+		r.want(3001, "replica")
 	})
 }
 
@@ -441,11 +442,11 @@ func TestSlowReplicaIsAwaitedUntilTheBound(t *testing.T) {
 		r := newSegmentRig(t, nothingCached)
 		r.loseReplicas()
 		began := time.Now()
-		r.send(1000, 1001)
+		r.send(3000, 3001)
 
 		time.Sleep(testBound / 2)
 		r.stream(0).answer(r.revision(0))
-		r.want(1000, "replica")
+		r.want(3000, "replica")
 
 		err := r.wantEnd()
 		if took := time.Since(began); !errors.Is(err, consent.ErrStale) || took != testBound {
@@ -457,7 +458,7 @@ func TestSlowReplicaIsAwaitedUntilTheBound(t *testing.T) {
 func TestReplicaStatusEndsTheSegment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, nothingCached)
-		r.send(1000, 1001)
+		r.send(3000, 3001)
 
 		refusal := rpcerror.Status(rpcerror.ErrOverloaded).Err()
 		r.stream(0).fail(refusal)
@@ -475,7 +476,7 @@ func TestSegmentIsMarkedDuringChecks(t *testing.T) {
 			if hasChecks {
 				r.proxy.pacer.NoteCheck()
 			}
-			r.send(minForwardedIDs)
+			r.send(3000)
 
 			header, _ := metadata.FromOutgoingContext(r.stream(0).ctx)
 			atReplica := metadata.NewIncomingContext(t.Context(), header)
@@ -484,4 +485,16 @@ func TestSegmentIsMarkedDuringChecks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestSmallListsStayLocal sends chunks that are forwarded only once the segment is a job.
+func TestSmallListsStayLocal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newSegmentRig(t, everythingCached)
+		r.send(answers.MaxListIDs, minForwardedIDs)
+
+		r.want(answers.MaxListIDs, "cache")
+		r.stream(0).answer(r.revision(0))
+		r.want(minForwardedIDs, "replica")
+	})
 }

@@ -1,0 +1,43 @@
+package pacer
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestListsLeaveAProcessor begins lists until one has to wait, while jobs hold all of their slots.
+func TestListsLeaveAProcessor(t *testing.T) {
+	for processors, want := range map[int]int{1: 1, 2: 1, 4: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			p := unlimitedPacer(processors, new(fakeScheduler))
+			var running []Loop
+			for range processors {
+				job, _ := p.Begin(t.Context())
+				running = append(running, job)
+			}
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			for range processors + 1 {
+				if list, err := p.BeginList(ctx); err == nil {
+					running = append(running, list)
+				}
+			}
+			if got := len(running) - processors; got != want || !p.HasChecks() {
+				t.Errorf("%d processors: %d lists run, HasChecks() = %t, want %d and true",
+					processors, got, p.HasChecks(), want)
+			}
+
+			for i := range running {
+				running[i].End()
+				running[i].End() // a list ends before a fetch, and again afterwards
+			}
+			if !p.lists.free.TryAcquire(int64(want)) || p.lists.free.TryAcquire(1) {
+				t.Errorf("%d processors: want %d free slots after the lists", processors, want)
+			}
+			time.Sleep(3 * window) // until the pacer has forgotten the lists
+		})
+	}
+}

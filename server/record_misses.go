@@ -1,0 +1,79 @@
+package server
+
+import (
+	"context"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/server/internal/views"
+)
+
+// missList has the subjects of a small list whose records a sidecar lacks.
+//
+// The sidecar first decides the cached subjects, and sets the others aside. It then fetches their
+// records in one round trip, and decides them too. Each record is exact at the list's view or a
+// newer one, as on a replica. The fetched records stay in the batch, so the cache may reject them.
+//
+// There is one fetch. If a record is late, or has changed since, a replica decides the whole list.
+type missList struct {
+	records answers.Batch
+
+	subjects []string
+	indexes  []int // each subject's position in its batch or chunk
+	persons  []int // the positions of the questions with aliases or signals
+}
+
+// newMissList returns nil unless the list is small and the server is a sidecar.
+func (r *recordReader) newMissList(isSmall bool) *missList {
+	if !isSmall || r.batcher == nil {
+		return nil
+	}
+	return &missList{records: r.batcher.NewBatch()}
+}
+
+// readBlock reads the available records of a block, and takes the other subjects out of the block.
+// It returns views.ErrWouldBlock for a missing record after the fetch, and for an uncacheable id.
+func (m *missList) readBlock(t *consent.Tenant, b *block) error {
+	kept := 0
+	for i, subject := range b.subjects[:b.used] {
+		id := b.subjects[i : i+1]
+		if _, err := heldRecords(m.records, t, id, b.Records[kept:kept+1]); err == nil {
+			b.subjects[kept] = subject
+			b.indexes[kept] = b.indexes[i]
+			kept++
+			continue
+		}
+
+		if !m.records.Add(t, id) {
+			return views.ErrWouldBlock
+		}
+		m.subjects = append(m.subjects, subject)
+		m.indexes = append(m.indexes, b.indexes[i])
+	}
+
+	clear(b.subjects[kept:b.used])
+	clear(b.Records[kept:b.used])
+	b.used = kept
+	return nil
+}
+
+// isEmpty reports whether no record is missing. The list may be nil.
+func (m *missList) isEmpty() bool { return m == nil || len(m.subjects)+len(m.persons) == 0 }
+
+// fetch waits for the missing records. It ends the job first, so that other lists get its slot.
+func (m *missList) fetch(ctx context.Context, job *pacer.Loop) {
+	job.End()
+	m.records.Fetch(ctx)
+}
+
+// refill replaces a block's subjects with the next fetched ones, and reports whether there are any.
+func (m *missList) refill(b *block) bool {
+	b.empty()
+	for len(m.subjects) > 0 && b.used < consent.BlockSize {
+		b.add(m.subjects[0], m.indexes[0])
+		m.subjects = m.subjects[1:]
+		m.indexes = m.indexes[1:]
+	}
+	return b.used > 0
+}
