@@ -7,6 +7,9 @@ import (
 
 // A server, or a proxy in front of it, may answer probes and still hang in each check. So the
 // circuit breaker opens after breakerCount timeouts in a row, over breakerSilence at least.
+//
+// Concurrent checks count once. A pause of the application times out all checks in flight, which
+// says nothing about the server.
 const (
 	breakerCount   = 3
 	breakerSilence = 500 * time.Millisecond // a shorter pause of a server denies nobody afterwards
@@ -22,10 +25,11 @@ const (
 // breaker is the part of a Machine that leads to Stalled. The machine's lock guards the fields that
 // aren't atomic.
 type breaker struct {
-	timeouts   atomic.Int64 // number of checks in a row that timed out
+	timeouts   atomic.Int64 // number of consecutive checks that timed out
 	answeredAt atomic.Int64 // time of the last answer, in nanoseconds of Unix time
 
 	firstBegan  time.Time // start of the first check that timed out
+	countedAt   time.Time // time of the last timeout that was counted
 	lastTimeout time.Time
 	lastLimit   time.Duration // time limit of the last check that timed out
 	openedAt    time.Time     // zero while the breaker is closed
@@ -56,14 +60,18 @@ func (b *breaker) noteTimeout(now, began time.Time, limit time.Duration) {
 		return // the server has answered another check meanwhile
 	}
 
-	count := b.timeouts.Add(1)
-	if count == 1 {
+	if b.timeouts.Load() == 0 {
 		b.firstBegan = began
+		b.countedAt = time.Time{}
+	}
+	if !began.Before(b.countedAt) {
+		b.timeouts.Add(1)
+		b.countedAt = now
 	}
 	b.lastTimeout = now
 	b.lastLimit = limit
 
-	hangs := count >= breakerCount && now.Sub(b.firstBegan) >= breakerSilence
+	hangs := b.timeouts.Load() >= breakerCount && now.Sub(b.firstBegan) >= breakerSilence
 	switch {
 	case b.openedAt.IsZero() && hangs:
 		b.openedAt = now

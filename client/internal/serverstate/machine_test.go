@@ -49,6 +49,13 @@ func TestTransitions(t *testing.T) {
 			{func(m *Machine) { m.Connected(ms) }, Connecting}, {reported(Unready), Unready},
 			{reported(Healthy), Healthy},
 		},
+		"a pause of the application": {{func(m *Machine) {
+			began := time.Now()
+			time.Sleep(2 * time.Second)
+			for range 10 * breakerCount {
+				m.TimedOut(began, 50*ms)
+			}
+		}, Healthy}},
 		"slow call": {
 			{(*Machine).Penalize, Slow}, {(*Machine).Responded, Slow}, {wait(SlowPenalty), Healthy},
 		},
