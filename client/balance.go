@@ -143,6 +143,13 @@ func (p *lbPolicy) forEach(f func(balancer.Balancer) error) (first error) {
 
 // UpdateClientConnState passes the addresses to all groups.
 func (p *lbPolicy) UpdateClientConnState(s balancer.ClientConnState) error {
+	endpoints, err := restoreListed(s.ResolverState)
+	if err != nil {
+		p.ResolverError(err)
+		return balancer.ErrBadResolverState
+	}
+	s.ResolverState.Endpoints = endpoints
+
 	p.callMu.Lock()
 	defer p.callMu.Unlock()
 	p.lastState = s
@@ -328,6 +335,7 @@ func (g *group) NewSubConn(
 		r.order = f.order
 	}
 	address.Attributes = address.Attributes.WithValue(replicaKey{}, r)
+	address.Addr = dialAddress(address)
 
 	listener := o.StateListener
 	o.StateListener = func(s balancer.SubConnState) {

@@ -138,9 +138,11 @@ func (l listBuilder) Build(
 	_ resolver.Target, conn resolver.ClientConn, _ resolver.BuildOptions,
 ) (resolver.Resolver, error) {
 	var state resolver.State
+	var listed []resolver.Address
 	add := func(t target, more *attributes.Attributes) {
 		for _, p := range t.endpoints {
 			at := resolver.Address{Addr: p.String(), ServerName: authorityOf(p), Attributes: more}
+			listed = append(listed, at)
 			state.Endpoints = append(state.Endpoints,
 				resolver.Endpoint{Addresses: []resolver.Address{at}})
 		}
@@ -151,6 +153,7 @@ func (l listBuilder) Build(
 		add(f.target, attributes.New(fallbackKey{}, f))
 	}
 
+	state.Attributes = attributes.New(listedKey{}, &listed)
 	return listBuilder{}, conn.UpdateState(state)
 }
 

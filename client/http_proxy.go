@@ -1,0 +1,73 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc/resolver"
+)
+
+// Under HTTPS_PROXY, gRPC replaces each address that needs the proxy with the proxy's addresses.
+// That discards the server's name and the credentials of a fallback, and turns all servers of a
+// list into one endpoint. So the resolver also passes the list in an attribute, which gRPC leaves
+// alone. The load-balancing policy restores the list, and uses the proxy's address only to dial.
+//
+// A dialer of the SDK's own would have to repeat gRPC's CONNECT handshake, and couldn't tell
+// whether the program has set grpc.WithNoProxy.
+
+type (
+	listedKey struct{} // of a resolver.State: a *[]resolver.Address with one for each endpoint
+	proxyKey  struct{} // of a resolver.Address: the proxy's host and port
+)
+
+// restoreListed returns the endpoints of a list as its resolver has passed them, each with its
+// proxy. It omits a server if the proxy has no address. A single name needs no restoring: it is one
+// endpoint, and the server name is that of the connection.
+func restoreListed(s resolver.State) ([]resolver.Endpoint, error) {
+	listed, isList := s.Attributes.Value(listedKey{}).(*[]resolver.Address)
+	if isList && len(*listed) != len(s.Endpoints) {
+		return nil, fmt.Errorf("gRPC has turned %d addresses into %d endpoints: add the servers "+
+			"to NO_PROXY", len(*listed), len(s.Endpoints))
+	}
+
+	var endpoints []resolver.Endpoint
+	for i, given := range s.Endpoints {
+		var restored resolver.Endpoint
+		for _, address := range given.Addresses {
+			// Each listed address has a server name, and the address of a proxy has none.
+			if isList && address.ServerName == "" {
+				address = throughProxy((*listed)[i], address)
+			}
+			restored.Addresses = append(restored.Addresses, address)
+		}
+		if len(restored.Addresses) > 0 {
+			endpoints = append(endpoints, restored)
+		}
+	}
+
+	if len(endpoints) == 0 {
+		return nil, errProxyUnresolved
+	}
+	return endpoints, nil
+}
+
+var errProxyUnresolved = errors.New("the host of HTTPS_PROXY has no address: correct it, or add " +
+	"the servers to NO_PROXY")
+
+// throughProxy returns a server's address with the attributes that make gRPC send a CONNECT.
+func throughProxy(server, proxy resolver.Address) resolver.Address {
+	attributes := proxy.Attributes.WithValue(proxyKey{}, proxy.Addr)
+	if f := fallbackOf(server.Attributes); f != nil {
+		attributes = attributes.WithValue(fallbackKey{}, f)
+	}
+	server.Attributes = attributes
+	return server
+}
+
+// dialAddress returns the host and port to which gRPC has to connect for a server.
+func dialAddress(server resolver.Address) string {
+	if proxy, isProxied := server.Attributes.Value(proxyKey{}).(string); isProxied {
+		return proxy
+	}
+	return server.Addr
+}
