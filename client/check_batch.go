@@ -16,10 +16,19 @@ import (
 // BatchCheck runs 1 to 10,000 checks against one view of the data, which satisfies the strictest
 // consistency among them. It returns one result per check, in order, with an answer or an error. If
 // the call itself fails, with the same errors as Check, every result is denied and carries an
-// error. To filter an audience, CheckSegment is cheaper.
+// error. To filter ids by one permission, Filter and CheckSegment are cheaper.
 //
 // The in-process cache answers a batch if it holds all of its subjects. Otherwise, a replica does.
 func (c *Client) BatchCheck(ctx context.Context, questions []Question) ([]Result, error) {
+	results, err := c.batchCheck(ctx, questions)
+	if err != nil {
+		c.noteUnanswered(err)
+	}
+	return results, err
+}
+
+// batchCheck is BatchCheck without counting a failure, for callers that may retry.
+func (c *Client) batchCheck(ctx context.Context, questions []Question) ([]Result, error) {
 	ids, bad, err := checkBatch(c.requestTenant, questions)
 	if err != nil {
 		return failedResults(len(questions), err), err

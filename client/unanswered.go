@@ -18,9 +18,10 @@ type unanswered struct {
 	limiter *logs.Limiter
 }
 
-// Unanswered returns how many calls of Allowed, Check and CheckAll got no answer, apart from those
-// that were cancelled or had no subject. While the number rises, people with a consent are denied.
-// The log has a line at the first, and then at most one a minute, see WithLogger.
+// Unanswered returns how many calls of Allowed, Check, CheckAll, Filter, BatchCheck, CheckSegment
+// and CheckPeople have failed. A call counts once, whatever its number of ids. Cancelled calls and
+// checks without a subject don't count. While the number rises, people with a consent are denied.
+// The log has a line at the first failure, and then at most one a minute, see WithLogger.
 func (c *Client) Unanswered() uint64 { return c.unanswered.count.Load() }
 
 // errNobody is returned for a question without a subject, such as a visitor who isn't logged in.

@@ -1,0 +1,200 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/answers"
+)
+
+// Filter returns the ids for which a permission is allowed, in their order and with duplicates. It
+// is for lists that a user waits for, such as the candidates of a ranking service. Empty and
+// unusable ids are left out. Like Allowed, it drops the obligations of an ALLOW.
+//
+// Filter has the deadline, the failover and the consistency of Check. After an error, which is one
+// of Check's, it returns nil, and Unanswered counts the call.
+//
+// A list of up to 2,000 ids is answered from the cache of a sidecar or of WithNearCache, which
+// fetches the missing records in one round trip. A longer list bypasses these caches. All of it has
+// to be answered within the staleness bound, so use CheckSegment for whole audiences.
+func (c *Client) Filter(ctx context.Context, permission string, ids []string) ([]string, error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+
+	allowed, err := c.filter(ctx, permission, ids)
+	if err != nil {
+		c.noteUnanswered(err)
+		return nil, err
+	}
+	return allowed, nil
+}
+
+// filter tries the in-process cache, and then a server.
+func (c *Client) filter(ctx context.Context, permission string, ids []string) ([]string, error) {
+	if err := (&Question{Permission: permission}).checkText(c.tenant, nil); err != nil {
+		return nil, err
+	}
+	ctx, cancel := withTimeout(withRoute(ctx), c.o.timeout)
+	defer cancel()
+
+	if c.usesNearCache() && len(ids) <= answers.MaxListIDs {
+		if allowed, isAnswered := c.near.filter(ctx, c, permission, ids); isAnswered {
+			return allowed, nil
+		}
+	}
+
+	// The first attempt leaves half of the time to the fallbacks, in case its server hangs.
+	var halfTime time.Time
+	if len(c.o.conn.fallbacks) > 0 {
+		deadline, _ := ctx.Deadline()
+		halfTime = deadline.Add(-time.Until(deadline) / 2)
+	}
+
+	var allowed []string
+	err := c.query(ctx, time.Time{}, consent.Consistency{}, func(d consent.Consistency) error {
+		err := c.attempt(ctx, halfTime, func(ctx context.Context) (err error) {
+			allowed, err = c.filterOnce(ctx, permission, ids, d)
+			return err
+		})
+		if !halfTime.IsZero() && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			err = errHalfTime
+		}
+		halfTime = time.Time{}
+		return err
+	})
+	return allowed, err
+}
+
+// filterOnce makes one attempt to have a server filter a list, on the stream of a segment.
+func (c *Client) filterOnce(
+	ctx context.Context, permission string, ids []string, required consent.Consistency,
+) (allowed []string, _ error) {
+	run := segmentRun{job: &job{client: c, segment: Segment{Permission: permission}}, ctx: ctx}
+	err := run.open(required)
+	defer run.closeStream()
+	if err != nil {
+		return nil, err
+	}
+
+	var oldest Chunk
+	receiveUntil := func(pending int) error {
+		for ; len(run.pending) > pending; run.pending = run.pending[1:] {
+			chunk, err := run.receive()
+			if err != nil {
+				return run.abandonStream(err)
+			}
+			if oldest.Subjects == nil {
+				oldest = chunk
+			}
+			allowed = chunk.appendAllowed(allowed)
+		}
+		return nil
+	}
+
+	for part := range chunksOf(slices.Values(ids)) {
+		if err := receiveUntil(chunksAhead - 1); err != nil {
+			return nil, err
+		}
+		run.send(&part)
+		run.pending = append(run.pending, part)
+	}
+	_ = run.stream.CloseSend() // a failure shows when the answers are read
+	if err := receiveUntil(0); err != nil {
+		return nil, err
+	}
+
+	// The end of the stream is read too, or else the server would count the call as cancelled.
+	_, _ = run.stream.Recv()
+
+	// The first answers have aged while the others arrived.
+	if oldest.Age+answers.Elapsed(oldest.repliedAt, c.o.now()) >= c.maxAge() {
+		return nil, fmt.Errorf("%w (%w)", consent.ErrStale, errAged)
+	}
+	return allowed, nil
+}
+
+// appendAllowed appends the chunk's allowed subjects to a list, without rechecking them.
+func (c *Chunk) appendAllowed(list []string) []string {
+	for i, subject := range c.Subjects {
+		if c.Allowed(i) {
+			list = append(list, subject)
+		}
+	}
+	return list
+}
+
+// filter answers a small list, and fetches its missing records. If it can't, a replica has to
+// answer the list, or report the error. The rules for the view are those of batch.
+func (n *nearChecker) filter(
+	ctx context.Context, c *Client, name string, ids []string,
+) (allowed []string, isAnswered bool) {
+	view, tenant := n.listView(ctx, c, consent.Consistency{})
+	if tenant == nil {
+		return nil, false
+	}
+	permission := tenant.Policy.Permission(name)
+	if permission == nil {
+		return nil, false
+	}
+
+	subjects := make([]string, len(ids)) // empty for an unusable id
+	for i, id := range ids {
+		if subject, fault := consent.CheckableSubject(id, tenant.KeepsCase()); fault == "" {
+			subjects[i] = subject
+		}
+	}
+	records, isComplete := n.readList(ctx, tenant, subjects)
+	moment, isFresh := answers.At(view, c.o.now()) // the clock is read after the records
+	if !isComplete || !isFresh {
+		return nil, false
+	}
+
+	var decider consent.BatchDecider
+	decider.Reset(permission, consent.Question{})
+	for i, id := range ids {
+		if subjects[i] != "" && decider.DecideWithin(records[i], moment.Times).Allowed {
+			allowed = append(allowed, id)
+		}
+	}
+	return allowed, true
+}
+
+// readList returns the record of each subject that isn't empty, after one fetch at most. It fails
+// if a record is late or has changed since, and if the tenant's policy has changed.
+func (n *nearChecker) readList(
+	ctx context.Context, t *consent.Tenant, subjects []string,
+) (records []consent.Record, isComplete bool) {
+	batch := n.NewBatch()
+	records = make([]consent.Record, len(subjects))
+	read := func(i int) bool {
+		exact, record, isHeld := batch.Held(t, subjects[i])
+		records[i] = record
+		return isHeld && exact.Tenants[t.Name] == t
+	}
+
+	var misses []int
+	for i, subject := range subjects {
+		if subject == "" || read(i) {
+			continue
+		}
+		if !batch.Add(t, subjects[i:i+1]) {
+			return nil, false
+		}
+		misses = append(misses, i)
+	}
+
+	if len(misses) > 0 {
+		batch.Fetch(ctx)
+	}
+	for _, i := range misses {
+		if !read(i) {
+			return nil, false
+		}
+	}
+	return records, true
+}
