@@ -65,9 +65,13 @@ func TestGettingStarted(t *testing.T) {
 			var last string
 			if language == "Python" {
 				page += readCheckout(t, "docs/events.md") + readCheckout(t, "docs/checks.md")
+
+				// The copied worker needs the test's address too, which replaces the second one here.
+				page = strings.Replace(page, "python3 outbox.py &",
+					"sed -i.old 's/127[.]0[.]0[.]1:7436/127.0.0.1:7436/' outbox.py; python3 outbox.py &", 1)
 				wants = append(wants, "NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "user-7 is allowed")
 				last = `for try in $(seq 600); do
-					consentd check user-7 recommendations --addr "unix://$PWD/consentd.sock" &&
+					consentd check user-7 recommendations --addr "unix://$PWD/consentd.sock" &>last &&
 						echo user-7 is allowed && break
 					sleep 0.1
 				done`
