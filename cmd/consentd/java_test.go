@@ -15,10 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -73,13 +70,6 @@ func (j *javaCalls) expect(t *testing.T, line, want string) {
 	}
 }
 
-func (j *javaCalls) awaitAllowed(t *testing.T, subject string) {
-	t.Helper()
-	testwait.For(t, subject+" to be allowed", func() bool {
-		return j.call(t, "allowed "+subject+" offers 1s") == "true"
-	})
-}
-
 func startWithInterestPolicy(t *testing.T, flags ...string) *clitest.ServerProcess {
 	t.Helper()
 	policy := clitest.WriteFile(t, "policy.yaml", interestPolicy)
@@ -87,45 +77,22 @@ func startWithInterestPolicy(t *testing.T, flags ...string) *clitest.ServerProce
 		append(flags, "--policy", policy)...)
 }
 
-// TestJavaClientInOutages kills the sidecar, and then its fallback.
-func TestJavaClientInOutages(t *testing.T) {
-	t.Parallel()
-	java := startJavaCalls(t)
-	first, fallback := testnet.FreeAddress(t), testnet.FreeAddress(t)
-	replica := startWithInterestPolicy(t, "--listen", fallback)
-	sidecar := clitest.Plain.Sidecar(t, replica.Addr, "--listen", first)
-
-	java.expect(t, "connect "+first+","+fallback, "connected")
-	java.expect(t, "allowed null offers", "false")
-	java.expect(t, "allowed anna misspelt 30s", "false")
-	java.expect(t, "unanswered", "1")
-	java.expect(t, "withdraw ben misspelt", "check its spelling")
-	java.awaitAllowed(t, "jürgen")
-
-	sidecar.Kill(t)
-	java.awaitAllowed(t, "anna")
-	java.expect(t, "withdraw jürgen offers", "revision")
-	java.expect(t, "allowed jürgen offers 30s", "false")
-
-	replica.Kill(t)
-	java.expect(t, "allowed anna offers", "false")
-
-	startWithInterestPolicy(t, "--listen", fallback)
-	java.awaitAllowed(t, "anna")
-}
-
-// unreliableServer allows everybody, but may hang, reply with old data, or fail its first writes.
-type unreliableServer struct {
+// staleServer allows everybody, from data that is older than its staleness bound.
+type staleServer struct {
 	consentv1.UnimplementedPermissionServiceServer
-	consentv1.UnimplementedRecordServiceServer
-
-	hangs      bool
-	age        time.Duration
-	lostWrites atomic.Int32
-	requestIDs chan string
 }
 
-func (s *unreliableServer) start(t *testing.T) (addr string) {
+func (staleServer) Check(
+	context.Context, *consentv1.CheckRequest,
+) (*consentv1.CheckResponse, error) {
+	allowed := &consentv1.CheckResult_Answer{Answer: &consentv1.Answer{Allowed: true}}
+	return &consentv1.CheckResponse{
+		Results: []*consentv1.CheckResult{{Result: allowed}},
+		Age:     durationpb.New(time.Minute), StalenessBoundMs: 2000,
+	}, nil
+}
+
+func startStaleServer(t *testing.T) (addr string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -133,96 +100,46 @@ func (s *unreliableServer) start(t *testing.T) (addr string) {
 	}
 
 	server := grpc.NewServer()
-	consentv1.RegisterPermissionServiceServer(server, s)
-	consentv1.RegisterRecordServiceServer(server, s)
+	consentv1.RegisterPermissionServiceServer(server, staleServer{})
 	go server.Serve(listener)
 	t.Cleanup(server.Stop)
 	return strings.Replace(listener.Addr().String(), "127.0.0.1", "localhost", 1)
 }
 
-func (s *unreliableServer) Check(
-	ctx context.Context, question *consentv1.CheckRequest,
-) (*consentv1.CheckResponse, error) {
-	if question.GetSubject() == "" {
-		return nil, status.Error(codes.InvalidArgument, "no id")
-	}
-	if s.hangs {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
-
-	allowed := &consentv1.CheckResult_Answer{Answer: &consentv1.Answer{Allowed: true}}
-	return &consentv1.CheckResponse{
-		Results: []*consentv1.CheckResult{{Result: allowed}},
-		Age:     durationpb.New(s.age), StalenessBoundMs: 2000,
-	}, nil
-}
-
-func (s *unreliableServer) WriteEvents(
-	_ context.Context, write *consentv1.WriteEventsRequest,
-) (*consentv1.WriteEventsResponse, error) {
-	s.requestIDs <- write.GetRequestId()
-	if s.lostWrites.Add(-1) >= 0 {
-		return nil, status.Error(codes.Unavailable, "the outcome is unknown")
-	}
-	return &consentv1.WriteEventsResponse{Revision: "7"}, nil
-}
-
-func TestJavaClientWithUnreliableServers(t *testing.T) {
+func TestJavaExampleFailsClosed(t *testing.T) {
 	t.Parallel()
 	java := startJavaCalls(t)
 
-	t.Run("unusable addresses are refused", func(t *testing.T) {
-		java.expect(t, "connect unix:///run/consentd.sock", "write it like localhost:7433")
-		java.expect(t, "connect localhost", "write it like localhost:7433")
+	t.Run("another machine needs TLS", func(t *testing.T) {
 		java.expect(t, "connect 127.0.0.1.invalid:7433", "needs TLS")
 	})
 
-	t.Run("a server that hangs leaves time for the fallback", func(t *testing.T) {
-		hanging := (&unreliableServer{hangs: true}).start(t)
-		java.expect(t, "connect "+hanging, "connected")
-		java.expect(t, "allowed anna offers", "false")
-
-		java.expect(t, "connect "+hanging+","+new(unreliableServer).start(t), "connected")
-		java.awaitAllowed(t, "anna")
-		java.awaitAllowed(t, "ben") // by now, both are connected
-	})
-
-	t.Run("a caller's channel is used, and never closed", func(t *testing.T) {
-		server := &unreliableServer{requestIDs: make(chan string, 100)}
-		java.expect(t, "wrap "+server.start(t), "true")
+	t.Run("a withdrawal outlives its caller", func(t *testing.T) {
+		addr := testnet.FreeAddress(t)
+		startWithInterestPolicy(t, "--listen", addr, "--max-staleness", "30s")
+		java.expect(t, "connect "+addr, "connected")
 		java.expect(t, "check anna offers", "allowed=true")
-		java.expect(t, "withdraw anna offers", "revision 7")
 
-		java.expect(t, "wrap "+(&unreliableServer{hangs: true}).start(t), "true")
-		java.expect(t, "allowed anna offers", "false")
-		java.expect(t, "unanswered", "1")
+		java.expect(t, "withdraw-cancelled anna offers", "revision")
+		java.expect(t, "check anna offers", "allowed=false")
+		java.expect(t, "withdraw-interrupted ben offers", "interrupted=true")
+		java.expect(t, "check ben offers", "allowed=false")
+		java.expect(t, "withdraw cara misspelt", "check its spelling")
 	})
 
-	t.Run("a reply beyond the staleness bound allows nothing", func(t *testing.T) {
-		java.expect(t, "connect "+(&unreliableServer{age: time.Minute}).start(t), "connected")
-		java.expect(t, "allowed anna offers 0.3s", "false")
-	})
-
-	t.Run("a withdrawal is repeated with its request id", func(t *testing.T) {
-		server := &unreliableServer{requestIDs: make(chan string, 100)}
-		server.lostWrites.Store(1)
-		java.expect(t, "connect "+server.start(t), "connected")
-		if got := java.call(t, "withdraw anna offers"); got != "revision 7" {
-			t.Fatal(got)
-		}
-
-		first, second := <-server.requestIDs, <-server.requestIDs
-		if id, err := uuid.Parse(first); err != nil || id.Version() != 7 || second != first {
-			t.Errorf("the request ids are %q and %q, want one UUID of version 7", first, second)
-		}
+	t.Run("a response beyond the staleness bound allows nothing", func(t *testing.T) {
+		java.expect(t, "connect "+startStaleServer(t), "connected")
+		java.expect(t, "check anna offers", "the answer is stale")
 	})
 
 	// grpc-java by itself takes more than five minutes for twelve attempts.
 	t.Run("attempts to connect don't become rare", func(t *testing.T) {
 		broken, attempts := startBrokenServer(t)
-		java.expect(t, "connect "+broken+","+new(unreliableServer).start(t), "connected")
-		testwait.For(t, "twelve attempts", func() bool { return attempts.Load() >= 12 })
+		java.expect(t, "connect "+broken, "connected")
+		testwait.For(t, "twelve attempts", func() bool {
+			java.call(t, "check anna offers")
+			return attempts.Load() >= 12
+		})
 	})
 }
 

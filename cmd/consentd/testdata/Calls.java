@@ -1,6 +1,4 @@
-import io.grpc.*;
-import io.grpc.stub.MetadataUtils;
-import java.time.Duration;
+import io.grpc.Context;
 import java.util.Scanner;
 
 /** Calls the example in examples/clients/java for each line of its input, and prints one line. */
@@ -18,25 +16,23 @@ public class Calls {
   }
 
   private static Object call(String[] words) throws Exception {
-    String first = words.length > 1 && !words[1].equals("null") ? words[1] : null;
     return switch (words[0]) {
       case "connect" -> {
-        consentd = Check.connect(first, null, null);
+        consentd = Check.connect(words[1], null, null);
         yield "connected";
       }
-      case "wrap" -> { // an intercepted channel is no ManagedChannel
-        var own = Grpc.newChannelBuilder(first, InsecureChannelCredentials.create()).build();
-        var channel = ClientInterceptors.intercept(own,
-            MetadataUtils.newAttachHeadersInterceptor(new Metadata()));
-        new Check(own).close();
-        consentd = new Check(channel);
-        yield consentd.channel() == channel;
+      case "check" -> consentd.check(words[1], words[2], "");
+      case "withdraw" -> "revision " + consentd.withdraw(words[1], words[2]);
+      case "withdraw-cancelled" -> { // as in a gRPC handler after its client has disconnected
+        var request = Context.current().withCancellation();
+        request.cancel(null);
+        yield "revision " + request.call(() -> consentd.withdraw(words[1], words[2]));
       }
-      case "check" -> consentd.check(first, words[2], "");
-      case "allowed" -> words.length == 3 ? consentd.allowed(first, words[2])
-          : consentd.allowed(first, words[2], Duration.parse("PT" + words[3]));
-      case "withdraw" -> "revision " + consentd.withdraw(first, words[2]);
-      case "unanswered" -> consentd.unanswered();
+      case "withdraw-interrupted" -> {
+        Thread.currentThread().interrupt();
+        consentd.withdraw(words[1], words[2]);
+        yield "interrupted=" + Thread.interrupted();
+      }
       default -> throw new IllegalArgumentException(words[0]);
     };
   }
