@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -146,5 +147,20 @@ func TestJavaVerifiesHostName(t *testing.T) {
 	byName := strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
 	if allowed, _ := java.start(byName, "30", files.CA).ask(1, "alone"); allowed != 1 {
 		t.Error("a certificate for localhost was rejected for localhost")
+	}
+}
+
+// TestJavaDeadlineIncludesDNS makes lookups hang: the JVM's hosts file is a pipe without a writer.
+func TestJavaDeadlineIncludesDNS(t *testing.T) {
+	t.Parallel()
+	installJava(t)
+	hosts := filepath.Join(t.TempDir(), "hosts")
+	if err := exec.CommandContext(t.Context(), "mkfifo", hosts).Run(); err != nil {
+		t.Fatal(err)
+	}
+
+	java := language{t, slices.Insert(javaProgram("Asker"), 1, "-Djdk.net.hosts.file="+hosts)}
+	if allowed, _ := java.start("http://consentd.test", "0.2", "").ask(2, "in-turn"); allowed != 0 {
+		t.Errorf("%d checks were allowed, want 0", allowed)
 	}
 }

@@ -23,7 +23,8 @@ func TestJavaReadme(t *testing.T) {
 
 	const end = "  }\n}\n"
 	var program string
-	for _, block := range regexp.MustCompile("(?s)```java\n(.*?)```").FindAllStringSubmatch(readme, -1) {
+	javaBlock := regexp.MustCompile("(?s)```java\n(.*?)```")
+	for _, block := range javaBlock.FindAllStringSubmatch(readme, -1) {
 		program += strings.TrimSuffix(block[1], end)
 	}
 

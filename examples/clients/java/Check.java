@@ -105,7 +105,7 @@ public final class Check implements AutoCloseable {
     }
 
     if (response.getUncoveredCount() > 0) {
-      throw new IllegalArgumentException("the policy has no " + permission + ": check its spelling");
+      throw new IllegalArgumentException("unknown " + permission + ": check its spelling");
     }
     return response.getRevision();
   }

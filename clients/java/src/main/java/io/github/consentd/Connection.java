@@ -53,6 +53,16 @@ final class Connection implements Closeable {
     }
   }
 
+  /** Initializes the JDK's network classes, which would take half of a first check's 50 ms. */
+  static void preload() {
+    try (var unused = SocketChannel.open(); var selector = Selector.open()) {
+      unused.setOption(StandardSocketOptions.TCP_NODELAY, true).configureBlocking(false);
+      unused.register(selector, SelectionKey.OP_CONNECT);
+    } catch (IOException e) {
+      // The first connection reports the same error.
+    }
+  }
+
   /** Sets the next request, which {@link #await} sends. */
   void start(byte[] message) {
     request = ByteBuffer.wrap(message);

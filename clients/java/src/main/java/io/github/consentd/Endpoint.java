@@ -10,7 +10,9 @@ import java.io.InputStream;
 import java.io.Serializable;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.MalformedURLException;
 import java.net.URI;
+import java.net.URL;
 import java.net.UnixDomainSocketAddress;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
@@ -32,7 +34,7 @@ final class Endpoint {
   private static final String IPV4 = "\\d+(\\.\\d+){3}";
 
   private final Config config;
-  private final URI uri;
+  private final URL url;
   private final boolean isUnix;
   private final boolean isTls;
   private final boolean hasIpAddress;
@@ -45,12 +47,8 @@ final class Endpoint {
   Endpoint(Config config) {
     this.config = config;
     isUnix = config.url().startsWith(UNIX + "/");
-    uri = URI.create(isUnix ? "http://localhost" : config.url().replaceAll("/+$", ""));
-    isTls = "https".equals(uri.getScheme());
-    if (!isTls && !"http".equals(uri.getScheme()) || host() == null) {
-      throw new IllegalArgumentException(
-          "invalid URL \"" + config.url() + "\": use one such as http://127.0.0.1:7436");
-    }
+    url = parse(isUnix ? "http://localhost" : config.url());
+    isTls = url.getProtocol().equals("https");
     hasIpAddress = host().matches(IPV4 + "|\\[.*");
 
     boolean isLoopback = host().matches("localhost|\\[::1]|127(\\.\\d+){3}");
@@ -66,6 +64,22 @@ final class Endpoint {
     }
   }
 
+  /** Returns a URL, because URI has no host for a container's name with an underscore. */
+  private static URL parse(String text) {
+    Exception cause = null;
+    try {
+      URL url = URI.create(text.replaceAll("/+$", "")).toURL();
+      boolean isHttp = text.matches("(?i)https?://[!-~]+");
+      if (isHttp && !url.getHost().isEmpty() && url.getPort() < 65536) {
+        return url;
+      }
+    } catch (IllegalArgumentException | MalformedURLException e) {
+      cause = e;
+    }
+    throw new IllegalArgumentException(
+        "invalid URL \"" + text + "\": use one such as http://127.0.0.1:7436", cause);
+  }
+
   String url() {
     return config.url();
   }
@@ -73,7 +87,7 @@ final class Endpoint {
   /** Returns a complete HTTP request. */
   byte[] request(String path, byte[] body, long deadline) throws IOException {
     long timeoutMillis = Math.min(Math.max(1, Waiter.millisUntil(deadline)), 99_999_999);
-    String head = "POST " + uri.getRawPath() + path + " HTTP/1.1\r\n"
+    String head = "POST " + url.getPath() + path + " HTTP/1.1\r\n"
         + "Host: " + host() + ":" + port() + "\r\n"
         + "Content-Type: application/json\r\n"
         + "Content-Length: " + body.length + "\r\n"
@@ -126,12 +140,11 @@ final class Endpoint {
   }
 
   private String host() {
-    return uri.getHost();
+    return url.getHost();
   }
 
   private int port() {
-    int standardPort = isTls ? 443 : 80;
-    return uri.getPort() < 0 ? standardPort : uri.getPort();
+    return url.getPort() < 0 ? url.getDefaultPort() : url.getPort();
   }
 
   /** Reads the token for each request, because tokens are rotated. */

@@ -52,7 +52,7 @@ final class ResponseParser {
   /** Returns the response after the server has closed the connection. */
   Response finish() throws EOFException {
     if (state != State.BODY_UNTIL_CLOSE) {
-      throw new EOFException("connection closed: is the server restarting, or is this a gRPC port?");
+      throw new EOFException("connection closed: is the server restarting, or is it a gRPC port?");
     }
     keepAlive = false;
     return response();

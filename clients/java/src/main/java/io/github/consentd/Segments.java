@@ -104,7 +104,8 @@ record Segments(Client client, Client.Mode mode, String permission) {
     });
   }
 
-  private <R> R send(String form, List<String> ids, Retry retry, long deadline, Decoder<R> decoder) {
+  private <R> R send(
+      String form, List<String> ids, Retry retry, long deadline, Decoder<R> decoder) {
     Map<String, Object> segment = Json.object("permission", permission, "form", form,
         "similar_goods", mode.similarGoods(), "tenant", client.options.tenant());
     String subjects = Json.write(Json.object("subjects", Json.object("ids", ids)));

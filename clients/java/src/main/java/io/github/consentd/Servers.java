@@ -40,6 +40,10 @@ final class Servers {
   /** Spark deserializes a client for each task, and never closes it. */
   private static final Cleaner CLEANER = Cleaner.create();
 
+  static {
+    Connection.preload();
+  }
+
   private final List<Pool> pools = new ArrayList<>();
   private volatile int preferred; // the server that responded last
   private volatile long retryFirstAt = System.nanoTime();
@@ -75,7 +79,7 @@ final class Servers {
             throw new ConsentdException("", "the calling thread was interrupted", error);
           }
 
-          int server = turn == 0 ? first : turn <= first ? turn - 1 : turn;
+          int server = serverAt(turn, first);
           long sentAt = System.nanoTime();
           Response response = null;
           try {
@@ -113,6 +117,14 @@ final class Servers {
       return 0;
     }
     return server;
+  }
+
+  /** After the first server of a round, the others follow in their configured order. */
+  private static int serverAt(int turn, int first) {
+    if (turn == 0) {
+      return first;
+    }
+    return turn <= first ? turn - 1 : turn;
   }
 
   private static Response send(Pool pool, String path, byte[] body, Waiter waiter, long deadline) {

@@ -125,7 +125,7 @@ public final class Subject {
   /** Returns whether there is an id, and the server can decode all strings. */
   boolean isEncodable() {
     return isUsable(id) && aliases.stream().allMatch(Subject::isUnicode)
-        && signals.values().stream().allMatch(value -> !(value instanceof String s) || isUnicode(s));
+        && signals.values().stream().map(Object::toString).allMatch(Subject::isUnicode);
   }
 
   /** Returns whether an id can be sent. One that can't would fail a whole chunk. */

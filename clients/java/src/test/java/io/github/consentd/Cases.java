@@ -88,7 +88,8 @@ final class Cases {
       throw new Skip("the JVM can't fork");
     }
     requireNames(test.get("options"));
-    requireNames(question, "also_known_as", "signals", "similar_goods", "fully_consistent", "timeout");
+    requireNames(question,
+        "also_known_as", "signals", "similar_goods", "fully_consistent", "timeout");
 
     String url = serverUrl.replace("127.0.0.1", string(test.get("host"), "127.0.0.1"));
     Path token = test.get("token").is(true) ? Path.of("token") : null;
@@ -120,7 +121,8 @@ final class Cases {
         words.add(0, decision(answer.allowed()) + " " + answer.reason());
         return String.join(", ignored ", words);
       case "check_all":
-        return decision(consentd.checkAll(subject(), List.of(PERMISSION)).get(PERMISSION).allowed());
+        Map<String, Answer> answers = consentd.checkAll(subject(), List.of(PERMISSION));
+        return decision(answers.get(PERMISSION).allowed());
       case "segment":
         return audience(consentd, consentd.segment(PERMISSION, subjects()));
       case "filter":
@@ -180,7 +182,8 @@ final class Cases {
     if (aliases.value() instanceof String alias) {
       return subject.withAliases(alias);
     }
-    return aliases.isPresent() ? subject.withAliases(strings(aliases).toArray(String[]::new)) : subject;
+    List<String> ids = aliases.isPresent() ? strings(aliases) : List.of();
+    return subject.withAliases(ids.toArray(String[]::new));
   }
 
   private Event event() {

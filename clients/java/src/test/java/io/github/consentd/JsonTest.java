@@ -58,8 +58,8 @@ class JsonTest {
 
   @Test
   void escapesAndWhitespaceAreDecoded() {
-    assertEquals(List.of("\"\\/\b\f\n\r\tü", -150.0, 1e19),
-        JsonParser.parse(" [\"\\\"\\\\\\/\\b\\f\\n\\r\\t\\u00FC\" ,\t-1.5E+2,10000000000000000000]\r\n"));
+    assertEquals(List.of("\"\\/\b\f\n\r\tü", -150.0, 1e19), JsonParser.parse(
+        " [\"\\\"\\\\\\/\\b\\f\\n\\r\\t\\u00FC\" ,\t-1.5E+2,10000000000000000000]\r\n"));
   }
 
   @Test

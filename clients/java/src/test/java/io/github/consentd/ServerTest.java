@@ -56,7 +56,8 @@ class ServerTest {
     grant(anna);
     Form form = form(anna, Map.of("misspelled", true, "news", false), Instant.now());
 
-    assertTrue(assertThrows(FormException.class, () -> consentd.recordForm(form)).optOutsRecorded());
+    FormException error = assertThrows(FormException.class, () -> consentd.recordForm(form));
+    assertTrue(error.optOutsRecorded());
     assertFalse(consentd.allowed(anna, "news"));
   }
 
@@ -65,7 +66,7 @@ class ServerTest {
     grant(anna);
     consentd.record(Event.of("cookie-" + anna, Event.Kind.WITHDRAWN).withPermissions("news"));
 
-    assertTrue(consentd.allowed(Subject.of(anna).withAliases("other", null).withGpc(false), "news"));
+    assertTrue(consentd.allowed(Subject.of(anna).withAliases("other", null), "news"));
     assertFalse(consentd.allowed(Subject.of(anna).withAliases("cookie-" + anna), "news"));
   }
 

@@ -87,6 +87,15 @@ class TransportTest {
   }
 
   @Test
+  void urlsAreValidated() {
+    Consentd.builder("http://shop_consentd_1:7436/").build();
+    for (String url : List.of("", "a:7436", "http://", "ftp://a", "http://a:65536", "unix:a")) {
+      var error = assertThrows(IllegalArgumentException.class, Consentd.builder(url)::build);
+      assertTrue(error.getMessage().startsWith("invalid URL"), error.getMessage());
+    }
+  }
+
+  @Test
   void vendorsMustBeConsidered() throws Exception {
     Consentd consentd = builder.build();
     Subject visitor = Subject.of("anna").withGpp("DBAA", 2).withVendors(List.of(7, 8));
