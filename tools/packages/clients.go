@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
@@ -15,12 +16,15 @@ import (
 	"strings"
 )
 
-// manifestVersion finds the version in pyproject.toml, package.json and composer.json.
-var manifestVersion = regexp.MustCompile(`(?m)^\s*"?version"?\s*[:=]\s*"([^"]+)"`)
+// manifestVersion finds the version in pyproject.toml, package.json, composer.json and pom.xml.
+var manifestVersion = regexp.MustCompile(`(?m)^\s*(?:"?version"?\s*[:=]\s*"|<version>)([^"<]+)`)
 
-// writeClients packs the clients for other languages as pip, npm and Composer install them. The
-// tools of these languages aren't needed.
-func (r *release) writeClients() error {
+// writeClients packs the clients for other languages as pip, npm, Composer and Maven install them.
+// Of the tools of these languages, it needs only javac.
+func (r *release) writeClients(ctx context.Context) error {
+	if err := r.writeJavaClient(ctx); err != nil {
+		return err
+	}
 	if err := r.writePythonClient(); err != nil {
 		return err
 	}

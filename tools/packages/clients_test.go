@@ -1,7 +1,9 @@
 package main
 
 import (
+	"archive/zip"
 	"encoding/json"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -99,5 +101,39 @@ func TestNPMFiles(t *testing.T) {
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
 		t.Errorf("the archive has the files %q, and npm packs %q", got, want)
+	}
+}
+
+// TestJar uses the jar as a named module, and asks the client for its error about a wrong URL.
+func TestJar(t *testing.T) {
+	jars, _ := filepath.Glob(filepath.Join(build(t, "v0.2.0"), "consentd-*[0-9].jar"))
+	if len(jars) != 1 {
+		t.Fatalf("found the jars %q, want one", jars)
+	}
+	program := filepath.Join(t.TempDir(), "Shop.java")
+	if err := os.WriteFile(program, []byte(`class Shop {
+		public static void main(String[] args) { io.github.consentd.Consentd.builder("shop").build(); }
+	}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	out, err := exec.CommandContext(t.Context(), "java",
+		"--module-path", jars[0], "--add-modules", "io.github.consentd", program).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), `invalid URL "shop"`) {
+		t.Errorf("java = %v, want an error about the URL:\n%s", err, out)
+	}
+
+	jar, err := zip.OpenReader(jars[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer jar.Close()
+	for name, source := range map[string]string{
+		"META-INF/LICENSE": "../../LICENSE",
+		"META-INF/maven/io.github.consentd/consentd/pom.xml": "../../clients/java/pom.xml",
+	} {
+		if got, err := fs.ReadFile(jar, name); err != nil || string(got) != readFile(t, source) {
+			t.Errorf("%s in the jar differs from %s: %v", name, source, err)
+		}
 	}
 }

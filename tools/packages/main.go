@@ -117,7 +117,7 @@ func (r *release) build(ctx context.Context) error {
 	if err := r.writeChart(); err != nil {
 		return fmt.Errorf("chart: %w", err)
 	}
-	if err := r.writeClients(); err != nil {
+	if err := r.writeClients(ctx); err != nil {
 		return fmt.Errorf("clients: %w", err)
 	}
 	if err := r.writeBillOfMaterials(); err != nil {

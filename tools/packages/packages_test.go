@@ -70,8 +70,8 @@ func TestPackagesAreReproducible(t *testing.T) {
 	first, second := build(t, "v0.2.0"), t.TempDir()
 	buildFrom(t, copySources(t), second, "v0.2.0")
 	want, got := readFile(t, first, "SHA256SUMS"), readFile(t, second, "SHA256SUMS")
-	if lines := strings.Count(want, "\n"); lines != 12 {
-		t.Errorf("%d files were built, and 12 are made for linux:\n%s", lines, want)
+	if lines := strings.Count(want, "\n"); lines != 14 {
+		t.Errorf("%d files were built, and 14 are made for linux:\n%s", lines, want)
 	}
 	if got != want {
 		t.Errorf("the second build differs:\n%sThe first:\n%s", got, want)
