@@ -40,6 +40,7 @@ var drivers = map[string][]string{
 	"go":     {"go", "run", "-C", "rivals", "./driver"}, // that module has go-redis
 	"python": {"/usr/bin/python3", "-B", "testdata/languages/driver.py"},
 	"node":   {"node", "testdata/languages/driver.js"},
+	"java":   {"java", "testdata/languages/Driver.java"},
 }
 
 // BenchmarkListCost compares the CPU time of a list of 100 ids with that of a single check, by
@@ -161,6 +162,9 @@ func startDriver(b *testing.B, language string, replica *httpReplica) *driver {
 	args := slices.Concat(command[1:], []string{ids, permission, replica.ca})
 	cmd := exec.CommandContext(b.Context(), command[0], args...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../clients/python")
+	if language == "java" {
+		cmd.Env = append(cmd.Env, "CLASSPATH="+compileJavaClient(b))
+	}
 	cmd.Stderr = os.Stderr
 	input, err := cmd.StdinPipe()
 	if err != nil {
@@ -179,6 +183,19 @@ func startDriver(b *testing.B, language string, replica *httpReplica) *driver {
 		b: b, pids: []int{cmd.Process.Pid, replica.PID()},
 		turns: json.NewEncoder(input), results: json.NewDecoder(output),
 	}
+}
+
+// compileJavaClient returns a directory with the classes of clients/java.
+func compileJavaClient(b *testing.B) string {
+	b.Helper()
+	const sources = "../clients/java/src/main/java"
+	classes := b.TempDir()
+	javac := exec.CommandContext(b.Context(), "javac", "-XDstringConcat=inline", "-d", classes,
+		"-sourcepath", sources, sources+"/io/github/consentd/Consentd.java")
+	if out, err := javac.CombinedOutput(); err != nil {
+		b.Fatalf("%v\n%s", err, out)
+	}
+	return classes
 }
 
 // run makes calls about random ids, verifies how many are allowed, and returns their durations.

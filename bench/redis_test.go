@@ -15,7 +15,8 @@ import (
 // each language. Go uses Unix sockets, and the other languages TCP. An iteration is one turn of
 // each side. Percentiles cover all calls, and a ratio is the median over the turns.
 //
-// It needs redis-server, Debian's python3-redis, and npm install in testdata/languages.
+// It needs redis-server, Debian's python3-redis, a JDK, and npm install in testdata/languages. Java
+// sends its GET over a bare socket.
 func BenchmarkRedis(b *testing.B) {
 	replica := startHTTPReplica(b)
 	httpAddress := testnet.FreeAddress(b)
@@ -32,6 +33,7 @@ func BenchmarkRedis(b *testing.B) {
 		{"go", "unary", sidecar.socket, unixRedis},
 		{"python", "check", "http://" + httpAddress, tcpRedis},
 		{"node", "check", "http://" + httpAddress, tcpRedis},
+		{"java", "check", "http://" + httpAddress, tcpRedis},
 	} {
 		for _, callers := range []int{1, 64} {
 			name := fmt.Sprintf("%s/%s/callers=%d", test.language, test.way, callers)
