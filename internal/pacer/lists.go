@@ -12,8 +12,8 @@ import (
 // it. But a bulk client may send any number of small lists at once. So lists have slots of their
 // own, which leave one processor to single checks.
 //
-// A list isn't paced while it has its slot. It is short, and on a busy machine each yield would
-// cost it a whole time slice.
+// A list isn't paced, because it is short, and on a busy machine each yield would cost it a whole
+// time slice. But a long queue of lists is bulk work: its lists yield and obey the CPU budget.
 
 // listSlots limits the number of small lists that are decided at the same time.
 type listSlots struct {
@@ -38,20 +38,29 @@ func (s *listSlots) resize(usable int64) {
 }
 
 // BeginList is Begin for a small list, which waits only for other small lists. It counts as a
-// check. The loop's Pace does nothing.
+// check.
 func (p *Pacer) BeginList(ctx context.Context) (Loop, error) {
 	p.NoteCheck()
 	if p.lists.free.TryAcquire(1) {
 		return Loop{listOf: p}, nil
 	}
 
-	p.lists.waiting.Add(1)
+	isBulk := p.lists.waiting.Add(1) > shortQueue*p.processors.Load()
 	defer p.lists.waiting.Add(-1)
 	if err := p.lists.free.Acquire(ctx, 1); err != nil {
 		return Loop{}, err
 	}
-	return Loop{listOf: p}, nil
+
+	var loop Loop
+	if isBulk {
+		loop = p.Loop()
+	}
+	loop.listOf = p
+	return loop, nil
 }
+
+// IsPaced reports whether the loop gives way to checks.
+func (l *Loop) IsPaced() bool { return l.pacer != nil }
 
 // endList releases a list's slot. If other lists wait, checks run first: a queue of lists would
 // otherwise keep a processor from ever polling the network.

@@ -2,6 +2,7 @@ package pacer
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,4 +41,30 @@ func TestListsLeaveAProcessor(t *testing.T) {
 			time.Sleep(3 * window) // until the pacer has forgotten the lists
 		})
 	}
+}
+
+func TestLongQueueOfListsIsPaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const processors, surplus = 2, 3
+		p := unlimitedPacer(processors, new(fakeScheduler))
+		first, _ := p.BeginList(t.Context())
+
+		var paced atomic.Int64
+		for range processors*shortQueue + surplus {
+			go func() {
+				list, _ := p.BeginList(t.Context())
+				defer list.End()
+				if list.IsPaced() {
+					paced.Add(1)
+				}
+			}()
+		}
+		synctest.Wait()
+		first.End()
+
+		time.Sleep(3 * window) // until the pacer has forgotten the lists
+		if got := paced.Load(); got != surplus {
+			t.Errorf("%d lists are paced, want %d", got, surplus)
+		}
+	})
 }

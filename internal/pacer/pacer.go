@@ -222,7 +222,7 @@ func (p *Pacer) acquire(ctx context.Context) error {
 // Loop paces the work of one goroutine. The zero Loop paces nothing.
 type Loop struct {
 	pacer     *Pacer
-	listOf    *Pacer // set instead of pacer while the loop holds a slot for lists
+	listOf    *Pacer // set while the loop holds a slot for lists
 	hasSlot   bool
 	isUrgent  bool // withdrawals may wait for it, so it doesn't wait for the CPU budget
 	stepBegan time.Duration

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
@@ -15,9 +16,13 @@ import (
 // try another replica. The requests go on, and late records are cached.
 const batchWaitPart = 4
 
-// maxBacklog is the number of pending fills at which a batch of several messages requests nothing.
-// Fills are answered in order, so a flood of lists would delay the misses of single checks.
-const maxBacklog = answers.MaxListIDs
+// A fill costs several times as much as a replica's decision, and fills are answered in order. So a
+// flood of lists with new ids would take the CPU from single checks, and delay their misses. Once
+// a list finds maxBacklog pending fills, batches of several messages are refused for listBackoff.
+const (
+	maxBacklog  = answers.MaxListIDs
+	listBackoff = 500 * time.Millisecond
+)
 
 // NewBatch returns an empty set of missing records. It is for consentd's sidecar and SDK.
 func (n *Cache) NewBatch() answers.Batch { return &batch{Cache: n} }
@@ -45,6 +50,9 @@ func (b *batch) Add(t *consent.Tenant, subjects []string) bool {
 	if b.isFetched || slices.ContainsFunc(subjects, isUncacheable) {
 		return false
 	}
+	if len(b.misses) >= maxStreamFills && b.isBackingOff() {
+		return false
+	}
 
 	for _, subject := range subjects {
 		if len(subjects) > 1 {
@@ -56,6 +64,12 @@ func (b *batch) Add(t *consent.Tenant, subjects []string) bool {
 		b.misses = append(b.misses, miss{tenant: t, subject: strings.Clone(subject)})
 	}
 	return true
+}
+
+// isBackingOff reports whether a list has found a backlog lately.
+func (b *batch) isBackingOff() bool {
+	last := b.backlogAt.Load()
+	return last != nil && b.watcher.now().Sub(*last) < listBackoff
 }
 
 // Fetch implements answers.Batch.
@@ -83,6 +97,7 @@ func (b *batch) request(atLeast consent.Revision) {
 	b.fills.mu.Lock()
 	defer b.fills.mu.Unlock()
 	if len(b.misses) > maxStreamFills && len(b.fills.pending) >= maxBacklog {
+		b.backlogAt.Store(new(b.watcher.now()))
 		return
 	}
 

@@ -128,11 +128,15 @@ func TestBatchLeavesChangedIDsToReplicas(t *testing.T) {
 func TestBacklogStopsOnlyLists(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.beginWithFills(1000)
-		request := func(prefix string, n int) (pending int) {
+		add := func(prefix string, n int) *batch {
 			b := r.NewBatch().(*batch)
 			for i := range n {
 				b.Add(r.shop(), []string{prefix + strconv.Itoa(i)})
 			}
+			return b
+		}
+		request := func(prefix string, n int) (pending int) {
+			b := add(prefix, n)
 			b.request(r.cache.View().Revision)
 
 			r.fills.mu.Lock()
@@ -146,6 +150,13 @@ func TestBacklogStopsOnlyLists(t *testing.T) {
 		}
 		if got := request("check", 1); got != maxBacklog+1 {
 			r.t.Errorf("%d pending fills after a check, want %d", got, maxBacklog+1)
+		}
+
+		for _, want := range []int{maxStreamFills, 100} { // during the backoff, and after it
+			if got := len(add("later", 100).misses); got != want {
+				r.t.Errorf("a batch accepts %d of 100 misses, want %d", got, want)
+			}
+			time.Sleep(listBackoff)
 		}
 	})
 }

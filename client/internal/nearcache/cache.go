@@ -42,6 +42,8 @@ type Cache struct {
 	ctx        context.Context    //nolint:containedctx // ends with Close
 	cancel     context.CancelFunc
 	done       chan struct{} // closed when the goroutine has ended
+
+	backlogAt atomic.Pointer[time.Time] // when a list last found too many pending fills
 }
 
 // Options configure a Cache. Conn is required.
