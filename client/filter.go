@@ -96,7 +96,9 @@ func (c *Client) filterOnce(
 		return nil
 	}
 
-	for part := range chunksOf(slices.Values(ids)) {
+	size := min(len(ids), chunkSubjects)
+	first := newPendingChunk(size, size*min(len(ids[0]), consent.MaxSubjectBytes))
+	for part := range chunksOf(slices.Values(ids), first) {
 		if err := receiveUntil(chunksAhead - 1); err != nil {
 			return nil, err
 		}
@@ -120,6 +122,7 @@ func (c *Client) filterOnce(
 
 // appendAllowed appends the chunk's allowed subjects to a list, without rechecking them.
 func (c *Chunk) appendAllowed(list []string) []string {
+	list = slices.Grow(list, len(c.Subjects))
 	for i, subject := range c.Subjects {
 		if c.Allowed(i) {
 			list = append(list, subject)
