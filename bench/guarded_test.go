@@ -118,13 +118,14 @@ func BenchmarkHTTPList(b *testing.B) {
 	segment := fmt.Appendf(nil, `{"segment": {"permission": %q}}`+"\n"+`{"subjects": {"ids": %s}}`,
 		permission, list)
 
-	runCalls(b, "check", func() error { return post(client, "/v1/check", check) })
-	runCalls(b, "list", func() error { return post(client, "/v1/segments", segment) })
+	const site = "https://example.com" // the name in the certificate
+	runCalls(b, "check", func() error { return post(client, site+"/v1/check", check) })
+	runCalls(b, "list", func() error { return post(client, site+"/v1/segments", segment) })
 }
 
-func post(client *http.Client, path string, body []byte) error {
+func post(client *http.Client, url string, body []byte) error {
 	request, err := http.NewRequestWithContext(
-		context.Background(), http.MethodPost, "https://example.com"+path, bytes.NewReader(body))
+		context.Background(), http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

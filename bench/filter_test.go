@@ -1,0 +1,114 @@
+package bench_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/client"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const rankingPermission = "recommendations/web"
+
+// BenchmarkFilter measures the CPU time and the latency of a list of 500 ids through a sidecar.
+// Clients and servers share the process. The baseline is a unary check.
+func BenchmarkFilter(b *testing.B) {
+	const listIDs, newIDs = 500, 100
+	target, dialHTTP := serveSidecar(b)
+	c := dialSDK(b, target, client.WithUnaryCalls())
+	ids := writeCandidates(b, c.Client, listIDs)
+
+	runTimedCalls(b, "unary", func() error {
+		question := client.Question{Subject: ids[0], Permission: rankingPermission}
+		_, err := c.Check(b.Context(), question)
+		return err
+	})
+
+	filter := func(ids []string, want int) error {
+		allowed, err := c.Filter(b.Context(), rankingPermission, ids)
+		if err == nil && len(allowed) != want {
+			return fmt.Errorf("%d allowed ids, want %d", len(allowed), want)
+		}
+		return err
+	}
+	runTimedCalls(b, "cached", func() error { return filter(ids, listIDs) })
+
+	changing := slices.Clone(ids)
+	runTimedCalls(b, "new", func() error {
+		prefix := uuid.NewString()[:32]
+		for i := range newIDs {
+			changing[i*listIDs/newIDs] = prefix + strconv.Itoa(1000+i)
+		}
+		return filter(changing, listIDs-newIDs)
+	})
+
+	web := &http.Client{Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return dialHTTP(ctx, address)
+		},
+	}}
+	b.Cleanup(web.CloseIdleConnections)
+	list, err := json.Marshal(ids)
+	if err != nil {
+		b.Fatal(err)
+	}
+	const request = `{"segment": {"permission": %q, "form": "SEGMENT_FORM_ALLOWED"}}
+{"subjects": {"ids": %s}}`
+	segment := fmt.Appendf(nil, request, rankingPermission, list)
+
+	const url = "http://localhost/v1/segments"
+	runTimedCalls(b, "http", func() error { return post(web, url, segment) })
+}
+
+// writeCandidates returns new ids with a consent.
+func writeCandidates(b *testing.B, c *client.Client, n int) (ids []string) {
+	b.Helper()
+	request := new(consentv1.WriteEventsRequest)
+	for range n {
+		id := uuid.NewString()
+		ids = append(ids, id)
+		request.Events = append(request.Events, &consentv1.Event{
+			Subject: id, Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
+			OccurredAt: timestamppb.Now(),
+			Scope:      &consentv1.Scope{Permissions: []string{rankingPermission}},
+			Evidence: &consentv1.Evidence{
+				NoticeVersion: 3, Method: consentv1.Method_METHOD_WEB_FORM, Source: "bench",
+				Reference: "forms/" + id,
+			},
+		})
+	}
+
+	if _, err := c.Write(b.Context(), request); err != nil {
+		b.Fatal(err)
+	}
+	return ids
+}
+
+// runTimedCalls is runCalls that also reports percentiles of the latency.
+func runTimedCalls(b *testing.B, name string, call func() error) {
+	b.Helper()
+	b.Run(name, func(b *testing.B) {
+		var took []time.Duration
+		cpu := repeat(b, func() error {
+			began := time.Now()
+			err := call()
+			took = append(took, time.Since(began))
+			return err
+		})
+
+		slices.Sort(took)
+		b.ReportMetric(float64(cpu)/float64(b.N), "ns/op")
+		b.ReportMetric(float64(took[len(took)/2].Microseconds()), "p50-µs")
+		b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), "p99-µs")
+	})
+}
