@@ -34,6 +34,10 @@ func (p *Policy) Downgrade(document []byte, reader Rules) DowngradedPolicy {
 	if p.Vendors != nil && reader < EighthRules {
 		return p.downgradeVendors(document, reader)
 	}
+	if p.Vendors != nil && reader < NinthRules {
+		// The reader can't compare list versions, so it denies what vendors have gained.
+		document = vendorlines.WithoutVersions(document)
+	}
 	return p.downgradeKeys(document, reader)
 }
 

@@ -1,6 +1,7 @@
 package consent
 
 import (
+	"slices"
 	"strconv"
 	"time"
 
@@ -18,6 +19,13 @@ func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 	abridged, omitted := vendorlines.Abridge(document)
 	if len(omitted) == 0 {
 		return nil, false
+	}
+
+	// Older rules must report the versions as unknown keys, so they have to see every line.
+	for _, entries := range omitted {
+		if rules < NinthRules && slices.ContainsFunc(entries, vendorlines.HasVersions) {
+			return nil, false
+		}
 	}
 
 	p = newPolicyParser(rules)
@@ -93,6 +101,10 @@ func (p *policyParser) vendorEntry(n node) (entry tcf.Registration) {
 		"flexible": into(&lists.Flexible, p.optionalPurposes),
 		"deleted":  into(&entry.Deleted, p.deletionDate),
 	}.Noting(set)
+	p.addKeysSince(NinthRules, known, keys{
+		"since":          into(&entry.Since, p.listVersions),
+		"flexible_since": into(&entry.FlexibleSince, p.listVersions),
+	})
 	if p.Object(n, known) {
 		p.checkRegisteredBases(&lists, set)
 	}
@@ -109,6 +121,25 @@ func (p *policyParser) optionalPurposes(n node) (set uint32, ok bool) {
 		return 0, true
 	}
 	return p.iabPurposes(n)
+}
+
+// listVersions reads a mapping from purposes to versions of the Global Vendor List.
+func (p *policyParser) listVersions(n node) (versions vendorlines.Versions, ok bool) {
+	ok = p.Mapping(n, func(key, value node) bool {
+		// The key may be quoted, as keys in JSON are.
+		purpose, err := strconv.Atoi(key.Value)
+		isCanonical := err == nil && strconv.Itoa(purpose) == key.Value
+		if !isCanonical || purpose < 1 || purpose > vendorlines.LastPurpose {
+			p.Add(key, "invalid purpose %s: use a number from 1 to %d", key.Describe(),
+				vendorlines.LastPurpose)
+			return false
+		}
+
+		version, ok := p.Integer(value, 1, vendorlines.LastVersion)
+		versions[purpose] = uint16(version) //nolint:gosec // at most LastVersion
+		return ok
+	})
+	return versions, ok
 }
 
 func (p *policyParser) deletionDate(n node) (time.Time, bool) {

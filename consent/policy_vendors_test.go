@@ -137,6 +137,32 @@ func TestDowngradeVendors(t *testing.T) {
 	}
 }
 
+// TestDowngradeListVersions: a sidecar of 0.6.0 would let an old string allow a gained purpose.
+func TestDowngradeListVersions(t *testing.T) {
+	const plain = "\n    1: {consent: [1, 3, 4]}"
+	document := policyWithVendors(plain + "\n    2: {consent: [1, 3], interest: [2, 7], " +
+		"flexible: [2, 7], since: {3: 9, 7: 9}, flexible_since: {2: 8}, deleted: 2030-01-01} # B")
+	if rules, err := KnownRules().ForPolicy(document); rules != NinthRules || err != nil {
+		t.Fatalf("ForPolicy() = %d, %v, want NinthRules", rules, err)
+	}
+	p, err := ParsePolicy(document)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	got := p.Downgrade(document, EighthRules)
+	want := policyWithVendors(plain + "\n    2: {consent: [1], interest: [2], deleted: 2030-01-01}")
+	if string(got.Document) != string(want) || got.Denies("ads") {
+		t.Errorf("Downgrade() = %s, denying %v, want %s", got.Document, got.denied, want)
+	}
+
+	// An entry in another layout can't be rewritten, so the reader denies the purpose.
+	document = policyWithVendors("\n    2: {since: {3: 9}, consent: [1, 3, 4]}")
+	if got := p.Downgrade(document, EighthRules); !got.Denies("ads") {
+		t.Errorf("Downgrade() = %s, want ads to be denied", got.Document)
+	}
+}
+
 // TestDowngradeVendorsAndLaterKey: a reader that lacks a further key denies its purpose too.
 func TestDowngradeVendorsAndLaterKey(t *testing.T) {
 	document := append(policyWithVendors(" {1: {consent: [1]}}"),
@@ -192,6 +218,8 @@ func TestAbridgedVendorsEqualYAML(t *testing.T) {
 	values := []string{
 		"{consent: [1, 3]}", "{consent: [1], interest: [2, 7], flexible: [7]} # A, \"Inc.\" }",
 		"{interest: [2], deleted: 2026-05-28}\r", "{}", "{consent: [3, 1]} #", "{ consent: [1] }",
+		"{consent: [1, 2], flexible: [2], since: {1: 5, 2: 6}, flexible_since: {2: 7}}",
+		"{since: {1: 5, 1: 6}}", "{since: {}}", "{since: {12: 1}}", "{since: {1: 65536}}",
 	}
 	// These lines put entries into texts and braces, or make the document invalid.
 	others := []string{

@@ -12,6 +12,32 @@ type Registration struct {
 	Vendor
 	// Deleted is the time from which the vendor may pursue no purpose, or zero.
 	Deleted time.Time
+
+	// Since has, by purpose, the version of the list from which the vendor has had the purpose on
+	// its current basis. FlexibleSince has the version from which the purpose has been flexible.
+	// Both are 0 if no earlier registration is known.
+	Since, FlexibleSince [12]uint16
+}
+
+// AsOf returns the part of the registration that applies to a string which names a version of the
+// list. The person never saw what the vendor registered later.
+func (r *Registration) AsOf(listVersion int) Vendor {
+	v := r.Vendor
+	for purpose := range r.Since {
+		if int(r.Since[purpose]) > listVersion {
+			v.Consent &^= 1 << purpose
+			v.Interest &^= 1 << purpose
+		}
+		if int(max(r.Since[purpose], r.FlexibleSince[purpose])) > listVersion {
+			v.Flexible &^= 1 << purpose
+		}
+	}
+	return v
+}
+
+// lastGain returns the newest version of the list in which the vendor gained anything, or 0.
+func (r *Registration) lastGain() uint16 {
+	return max(slices.Max(r.Since[:]), slices.Max(r.FlexibleSince[:]))
 }
 
 // IsDeleted reports whether the vendor has left the framework by a time.
@@ -27,6 +53,10 @@ type Registry struct {
 	details  []details
 
 	deletions []int64 // ascending, in Unix milliseconds
+	// gainers are the vendors with a lastGain, by id. A string that names the version lastGain of
+	// the whole registry, or a later one, needs none of them.
+	gainers  map[int]*Registration
+	lastGain uint16
 	// onlyByConsent are the purposes that no vendor has registered on legitimate interest. A
 	// publisher's demand for consent changes nothing about them.
 	onlyByConsent Purposes
@@ -51,6 +81,7 @@ const notDeleted Purposes = 1
 type details struct {
 	flexible Purposes
 	isListed bool
+	lastGain uint16
 	deleted  int64 // in Unix milliseconds, or never
 }
 
@@ -69,7 +100,7 @@ func NewRegistry(vendors []Registration) *Registry {
 
 	r := &Registry{
 		purposes: make([]byBasis, last+1), details: make([]details, last+1),
-		onlyByConsent: allPurposes,
+		gainers: map[int]*Registration{}, onlyByConsent: allPurposes,
 	}
 	for i := range vendors {
 		v := &vendors[i]
@@ -79,7 +110,7 @@ func NewRegistry(vendors []Registration) *Registry {
 
 		// As in VendorBasis, consent wins if a purpose is registered on both bases.
 		purposes := byBasisOf(v.Consent&allPurposes, v.Interest&allPurposes&^v.Consent)
-		rest := details{flexible: v.Flexible, isListed: true, deleted: never}
+		rest := details{flexible: v.Flexible, isListed: true, lastGain: v.lastGain(), deleted: never}
 		if v.Deleted.IsZero() {
 			purposes |= byBasisOf(notDeleted, notDeleted)
 		} else {
@@ -89,6 +120,13 @@ func NewRegistry(vendors []Registration) *Registry {
 		r.purposes[v.ID] = purposes
 		r.details[v.ID] = rest
 		r.onlyByConsent &^= v.Interest
+
+		if rest.lastGain > 0 {
+			r.gainers[v.ID] = &Registration{
+				Vendor: r.vendor(v.ID), Since: v.Since, FlexibleSince: v.FlexibleSince,
+			}
+			r.lastGain = max(r.lastGain, rest.lastGain)
+		}
 	}
 	slices.Sort(r.deletions)
 	return r
@@ -101,6 +139,9 @@ func (r *Registry) Lookup(id int) (Registration, bool) {
 	}
 
 	found := Registration{Vendor: r.vendor(id)}
+	if r.details[id].lastGain > 0 {
+		found = *r.gainers[id]
+	}
 	if deleted := r.details[id].deleted; deleted != never {
 		found.Deleted = time.UnixMilli(deleted).UTC()
 	}
@@ -125,8 +166,9 @@ func (r *Registry) NextDeletion(now time.Time) (time.Time, bool) {
 }
 
 // AllowedByRegistry returns the vendors of a list of this string for which VendorBasis allows all
-// of some purposes, with their entries in a registry. Vendors that are unlisted, or deleted by now,
-// aren't allowed. Like VendorBasis, it doesn't consider whether the string is valid.
+// of some purposes, with their entries in a registry as of the string's ListVersion. Vendors that
+// are unlisted, or deleted by now, aren't allowed. Like VendorBasis, it doesn't consider whether
+// the string is valid.
 func (c *Consent) AllowedByRegistry(
 	l *VendorList, r *Registry, purposes Purposes, now time.Time,
 ) Positions {
@@ -156,7 +198,53 @@ func (c *Consent) AllowedByRegistry(
 	for purpose := range restricted.All {
 		c.removeRestricted(&allowed, l, r, purpose, accepted)
 	}
+
+	if r.lastGain > 0 {
+		c.removeLaterGains(&allowed, l, r, purposes, restricted)
+	}
 	return allowed
+}
+
+// removeLaterGains removes the vendors that are allowed only by a part of their registration that
+// is newer than the string. Flexibility matters only for the restricted purposes.
+func (c *Consent) removeLaterGains(
+	allowed *Positions, l *VendorList, r *Registry, purposes, restricted Purposes,
+) {
+	version := c.ListVersion()
+	if version >= int(r.lastGain) {
+		return
+	}
+
+	for word := range words(l.ids) {
+		for rest := allowed[word]; rest != 0; rest &= rest - 1 {
+			at := word*wordBits + bits.TrailingZeros64(rest)
+			id := int(l.ids[at])
+			if int(r.details[id].lastGain) <= version {
+				continue
+			}
+
+			if !c.allowsAsOf(r.gainers[id], version, purposes, restricted) {
+				allowed.remove(at)
+			}
+		}
+	}
+}
+
+// allowsAsOf reports whether a vendor that is allowed today is also allowed as of an older list.
+func (c *Consent) allowsAsOf(v *Registration, version int, purposes, restricted Purposes) bool {
+	for purpose := range purposes.All {
+		switch {
+		case purpose >= len(v.Since):
+			// A policy can't name this purpose, so it has no version.
+		case int(v.Since[purpose]) > version:
+			return false
+		case int(v.FlexibleSince[purpose]) > version && restricted.Has(purpose):
+			if then := v.AsOf(version); !c.VendorBasis(&then, purpose).Allows() {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // addAllowed adds the vendors that may pursue all needed purposes on their registered bases, given

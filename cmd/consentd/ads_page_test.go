@@ -82,7 +82,7 @@ func TestAdsPage(t *testing.T) {
 // writeAdsFiles writes the page's policy, and a vendor list that changes one of its vendors.
 func writeAdsFiles(t *testing.T, folder, policy string) {
 	t.Helper()
-	const list = `{"vendors": {"32": {"id": 32, "purposes": [1, 3, 4, 7]}}}`
+	const list = `{"vendorListVersion": 8, "vendors": {"9003": {"id": 9003, "purposes": [1, 3, 4, 7]}}}`
 	for name, content := range map[string]string{"policy.yaml": policy, "vendor-list.json": list} {
 		if err := os.WriteFile(filepath.Join(folder, name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)

@@ -240,8 +240,8 @@ func entryLine(indent int, change Change, comment string) string {
 	return strings.TrimRight(line, " ")
 }
 
-// versionNote is the end of the comment behind the key vendors. No decision depends on the version
-// of the list, so it is no key.
+// versionNote is the end of the comment behind the key vendors. It only guards against a stale
+// download, so it is no key.
 var versionNote = regexp.MustCompile(`(?m)^ +"?vendors"?: *#.*(GVL version (\d{1,9}))`)
 
 // notedVersion returns the version of the list that last changed a document, or 0.

@@ -216,13 +216,40 @@ func TestUpdateErrors(t *testing.T) {
 	}
 }
 
+// TestUpdateNotesGains follows one vendor through some versions of the list.
+func TestUpdateNotesGains(t *testing.T) {
+	document := []byte("tcf: {publisher: true}\n" + purposes)
+	for i, week := range []struct{ consent, interest, flexible, want string }{
+		{"1", "2, 7", "7", "{consent: [1], interest: [2, 7], flexible: [7]}"},
+		{"1, 3", "2, 7", "7", "flexible: [7], since: {3: 101}}"},
+		{"1, 3", "2, 7", "2, 7", "since: {3: 101}, flexible_since: {2: 102}}"},
+		{"1, 3, 7", "2", "2, 7", "since: {3: 101, 7: 103}, flexible_since: {2: 102}}"},
+		{"1, 7", "2", "", "interest: [2], since: {7: 103}}"},
+		{"1, 7", "2", "", "interest: [2], since: {7: 103}}"},
+		{"1, 3, 7", "2", "", "since: {3: 106, 7: 103}}"},
+	} {
+		list := readList(t, fmt.Sprintf(`{"vendorListVersion": %d, "vendors": {"44": {"id": 44,
+			"purposes": [%s], "legIntPurposes": [%s], "flexiblePurposes": [%s]}}}`,
+			100+i, week.consent, week.interest, week.flexible))
+		result, err := list.Update(document, Selection{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		document = result.Document
+		if !strings.Contains(string(document), week.want+"\n") || result.Outdated != 0 {
+			t.Errorf("version %d: Update() = %s, want a line that ends in %s", 100+i, document, week.want)
+		}
+	}
+}
+
 // TestWeeklyUpdates applies random lists in turn. The policy must always have the last one.
 func TestWeeklyUpdates(t *testing.T) {
 	somePurposes := rapid.SliceOfN(rapid.IntRange(0, 13), 0, 6)
 	someDate := rapid.SampledFrom([]string{"", "", "2025-01-02T10:00:00Z"})
 	rapid.Check(t, func(t *rapid.T) {
 		document := []byte("tcf: {publisher: true}\n" + purposes)
-		for range rapid.IntRange(1, 4).Draw(t, "weeks") {
+		for week := range rapid.IntRange(1, 4).Draw(t, "weeks") {
 			vendors := map[string]vendorInFile{"99": {ID: 99, Consent: []int{1}}}
 			for _, id := range rapid.SliceOfN(rapid.IntRange(1, 20), 0, 12).Draw(t, "ids") {
 				vendors[strconv.Itoa(id)] = vendorInFile{
@@ -233,7 +260,7 @@ func TestWeeklyUpdates(t *testing.T) {
 					Deleted:  someDate.Draw(t, "deleted"),
 				}
 			}
-			text, err := json.Marshal(map[string]any{"vendors": vendors})
+			text, err := json.Marshal(map[string]any{"vendors": vendors, "vendorListVersion": week})
 			if err != nil {
 				t.Fatal(err)
 			}

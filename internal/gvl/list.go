@@ -74,6 +74,11 @@ func Read(in io.Reader) (*List, error) {
 			file.Specification)
 	}
 
+	if file.Version < 0 || file.Version > vendorlines.LastVersion {
+		return nil, fmt.Errorf("its vendorListVersion is %d, and must be at most %d", file.Version,
+			vendorlines.LastVersion)
+	}
+
 	vendors, err := readVendors(file.Vendors)
 	if err != nil {
 		return nil, err

@@ -139,13 +139,44 @@ func (l *List) changes(ids []int, inPolicy map[int]tcf.Registration) (changes []
 		if isInList {
 			change.After = &after.Registration
 		}
+		if isInPolicy && isInList {
+			noteGains(&before, change.After, l.Version)
+		}
 		changes = append(changes, change)
 	}
 	return changes
 }
 
+// noteGains sets the versions of a vendor's new registration. A purpose or a flexibility that the
+// vendor had before keeps its version. Any other gets the version of the list, because older
+// strings were given without it.
+func noteGains(before, after *tcf.Registration, listVersion int) {
+	version := uint16(listVersion) //nolint:gosec // Read has checked it
+	sameBasis := before.Consent&after.Consent | before.Interest&after.Interest
+
+	for purpose := range (after.Consent | after.Interest).All {
+		if !sameBasis.Has(purpose) {
+			after.Since[purpose] = version
+			continue
+		}
+
+		after.Since[purpose] = before.Since[purpose]
+		switch {
+		case after.Flexible.Has(purpose) && before.Flexible.Has(purpose):
+			after.FlexibleSince[purpose] = before.FlexibleSince[purpose]
+		case after.Flexible.Has(purpose):
+			after.FlexibleSince[purpose] = version
+		}
+	}
+}
+
+// isSame reports whether two registrations are equal, apart from their versions.
 func isSame(a, b tcf.Registration) bool {
 	return a.Vendor == b.Vendor && a.Deleted.Equal(b.Deleted)
+}
+
+func isIdentical(a, b tcf.Registration) bool {
+	return isSame(a, b) && a.Since == b.Since && a.FlexibleSince == b.FlexibleSince
 }
 
 // verify returns the policy in an edited document, if that has the intended vendors and no other
@@ -155,7 +186,7 @@ func verify(original, edited []byte, vendors map[int]tcf.Registration) (*consent
 	if err != nil {
 		return nil, fmt.Errorf("the policy would become invalid: %s", err.Error())
 	}
-	if !maps.EqualFunc(entriesOf(policy), vendors, isSame) || !hasSameRest(original, edited) {
+	if !maps.EqualFunc(entriesOf(policy), vendors, isIdentical) || !hasSameRest(original, edited) {
 		return nil, errLayout
 	}
 	return policy, nil

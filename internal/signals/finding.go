@@ -17,7 +17,7 @@ type finding struct {
 	signal  consent.Signal
 	cause   cause
 	basis   tcf.Basis   // for notAllowed
-	purpose int         // for notAllowed
+	purpose int         // for notAllowed and gainedLater
 	section tcf.Section // for optedOut
 	err     error       // for unreadable, invalid and optedOut
 }
@@ -40,6 +40,7 @@ const (
 	onlyByConsent        // a purpose isn't allowed by legitimate interest, and may rest on it
 	unlisted             // tcf.vendors doesn't have the vendor
 	deleted              // the vendor is deleted from the Global Vendor List
+	gainedLater          // the vendor's registration for a purpose is newer than the string
 )
 
 // isPersonal reports whether the person answered, not the publisher or a dialog that didn't ask.
@@ -292,6 +293,9 @@ func (f *finding) words(r *consent.TCF) string {
 			"registered for it with legitimate interest", r.Vendor, f.purpose)
 	case unlisted:
 		return fmt.Sprintf("vendor %d isn't listed under tcf.vendors in the policy", r.Vendor)
+	case gainedLater:
+		return fmt.Sprintf("vendor %d registered purpose %d, or its basis, after the version of "+
+			"the Global Vendor List that the string names", r.Vendor, f.purpose)
 	case deleted:
 		return fmt.Sprintf("vendor %d is deleted from the Global Vendor List", r.Vendor)
 	default:

@@ -19,6 +19,7 @@ import (
 type listedVendor struct {
 	consent, interest, flexible []int
 	deleted                     time.Time
+	since, flexibleSince        map[int]int // by purpose
 }
 
 // The types of publisher restrictions.
@@ -42,13 +43,13 @@ func mayPursue(c *testtcf.Choice, id int, v *listedVendor, purpose int, now time
 	if !v.deleted.IsZero() && !now.Before(v.deleted) {
 		return false
 	}
-	if purpose == 1 && c.DeviceNotAsked {
+	if purpose == 1 && c.DeviceNotAsked || v.since[purpose] > c.ListVersion {
 		return false
 	}
 
 	onConsent := slices.Contains(v.consent, purpose)
 	onInterest := slices.Contains(v.interest, purpose)
-	isFlexible := slices.Contains(v.flexible, purpose)
+	isFlexible := slices.Contains(v.flexible, purpose) && v.flexibleSince[purpose] <= c.ListVersion
 	if isRestricted(typeRequireConsent) && isRestricted(typeRequireInterest) {
 		return false
 	}
@@ -71,6 +72,7 @@ func mayPursue(c *testtcf.Choice, id int, v *listedVendor, purpose int, now time
 var (
 	allPurposes      = []int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}
 	interestPurposes = []int{2, 7, 8, 9, 10, 11}
+	someListVersion  = rapid.IntRange(160, 163)
 )
 
 // drawMost returns most of some numbers, so that many vendors are allowed.
@@ -94,6 +96,10 @@ func drawListedVendor(t *rapid.T) *listedVendor {
 			v.flexible = append(v.flexible, purpose)
 		}
 	}
+	if oneIn(t, 3, "has gained purposes") {
+		versions := rapid.MapOfN(rapid.SampledFrom(allPurposes), someListVersion, 1, 5)
+		v.since, v.flexibleSince = versions.Draw(t, "since"), versions.Draw(t, "flexible since")
+	}
 	if oneIn(t, 6, "deleted") {
 		v.deleted = june2026.AddDate(0, 0, rapid.IntRange(-1, 1).Draw(t, "day of the deletion"))
 	}
@@ -102,7 +108,8 @@ func drawListedVendor(t *rapid.T) *listedVendor {
 
 func drawChoice(t *rapid.T, ids []int) testtcf.Choice {
 	c := testtcf.Choice{
-		At: answered, Purposes: drawMost(t, allPurposes, "consents"),
+		At: answered, ListVersion: someListVersion.Draw(t, "list version"),
+		Purposes:  drawMost(t, allPurposes, "consents"),
 		Interests: drawMost(t, interestPurposes, "interests"),
 		Disclosed: drawMost(t, ids, "disclosed"), Vendors: drawMost(t, ids, "vendors"),
 		Objected:   rapid.SliceOfN(rapid.SampledFrom(ids), 0, 20).Draw(t, "objected"),
@@ -127,6 +134,10 @@ func drawChoice(t *rapid.T, ids []int) testtcf.Choice {
 
 func flowList(numbers []int) string { return strings.ReplaceAll(fmt.Sprint(numbers), " ", ", ") }
 
+func flowMap(numbers map[int]int) string {
+	return strings.NewReplacer("map[", "{", "]", "}", " ", ", ", ":", ": ").Replace(fmt.Sprint(numbers))
+}
+
 // TestVendorsFollowTheSpecification compares the allowed vendors of random lists and strings with
 // mayPursue. The tenant is a publisher that has the person's consent, so it denies no vendor.
 func TestVendorsFollowTheSpecification(t *testing.T) {
@@ -143,6 +154,9 @@ func TestVendorsFollowTheSpecification(t *testing.T) {
 			list[id] = v
 			document += fmt.Sprintf("    %d: {consent: %s, interest: %s, flexible: %s", id,
 				flowList(v.consent), flowList(v.interest), flowList(v.flexible))
+			if v.since != nil {
+				document += ", since: " + flowMap(v.since) + ", flexible_since: " + flowMap(v.flexibleSince)
+			}
 			if !v.deleted.IsZero() {
 				document += ", deleted: " + v.deleted.Format(time.DateOnly)
 			}
@@ -215,6 +229,7 @@ const registeredVendors = `
     12: {consent: [1, 3, 4], interest: [2, 7]}
     32: {consent: [1, 2, 7]}
     52: {consent: [1, 3, 4], deleted: 2026-06-20}
+    62: {consent: [1, 3, 4], since: {3: 7, 4: 8}}
 purposes:
   ads: {bases: [consent], tcf: [1, 3, 4], gpc: objection}
   basic: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, tcf: [2]}
@@ -227,7 +242,7 @@ func TestRegisteredVendors(t *testing.T) {
 	deletion := time.Date(2026, time.June, 20, 0, 0, 0, 0, time.UTC)
 
 	accepted := testtcf.AcceptAll(answered)
-	accepted.Vendors = []int{12, 32, 52, 99, 755}
+	accepted.Vendors = []int{12, 32, 52, 62, 99, 755}
 	accepted.Disclosed = accepted.Vendors
 	all := wire.Signals{TCString: accepted.String()}
 
@@ -247,6 +262,9 @@ func TestRegisteredVendors(t *testing.T) {
 			"vendor 32 isn't registered for purpose 3"},
 		{"unlisted", "ads", all, june2026, []uint32{12, 99}, []uint32{12},
 			"vendor 99 isn't listed under tcf.vendors in the policy"},
+		{"gained after the string", "ads", all, june2026, []uint32{12, 62}, []uint32{12},
+			"vendor 62 registered purpose 4, or its basis, after the version of the Global Vendor " +
+				"List that the string names"},
 		{"the own vendor needs no entry", "ads", all, june2026, []uint32{755}, []uint32{755},
 			"the consent string agrees"},
 		{"before the deletion", "ads", all, deletion.Add(-time.Millisecond), []uint32{52},

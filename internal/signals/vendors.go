@@ -87,6 +87,9 @@ func (f *finding) vendorRemedy(vendor int) (consent.Remedy, string) {
 	case f.cause == deleted, f.basis == tcf.Unregistered:
 		return consent.RemedyDontContact, "Send personal data only to the allowed vendors. If " +
 			"the registration has changed, update it with 'consentd policy vendors'."
+	case f.cause == gainedLater:
+		return consent.RemedyUseAnotherChannel, "Send personal data only to the allowed vendors, " +
+			"until your CMP has asked the person again with the current list."
 	case f.cause == notAnswered:
 		return consent.RemedyAttachProof, "For a permission with tcf, send the TC string. For " +
 			"any other, send a GPP string for the US or gpp_sid -1, and no TC string."
@@ -443,7 +446,39 @@ func (a *Answers) findRegistered(
 	if unregistered.denies() && !isOptOut {
 		return unregistered
 	}
+	if answer.denies() {
+		return answer
+	}
+
+	entry, _ := registry.Lookup(id)
+	for _, s := range [...]*tcString{&a.tc, &a.inGPP} {
+		if purpose, found := s.laterGain(&entry, tcf.Purposes(permission.TCF)); found {
+			invalid := consent.Signal{Kind: consent.SignalInvalid}
+			return finding{signal: invalid, cause: gainedLater, purpose: purpose}
+		}
+	}
 	return answer
+}
+
+// laterGain returns a purpose that the string doesn't allow as of its own version of the list,
+// given that it allows all purposes by the vendor's current registration.
+func (s *tcString) laterGain(
+	entry *tcf.Registration, purposes tcf.Purposes,
+) (purpose int, found bool) {
+	if !s.given {
+		return 0, false
+	}
+	then := entry.AsOf(s.ListVersion())
+	if then == entry.Vendor {
+		return 0, false
+	}
+
+	for purpose := range purposes.All {
+		if !s.VendorBasis(&then, purpose).Allows() {
+			return purpose, true
+		}
+	}
+	return 0, false
 }
 
 // findStrictest returns the finding for a vendor whose registration is unknown: the stricter

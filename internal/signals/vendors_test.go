@@ -3,6 +3,7 @@ package signals
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -222,11 +223,16 @@ func TestOldStringOfCanada(t *testing.T) {
 }
 
 // BenchmarkAdRequest measures decoding the signals of an ad request, and deciding its permissions,
-// without and with the registrations of 1,500 vendors.
+// without and with the registrations of 1,500 vendors. In the updated list, every eighth vendor has
+// gained a purpose since the strings were given.
 func BenchmarkAdRequest(b *testing.B) {
+	const entry = "{consent: [1, 2, 3, 4, 7, 9, 10]"
+	updated := strings.ReplaceAll(testads.PolicyWithVendors(0), entry, entry+", since: {9: 900}")
+
 	for _, shape := range testads.Shapes {
 		benchmarkAdRequest(b, shape.Name, testads.Policy, shape)
 		benchmarkAdRequest(b, shape.Name+"-registered", testads.PolicyWithVendors(0), shape)
+		benchmarkAdRequest(b, shape.Name+"-updated", updated, shape)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package vendorlines writes and reads the lines of tcf.vendors in a policy, one for each vendor:
 //
-//	52: {consent: [1, 3, 4], interest: [2, 7], flexible: [2, 7], deleted: 2026-05-28} # Name
+//	52: {consent: [1, 3, 4], interest: [2], flexible: [2], since: {4: 168}} # Name
 //
 // A list of 1,500 vendors is almost all of its policy. It is updated weekly, and a replica parses
 // every version at its start. So lines of exactly this form are read here, which is many times
@@ -9,6 +9,7 @@ package vendorlines
 
 import (
 	"bytes"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -23,6 +24,7 @@ import (
 const (
 	LastVendor  = 1<<16 - 1
 	LastPurpose = 11
+	LastVersion = 1<<16 - 1 // of the list
 )
 
 var (
@@ -56,10 +58,53 @@ func Format(r tcf.Registration) string {
 	add("consent", r.Consent)
 	add("interest", r.Interest)
 	add("flexible", r.Flexible)
+	fields = appendVersions(fields, "since", r.Since)
+	fields = appendVersions(fields, "flexible_since", r.FlexibleSince)
 	if !r.Deleted.IsZero() {
 		fields = append(fields, "deleted: "+r.Deleted.UTC().Format(time.DateOnly))
 	}
 	return "{" + strings.Join(fields, ", ") + "}"
+}
+
+// Versions has a version of the list for each purpose, or 0.
+type Versions = [LastPurpose + 1]uint16
+
+// appendVersions appends a field with the versions, unless there are none.
+func appendVersions(fields []string, key string, versions Versions) []string {
+	var pairs []string
+	for purpose, version := range versions {
+		if version > 0 {
+			pairs = append(pairs, fmt.Sprintf("%d: %d", purpose, version))
+		}
+	}
+
+	if len(pairs) == 0 {
+		return fields
+	}
+	return append(fields, key+": {"+strings.Join(pairs, ", ")+"}")
+}
+
+// HasVersions reports whether a registration has since or flexible_since.
+func HasVersions(r tcf.Registration) bool {
+	return r.Since != Versions{} || r.FlexibleSince != Versions{}
+}
+
+// WithoutVersions returns a document in which each vendor's line has lost its versions, together
+// with the purposes and the flexibility that they limit. It allows no more than the original.
+func WithoutVersions(document []byte) (edited []byte) {
+	for line := range bytes.Lines(document) {
+		text := bytes.TrimLeft(line, " ")
+		entry, isEntry := parseLine(text)
+		if !isEntry || !HasVersions(entry) {
+			edited = append(edited, line...)
+			continue
+		}
+
+		indent := line[:len(line)-len(text)]
+		oldest := tcf.Registration{Vendor: entry.AsOf(0), Deleted: entry.Deleted}
+		edited = fmt.Appendf(edited, "%s%d: %s\n", indent, entry.ID, Format(oldest))
+	}
+	return edited
 }
 
 // Omitted has the entries that Abridge has cut from a document. The key is the line of the entry
@@ -113,6 +158,8 @@ func parseLine(line []byte) (r tcf.Registration, ok bool) {
 	r.Consent = s.purposes("consent: [")
 	r.Interest = s.purposes("interest: [")
 	r.Flexible = s.purposes("flexible: [")
+	r.Since = s.versions("since: {")
+	r.FlexibleSince = s.versions("flexible_since: {")
 	r.Deleted = s.date("deleted: ")
 	s.expect("}")
 	return r, !s.failed && isLineEnd(s.rest) && r.Vendor == Normalize(r.Vendor)
@@ -189,6 +236,22 @@ func (s *scanner) purposes(start string) (set tcf.Purposes) {
 	}
 	s.expect("]")
 	return set
+}
+
+// versions reads an optional field with a version for each of some different purposes.
+func (s *scanner) versions(start string) (versions Versions) {
+	if !s.field(start) {
+		return versions
+	}
+
+	for more := true; more; more = s.skip(", ") {
+		purpose := s.number(LastPurpose)
+		s.expect(": ")
+		s.failed = s.failed || versions[purpose] != 0
+		versions[purpose] = uint16(s.number(LastVersion)) //nolint:gosec // at most LastVersion
+	}
+	s.expect("}")
+	return versions
 }
 
 // date reads an optional field with a date.

@@ -3,6 +3,7 @@
 package testtcf
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -26,6 +27,7 @@ type Choice struct {
 	Refused   []int     // vendors with a legitimate interest, and without consent
 	Disclosed []int     // the vendors that the dialog listed
 
+	ListVersion  int // of the Global Vendor List; 7 by default
 	Restrictions []Restriction
 	UsesRanges   bool // vendors are written as ranges where that is shorter than a bit for each
 
@@ -66,10 +68,11 @@ func (c Choice) String() string {
 	const (
 		header          = "000010"                                   // version 2
 		dialog          = "000100101100" + "000000000010" + "000001" // id 300, version, screen
-		textsAndPolicy  = "000100001101" + "000000000111" + "000100" // EN, list 7, policy 4
 		scopeNoFeatures = "10" + "000000000000"                      // for this site alone
 		germany         = "000011000100"
 	)
+	// The language is EN, and the policy's version is 4.
+	textsAndPolicy := "000100001101" + fmt.Sprintf("%012b", cmp.Or(c.ListVersion, 7)) + "000100"
 	tenths := fmt.Sprintf("%036b", c.At.UnixMilli()/100)
 	notAsked := "0"
 	if c.DeviceNotAsked {
