@@ -3,6 +3,7 @@ package store
 import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 )
 
 // A release that corrects the fold also keeps the rules of the release before it, because replicas
@@ -19,7 +20,7 @@ type RefoldCommand struct {
 // rulesOf returns the rules by which the current command folds a subject's events.
 func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
 	// A command may name rules that the fold doesn't have. It then gets the nearest rules.
-	ofCommand := max(consent.OldestRules, min(txn.rules, consent.NewestRules))
+	ofCommand := max(consent.OldestRules, min(txn.rules, foldrules.Newest))
 
 	// A record never returns to older rules.
 	return max(ofCommand, subject.record.FoldedBy())

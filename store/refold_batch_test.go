@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 )
 
 // writeOld records events, and gives the records of their ids older rules.
@@ -38,10 +39,10 @@ func DowngradeRecords(tb testing.TB, s *Store, keys []Key) {
 	txn.meta = st.meta
 	for _, key := range keys {
 		subject := txn.subject(key)
-		subject.record = subject.record.Downgrade(consent.NewestRules - 1)
+		subject.record = subject.record.Downgrade(foldrules.Newest - 1)
 		subject.summary = nil
 		if subject.links != nil {
-			subject.links.served = subject.before.Downgrade(consent.NewestRules - 1)
+			subject.links.served = subject.before.Downgrade(foldrules.Newest - 1)
 		}
 	}
 

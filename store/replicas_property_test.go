@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -290,7 +291,7 @@ func (c *replicaSet) compareWithHistories(p *syncedPerson) {
 
 		// An erasure leaves facts of the removed events in the record, until the next fold.
 		events := c.foldedEvents(id)
-		if len(events) == 0 || own.ErasedAt() != 0 || own.FoldedBy() < consent.NewestRules {
+		if len(events) == 0 || own.ErasedAt() != 0 || own.FoldedBy() < foldrules.Newest {
 			continue
 		}
 

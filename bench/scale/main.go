@@ -24,6 +24,7 @@ import (
 	"github.com/consentd/consentd/bench/internal/population"
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 )
 
 const (
@@ -80,8 +81,8 @@ func run() (isClean bool, err error) {
 		return false, err
 	}
 
-	// An upgrade refolds records only if this version has newer rules than the last release.
-	if o.only.MatchString(refoldName) && consent.NewestRules > consent.OldestRules {
+	// An upgrade refolds records only if this version has a newer fold than the last release.
+	if o.only.MatchString(refoldName) && foldrules.Newest > consent.OldestRules {
 		fmt.Fprintf(os.Stderr, "building the last release, %s\n", released.Last)
 		o.earlier, err = released.Build(ctx, released.Last, o.dir)
 		if errors.Is(err, released.ErrNoHistory) {

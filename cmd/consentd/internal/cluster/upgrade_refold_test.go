@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/foldrules"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -22,8 +23,8 @@ const (
 // leader in the middle of the refold. The next leader finishes the refold. No acknowledged
 // withdrawal is lost, the epoch stays, and all replicas have the same state.
 func TestLeaderKilledDuringRefold(t *testing.T) {
-	if consent.NewestRules == consent.OldestRules {
-		t.Skip("this version has the rules of the last release, so an upgrade refolds nothing")
+	if foldrules.Newest == consent.OldestRules {
+		t.Skip("this version has the fold of the last release, so an upgrade refolds nothing")
 	}
 	t.Parallel()
 
