@@ -57,7 +57,7 @@ func (d deleter) committer(ctx context.Context) store.Committer {
 
 	return func(command store.Command) error {
 		// Only a leader's own store shows the result of a command at once.
-		command.Rules = consent.EighthRules
+		command.Rules = d.node.rules.NewestKnown()
 		command.Writer = d.node.options.Version
 		if err := d.node.proposeLocal(ctx, command); err != nil {
 			return err

@@ -105,7 +105,7 @@ func (s *policyService) comparePolicies(
 
 	response.WithoutSaleDay = fraction.Scale(response.WithoutSaleDay)
 	if deletions != nil {
-		response.Retention = protoRetention(deletions.Counts(), fraction)
+		response.Retention = protoRetention(deletions, fraction)
 	}
 	response.Subjects = compared.Compared
 	response.Opened = &consentv1.PeopleCount{

@@ -5,7 +5,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/comparison"
-	"github.com/consentd/consentd/internal/protoevent"
 	"github.com/consentd/consentd/internal/retention"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -50,13 +49,10 @@ func (s *policyService) checkRetention(put consent.PolicyPut, policy *consent.Po
 
 // protoRetention returns the counts of a sample, scaled up to all records.
 func protoRetention(
-	counts retention.Counts, fraction comparison.Fraction,
+	counts *retention.Counter, fraction comparison.Fraction,
 ) *consentv1.RetentionEffects {
 	return &consentv1.RetentionEffects{
 		DeletedSubjects: fraction.Scale(counts.Deleted),
-		HeldSubjects:    fraction.Scale(counts.Held),
 		KeptSubjects:    fraction.Scale(counts.Kept),
-		UntimedConsents: fraction.Scale(counts.Untimed),
-		HeldUntil:       protoevent.Timestamp(counts.HoldsUntil),
 	}
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -48,59 +47,22 @@ func TestRetentionOnReplica(t *testing.T) {
 	r := startSingleReplica(t)
 	r.put(t, forgettingPolicy())
 
-	t.Run("consents need a time", func(t *testing.T) { consentsNeedTime(t, r) })
-	t.Run("imported consents need a time", func(t *testing.T) { importsNeedTime(t, r) })
+	t.Run("consents need no time", func(t *testing.T) { consentsNeedNoTime(t, r) })
 	t.Run("TC strings need none", func(t *testing.T) { stringsNeedNoTime(t, r) })
 	t.Run("a cache resumes across a purge", func(t *testing.T) { watchResumesAcrossPurge(t, r) })
 }
 
-func consentsNeedTime(t *testing.T, r *replica) {
+func consentsNeedNoTime(t *testing.T, r *replica) {
 	t.Helper()
-	objection := event("bert", consentv1.EventKind_EVENT_KIND_OBJECTED, "newsletter")
-	for name, change := range map[string]func(*consentv1.Event){
-		"without a time": func(e *consentv1.Event) { e.OccurredAt = nil },
-		"undated":        func(e *consentv1.Event) { e.Undated = true },
+	for id, change := range map[string]func(*consentv1.Event){
+		"untimed": func(e *consentv1.Event) { e.OccurredAt = nil },
+		"stamped": func(e *consentv1.Event) { e.Stamped = true },
+		"undated": func(e *consentv1.Event) { e.Undated = true },
 	} {
-		untimed := grant(anna, web, change)
-		_, err := r.records.WriteEvents(background(t),
-			&consentv1.WriteEventsRequest{Events: []*consentv1.Event{untimed}})
-		wantViolation(t, err, "events[0].occurred_at")
-
-		// An opt-out in the same request must not be lost.
-		effects := r.write(t, untimed, objection).GetEffects()
-		if len(effects) != 2 || effects[0] != consentv1.Effect_EFFECT_SUPERSEDED {
-			t.Errorf("%s, beside an objection: %v", name, effects)
+		r.write(t, grant(id, web, change))
+		if r.decides(t, id, web, fullyConsistent) != allow {
+			t.Errorf("the %s consent doesn't allow", id)
 		}
-		r.write(t, grant("carl", "newsletter/phone", change))
-	}
-
-	if r.decides(t, anna, web, fullyConsistent) != deny {
-		t.Error("a consent without a time allows")
-	}
-	reason := reasonOf(t, r.check(t, "bert", "newsletter/email"))
-	if reason != consentv1.Reason_REASON_OBJECTED_MARKETING {
-		t.Errorf("the objection is lost: %v", reason)
-	}
-
-	r.write(t, grant(anna, web))
-	if r.decides(t, anna, web, fullyConsistent) != allow {
-		t.Error("a consent with a time doesn't allow")
-	}
-}
-
-func importsNeedTime(t *testing.T, r *replica) {
-	t.Helper()
-	rows := importRows(1, 2, func(i int) *consentv1.Event {
-		return grant(fmt.Sprint("row", i), web, func(e *consentv1.Event) { e.Undated = i == 1 })
-	})
-	replies, err := importAll(t, &r.rig, importStart(&consentv1.Import{}), rows)
-	if err != nil || !strings.Contains(fmt.Sprint(replies), "forget_after") {
-		t.Errorf("%v, %v; want the reason for row 1", replies, err)
-	}
-
-	if r.decides(t, "row1", web, fullyConsistent) != deny ||
-		r.decides(t, "row2", web, fullyConsistent) != allow {
-		t.Error("want only the row with a date to allow")
 	}
 }
 

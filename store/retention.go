@@ -68,7 +68,7 @@ func (r *retentionChanges) tick(now consent.Time) {
 // deleteExpired deletes the subjects that are still expired. The leader has chosen them beside the
 // log, so an opt-out may have arrived since.
 func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
-	// Under another policy, other consents of aliases may depend on the subjects.
+	// The subjects were chosen by one version of the policy.
 	tenant := txn.tenantsByNumber()[c.Tenant]
 	state, hasState := r.Tenants[c.Tenant]
 	if !hasState || tenant == nil || tenant.Policy == nil || tenant.Policy.Version != c.Policy {
@@ -79,6 +79,9 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 	r.eachSubject(txn, c, func(subject *deletedSubject) bool {
 		// The ledger lacks the entry's own events.
 		if _, isWritten := txn.subjects[subject.key]; isWritten || !subject.isPlain {
+			return false
+		}
+		if subject.hasUndatedConsent && !txn.isLastRelease() {
 			return false
 		}
 
@@ -264,56 +267,26 @@ func (r *retentionChanges) checkName(tenant string) error {
 // acceptPolicy returns an error if a tenant's next policy needs records that are deleted. Otherwise
 // it starts or stops the tenant's retention.
 func (r *retentionChanges) acceptPolicy(
-	next *consent.Tenant, document []byte, current *consent.Policy, now consent.Time,
+	txn *entryTxn, next *consent.Tenant, document []byte, current *consent.Policy,
 ) error {
 	state, hasState := r.Tenants[next.Number]
 	if err := state.CheckPolicy(next, document, current); err != nil {
 		return err
 	}
+	if txn.isLastRelease() {
+		if err := state.CheckKeyStays(next); err != nil {
+			return err
+		}
+	}
 
 	isEnabled := retention.IsEnabled(next.Policy)
 	switch {
 	case isEnabled && !hasState:
-		r.edit().Tenants[next.Number] = retention.Tenant{Clock: retention.StartClock(now)}
+		r.edit().Tenants[next.Number] = retention.Tenant{Clock: retention.StartClock(txn.dueBy)}
 	case !isEnabled && hasState && state.LastDeletion == 0:
 		delete(r.edit().Tenants, next.Number)
 	}
 	return nil
-}
-
-// writeNew is writeEvents for a caller's write. It leaves out the consents that may be replays
-// from a deleted record, with the effect Superseded. Refusing the write would lose its opt-outs.
-func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
-	if len(r.Tenants) == 0 {
-		return writeEvents(txn, write)
-	}
-	tenant := txn.tenant(write.Tenant)
-	state, hasState := r.Tenants[tenant.Number]
-	isRejected := func(e KeyedEvent) bool { return state.Rejects(&e.Event, tenant.Policy, txn.now) }
-	if !hasState || !slices.ContainsFunc(write.Events, isRejected) {
-		return writeEvents(txn, write)
-	}
-
-	accepted := *write
-	accepted.Events, accepted.Rows = nil, nil
-	var positions []int // the position of each accepted event in the write
-	for i, event := range write.Events {
-		if !isRejected(event) {
-			accepted.Events = append(accepted.Events, event)
-			accepted.Rows = append(accepted.Rows, write.row(i))
-			positions = append(positions, i)
-		}
-	}
-
-	written, err := writeEvents(txn, &accepted)
-	if err != nil {
-		return nil, err
-	}
-	effects := slices.Repeat([]consent.Effect{consent.Superseded}, len(write.Events))
-	for i, effect := range written {
-		effects[positions[i]] = effect
-	}
-	return effects, nil
 }
 
 // CheckPolicy returns the *consent.PolicyError with which a tenant would refuse a parsed policy,

@@ -86,33 +86,25 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 			return err
 		}
 
-		scans := map[uint32]*retention.Scan{}
+		rules := map[uint32]*retention.Rules{}
 		commands := map[uint32]retention.Command{}
 		states := st.retention.Load().Tenants
 		for _, tenant := range st.tenants() {
 			if state, found := states[tenant.Number]; found && retention.IsEnabled(tenant.Policy) {
-				scans[tenant.Number] = retention.NewScan(tenant, state.Clock.Trusted)
+				rules[tenant.Number] = retention.NewRules(tenant, state.Clock.Trusted)
 				commands[tenant.Number] = retention.Command{
 					Step: retention.DeleteExpired, Tenant: tenant.Number,
 					Policy: tenant.Policy.Version, Scanned: st.head.Load().Revision.Index,
 				}
 			}
 		}
-		if len(scans) == 0 {
+		if len(rules) == 0 {
 			return nil
-		}
-
-		if err := pass.observe(scans); err != nil {
-			return err
-		}
-		for number, command := range commands {
-			command.Floor = scans[number].NewestExpired()
-			commands[number] = command
 		}
 
 		defer func() { deleted = pass.proposed }()
 		return pass.run(commands, func(record consent.Record) bool {
-			return scans[record.Tenant()].MayDelete(record)
+			return rules[record.Tenant()].Expired(record) != nil
 		})
 	})
 	return deleted, err
@@ -154,18 +146,6 @@ func (p *deletionPass) check() error {
 	default:
 		return p.state.memory.Err()
 	}
-}
-
-// observe passes all records to the scans of their tenants.
-func (p *deletionPass) observe(scans map[uint32]*retention.Scan) error {
-	p.state.memory.Each(func(_ Key, words []uint64) bool {
-		p.loop.Pace()
-		if scan := scans[consent.Record(words).Tenant()]; scan != nil {
-			scan.Observe(words)
-		}
-		return p.ctx.Err() == nil
-	})
-	return p.check()
 }
 
 // deletionBatch is a tenant's next command while it is filled.
@@ -227,7 +207,7 @@ func (p *deletionPass) addShard(
 
 	for _, subject := range subjects {
 		batch := batches[subject.record.Tenant()]
-		if batch.command.Step == retention.DeleteExpired && !subject.isPlain {
+		if batch.command.Step == retention.DeleteExpired && subject.isKept {
 			continue
 		}
 
@@ -251,10 +231,10 @@ func (p *deletionPass) addShard(
 
 // chosenSubject is what a pass keeps of a deletedSubject.
 type chosenSubject struct {
-	key     Key
-	record  consent.Record
-	keys    int
-	isPlain bool
+	key    Key
+	record consent.Record
+	keys   int
+	isKept bool // its history has an event that forget_after doesn't delete
 }
 
 // read returns the subjects with some records, in ascending order.
@@ -274,7 +254,8 @@ func (p *deletionPass) read(records map[Key]consent.Record) (list []chosenSubjec
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, chosenSubject{key, subject.record, len(subject.keys), subject.isPlain})
+		isKept := !subject.isPlain || subject.hasUndatedConsent
+		list = append(list, chosenSubject{key, subject.record, len(subject.keys), isKept})
 	}
 	return list, nil
 }

@@ -82,6 +82,11 @@ func mergeRetention(replaced *replacedState, txn *entryTxn) error {
 		if err := checkRestoredPolicy(merged, tenant, current); err != nil {
 			return err
 		}
+		if txn.isLastRelease() {
+			if err := merged.CheckKeyStays(tenant); err != nil {
+				return fmt.Errorf("%w: tenant %s: %w", errRetentionConflict, tenant.Name, err)
+			}
+		}
 		txn.retention.edit().Tenants[tenant.Number] = merged
 	}
 	return nil

@@ -27,6 +27,8 @@ type deletedSubject struct {
 
 	// isPlain means that the history has no effect beyond the footprint of the record.
 	isPlain bool
+	// hasUndatedConsent means that the history has a consent from a list without dates.
+	hasUndatedConsent bool
 }
 
 // deleteFrom adds the deletion of the subject to a batch.
@@ -152,6 +154,7 @@ func (s *deletedSubject) addEvent(key []byte, stored *storedEvent) {
 	// The age of a record is that of its newest event, even if that event changed no fact.
 	isCovered := retention.IsPlain(stored.event) && stored.at <= s.record.Newest()
 	s.isPlain = s.isPlain && isCovered && !isRetained
+	s.hasUndatedConsent = s.hasUndatedConsent || retention.IsUndatedConsent(stored.event)
 }
 
 // addIndexesOfLongHistory adds the index keys of the events that read hasn't reached. Only a purge

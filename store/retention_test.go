@@ -21,6 +21,11 @@ type subjectHistory struct {
 func plainHistories() []subjectHistory {
 	return []subjectHistory{
 		{"a consent", "er", func(f *retentionFeeder, key Key) { f.give(key) }},
+		{"a stamped consent", "er", func(f *retentionFeeder, key Key) {
+			given := granted(f.stamp, "ads")
+			given.Stamped = true
+			f.writeNew(key, given)
+		}},
 		{"a refusal", "er", func(f *retentionFeeder, key Key) {
 			f.writeNew(key, event(consent.Refused, 0, "ads"))
 		}},
@@ -68,6 +73,16 @@ func keptHistories() []subjectHistory {
 		{"a withdrawal of everything", "er", withConsent(event(consent.Withdrawn, 0))},
 		{"another permission", "er", withConsent(granted(0, "calls/phone"))},
 		{"an erasure", "ehr", withConsent(event(consent.Erased, 0))},
+		{"an undated consent", "eru", (*retentionFeeder).importUndated},
+		{"an undated consent after a refusal", "eru", func(f *retentionFeeder, key Key) {
+			f.writeNew(key, event(consent.Refused, 0, "ads"))
+			f.importUndated(key)
+		}},
+		{"an undated replay of a withdrawn consent", "eru", func(f *retentionFeeder, key Key) {
+			f.give(key)
+			f.writeNew(key, event(consent.Withdrawn, 0, "ads"))
+			f.importUndated(key)
+		}},
 		{"a link", "eor", link},
 		{"a former link", "eor", func(f *retentionFeeder, key Key) {
 			link(f, key)
@@ -89,6 +104,14 @@ func keptHistories() []subjectHistory {
 			f.writeNew(key, event(consent.Refused, 0, "ads"))
 		}},
 	}
+}
+
+// importUndated imports a consent to ads from a list without dates.
+func (f *retentionFeeder) importUndated(key Key) {
+	f.tb.Helper()
+	given := granted(f.stamp, "ads")
+	given.Undated = true
+	f.mustApply(f.importRows(f.beginImport(), key, given))
 }
 
 // retainProof undoes the import of a consent to calls that was used.
@@ -374,38 +397,6 @@ func TestPastOfDeletedIDsIsUnknown(t *testing.T) {
 	}
 }
 
-// TestUntimedConsentsAreLeftOut replays the consent of a deleted id beside other events.
-func TestUntimedConsentsAreLeftOut(t *testing.T) {
-	t.Parallel()
-	f := newRetentionFeeder(t)
-	anna, bert := nthKey(1), nthKey(2)
-	f.give(anna)
-	f.writeNew(anna, event(consent.Withdrawn, 0, "ads"))
-	f.age()
-	f.deleteExpired()
-
-	number := f.beginImport()
-	write := f.importRows(number, anna, granted(0, "ads"), event(consent.Objected, 0, "stats"))
-	write.Write.Events[1].Key = bert
-	preview, err := f.store.Preview(*write.Write, f.stamp)
-	if err != nil {
-		t.Fatal(err)
-	}
-	checkEffects(t, preview, consent.Superseded, consent.Applied)
-	checkEffects(t, f.apply(write)[0], consent.Superseded, consent.Applied)
-	checkEffects(t, f.apply(write)[0], consent.Superseded, consent.Applied) // a retry
-	checkEffects(t, f.write(anna, granted(0, "ads")), consent.Superseded)
-
-	rows, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
-	if err != nil || len(rows) != 1 || rows[0].Key != bert || rows[0].Row != 2 {
-		t.Errorf("the import has %+v, %v; want only row 2", rows, err)
-	}
-	if f.record(anna) != nil {
-		t.Error("the replay was recorded")
-	}
-	f.checkReplicas()
-}
-
 func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -413,7 +404,9 @@ func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 	f.age()
 	f.deleteExpired()
 
-	document := []byte(keepingPolicy + "  newer: {bases: [consent]}\n")
+	// The restrictions outlast the key.
+	f.mustPutPolicy([]byte(keepingPolicy), "")
+	document := []byte(keepingPolicy + "    proof_required: false\n  newer: {bases: [consent]}\n")
 	parsed, err := consent.ParsePolicy(document)
 	if err != nil {
 		t.Fatal(err)
@@ -454,7 +447,8 @@ func TestNoRetentionStateWithoutTheKey(t *testing.T) {
 	f.checkReplicas()
 }
 
-// TestRestoreKeepsWhatRetentionDeleted restores a consent whose withdrawal is deleted.
+// TestRestoreKeepsWhatRetentionDeleted restores a consent whose withdrawal is deleted, after the
+// key has been removed.
 func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
@@ -464,6 +458,7 @@ func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 	f.writeNew(anna, event(consent.Withdrawn, 0, "ads"))
 	f.age()
 	f.deleteExpired()
+	f.mustPutPolicy([]byte(keepingPolicy), "")
 
 	late := f.step(retention.BeginPurge)
 	f.beginRestore(backup, true)
@@ -478,12 +473,14 @@ func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 	if got := f.decide(anna, "ads"); got != consent.ReasonExpired {
 		t.Errorf("the restored consent is %v", got)
 	}
-	longer := strings.NewReplacer("2d", "30d", "3d", "30d").Replace(forgettingPolicy)
-	for _, document := range []string{keepingPolicy, longer} {
+	longer := strings.Replace(keepingPolicy, "2d", "30d", 1)
+	endless := strings.Replace(keepingPolicy, "    expires_after: 2d\n", "", 1)
+	for _, document := range []string{longer, endless} {
 		if f.putPolicy([]byte(document), "").Err == nil {
 			t.Errorf("the restored tenant accepts\n%s", document)
 		}
 	}
+	f.mustPutPolicy([]byte(forgettingPolicy), "")
 	if deleted := f.deleteExpired(); deleted != 1 {
 		t.Errorf("%d restored ids were deleted again, want 1", deleted)
 	}

@@ -88,6 +88,7 @@ func (p *publisher) runDay(ctx context.Context) error {
 		p.now += interval * consent.Time(len(written))
 		for i := range written {
 			written[i].Event.OccurredAt = p.now - second - consent.Time(p.random.IntN(1000))
+			written[i].Event.Stamped = written[i].Event.Kind == consent.Granted // as the SDKs do
 		}
 
 		write := &store.WriteCommand{Tenant: tenant, RequestID: p.requestID(), Events: written}

@@ -10,7 +10,8 @@ import (
 )
 
 // TestForgettingAllowsNothing gives two worlds the same events and policies, and deletes records in
-// only one of them. That world never allows more, and a pass changes none of its answers.
+// only one of them. Within the two limits, that world never allows more, and a pass changes none of
+// its answers.
 func TestForgettingAllowsNothing(t *testing.T) {
 	const runsPerCheck = 5
 	deleted := 0
@@ -45,6 +46,10 @@ type worlds struct {
 	forgetting, keeping histories
 	sent                []consent.Event
 	deleted             int
+
+	// These fields are by id.
+	wasDeleted      [2]bool
+	mayMissOriginal [2]bool // it got an untimed consent after its deletion
 }
 
 // The first choices of a list are the most frequent, and let records expire.
@@ -54,6 +59,7 @@ var (
 		"bases: [consent], expires_after: 10d, forget_after: 10d",
 		"bases: [consent], expires_after: 70d, forget_after: 70d",
 		"bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true",
+		"bases: [consent]",
 	}
 	settingChoices = []string{
 		"description: plain", "description: plain", "description: plain", "tcf: [1]",
@@ -108,21 +114,20 @@ func (w *worlds) step() {
 	w.deleteExpired()
 	allowed := w.allowed(&w.keeping)
 	for _, question := range w.allowed(&w.forgetting) {
-		if !slices.Contains(allowed, question) && !w.mayInheritEnd(question) {
+		if !slices.Contains(allowed, question) && !w.isBeyondLimits(question) {
 			w.t.Fatalf("forgetting allows %s", question)
 		}
 	}
 }
 
-// mayInheritEnd reports whether a check is among the limits in the package's comment: the alias
-// has set an end, which limits the TC string only while the id has an untimed copy of its form.
-func (w *worlds) mayInheritEnd(c check) bool {
-	hasOwnEnd := func(e consent.Event) bool { return e.Terms.ExpiresAt != 0 && !isFromString(&e) }
-	isCopy := func(e consent.Event) bool { return e.Stamped || e.Undated }
-
-	return c.withAlias && c.withString && slices.ContainsFunc(w.keeping[1-c.id], hasOwnEnd) &&
-		slices.ContainsFunc(w.keeping[c.id], isCopy)
+// isBeyondLimits reports whether one of the limits in the package's comment applies to a check.
+func (w *worlds) isBeyondLimits(c check) bool {
+	lacksAlias := c.withAlias && w.wasDeleted[1-c.id]
+	return w.mayMissOriginal[c.id] ||
+		(lacksAlias && slices.ContainsFunc(w.keeping[c.id], isUntimedConsent))
 }
+
+func isUntimedConsent(e consent.Event) bool { return !e.IsDenial() && (e.Stamped || e.Undated) }
 
 func (w *worlds) changePolicy() {
 	text := document(w.drawPurposes()...)
@@ -198,16 +203,14 @@ func (w *worlds) write(e consent.Event) {
 	id := rapid.IntRange(0, 1).Draw(w.t, "id")
 
 	// The server accepts only opt-outs for an undeclared permission.
-	policy, now := w.tenant.Policy, w.now()
-	if !e.IsDenial() && policy.Permission(e.Scope.Permissions[0]) == nil {
+	if !e.IsDenial() && w.tenant.Policy.Permission(e.Scope.Permissions[0]) == nil {
 		return
 	}
 
-	if !w.state.Rejects(&e, policy, now) {
-		w.forgetting[id] = append(w.forgetting[id], e)
-	}
-	if !(Tenant{}).Rejects(&e, policy, now) {
-		w.keeping[id] = append(w.keeping[id], e)
+	w.forgetting[id] = append(w.forgetting[id], e)
+	w.keeping[id] = append(w.keeping[id], e)
+	if w.wasDeleted[id] && isUntimedConsent(e) {
+		w.mayMissOriginal[id] = true
 	}
 }
 
@@ -219,25 +222,22 @@ func (w *worlds) records(h *histories) [2]consent.Record {
 
 // deleteExpired makes a pass as the store does.
 func (w *worlds) deleteExpired() {
-	records := w.records(&w.forgetting)
-	scan := NewScan(w.tenant, w.state.Clock.Trusted)
-	for _, record := range records {
-		scan.Observe(record)
-	}
+	rules := NewRules(w.tenant, w.state.Clock.Trusted)
+	keepsID := func(e consent.Event) bool { return !IsPlain(&e) || IsUndatedConsent(&e) }
 
-	for id, record := range records {
-		staysForGood := func(e consent.Event) bool { return !IsPlain(&e) }
-		if !scan.MayDelete(record) || slices.ContainsFunc(w.forgetting[id], staysForGood) {
+	for id, record := range w.records(&w.forgetting) {
+		footprint := rules.Expired(record)
+		if footprint == nil || slices.ContainsFunc(w.forgetting[id], keepsID) {
 			continue
 		}
 
-		before := slices.DeleteFunc(w.allowed(&w.forgetting), w.mayInheritEnd)
-		w.state = w.state.WithDeleted(scan.Expired(record), w.tenant.Names, scan.NewestExpired(),
-			w.now())
+		w.wasDeleted[id] = true
+		before := slices.DeleteFunc(w.allowed(&w.forgetting), w.isBeyondLimits)
+		w.state = w.state.WithDeleted(footprint, w.tenant.Names, 0, w.now())
 		w.forgetting[id] = nil
 		w.deleted++
 
-		after := slices.DeleteFunc(w.allowed(&w.forgetting), w.mayInheritEnd)
+		after := slices.DeleteFunc(w.allowed(&w.forgetting), w.isBeyondLimits)
 		if !slices.Equal(before, after) {
 			w.t.Fatalf("the deletion of id %d has changed the answers from %v to %v", id, before, after)
 		}

@@ -19,7 +19,7 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 
 	names, policy := t.withNamesOfTraces(next)
 	affected := func(trace Trace) []*consent.Permission {
-		return affectedBy(policy, subjectOfRule{names.ID(trace.Kind, trace.Name), trace.IsOptOut})
+		return affectedBy(policy, trace.subject(names))
 	}
 
 	// A permission has to wait for its newest trace, so its faults name only that date.
@@ -73,7 +73,7 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 	because := fmt.Sprintf("forget_after has deleted the records of %s", trace.Name)
 	ofOptOuts := fmt.Sprintf("forget_after has deleted opt-outs of %s", trace.Name)
 
-	// A period that isn't longer than before revives nothing, whatever the clock says.
+	// A period that isn't longer than under forget_after revives nothing, whatever the clock says.
 	before := current.Permission(p.Name)
 	isLonger := before == nil || before.ForgetAfter == 0 || p.ExpiresAfter > before.ExpiresAfter
 	expiredFrom := trace.Newest + lifetime(p)
@@ -82,9 +82,9 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 	case !slices.Equal(p.Bases, []consent.Basis{consent.BasisConsent}):
 		return fmt.Sprintf("%s can only rest on consent, because %s. Another basis would allow "+
 			"people who had opted out: remove it", p.Name, because)
-	case p.ForgetAfter == 0:
-		return fmt.Sprintf("%s has to keep forget_after, because %s. To stop deleting, set it "+
-			"to 100y", p.Name, because)
+	case p.ExpiresAfter == 0:
+		return fmt.Sprintf("%s needs expires_after, because %s, and a replay or a restore would "+
+			"revive their consents: add it, or use a new purpose", p.Name, because)
 	case keyThatNeedsOldForms(p) != "":
 		return fmt.Sprintf("%s can't have %s, because %s, and a confirmation or use of a deleted "+
 			"consent would apply to a new one: set it in a new purpose",
@@ -97,7 +97,7 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 			"would override them: remove proof_required", p.Name, ofOptOuts)
 	case isLonger && expiredFrom > t.Clock.Trusted:
 		return fmt.Sprintf("this expires_after would revive consents to %s up to %s, and %s. "+
-			"Raise only forget_after now, and expires_after from %s on", p.Name,
+			"Raise or remove forget_after now, and raise expires_after from %s on", p.Name,
 			dateOf(trace.Newest), because, dateOf(expiredFrom+2*day))
 	default:
 		return ""

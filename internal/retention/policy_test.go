@@ -14,8 +14,9 @@ func TestCheckPolicy(t *testing.T) {
 		basis    = "news/email can only rest on consent"
 		fortyish = "bases: [consent], expires_after: 39d, forget_after: 39d"
 		long     = "bases: [consent], expires_after: 60d, forget_after: 60d"
+		endless  = "forget_after: none, expires_after: none"
 		renamed  = "direct_marketing: true, channels: {mail: }"
-		withSMS  = "direct_marketing: true, channels: {email: , sms: {forget_after: none}}"
+		withSMS  = "direct_marketing: true, channels: {email: , sms: {" + endless + "}}"
 	)
 	news := func(settings ...string) []string { return []string{purpose("news", settings...)} }
 	consented, refused := grant("news/email", 10), refusal("news/email", 10)
@@ -30,7 +31,9 @@ func TestCheckPolicy(t *testing.T) {
 		{"removed", refused, []string{purpose("other", "bases: [consent]")}, accepted},
 		{"added basis", refused, news(customers, byMail), basis},
 		{"added basis after a consent", consented, news(customers, byMail), basis},
-		{"no key", consented, news("bases: [consent]", byMail), "has to keep forget_after"},
+		{"no key", refused, news("bases: [consent], expires_after: 30d", byMail), accepted},
+		{"no key, and longer", refused, news("bases: [consent], expires_after: 60d", byMail), "revive"},
+		{"no expiry", refused, news("bases: [consent]", byMail), "needs expires_after"},
 		{"longer, but expired", refused, news(fortyish, byMail), accepted},
 		{"longer", refused, news(long, byMail), "expires_after from 2025-03-28 on"},
 		{
@@ -50,7 +53,7 @@ func TestCheckPolicy(t *testing.T) {
 		{"new channel", refused, news(forgets, withSMS), accepted},
 		{
 			"new channel of a refused purpose", refusal("news/email", 10, ofPurpose),
-			news(forgets, withSMS), "news/sms has to keep forget_after",
+			news(forgets, withSMS), "news/sms needs expires_after",
 		},
 		{
 			"other advertising", refused,
@@ -80,6 +83,27 @@ func requireFault(t *testing.T, err error, want string) {
 	case want == "" && err == nil:
 	case want == "" || !isFault || !strings.Contains(err.Error(), want):
 		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+// The traces outlast the key, so a policy can't become risky in two steps.
+func TestCheckPolicyAfterKeyIsRemoved(t *testing.T) {
+	const keyless = "bases: [consent], expires_after: 30d"
+	const contract = "bases: [contract], necessary_for_contract: true"
+	tenant := newTenant(t, purpose("ads", forgets))
+	state := afterDeleting(t, tenant, 50, refusal("ads", 10))
+	tenant = withPolicy(t, tenant, purpose("ads", keyless))
+
+	for settings, want := range map[string]string{
+		keyless:                                "",
+		forgets:                                "",
+		keyless + ", proof_required: false":    "to require proof",
+		"bases: [consent], expires_after: 60d": "would revive",
+		"bases: [consent]":                     "needs expires_after",
+		contract:                               "can only rest on consent",
+	} {
+		next := withPolicy(t, tenant, purpose("ads", settings))
+		requireFault(t, state.CheckPolicy(next, nil, tenant.Policy), want)
 	}
 }
 

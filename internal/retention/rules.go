@@ -57,8 +57,7 @@ func NewRules(tenant *consent.Tenant, now consent.Time) *Rules {
 }
 
 // Expired returns the footprint of a record that no answer of the policy depends on any more, or
-// nil. The footprint is valid until the next call. It doesn't consider the records of aliases: see
-// Scan.
+// nil. The footprint is valid until the next call.
 func (r *Rules) Expired(record consent.Record) *consent.Footprint {
 	// Most records are too young, which their header shows.
 	age := r.now - record.Newest()
@@ -189,41 +188,12 @@ func IsPlain(e *consent.Event) bool {
 	}
 }
 
-// NeedsOwnTime returns a permission with forget_after for which an event lacks a time of its own,
-// or "" if there is none. Only an id's history can show that such an event is a replay, and the
-// history may be gone. The policy may be nil.
-func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) {
-	if !givesConsent(e) {
-		return ""
-	}
-
-	for _, name := range e.Scope.Permissions {
-		if p := policy.Permission(name); p != nil && p.ForgetAfter != 0 && isUntimed(e, p) {
-			return name
-		}
-	}
-	return ""
-}
-
-// givesConsent reports whether an event gives a consent, or completes one.
-func givesConsent(e *consent.Event) bool {
-	isPart := e.Kind == consent.Granted || e.Kind == consent.Confirmed ||
-		e.Kind == consent.EvidenceAdded
-	return isPart && !e.IsDenial()
-}
-
-// isUntimed reports whether the replay of a consent to a permission would look newer than it is.
-// The permission is nil if the policy doesn't declare it.
-func isUntimed(e *consent.Event, p *consent.Permission) bool {
-	// The consent in a TC string ends by the string's date, and tcf keeps all opt-outs.
-	usesStrings := p != nil && p.TCF != 0
-	endsByItself := usesStrings && isFromString(e) && e.Terms.ExpiresAt != 0
-
-	// The fold takes a string's consent at midnight for undated.
-	isUndated := e.Undated || (isFromString(e) && e.OccurredAt%day == 0)
-
-	getsTimeOfArrival := e.OccurredAt < consent.MinTime || e.Stamped
-	return getsTimeOfArrival || (isUndated && !endsByItself)
+// IsUndatedConsent reports whether an event is a consent from a list without dates. Such an event
+// keeps its id, because only the id's history shows that the next import of the list isn't new. The
+// consent in a TC string doesn't count, because it ends by the string's date.
+func IsUndatedConsent(e *consent.Event) bool {
+	endsByItself := isFromString(e) && e.Terms.ExpiresAt != 0
+	return e.Kind == consent.Granted && e.Undated && !endsByItself
 }
 
 func isFromString(e *consent.Event) bool {

@@ -140,42 +140,20 @@ func TestIsPlain(t *testing.T) {
 	}
 }
 
-func TestNeedsOwnTime(t *testing.T) {
-	policy := newTenant(t, purpose("ads", forgets), purpose("banner", forgets, "tcf: [1]"),
-		purpose("plain", "bases: [consent]")).Policy
-	both := func(e *consent.Event) { e.Scope.Permissions = []string{"plain", "ads"} }
+func TestIsUndatedConsent(t *testing.T) {
 	endless := func(e *consent.Event) { e.Terms = consent.Terms{} }
-
 	for _, c := range []struct {
 		name  string
 		event consent.Event
-		want  string
+		want  bool
 	}{
-		{"dated", grant("ads", 0), ""},
-		{"no time", grant("ads", 0, withoutTime), "ads"},
-		{"stamped", grant("ads", 0, stamped), "ads"},
-		{"undated", grant("ads", 0, undated), "ads"},
-		{"second permission", grant("ads", 0, stamped, both), "ads"},
-		{"confirmation", event(consent.Confirmed, "ads", 0, withoutTime), "ads"},
-		{"proof", event(consent.EvidenceAdded, "ads", 0, stamped), "ads"},
-
-		{"without the key", grant("plain", 0, stamped), ""},
-		{"undeclared", grant("other", 0, stamped), ""},
-		{"opt-out", refusal("ads", 0, withoutTime), ""},
-		{"invalid consent", grant("ads", 0, withoutTime, preTicked), ""},
-
-		{"undated string", grant("banner", 0, fromString, undated), ""},
-		{"stamped string", grant("banner", 0, fromString, stamped), "banner"},
-		{"string without an end", grant("banner", 0, fromString, undated, endless), "banner"},
-		{"string without tcf", grant("ads", 0, fromString, undated), "ads"},
-		{"string with a bare date", grant("ads", 0, fromString, atMidnight), "ads"},
+		{"undated", grant("ads", 0, undated), true},
+		{"stamped", grant("ads", 0, stamped), false},
+		{"undated string", grant("ads", 0, fromString, undated), false},
+		{"string without an end", grant("ads", 0, fromString, undated, endless), true},
 	} {
-		if got := NeedsOwnTime(&c.event, policy); got != c.want {
-			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		if got := IsUndatedConsent(&c.event); got != c.want {
+			t.Errorf("IsUndatedConsent(%s) = %t, want %t", c.name, got, c.want)
 		}
-	}
-
-	if got := NeedsOwnTime(new(grant("ads", 0, stamped)), nil); got != "" {
-		t.Errorf("without a policy: got %q", got)
 	}
 }

@@ -68,12 +68,13 @@ type Command struct {
 	Epoch  uint64
 	Tenant uint32
 
-	// Policy is the version by which the subjects of DeleteExpired were chosen, and Floor is the
-	// result of Scan.NewestExpired.
+	// Policy is the version by which the subjects of DeleteExpired were chosen.
 	Policy int64
-	Floor  consent.Time
+	// Floor is the earliest time that the traces of these subjects get. Only leaders of the last
+	// release set it.
+	Floor consent.Time
 	// Scanned is the log index at which the pass began, or zero for no limit. A record that has
-	// changed since stays, because only a Scan knows whether an alias depends on it.
+	// changed since stays until the next pass.
 	Scanned uint64
 
 	Subjects []consent.Pseudonym // in ascending order

@@ -26,6 +26,11 @@ type Trace struct {
 	Newest   consent.Time // no consent up to this time may allow again
 }
 
+// subject returns the trace's name among a tenant's names.
+func (t Trace) subject(names *consent.Names) subjectOfRule {
+	return subjectOfRule{names.ID(t.Kind, t.Name), t.IsOptOut}
+}
+
 func compareTraces(a, b Trace) int {
 	order := cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
 	switch {
@@ -44,8 +49,8 @@ func (t Tenant) Equal(other Tenant) bool {
 	return t.Clock == other.Clock && hasSameTimes && slices.Equal(t.Traces, other.Traces)
 }
 
-// WithDeleted returns the state after a log entry at a time has deleted a record. floor is the
-// result of Scan.NewestExpired.
+// WithDeleted returns the state after a log entry at a time has deleted a record. floor is
+// Command.Floor.
 func (t Tenant) WithDeleted(
 	f *consent.Footprint, names *consent.Names, floor, now consent.Time,
 ) Tenant {
@@ -88,42 +93,6 @@ func (t Tenant) Merge(backup Tenant) Tenant {
 		t.Traces = withTrace(t.Traces, trace)
 	}
 	return t
-}
-
-// Rejects reports whether an event must not be recorded, because it may be the replay of a consent
-// that a deleted opt-out had ended. The policy may be nil.
-func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Time) bool {
-	if !givesConsent(e) {
-		return false
-	}
-
-	for _, name := range e.Scope.Permissions {
-		p := policy.Permission(name)
-		deletedUpTo := t.newestAbout(name)
-		mayBeDeleted := deletedUpTo != 0 || (p != nil && p.ForgetAfter != 0)
-		if mayBeDeleted && isUntimed(e, p) {
-			return true
-		}
-
-		// A consent that old has expired, unless the clock was ahead when the records were deleted.
-		isThatOld := deletedUpTo != 0 && e.OccurredAt <= deletedUpTo+consent.MaxClockSkew
-		if isThatOld && (p == nil || e.OccurredAt+consent.Time(p.ExpiresAfter) > now) {
-			return true
-		}
-	}
-	return false
-}
-
-// newestAbout returns the newest time in the traces of a permission and of its purpose, or zero.
-func (t Tenant) newestAbout(permission string) (newest consent.Time) {
-	purpose, _ := consent.SplitPermission(permission)
-	for i := range t.Traces {
-		trace := &t.Traces[i]
-		if trace.Name == permission || (trace.IsOptOut && trace.Name == purpose) {
-			newest = max(newest, trace.Newest)
-		}
-	}
-	return newest
 }
 
 // KnownFrom returns the time from which the past of an id is known, or zero if all of it is.

@@ -88,39 +88,6 @@ func TestMergeKeepsTheNewestTraces(t *testing.T) {
 	})
 }
 
-func TestRejects(t *testing.T) {
-	tenant := newTenant(t, purpose("ads", forgets, "direct_marketing: true, channels: {web: }"),
-		purpose("fresh", forgets), purpose("plain", "bases: [consent]"))
-	state := afterDeleting(t, tenant, 50, refusal("ads/web", 10, ofPurpose))
-	skewed := func(e *consent.Event) { e.OccurredAt += consent.MaxClockSkew }
-
-	for _, c := range []struct {
-		name  string
-		event consent.Event
-		today int
-		want  bool
-	}{
-		{"new consent", grant("ads/web", 50), 50, false},
-		{"expired consent", grant("ads/web", 9), 50, false},
-		{"consent from the future", grant("ads/web", 70), 50, false},
-		{"no time", grant("ads/web", 50, withoutTime), 50, true},
-		{"stamped before any deletion", grant("fresh", 50, stamped), 50, true},
-		{"stamped without the key", grant("plain", 50, stamped), 50, false},
-		{"opt-out", refusal("ads/web", 9, withoutTime), 50, false},
-
-		{"old consent after the clock is set back", grant("ads/web", 9), 20, true},
-		{"within the clock skew", grant("ads/web", 10, skewed), 20, true},
-		{"later consent after the clock is set back", grant("ads/web", 11), 20, false},
-
-		{"undeclared channel, stamped", grant("ads/app", 50, stamped), 50, true},
-		{"undeclared channel, old", grant("ads/app", 9), 50, true},
-	} {
-		if got := state.Rejects(&c.event, tenant.Policy, onDay(c.today)); got != c.want {
-			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
-		}
-	}
-}
-
 func TestKnownFrom(t *testing.T) {
 	state := Tenant{FirstDeletion: onDay(10), LastDeletion: onDay(20)}
 	for _, c := range []struct {

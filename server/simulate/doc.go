@@ -16,7 +16,7 @@
 //
 // TestPublisherForgets plays a publisher instead, whose visitors leave for years. It sends
 // everything to two tenants, of which only one deletes records by forget_after, and compares their
-// answers.
+// answers. They may differ only by the two limits in docs/retention.md.
 //
 // # What to read
 //

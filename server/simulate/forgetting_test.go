@@ -24,15 +24,15 @@ const (
 )
 
 const (
-	// keyDay is the day from which the policy has forget_after. Until then, consents without a time
-	// of their own are accepted.
+	// keyDay is the day from which the policy has forget_after.
 	keyDay = 40
 	// checkDays is the time between two checks of all visitors. A visitor is also checked after
 	// each call.
 	checkDays = 15
 )
 
-// TestPublisherForgets shows that deleting records changes no answer, and that records are deleted.
+// TestPublisherForgets shows that records are deleted, and that this changes no answer beyond two
+// limits: see publisher.isBeyondLimits.
 func TestPublisherForgets(t *testing.T) {
 	// The seed is fixed, because the short hashes of two references may collide. The tenant that
 	// keeps the older one then denies a new TC string by mistake.
@@ -49,6 +49,7 @@ func TestPublisherForgets(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		p := &publisher{t: t, replica: startReplica(t, firstDay, true), settings: firstSettings}
+		p.ids = map[string]idFacts{}
 		for number := range visitors {
 			p.visitors = append(p.visitors, newVisitor(seed, number))
 		}
@@ -57,8 +58,8 @@ func TestPublisherForgets(t *testing.T) {
 		}
 
 		deleted := p.deleted()
-		t.Logf("%d ids deleted, %d policies refused, %d equal answers of which %d allow",
-			deleted, p.refusedPolicies, p.answers, p.allowed)
+		t.Logf("%d ids deleted, %d policies refused, %d equal answers of which %d allow, "+
+			"%d answers beyond the limits", deleted, p.refusedPolicies, p.answers, p.allowed, p.excused)
 		if deleted == 0 || p.refusedPolicies == 0 || p.allowed == 0 {
 			t.Error("the promise wasn't tested")
 		}
@@ -71,31 +72,33 @@ func TestPublisherForgets(t *testing.T) {
 type publisherSettings struct {
 	analytics string // its bases, and further keys
 	days      int    // its expires_after; 0 for none, and for no forget_after either
+	lacksKey  bool   // it has no forget_after
 }
 
-var firstSettings = publisherSettings{"bases: [consent]", 45}
+var firstSettings = publisherSettings{"bases: [consent]", 45, false}
 
 // riskySettings are proposed in turn, once the first ids may be deleted. Some would allow people
 // whose records are gone, so the tenant that forgets has to refuse them.
 var riskySettings = []publisherSettings{
-	{"bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true", 0},
-	{"bases: [consent]", 400},
-	{"bases: [consent], tcf: [1]", 45},
-	{"bases: [consent], proof_required: false", 45},
-	{"bases: [consent]", 0},
-	{"bases: [consent]", 30},
+	{"bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true", 0, false},
+	{"bases: [consent]", 45, true},
+	{"bases: [consent]", 400, true},
+	{"bases: [consent], tcf: [1]", 45, false},
+	{"bases: [consent], proof_required: false", 45, false},
+	{"bases: [consent]", 0, false},
+	{"bases: [consent]", 30, false},
 	firstSettings,
 }
 
 // document returns a tenant's policy of a day. A comment makes it a new version every day, because
 // that starts a pass of retention.
 func (s publisherSettings) document(tenant string, day int) string {
-	periods := func(days int) string {
+	periods := func(days int, lacksKey bool) string {
 		keys := fmt.Sprintf(", expires_after: %dd", days)
 		switch {
 		case days == 0:
 			return ""
-		case day < keyDay:
+		case day < keyDay, lacksKey:
 			return keys
 		case tenant == keeping:
 			return keys + ", forget_after: 100y"
@@ -106,7 +109,7 @@ func (s publisherSettings) document(tenant string, day int) string {
 
 	return fmt.Sprintf("# day %d\ntcf: {vendor: 755, consent: [1, 3, 4]}\npurposes:\n"+
 		"  %s: {%s%s}\n  %s: {bases: [consent], tcf: [1, 3, 4]%s}\n",
-		day, analytics, s.analytics, periods(s.days), profiles, periods(60))
+		day, analytics, s.analytics, periods(s.days, s.lacksKey), profiles, periods(60, false))
 }
 
 // publisher drives the simulation of retention.
@@ -115,9 +118,66 @@ type publisher struct {
 	replica  *replica
 	visitors []*visitor
 	settings publisherSettings
+	ids      map[string]idFacts
 
 	proposals, refusedPolicies int
-	answers, allowed           int
+	answers, allowed, excused  int
+}
+
+// idFacts is what the two limits depend on.
+type idFacts struct {
+	isRecorded      bool // the tenant that forgets has a history for it
+	hasUntimed      bool // it got a consent without a time of its own
+	mustBeKept      bool // its history has an undated consent that isn't from a TC string
+	wasDeleted      bool
+	mayMissOriginal bool // it got a consent without a time of its own after its deletion
+}
+
+// isBeyondLimits reports whether a deletion may turn the answer to a question into an ALLOW.
+func (p *publisher) isBeyondLimits(q *consentv1.CheckQuestion) bool {
+	id := p.ids[q.GetSubject()]
+
+	// Limit 1: an id's replays are recognized only as long as the id is kept.
+	isLateReplay := id.mayMissOriginal
+	// Limit 2: a deleted alias no longer cancels a consent that has no time of its own.
+	lacksAlias := id.hasUntimed && slices.ContainsFunc(q.GetAlsoKnownAs(), func(alias string) bool {
+		return p.ids[alias].wasDeleted
+	})
+	return isLateReplay || lacksAlias
+}
+
+// noteHistory reads an id's history in the tenant that forgets, and notes whether it was deleted.
+func (p *publisher) noteHistory(day int, subject string) {
+	history, err := p.replica.records.ListEvents(p.t.Context(), &consentv1.ListEventsRequest{
+		Tenant: forgetting, Subject: subject,
+	})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+
+	id := p.ids[subject]
+	isDeleted := id.isRecorded && len(history.GetEvents()) == 0
+	if isDeleted && id.mustBeKept {
+		p.t.Errorf("day %d: %s was deleted with an undated consent", day, subject)
+	}
+	id.isRecorded = len(history.GetEvents()) > 0
+	id.wasDeleted = id.wasDeleted || isDeleted
+	p.ids[subject] = id
+}
+
+// noteSent updates the facts of an id after a call.
+func (p *publisher) noteSent(m message) {
+	// The time of a TC string is that of its arrival, or a bare date.
+	isUntimed := m.event.GetOccurredAt() == nil || m.event.GetStamped() || m.event.GetUndated()
+	if m.kind != granted || !isUntimed {
+		return
+	}
+
+	id := p.ids[m.id]
+	id.hasUntimed = true
+	id.mustBeKept = id.mustBeKept || m.event.GetUndated()
+	id.mayMissOriginal = id.wasDeleted
+	p.ids[m.id] = id
 }
 
 func (p *publisher) deleted() uint64 { return p.replica.node.Stats().DeletedSubjects }
@@ -211,13 +271,11 @@ func (p *publisher) makePass(day int) {
 	}
 }
 
-// send makes a call to both tenants. They refuse consents without a time, and expired TC strings.
+// send makes a call to both tenants. They refuse expired TC strings.
 func (p *publisher) send(day int, m message) {
-	// Beside a blocking event, the server passes a consent without a time on to the store.
-	events := []*consentv1.Event{m.event}
-	if m.route == crmSync && day%2 == 0 {
-		events = append(events, eventOf(statement{id: fmt.Sprint("bystander-", day), kind: erased}))
-	}
+	p.noteHistory(day, m.id)
+	defer p.noteHistory(day, m.id)
+	p.noteSent(m)
 
 	var results []codes.Code
 	for _, tenant := range []string{forgetting, keeping} {
@@ -227,11 +285,12 @@ func (p *publisher) send(day int, m message) {
 			_, err = p.replica.recordSignal(m)
 		} else {
 			_, err = p.replica.records.WriteEvents(p.t.Context(), &consentv1.WriteEventsRequest{
-				Tenant: tenant, Events: events,
+				Tenant: tenant, Events: []*consentv1.Event{m.event},
 			})
 		}
 
-		if err != nil && (m.route == prompt || status.Code(err) != codes.InvalidArgument) {
+		mayHaveExpired := m.signal != nil && m.route != prompt
+		if err != nil && (!mayHaveExpired || status.Code(err) != codes.InvalidArgument) {
 			p.t.Fatalf("day %d: %v: %v", day, m, err)
 		}
 		results = append(results, status.Code(err))
@@ -244,11 +303,21 @@ func (p *publisher) send(day int, m message) {
 
 // compare asks both tenants about a visitor.
 func (p *publisher) compare(day int, v *visitor) {
+	for _, id := range v.ids {
+		p.noteHistory(day, id)
+	}
+
 	permissions := []string{analytics, profiles}
 	questions := v.questions(testtcf.AcceptAll(timeOn(day, 0)).String())
 	got, want := p.check(forgetting, questions, permissions), p.check(keeping, questions, permissions)
 
 	for i := range want {
+		allowsMore := got[i].GetAllowed() && !want[i].GetAllowed()
+		if allowsMore && p.isBeyondLimits(questions[i/len(permissions)]) {
+			p.excused++
+			continue
+		}
+
 		if got[i].GetAllowed() != want[i].GetAllowed() {
 			p.t.Errorf("day %d, %s, {%v}: %s %s after forgetting, and %s %s without", day,
 				permissions[i%len(permissions)], questions[i/len(permissions)],

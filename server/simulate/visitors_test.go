@@ -74,8 +74,13 @@ func (v *visitor) visit(now time.Time) message {
 	if said.banner != ownBanner {
 		return message{statement: said, route: prompt, signal: stampedTimes.signalOf(said)}
 	}
+	// The SDKs stamp a consent by default.
+	times := trueTimes
+	if v.dice.chance(0.5) {
+		times = stampedTimes
+	}
 	event := eventOf(said)
-	trueTimes.date(event, said.at, now)
+	times.date(event, said.at, now)
 	return message{statement: said, route: prompt, event: event}
 }
 

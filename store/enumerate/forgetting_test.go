@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
 	"github.com/consentd/consentd/store"
 )
 
@@ -20,6 +21,9 @@ import (
 // Steps are a day apart, and a pass runs before and after each. Consents expire after 36 hours, and
 // records may be deleted then. So an id is deleted just before the second step after its last
 // event. The letter "wait" only lets a day pass. During "jump", the clock is a year ahead.
+//
+// Both tenants have to give the same answers, except that two limits may allow more: see
+// pairs.beyondLimits.
 
 const (
 	hour = 3600 * second
@@ -34,6 +38,7 @@ type newsSettings struct {
 	channel string
 
 	lacksKey, isLong, isRemoved bool
+	neverExpires                bool // news lacks expires_after
 	hasSMS                      bool // news/sms exists, and lacks forget_after
 	mailsCustomers              bool // offers/email needs no consent
 }
@@ -41,6 +46,7 @@ type newsSettings struct {
 // amendments are the verbs that change the policy. A refused amendment changes nothing.
 var amendments = map[string]func(*newsSettings){
 	"key":        func(s *newsSettings) { s.lacksKey = false },
+	"endless":    func(s *newsSettings) { s.neverExpires = true },
 	"unkey":      func(s *newsSettings) { s.lacksKey = true },
 	"extend":     func(s *newsSettings) { s.isLong = true },
 	"addbasis":   func(s *newsSettings) { s.policy = policyNamed("either") },
@@ -73,8 +79,11 @@ func (s *newsSettings) file() string {
 	if s.isLong {
 		period = "90h"
 	}
-	keys := s.keys + ", expires_after: " + period
-	if !s.lacksKey && s.basis == "" {
+	keys := s.keys
+	if !s.neverExpires {
+		keys += ", expires_after: " + period
+	}
+	if !s.lacksKey && !s.neverExpires && s.basis == "" {
 		keys += ", forget_after: " + period
 	}
 
@@ -147,7 +156,8 @@ func (s *search) tryPairs(histories []history) {
 	defer p.replica.close()
 
 	for i := range histories {
-		p.variants["forgets"] = append(p.variants["forgets"], p.answersOf(keeping(i)))
+		excused := p.answersOf(forgetting(i)) & p.beyondLimits(forgetting(i))
+		p.variants["forgets"] = append(p.variants["forgets"], p.answersOf(keeping(i))|excused)
 	}
 	for i, h := range histories {
 		t := &trial{search: s, batch: p.batch, person: i, history: h}
@@ -174,8 +184,8 @@ func (s *search) requireDeletions() {
 	}
 }
 
-// pairs is a batch with two people for each history, each in a tenant of their own. The traces and
-// the untimed consents of one history would keep the ids of all others in its tenant.
+// pairs is a batch with two people for each history, each in a tenant of their own. The traces of
+// one history would restrict the policies of all others in its tenant.
 type pairs struct {
 	*batch
 	t *testing.T
@@ -183,6 +193,48 @@ type pairs struct {
 	// These fields are by history.
 	settings   []newsSettings
 	hasDeleted map[int]bool
+
+	facts map[store.Key]idFacts
+}
+
+// idFacts is what the two limits depend on.
+type idFacts struct {
+	hasUntimed      bool // it got a consent without a time of its own
+	mustBeKept      bool // it got an undated consent from an import
+	wasDeleted      bool // it was deleted, and didn't have to be kept
+	mayMissOriginal bool // it got a consent without a time of its own after that
+}
+
+// beyondLimits returns the questions that a deletion may turn into an ALLOW for a person.
+func (p *pairs) beyondLimits(person int) (excused questionSet) {
+	for i, q := range p.questions {
+		id, alias := p.facts[p.key(person, q.id)], p.facts[p.key(person, 1-q.id)]
+
+		// Limit 1: an id's replays are recognized only as long as the id is kept.
+		isLateReplay := id.mayMissOriginal
+		// Limit 2: a deleted alias no longer cancels a consent that has no time of its own.
+		lacksAlias := q.withAlias && alias.wasDeleted && id.hasUntimed
+
+		if isLateReplay || lacksAlias {
+			excused |= 1 << i
+		}
+	}
+	return excused
+}
+
+// noteWritten updates the facts of an event's id.
+func (p *pairs) noteWritten(keyed *store.KeyedEvent, isImport bool) {
+	e := &keyed.Event
+	isUntimed := e.OccurredAt == 0 || e.Stamped || e.Undated
+	if !isUntimed || !retention.GivesConsent(e) {
+		return
+	}
+
+	id := p.facts[keyed.Key]
+	id.hasUntimed = true
+	id.mustBeKept = id.mustBeKept || (isImport && e.Undated && e.Kind == consent.Granted)
+	id.mayMissOriginal = id.wasDeleted
+	p.facts[keyed.Key] = id
 }
 
 // forgetting and keeping return the two people of a history.
@@ -196,6 +248,7 @@ func (s *search) replayPairs(histories []history) *pairs {
 		topic: s.topic, histories: histories, replica: s.newReplica(),
 		variants: map[string][]questionSet{},
 	}}
+	p.facts = map[store.Key]idFacts{}
 	p.replica.open(vfs.NewMem(), false)
 
 	first := newsSettings{
@@ -264,6 +317,10 @@ func (p *pairs) applyAny(now consent.Time, commands []store.Command) {
 		for _, key := range c.Retention.Subjects {
 			if len(p.replica.record(key)) == 0 {
 				p.hasDeleted[personOf(key)/2] = true
+
+				id := p.facts[key]
+				id.wasDeleted = id.wasDeleted || !id.mustBeKept
+				p.facts[key] = id
 			}
 		}
 	}
@@ -333,6 +390,7 @@ func (p *pairs) writes(now consent.Time, index int) (commands []store.Command) {
 			w.Tenant, w.RequestID = tenantOf(person), p.requestID(now)
 			for j := range w.Events {
 				s.complete(&w.Events[j].Event, &p.settings[i])
+				p.noteWritten(&w.Events[j], w.Import)
 			}
 			if len(w.Events) > 0 {
 				commands = append(commands, store.Command{Write: &w})
@@ -404,9 +462,10 @@ func TestForgetting(t *testing.T) {
 		deletes       bool
 	}{
 		{"dated replay", "consent: grant a dated; withdraw a; wait; again#1", deletes},
-		{"replay without a time", "consent: grant a dated; withdraw a; wait; nightly#1", deletes},
-		{"stamped replay", "consent: grant a dated; withdraw a; wait; nightly#1 stamped", deletes},
-		{"imported replay", "consent: grant a dated; withdraw a; wait; nightly#1 import", deletes},
+		{"replay while the id is kept", "consent: grant a; withdraw a; nightly#1 stamped", keeps},
+		{"limit 1", "consent: grant a dated; withdraw a; wait; nightly#1 stamped", deletes},
+		{"list without dates", "consent: grant a import; withdraw a; wait; nightly#1 import", keeps},
+		{"list after a refusal", "consent: refuse a; grant a import; wait; nightly#2 import", keeps},
 		{
 			"replayed proof",
 			"consent: grant a dated noproof; withdraw a; wait; grant a dated noproof; evidence a", deletes,
@@ -449,23 +508,17 @@ func TestForgetting(t *testing.T) {
 			"once: grant a dated; wait; grant a dated; use a dated form#1", keeps,
 		},
 
-		{"alias ends an undated consent", "consent latekey: refuse b; grant a import; key", keeps},
-		{
-			"until that has expired",
-			"consent latekey: refuse b; grant a import; key; wait; extend", deletes,
-		},
-		{"alias dates a replay", "consent latekey: grant a dated; copy#1 b; key", keeps},
-		{
-			"old opt-out of an alias races",
-			"consent latekey racing: extend; grant b dated; wait; grant a import; key; " +
-				"refuse b before#2", keeps,
-		},
+		{"limit 2", "consent: refuse b; grant a import; wait", deletes},
+		{"limit 2 for a replay", "consent: grant a dated; copy#1 b; wait", deletes},
+		{"undated consent holds no other id", "consent: grant a import; refuse b; wait; wait", deletes},
 
 		{"added basis", "consent: withdraw a; wait; addbasis", deletes},
 		{"longer expiry", "consent: withdraw a; wait; extend; grant a before#1", deletes},
 		{"added tcf", "web: refuse a; wait; addtcf", deletes},
 		{"no proof", "consent: refuse a; wait; dropproof; grant a dated noproof", deletes},
-		{"no key", "consent: grant a dated; withdraw a; wait; unkey; nightly#1", deletes},
+		{"no expiry", "consent: grant a dated; withdraw a; wait; endless; again#1", deletes},
+		{"no key, then a basis", "consent: withdraw a; wait; unkey; addbasis", deletes},
+		{"no key, then longer", "consent: withdraw a; wait; unkey; extend; grant a before#1", deletes},
 		{"rename", "consent: withdraw a; wait; rename; addbasis", deletes},
 		{"new channel", "consent: withdraw a purpose; wait; addchannel", deletes},
 		{"other advertising", "consent: withdraw a; wait; advertise; sale a", deletes},
@@ -475,6 +528,10 @@ func TestForgetting(t *testing.T) {
 		{
 			"restore without the name",
 			"consent: withdraw a oldname; wait; restore#1; addbasis", deletes,
+		},
+		{
+			"restore without the key",
+			"consent: grant a dated; withdraw a; wait; unkey; restore#2; endless", deletes,
 		},
 		{"clock ahead", "consent: grant a dated; jump", keeps},
 		{"clock ahead of a deletion", "consent: withdraw a; wait; jump; grant a dated", deletes},

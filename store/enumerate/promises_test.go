@@ -144,8 +144,9 @@ var promises = []*promise{
 	},
 	{
 		name: "forgetting",
-		sentence: "Forgetting never turns a DENY into an ALLOW, and deletes no valid consent: " +
-			"the answers with the passes of forget_after are the answers without them.",
+		sentence: "The passes of forget_after change no answer, with two limits: an id's replays " +
+			"are recognized only as long as the id is kept, and a deleted alias no longer " +
+			"cancels another id's consent that has no time of its own.",
 		// A pass chooses Anna's expired consent. She withdraws before the deletion is committed.
 		example:  "tcf forgets racing: grant a dated; wait; withdraw a => DENY",
 		brokenBy: func(t *trial) questionSet { return t.allowed ^ t.inVariant("forgets") },

@@ -343,7 +343,11 @@ var topics = []topicSpec{
 		grant a dated, grant a before#, withdraw a, wait, again#, nightly#, nightly# stamped,
 		nightly# import`},
 
-	// The same for proofs, and for consents with unusual dates.
+	// Lists without dates, whose ids have to stay.
+	{"forgottenlists", 4, "consent forgets", `
+		grant a import, grant a, refuse a, withdraw a, wait, nightly# import`},
+
+	// Replays of proofs, and of consents with unusual dates.
 	{"forgottenforms", 4, "consent forgets", `
 		grant a dated ahead, grant a dated ended, grant a dated noproof, grant a dated form#,
 		evidence a dated, withdraw a import, wait, again#`},
@@ -352,14 +356,14 @@ var topics = []topicSpec{
 	{"forgottenmails", 4, "consent forgets", `
 		grant a dated confirmed, grant a dated, confirm a dated form#, adddoi, nightly#`},
 
-	// Aliases, beside consents without a time from before the key.
+	// Aliases, beside consents without a time from before and after the key.
 	{"forgottenaliases", 4, "consent forgets latekey racing", `
 		grant a import, grant b dated, refuse b, refuse b before#, copy# a, key, wait`},
 
 	// Later policies that allow more.
 	{"forgottenpolicies", 4, "web forgets", `
 		refuse a, grant a dated noproof, grant a before#, wait, extend, addbasis, addtcf,
-		dropproof`},
+		dropproof, unkey, endless`},
 
 	// Later policies that change names, or add permissions.
 	{"forgottennames", 4, "consent forgets", `

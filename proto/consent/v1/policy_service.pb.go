@@ -702,12 +702,11 @@ type RetentionEffects struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An upper bound, because it includes ids that are kept for their history, such as a retraction.
 	DeletedSubjects int64 `protobuf:"varint,1,opt,name=deleted_subjects,json=deletedSubjects,proto3" json:"deleted_subjects,omitempty"`
-	// The number of valid consents that were recorded without an explicit time.
+	// Always 0 after version 0.6.0, which counted the valid consents without an explicit time.
 	UntimedConsents int64 `protobuf:"varint,2,opt,name=untimed_consents,json=untimedConsents,proto3" json:"untimed_consents,omitempty"`
-	// The number of ids that are kept for now because, as an alias, they could override one of those
-	// consents.
+	// Always 0 after version 0.6.0, which kept ids because of those consents.
 	HeldSubjects int64 `protobuf:"varint,3,opt,name=held_subjects,json=heldSubjects,proto3" json:"held_subjects,omitempty"`
-	// When the last of those consents expires.
+	// Never set after version 0.6.0, which returned when the last of those consents expires.
 	HeldUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
 	// The number of ids that are kept despite having no event within forget_after, such as those with
 	// an objection.

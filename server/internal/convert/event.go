@@ -10,7 +10,6 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/protoevent"
-	"github.com/consentd/consentd/internal/retention"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/limits"
@@ -37,7 +36,7 @@ func SubjectEvents(
 	if bad.HasViolations() {
 		return nil, &bad
 	}
-	return events, checkOwnTimes(events, t)
+	return events, nil
 }
 
 // subjectEvent validates an event and normalizes its subject.
@@ -325,45 +324,4 @@ func Effects(effects []consent.Effect) []consentv1.Effect {
 		list[i] = consentv1.Effect(e)
 	}
 	return list
-}
-
-// checkOwnTimes refuses consents without a time of their own to permissions with forget_after.
-// Beside a blocking event they pass, so that it isn't lost. The store then leaves them out.
-func checkOwnTimes(events []consent.SubjectEvent, t *consent.Tenant) error {
-	if t == nil {
-		return nil
-	}
-
-	var bad rpcerror.InvalidError
-	for i := range events {
-		event := &events[i].Event
-		if event.IsDenial() {
-			return nil
-		}
-
-		if permission := retention.NeedsOwnTime(event, t.Policy); permission != "" {
-			bad.Add(fmt.Sprintf("events[%d]", i), errNeedsOwnTime(event, permission))
-		}
-	}
-
-	if bad.HasViolations() {
-		return &bad
-	}
-	return nil
-}
-
-// errNeedsOwnTime names the reason for which an event has no time of its own.
-func errNeedsOwnTime(event *consent.Event, permission string) error {
-	// The SDKs and the command line stamp an event that has no time.
-	remedy := "Set the time at which the person answered (--at on the command line), and in " +
-		"the API omit stamped"
-	switch {
-	case event.Undated && event.OccurredAt == 0:
-		// subjectEvent has removed an implausible time.
-		remedy = "Its time is in the future, before 1980 or missing: check the sender's clock"
-	case event.Undated:
-		remedy = "Send the time at which each person answered, and not one date for a whole list"
-	}
-	return rpcerror.Invalid("occurred_at",
-		"%s has forget_after, so a consent needs its own time. %s", permission, remedy)
 }

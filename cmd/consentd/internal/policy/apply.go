@@ -75,8 +75,10 @@ type applyOutput struct {
 
 // retentionOutput has the fields of consentv1.RetentionEffects.
 type retentionOutput struct {
-	DeletedSubjects int64      `json:"deleted_subjects"`
-	KeptSubjects    int64      `json:"kept_subjects"`
+	DeletedSubjects int64 `json:"deleted_subjects"`
+	KeptSubjects    int64 `json:"kept_subjects"`
+
+	// Only servers of 0.6.0 set these fields.
 	UntimedConsents int64      `json:"untimed_consents"`
 	HeldSubjects    int64      `json:"held_subjects"`
 	HeldUntil       *time.Time `json:"held_until"`
@@ -201,13 +203,8 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 	}
 
 	if out.Retention != nil && out.DryRun {
-		c.Messagef("warning: once forget_after has deleted an id, the key can't be removed, " +
+		c.Messagef("warning: once forget_after has deleted an id, its replays aren't recognized, " +
 			"and its permissions can't get another basis: see docs/retention.md")
-	}
-	if r := out.Retention; r != nil && r.UntimedConsents > 0 {
-		c.Messagef("warning: %s came without a time. forget_after refuses such consents, so make "+
-			"your applications send the time of the answer first",
-			out.countText(r.UntimedConsents, "valid consent"))
 	}
 
 	for _, r := range out.Retitled {
@@ -253,11 +250,6 @@ func (out *applyOutput) printRetention(w io.Writer) {
 	if r.KeptSubjects > 0 {
 		fmt.Fprintf(w, "it keeps %s that an answer depends on: see docs/retention.md\n",
 			out.countText(r.KeptSubjects, "old id"))
-	}
-	if r.HeldSubjects > 0 && r.HeldUntil != nil {
-		fmt.Fprintf(w, "it keeps %s until %s at most, because they may be aliases of people whose "+
-			"consent has no time\n", out.countText(r.HeldSubjects, "expired id"),
-			r.HeldUntil.Format(time.DateOnly))
 	}
 }
 

@@ -77,26 +77,27 @@ func TestApplyWithForgetAfter(t *testing.T) {
 		return ads.ask(append(args, flags...)...)
 	}
 
-	// The form of Dora's consent is that of the consent without a time.
 	ads.must("record", "refuse", "anna", "ads", "--at", daysAgo(10))
 	ads.must("record", "object", "bert", "stats", "--at", daysAgo(10))
 	grant("carl")
 	grant("dora", "--at", daysAgo(10))
 	checkOutput(t, ads.apply(forgettingPolicy, "--dry-run"), cli.ExitDone,
-		"forget_after would delete 1 id now", "it keeps 1 expired id until",
-		"warning: 1 valid consent came without a time")
+		"forget_after would delete 2 ids now", "it keeps 1 old id")
 	checkOutput(t, ads.apply(forgettingPolicy, "--dry-run", "-o", "json"), cli.ExitDone,
 		`"deleted_subjects"`, `"untimed_consents"`, `"held_subjects"`, `"held_until"`)
 	checkOutput(t, ads.ask("check", "anna", "ads"), cli.ExitDenied, "REFUSED")
 
-	checkOutput(t, ads.apply(forgettingPolicy), cli.ExitDone, "forget_after deletes 1 id now")
+	checkOutput(t, ads.apply(forgettingPolicy), cli.ExitDone, "forget_after deletes 2 ids now")
 	ads.waitAnswer("anna", "ads", "NO_CONSENT")
 	checkOutput(t, ads.ask("check", "bert", "stats"), cli.ExitDenied, "OBJECTED")
-	checkOutput(t, ads.ask("check", "dora", "ads"), cli.ExitDenied, "EXPIRED")
-	checkOutput(t, grant("anna"), cli.ExitUsage, "--at")
+	ads.waitAnswer("dora", "ads", "NO_CONSENT")
+	grant("anna")
+	checkOutput(t, ads.ask("check", "anna", "ads"), cli.ExitDone, "ALLOW")
 
-	checkOutput(t, ads.apply(keepingPolicy, "--dry-run"), cli.ExitFailed, "keep forget_after")
-	checkOutput(t, ads.apply(keepingPolicy), cli.ExitFailed, "keep forget_after")
+	checkOutput(t, ads.apply(keepingPolicy), cli.ExitDone, "version")
+	endless := strings.Replace(keepingPolicy, "    expires_after: 2d\n", "", 1)
+	checkOutput(t, ads.apply(endless, "--dry-run"), cli.ExitFailed, "needs expires_after")
+	checkOutput(t, ads.apply(endless), cli.ExitFailed, "needs expires_after")
 }
 
 // TestSidecarFollowsDeletionAndPurge uses stats, which is allowed for an id without a record.

@@ -11,9 +11,9 @@
 # name no longer apply, but opt-outs do. A refusal in Europe denies both permissions.
 #channels: {eu: web, us: web}
 
-# If you record cookie ids, forget_after limits memory growth. Read docs/retention.md first: every
-# consent then needs its own time, and you can't add tcf or "us:" once ids have been deleted. If
-# you use tcf or "us:", ids with a refusal or withdrawal are never deleted.
+# If you record cookie ids, forget_after limits memory growth. Read docs/retention.md first: you
+# can't add tcf or "us:" once ids have been deleted. If you use tcf or "us:", ids with a refusal or
+# withdrawal are never deleted.
 
 purposes:
   ad_personalization:

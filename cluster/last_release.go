@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/store"
+)
+
+// By the rules of the last release, the store drops consents without a time of their own under
+// forget_after, and reports them as superseded. This file gives the caller an error instead.
+
+// commitWrite commits a write. It returns consent.ErrUpgrade if the cluster's rules drop one of its
+// consents. The blocking events of such a write are recorded all the same.
+func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (store.Result, error) {
+	permission := n.needsOwnTime(write)
+	if permission == "" {
+		result, err := n.commit(ctx, store.Command{Write: write})
+		if err != nil {
+			return result, err
+		}
+		return result, n.checkNoneDropped(ctx, write, &result)
+	}
+
+	result, refused := n.commit(ctx, store.Command{Write: write, Rules: consent.NinthRules})
+	if !errors.Is(refused, consent.ErrUpgrade) {
+		return result, refused
+	}
+	if err := n.commitBlockingEvents(ctx, *write); err != nil {
+		return store.Result{}, err
+	}
+	return store.Result{}, fmt.Errorf("%w. Until then a consent to %s needs its own time, because "+
+		"of forget_after. Of this write, only blocking events are recorded", refused, permission)
+}
+
+// needsOwnTime returns a permission for which the last release drops a consent of a write, or "".
+func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
+	tenant := n.store.Head().Tenants[write.Tenant]
+	if tenant == nil {
+		return ""
+	}
+
+	for i := range write.Events {
+		if name := retention.NeedsOwnTime(&write.Events[i].Event, tenant.Policy); name != "" {
+			return name
+		}
+	}
+	return ""
+}
+
+// commitBlockingEvents commits only the blocking events of a rejected write. They get a new request
+// id, because the caller's id stands for all events.
+func (n *Node) commitBlockingEvents(ctx context.Context, write store.WriteCommand) (err error) {
+	// An import separates the blocking events of a rejected row by itself.
+	if write.Import || !write.HasDenials() {
+		return nil
+	}
+
+	write.Events = slices.DeleteFunc(slices.Clone(write.Events), func(e store.KeyedEvent) bool {
+		return !e.Event.IsDenial()
+	})
+	if write.RequestID, err = n.NewRequestID(); err != nil {
+		return fmt.Errorf("%w: %w", consent.ErrNotWritten, err)
+	}
+	_, err = n.commit(ctx, store.Command{Write: &write})
+	return err
+}
+
+// checkNoneDropped returns consent.ErrUpgrade if a committed write has lost a consent that
+// needsOwnTime didn't foresee, for example because the policy has just changed. Such a consent is
+// superseded in the result, but a preview by the newest rules applies it.
+func (n *Node) checkNoneDropped(
+	ctx context.Context, write *store.WriteCommand, result *store.Result,
+) error {
+	superseded := store.WriteCommand{Tenant: write.Tenant, Import: write.Import}
+	for i, effect := range result.Effects[:min(len(result.Effects), len(write.Events))] {
+		if effect == consent.Superseded && retention.GivesConsent(&write.Events[i].Event) {
+			superseded.Events = append(superseded.Events, write.Events[i])
+		}
+	}
+	if len(superseded.Events) == 0 {
+		return nil
+	}
+	refused := n.rules.Allow(consent.NinthRules)
+	if refused == nil {
+		return nil
+	}
+
+	if err := n.store.WaitApplied(ctx, result.Revision.Index); err != nil {
+		return fmt.Errorf("%w: %w", consent.ErrOutcomeUnknown, err)
+	}
+	if _, usesRetention := n.store.RetentionPlan().Policies[write.Tenant]; !usesRetention {
+		return nil
+	}
+
+	preview, err := n.store.Preview(superseded, result.Stamp)
+	if err != nil {
+		return fmt.Errorf("%w: %w", consent.ErrOutcomeUnknown, err)
+	}
+	if !slices.Contains(preview.Effects, consent.Applied) {
+		return nil
+	}
+	return fmt.Errorf("%w. Until then forget_after rejects a consent of this write. The other "+
+		"events were recorded", refused)
+}

@@ -1,0 +1,43 @@
+package retention
+
+import "github.com/consentd/consentd/consent"
+
+// Counter counts the records that a policy would delete. It reads no histories, so it can't tell
+// which of them have an event that keeps them.
+type Counter struct {
+	Deleted int64 // the records that have expired
+	Kept    int64 // the records beyond the longest forget_after that have to stay
+
+	rules   *Rules
+	longest consent.Time // the longest forget_after
+}
+
+// NewCounter returns a counter for a tenant with a bound policy.
+func NewCounter(tenant *consent.Tenant, now consent.Time) *Counter {
+	c := &Counter{rules: NewRules(tenant, now)}
+	for i := range tenant.Policy.Permissions {
+		c.longest = max(c.longest, consent.Time(tenant.Policy.Permissions[i].ForgetAfter))
+	}
+	return c
+}
+
+// Add counts a record.
+func (c *Counter) Add(record consent.Record) {
+	switch {
+	case c.rules.Expired(record) != nil && !c.showsUndatedConsent(record):
+		c.Deleted++
+	case c.rules.now-record.Newest() > c.longest+consent.MaxClockSkew:
+		c.Kept++
+	}
+}
+
+// showsUndatedConsent reports whether a record certainly has an undated consent. A stamped consent
+// without a reference yields to opt-outs too, but doesn't keep its id.
+func (c *Counter) showsUndatedConsent(record consent.Record) bool {
+	for untimed := range record.UntimedConsents(c.rules.tenant.Policy) {
+		if untimed.YieldsToOptOuts && untimed.Form != 0 {
+			return true
+		}
+	}
+	return false
+}

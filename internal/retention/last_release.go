@@ -1,0 +1,99 @@
+package retention
+
+import (
+	"fmt"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// The rules of the last release drop consents without a time of their own under forget_after, and
+// don't let a policy remove that key. Replicas of both versions have to agree on that.
+
+// CheckKeyStays returns consent.ErrUpgrade if a permission of a tenant's next policy lacks
+// forget_after, although some of its records are deleted.
+func (t Tenant) CheckKeyStays(next *consent.Tenant) error {
+	names, policy := t.withNamesOfTraces(next)
+	for _, trace := range t.Traces {
+		for _, p := range affectedBy(policy, trace.subject(names)) {
+			if p.ForgetAfter == 0 {
+				return fmt.Errorf("%w: %s has to keep forget_after until the upgrade of the "+
+					"cluster is complete. To stop deleting now, set it to 100y",
+					consent.ErrUpgrade, p.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// Rejects reports whether an event must not be recorded, because it may be the replay of a consent
+// that a deleted opt-out had ended. The policy may be nil.
+func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Time) bool {
+	if !GivesConsent(e) {
+		return false
+	}
+
+	for _, name := range e.Scope.Permissions {
+		p := policy.Permission(name)
+		deletedUpTo := t.newestAbout(name)
+		mayBeDeleted := deletedUpTo != 0 || (p != nil && p.ForgetAfter != 0)
+		if mayBeDeleted && isUntimed(e, p) {
+			return true
+		}
+
+		// A consent that old has expired, unless the clock was ahead when the records were deleted.
+		isThatOld := deletedUpTo != 0 && e.OccurredAt <= deletedUpTo+consent.MaxClockSkew
+		if isThatOld && (p == nil || e.OccurredAt+consent.Time(p.ExpiresAfter) > now) {
+			return true
+		}
+	}
+	return false
+}
+
+// newestAbout returns the newest time in the traces of a permission and of its purpose, or zero.
+func (t Tenant) newestAbout(permission string) (newest consent.Time) {
+	purpose, _ := consent.SplitPermission(permission)
+	for i := range t.Traces {
+		trace := &t.Traces[i]
+		if trace.Name == permission || (trace.IsOptOut && trace.Name == purpose) {
+			newest = max(newest, trace.Newest)
+		}
+	}
+	return newest
+}
+
+// NeedsOwnTime returns a permission with forget_after for which an event lacks a time of its own,
+// or "" if there is none. Only an id's history can show that such an event is a replay, and the
+// history may be gone. The policy may be nil.
+func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) {
+	if !GivesConsent(e) {
+		return ""
+	}
+
+	for _, name := range e.Scope.Permissions {
+		if p := policy.Permission(name); p != nil && p.ForgetAfter != 0 && isUntimed(e, p) {
+			return name
+		}
+	}
+	return ""
+}
+
+// GivesConsent reports whether an event gives a consent, or completes one.
+func GivesConsent(e *consent.Event) bool {
+	isPart := e.Kind == consent.Granted || e.Kind == consent.Confirmed ||
+		e.Kind == consent.EvidenceAdded
+	return isPart && !e.IsDenial()
+}
+
+// isUntimed reports whether the replay of a consent to a permission would look newer than it is.
+// The permission is nil if the policy doesn't declare it.
+func isUntimed(e *consent.Event, p *consent.Permission) bool {
+	// The consent in a TC string ends by the string's date, and tcf keeps all opt-outs.
+	usesStrings := p != nil && p.TCF != 0
+	endsByItself := usesStrings && isFromString(e) && e.Terms.ExpiresAt != 0
+
+	// The fold takes a string's consent at midnight for undated.
+	isUndated := e.Undated || (isFromString(e) && e.OccurredAt%day == 0)
+
+	getsTimeOfArrival := e.OccurredAt < consent.MinTime || e.Stamped
+	return getsTimeOfArrival || (isUndated && !endsByItself)
+}

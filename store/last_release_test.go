@@ -1,0 +1,87 @@
+package store
+
+import (
+	"crypto/sha256"
+	"errors"
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/retention"
+)
+
+func byLastRelease(command Command) Command {
+	command.Rules = consent.OldestRules
+	return command
+}
+
+// newFeederWithDeletion returns a feeder whose tenant has lost a refusal to forget_after.
+func newFeederWithDeletion(t *testing.T) *retentionFeeder {
+	t.Helper()
+	f := newRetentionFeeder(t)
+	f.writeNew(nthKey(1), event(consent.Refused, 0, "ads"))
+	f.age()
+	f.deleteExpired()
+	return f
+}
+
+func TestLastReleaseDropsUntimedConsents(t *testing.T) {
+	t.Parallel()
+	f := newFeederWithDeletion(t)
+	anna, bert := nthKey(1), nthKey(2)
+
+	number := f.beginImport()
+	write := f.importRows(number, anna, granted(0, "ads"), event(consent.Objected, 0, "stats"))
+	write.Write.Events[1].Key = bert
+	checkEffects(t, f.apply(byLastRelease(write))[0], consent.Superseded, consent.Applied)
+
+	rows, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
+	if err != nil || len(rows) != 1 || rows[0].Key != bert || rows[0].Row != 2 {
+		t.Errorf("the import has %+v, %v; want only row 2", rows, err)
+	}
+	checkEffects(t, f.write(anna, granted(0, "ads")), consent.Applied)
+	f.checkReplicas()
+}
+
+func TestLastReleaseKeepsTheKey(t *testing.T) {
+	t.Parallel()
+	f := newFeederWithDeletion(t)
+	put := Command{Policy: &PolicyCommand{
+		Tenant: testTenant, RequestID: f.id(), Document: []byte(keepingPolicy),
+	}}
+	if err := f.commit(byLastRelease(put)); !errors.Is(err, consent.ErrUpgrade) {
+		t.Errorf("the policy without the key got %v, want ErrUpgrade", err)
+	}
+
+	// The other cluster's policy is the later one, so the restore would take it.
+	other := newRetentionFeeder(t)
+	other.stamp = f.stamp + hour
+	other.mustPutPolicy([]byte(keepingPolicy), "")
+	backup := snapshotOf(t, other.store)
+
+	var err error
+	for _, step := range []RestoreCommand{
+		{Replace: true, KeepDenials: true, Piece: backup},
+		{Step: RestoreVerify, Offset: uint64(len(backup)), Sum: sha256.Sum256(backup)},
+		{Step: RestoreFinish},
+	} {
+		step.Epoch = restoredEpoch
+		err = errors.Join(err, f.commit(byLastRelease(Command{Restore: &step})))
+	}
+	if !errors.Is(err, consent.ErrUpgrade) || f.store.Restoring() {
+		t.Errorf("the restore of that policy got %v, want ErrUpgrade", err)
+	}
+	f.checkReplicas()
+}
+
+func TestLastReleaseDeletesUndatedConsents(t *testing.T) {
+	t.Parallel()
+	f := newRetentionFeeder(t)
+	anna := nthKey(1)
+	f.importUndated(anna)
+	f.age()
+
+	f.mustApply(byLastRelease(f.step(retention.DeleteExpired, anna)))
+	if f.record(anna) != nil {
+		t.Error("the id was kept, but replicas of the last release delete it")
+	}
+}
