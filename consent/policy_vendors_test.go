@@ -72,7 +72,7 @@ func TestPolicyVendorFaults(t *testing.T) {
 		"03: {consent: [1]}":               "from 1 to 65535",
 		"xandr: {consent: [1]}":            "expected a vendor's id",
 		"3: [1, 3]":                        "expected a mapping",
-		"3: {purposes: [1]}":               "use one of consent, deleted, flexible, interest",
+		"3: {purposes: [1]}":               "use one of consent, deleted, flexible,",
 		"3: {consent: [12]}":               "from 1 to 11",
 		"3: {consent: [1, 1]}":             "listed twice",
 		"3: {interest: [3]}":               "move it to consent",

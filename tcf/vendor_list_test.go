@@ -140,10 +140,10 @@ func TestRegistryAgreesWithVendorBasis(t *testing.T) {
 		listed := map[uint32]Registration{}
 		for _, id := range ids {
 			if rapid.IntRange(0, 5).Draw(t, "listed") < 5 {
-				listed[id] = Registration{Vendor{
+				listed[id] = Registration{Vendor: Vendor{
 					int(id), somePurposes.Draw(t, "consent"), somePurposes.Draw(t, "interest"),
 					somePurposes.Draw(t, "flexible"),
-				}, rapid.SampledFrom(dates).Draw(t, "deleted")}
+				}, Deleted: rapid.SampledFrom(dates).Draw(t, "deleted")}
 			}
 		}
 
