@@ -96,7 +96,7 @@ groups:
       # The burn rates are 14.4 (2% of a 30-day error budget in an hour) and 6 (5% in six hours). The short windows
       # resolve the alert soon after recovery. Fewer than ten checks never page, however idle the job is.
       #
-      # A client's circuit breaker sends only a few probes to a slow server, and earlier traffic outweighs them in the
+      # The Go SDK's circuit breaker sends only a few probes to a slow server, and earlier traffic outweighs them in the
       # long windows. So the alert also pages if most checks in the short window are bad.
       - alert: ConsentdChecksFail
         expr: >-
