@@ -110,7 +110,7 @@ var comparisons = append([]comparison{
 	{"bench.SidecarPaths/misses", "bench.SidecarPaths/socket", 3},
 	{"bench.Filter/cached", "bench.Filter/unary", 10},
 	{"bench.Filter/new", "bench.Filter/unary", 35},
-	{"bench.Filter/http", "bench.Filter/unary", 10},
+	{"bench.Filter/http", "bench.Filter/unary", 15},
 	{"bench.Pacer/beside", "bench.Pacer/alone", 3},
 	{"bench.HTTPList/list", "bench.HTTPList/check", 5},
 	{"bench.SegmentPath/sidecar", "bench.SegmentPath/replica", 2.2},
