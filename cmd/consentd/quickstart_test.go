@@ -164,11 +164,12 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 	}
 	cmd := clitest.Plain.Command(t)
 	bin := t.TempDir()
-	if err := os.Symlink(cmd.Path, filepath.Join(bin, "consentd")); err != nil {
-		t.Fatal(err)
+	for name, program := range map[string]string{"consentd": cmd.Path, "python3": python} {
+		if err := os.Symlink(program, filepath.Join(bin, name)); err != nil {
+			t.Fatal(err)
+		}
 	}
-	script := "trap 'kill $(jobs -p); wait' EXIT\nPATH=" + bin + ":$PATH\n" +
-		"python3() { " + python + " \"$@\"; }\n"
+	script := "trap 'kill $(jobs -p); wait' EXIT\nPATH=" + bin + ":$PATH\n"
 	for _, block := range pageBlock.FindAllStringSubmatch(page, -1) {
 		name, program := block[1], block[2]
 		if name == "" {
