@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,7 +78,7 @@ func (e *FormError) Unwrap() error { return e.Err }
 //
 // Every error is a *FormError. A yes that leaves its permission denied is an ErrNoEffect that names
 // the reason, unless the permission only awaits a double opt-in. If the form is rejected, for
-// example for a misspelled yes or a full disk, RecordForm records its opt-outs in a second write.
+// example for a misspelled yes or a full disk, RecordForm records its opt-outs in separate writes.
 //
 // An outage can outlast the retries. So store each form in your own database first, and deliver a
 // person's forms in order: see the outbox in docs/events.md.
@@ -228,14 +229,27 @@ func (c *Client) recordOptOutsAfter(ctx context.Context, f *Form, err error) err
 		return &FormError{MustRetry: true, Err: err}
 	}
 
-	reply, optOutErr := c.writeForm(ctx, slices.DeleteFunc(f.eventsWithoutProof(), isGrant))
-	switch {
-	case optOutErr != nil:
+	if optOutErr := c.writeRefusals(ctx, f); optOutErr != nil {
 		return &FormError{MustRetry: true, Err: optOutErr}
-	case len(reply.GetUncovered()) > 0:
-		return &FormError{MustRetry: true, Err: uncoveredError(reply)}
 	}
 	return f.consentError(err)
+}
+
+// writeRefusals writes each refusal alone, so that an invalid name doesn't stop the others. It
+// returns the first error.
+func (c *Client) writeRefusals(ctx context.Context, f *Form) (first error) {
+	for _, refusal := range slices.DeleteFunc(f.eventsWithoutProof(), isGrant) {
+		reply, err := c.writeForm(ctx, []*consentv1.Event{refusal})
+		if len(reply.GetUncovered()) > 0 {
+			err = uncoveredError(reply)
+		}
+
+		first = cmp.Or(first, err)
+		if err != nil && !isRejection(err) {
+			break
+		}
+	}
+	return first
 }
 
 // isRejection reports whether a write failed for another reason than an outage or a timeout.
@@ -251,6 +265,7 @@ func isRejection(err error) bool {
 var permanentReasons = []string{
 	reasonNoEffect, "INVALID_ARGUMENT", "UNKNOWN_PERMISSION", "HISTORY_TOO_LONG", "TOO_MANY_NAMES",
 	"MESSAGE_TOO_LARGE",
+	"FUTURE_TIME", // a retry would succeed later, and could then undo an opt-out
 }
 
 const reasonNoEffect = "NO_EFFECT"

@@ -173,8 +173,8 @@ func TestRecordForm(t *testing.T) {
 			wantErr: ErrUnknownPermission, wantText: `"adds"`, mustRetry: true, wantWrites: 1,
 		},
 		{
-			name: "invalid name in a no", choices: choices{"Ads!": false}, wantErr: ErrInvalid,
-			mustRetry: true,
+			name: "invalid name in a no", choices: choices{"Ads!": false, "ads": false},
+			wantErr: ErrInvalid, mustRetry: true, wantWrites: 1, wantAnswersAfter: onlyOptOut,
 		},
 		{
 			name: "full disk", choices: mixed, consentError: consent.ErrStorageFull,
@@ -207,7 +207,7 @@ func TestRecordForm(t *testing.T) {
 		{
 			name: "local time taken for UTC", choices: mixed,
 			change:  func(f *Form) { f.SubmittedAt = time.Now().Add(time.Hour) },
-			wantErr: apierrors.ErrFutureTime, optOutsRecorded: true, mustRetry: true, wantWrites: 1,
+			wantErr: apierrors.ErrFutureTime, optOutsRecorded: true, wantWrites: 1,
 			wantAnswersAfter: onlyOptOut,
 		},
 		{

@@ -5,10 +5,10 @@ const { inspect, types } = process.getBuiltinModule('node:util');
 const { checkOptions, checkPlain, idOf } = require('./checks.js');
 const { ConsentdError, isOutage } = require('./replies.js');
 
-// The reasons for which a retry of the same form fails again.
+// A retry fails again for these reasons. After FUTURE_TIME, it could undo a later opt-out.
 const permanentReasons = [
   'NO_EFFECT', 'INVALID_ARGUMENT', 'UNKNOWN_PERMISSION', 'HISTORY_TOO_LONG', 'TOO_MANY_NAMES',
-  'MESSAGE_TOO_LARGE'];
+  'MESSAGE_TOO_LARGE', 'FUTURE_TIME'];
 // In these states the server still accepts opt-outs, so a retry would only delay them.
 const notRetried = ['STORAGE_FULL', 'RESTORING'];
 const methods = ['web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person', 'banner'];
@@ -64,13 +64,8 @@ async function recordForm(write, subject, choices, form) {
     if (error.reason === 'UNCOVERED') throw failure(error, false); // the intended name is allowed
     if (error[isOutage]) throw failure(error, !hasNo);
 
-    if (hasNo) {
-      const refusals = events.filter((event) => !isConsent(event));
-      await write(refusals, () => {}, { notRetried }).catch((secondError) => {
-        throw failure(secondError, false);
-      });
-    }
-    throw failure(error, true);
+    const [unrecorded] = await writeRefusals(write, events.filter((event) => !isConsent(event)));
+    throw unrecorded ? failure(unrecorded, false) : failure(error, true);
   }
 
   if (ineffective.length > 0) {
@@ -129,6 +124,25 @@ async function writeForm(write, events, form) {
   return write(
     events.map((event) => ({ ...event, evidence })),
     (response) => ineffectiveConsents(events, response), { compare: hasYes, notRetried });
+}
+
+/**
+ * Writes each refusal alone, so that an invalid name doesn't stop the others.
+ * @param {Write} write
+ * @param {Event[]} refusals
+ * @returns {Promise<ConsentdError[]>} the errors
+ */
+async function writeRefusals(write, refusals) {
+  const errors = [];
+  for (const refusal of refusals) {
+    try {
+      await write([refusal], () => {}, { notRetried });
+    } catch (error) {
+      errors.push(error);
+      if (error[isOutage]) break;
+    }
+  }
+  return errors;
 }
 
 /** @param {Form} form */

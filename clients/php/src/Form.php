@@ -54,9 +54,7 @@ final class Form
                 throw $this->failure($error, optOutsRecorded: !$this->hasNo);
             }
 
-            if ($this->hasNo) {
-                $this->writeRefusals($write);
-            }
+            $this->writeRefusals($write);
             throw $this->failure($error, optOutsRecorded: true);
         }
 
@@ -116,13 +114,24 @@ final class Form
             notRetried: self::NOT_RETRIED);
     }
 
+    /** Writes each refusal alone, so that an invalid name doesn't stop the others. */
     private function writeRefusals(\Closure $write): void
     {
+        $firstError = null;
         $refusals = array_filter($this->events, fn (array $event) => !self::isConsent($event));
-        try {
-            $write(array_values($refusals), fn () => null, notRetried: self::NOT_RETRIED);
-        } catch (ConsentdError $error) {
-            throw $this->failure($error, optOutsRecorded: false);
+        foreach ($refusals as $refusal) {
+            try {
+                $write([$refusal], fn () => null, notRetried: self::NOT_RETRIED);
+            } catch (ConsentdError $error) {
+                $firstError ??= $error;
+                if ($error->isOutage) {
+                    break;
+                }
+            }
+        }
+
+        if ($firstError !== null) {
+            throw $this->failure($firstError, optOutsRecorded: false);
         }
     }
 

@@ -7,10 +7,10 @@ namespace Consentd;
 /** A form wasn't fully recorded, or one of its consents has no effect. */
 final class FormError extends ConsentdError
 {
-    /** The reasons for which a retry of the same form fails again */
+    /** A retry fails again for these reasons. After FUTURE_TIME, it could undo a later opt-out. */
     private const PERMANENT = [
         'NO_EFFECT', 'INVALID_ARGUMENT', 'UNKNOWN_PERMISSION', 'HISTORY_TOO_LONG', 'TOO_MANY_NAMES',
-        'MESSAGE_TOO_LARGE',
+        'MESSAGE_TOO_LARGE', 'FUTURE_TIME',
     ];
 
     /** The caller has to keep the form and send it again */

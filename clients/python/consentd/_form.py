@@ -10,10 +10,10 @@ from ._client import Client
 from ._ids import Id, id_of, is_nobody
 from ._replies import ConsentdError
 
-# The reasons for which a retry of the same form fails again.
+# A retry fails again for these reasons. After FUTURE_TIME, it could undo a later opt-out.
 _PERMANENT = frozenset([
     "NO_EFFECT", "INVALID_ARGUMENT", "UNKNOWN_PERMISSION", "HISTORY_TOO_LONG", "TOO_MANY_NAMES",
-    "MESSAGE_TOO_LARGE"])
+    "MESSAGE_TOO_LARGE", "FUTURE_TIME"])
 # In these states the server still accepts opt-outs, so a retry would only delay them.
 _NOT_RETRIED = ("STORAGE_FULL", "RESTORING")
 _MAX_CLOCK_SKEW = timedelta(minutes=5)
@@ -100,8 +100,7 @@ async def _submit(client: Client, events: list[Event], evidence: dict[str, objec
         if error._is_outage:
             raise _form_error(error, has_no, opt_outs_recorded=not has_no) from error
 
-        if has_no:
-            await _write_refusals(client, refusals)
+        await _write_refusals(client, refusals)
         raise _form_error(error, has_no, opt_outs_recorded=True) from error
 
     if ineffective:
@@ -131,10 +130,18 @@ async def _write_form(
 
 
 async def _write_refusals(client: Client, refusals: list[Event]) -> None:
-    try:
-        await write(client, refusals, lambda _: None, not_retried=_NOT_RETRIED)
-    except ConsentdError as error:
-        raise _form_error(error, has_no=True, opt_outs_recorded=False) from error
+    """Writes each refusal alone, so that an invalid name doesn't stop the others."""
+    errors = []
+    for refusal in refusals:
+        try:
+            await write(client, [refusal], lambda _: None, not_retried=_NOT_RETRIED)
+        except ConsentdError as error:
+            errors.append(error)
+            if error._is_outage:
+                break
+
+    if errors:
+        raise _form_error(errors[0], has_no=True, opt_outs_recorded=False) from errors[0]
 
 
 def _check_evidence(evidence: dict[str, object]) -> None:

@@ -7,7 +7,8 @@ public final class FormException extends ConsentdException {
   private static final long serialVersionUID = 1;
 
   private static final Set<String> PERMANENT_REASONS = Set.of("NO_EFFECT", "INVALID_ARGUMENT",
-      "UNKNOWN_PERMISSION", "HISTORY_TOO_LONG", "TOO_MANY_NAMES", "MESSAGE_TOO_LARGE");
+      "UNKNOWN_PERMISSION", "HISTORY_TOO_LONG", "TOO_MANY_NAMES", "MESSAGE_TOO_LARGE",
+      "FUTURE_TIME"); // a later retry could undo a later opt-out
 
   /** Whether the form's opt-outs are known to be recorded. */
   private final boolean optOutsRecorded;

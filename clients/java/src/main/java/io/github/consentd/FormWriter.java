@@ -89,13 +89,24 @@ final class FormWriter {
     }
   }
 
+  /** Writes each refusal alone, so that an invalid name doesn't stop the others. */
   private void writeOptOuts() {
-    try {
-      Json response = Writes.send(client, events(false), false, Retry.FORM);
-      Writes.requireCovered(response);
-      Writes.warnOfLaterConsents(client, response);
-    } catch (ConsentdException e) {
-      throw failure(e, false);
+    var errors = new ArrayList<ConsentdException>();
+    for (Map<String, Object> refusal : events(false)) {
+      try {
+        Json response = Writes.send(client, List.of(refusal), false, Retry.FORM);
+        Writes.requireCovered(response);
+        Writes.warnOfLaterConsents(client, response);
+      } catch (ConsentdException e) {
+        errors.add(e);
+        if (e.isRetryable()) {
+          break;
+        }
+      }
+    }
+
+    if (!errors.isEmpty()) {
+      throw failure(errors.get(0), false);
     }
   }
 
