@@ -17,7 +17,9 @@ import java.util.StringJoiner;
  * An outbox that delivers submitted forms to consentd, so that the last click always wins.
  *
  * <p>The application calls {@link #store}. Run this class as the worker, in exactly one process. It
- * needs a JDBC driver for SQLite.
+ * needs a JDBC driver for SQLite:
+ *
+ * <pre>java -cp consentd.jar:sqlite-jdbc.jar Outbox.java</pre>
  */
 public final class Outbox {
   private static final System.Logger LOG = System.getLogger("outbox");
@@ -132,7 +134,11 @@ public final class Outbox {
   public static void main(String[] args) throws SQLException, InterruptedException {
     try (var db = connect(); var consentd = Consentd.builder("http://127.0.0.1:7436").build()) {
       while (true) {
-        deliver(db, consentd);
+        try {
+          deliver(db, consentd);
+        } catch (SQLException error) { // such as a lock that was held for too long
+          LOG.log(System.Logger.Level.ERROR, "outbox failed", error);
+        }
         Thread.sleep(1000);
       }
     }

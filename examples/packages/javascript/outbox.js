@@ -79,7 +79,7 @@ async function deliver(consentd) {
 async function main() {
   const consentd = new Consentd('http://127.0.0.1:7436');
   for (;;) {
-    await deliver(consentd);
+    await deliver(consentd).catch((error) => console.error('outbox failed:', error));
     await sleep(1000);
   }
 }

@@ -92,7 +92,11 @@ if (PHP_SAPI === 'cli' && get_included_files()[0] === __FILE__) {
     $db = connect();
     $consentd = new Consentd('http://127.0.0.1:7436');
     while (true) {
-        deliver($db, $consentd);
+        try {
+            deliver($db, $consentd);
+        } catch (PDOException $error) { // such as a lock that was held for too long
+            error_log("outbox failed: {$error->getMessage()}");
+        }
         sleep(1);
     }
 }

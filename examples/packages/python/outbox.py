@@ -75,7 +75,10 @@ def deliver(db: sqlite3.Connection, consentd: Consentd) -> None:
 def main() -> None:
     db, consentd = connect(), Consentd("http://127.0.0.1:7436")
     while True:
-        deliver(db, consentd)
+        try:
+            deliver(db, consentd)
+        except sqlite3.Error:  # such as a lock that was held for too long
+            logging.exception("outbox failed")
         time.sleep(1)
 
 

@@ -1,7 +1,13 @@
 // Package outbox delivers submitted forms to consentd, so that the last click always wins. It is an
 // example to copy into your application, with SQL for SQLite.
 //
-// The application executes Schema once, and calls Store. Exactly one process calls Run.
+// Open the database with a busy timeout, or concurrent saves fail. With modernc.org/sqlite:
+//
+//	db, err := sql.Open("sqlite", "shop.db?_pragma=busy_timeout(5000)")
+//	_, err = db.Exec(outbox.Schema)
+//	go outbox.Run(ctx, db, consentd) // in exactly one process
+//
+// The settings page then calls Store.
 package outbox
 
 import (
