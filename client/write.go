@@ -53,6 +53,9 @@ func (e *WriteError) Unwrap() []error {
 // an older state. If the request has no tenant, the client's is used. Later answers to this client
 // include the write.
 //
+// There is one exception to "all or none". With consent.ErrStorageFull, the server still records
+// the blocking events if it can, and the error says so. Retry the whole request later.
+//
 // An opt-out is never refused, so a mistake in it is no error. Look at the response:
 //
 //   - An effect is EFFECT_UNCOVERED if the event applies to no permission, as after a spelling

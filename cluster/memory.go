@@ -58,8 +58,7 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 
 	release, err = w.gate.Admit(memgate.Write{
 		Events:       len(write.Events),
-		OnlyBlocking: write.OnlyDenies(),
-		HasBlocking:  write.HasDenials(),
+		OnlyBlocking: mayUseReserve(write),
 	}, w.records())
 	if errors.Is(err, memgate.ErrBusy) {
 		return nil, outcome.NotWritten(err) // makes Commit retry, also on a replica that forwards

@@ -69,8 +69,8 @@ var (
 	// error names what removed them.
 	ErrPastUnknown = errors.New("the answer of that time is unknown")
 	// ErrStorageFull is returned for writes while the disk has less free space than the floor, or
-	// the memory of a replica is nearly full. Writes of only blocking events have lower floors. The
-	// wrapping error names the resource, and says which writes are still accepted.
+	// the memory of a replica is nearly full. Blocking events have lower floors, so a server may
+	// have recorded those of the write. The wrapping error says so, and names the resource.
 	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
 	// ErrRestoring is returned while a backup is restored, for all writes but blocking events.
 	ErrRestoring = errors.New("a backup is being restored: try again afterwards. Until then, " +

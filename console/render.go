@@ -228,6 +228,7 @@ type failure struct {
 	Person string // sealed id, if the page is about a person
 	Path   string // of the page that failed
 	IsKept bool   // that is the preview of a form
+	IsFull bool   // the cluster records only blocking events
 	// Again are the fields of the form that failed, which can be sent again: consentd writes it once.
 	Again url.Values
 }
@@ -273,7 +274,7 @@ func (r *request) fail(err error) {
 	status, kind := failureOf(err)
 	page := failure{
 		Kind: kind, Detail: err.Error(), Person: r.PathValue("person"), Path: r.URL.RequestURI(),
-		IsKept: r.URL.Query().Has("preview"),
+		IsKept: r.URL.Query().Has("preview"), IsFull: errors.Is(err, consent.ErrStorageFull),
 	}
 	if mistake, found := errors.AsType[*mistakeError](err); found {
 		page.Detail = mistake[r.language]

@@ -257,7 +257,10 @@ func (r *run) countUnsendable() {
 func (r *run) count(row *Row) {
 	s := r.summary
 	s.Rows++
-	if row.Refused != nil && slices.ContainsFunc(row.Events, isBlocking) {
+
+	// A full cluster rejects a row only after it has recorded the row's blocking events.
+	isFull := row.Reason() == consentv1.ErrorReason_STORAGE_FULL.String()
+	if row.Refused != nil && !isFull && slices.ContainsFunc(row.Events, isBlocking) {
 		row.LostOptOut = true
 	}
 	if row.LostOptOut {

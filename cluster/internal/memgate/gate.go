@@ -77,8 +77,7 @@ type Records struct {
 // Write describes a write that asks for admission.
 type Write struct {
 	Events       int
-	OnlyBlocking bool // all events are blocking events
-	HasBlocking  bool // some events are
+	OnlyBlocking bool // it has only blocking events and blocking attributes
 }
 
 // Gate admits writes. The zero value admits all writes until Update has named the members. Its
@@ -158,7 +157,7 @@ func (g *Gate) Admit(write Write, records Records) (release func(), err error) {
 		allowed = current.blocking
 	}
 	if allowed.rejection != "" {
-		return nil, current.errorFor(write)
+		return nil, current.rejectionError()
 	}
 	if write.Events < bulkEvents {
 		return nil, nil
@@ -173,19 +172,12 @@ func (g *Gate) Admit(write Write, records Records) (release func(), err error) {
 	return func() { g.inflight.Add(-charge) }, nil
 }
 
-// errorFor returns the error of a rejected write. It is the error of a full disk with another text:
-// released servers and clients then send a write's blocking events by themselves, and don't retry.
-func (v *verdict) errorFor(write Write) error {
-	var text string
-	switch {
-	case v.blocking.rejection != "":
-		text = v.blocking.rejection + ". Until then nothing is written: send blocking events again"
-	case write.HasBlocking:
-		text = v.data.rejection + ". Until then only blocking events are written: send them by " +
-			"themselves"
-	default:
-		text = v.data.rejection + ". Until then only blocking events such as withdrawals are " +
-			"written"
+// rejectionError returns the error of a rejected write. It is the error of a full disk with another
+// message, so that servers and clients of every release handle both alike.
+func (v *verdict) rejectionError() error {
+	text := v.data.rejection + ". Until then only blocking events such as withdrawals are written"
+	if v.blocking.rejection != "" {
+		text = v.blocking.rejection + ". Until then nothing is written"
 	}
 	return apierrors.WithText(consent.ErrStorageFull, text)
 }

@@ -18,8 +18,7 @@ const limit = 1024 * mib
 
 var (
 	grant      = Write{Events: 1}
-	withdrawal = Write{Events: 1, OnlyBlocking: true, HasBlocking: true}
-	mixed      = Write{Events: 2, HasBlocking: true}
+	withdrawal = Write{Events: 1, OnlyBlocking: true}
 )
 
 // cluster is a gate with the voters n1, n2 and n3, and the learner l1. All have ample memory.
@@ -83,7 +82,6 @@ func TestAnyFullMemberStopsData(t *testing.T) {
 			c.wantRejected(grant, "the memory of replica "+id+" is nearly full: the records and "+
 				"the process need 832 MiB of 1024 MiB, and writes resume below 784 MiB. Raise its "+
 				"memory limit. Until then only blocking events such as withdrawals are written")
-			c.wantRejected(mixed, "send them by themselves")
 			c.wantAdmitted(withdrawal)
 
 			c.report(784, id)
@@ -211,7 +209,7 @@ func TestBlockingEventsNeedAQuorum(t *testing.T) {
 					return
 				}
 				c.wantRejected(withdrawal, "blocking events resume below 960 MiB")
-				c.wantRejected(mixed, "nothing is written")
+				c.wantRejected(grant, "nothing is written")
 
 				c.report(959, tt.exhausted...)
 				c.wantAdmitted(withdrawal)

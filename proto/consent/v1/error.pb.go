@@ -38,7 +38,8 @@ const (
 	ErrorReason_OUTCOME_UNKNOWN ErrorReason = 2
 	// There are too many concurrent calls. Retry after the delay in RetryInfo.
 	ErrorReason_OVERLOADED ErrorReason = 3
-	// The leader's disk, the disks of most voters, or a replica's memory is nearly full.
+	// The leader's disk, the disks of most voters, or a replica's memory is nearly full. The message
+	// says whether the request's blocking events were recorded.
 	ErrorReason_STORAGE_FULL ErrorReason = 4
 	// The request id was already used for a different write.
 	ErrorReason_REQUEST_ID_REUSED ErrorReason = 5

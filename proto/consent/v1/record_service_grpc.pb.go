@@ -42,6 +42,10 @@ const (
 // have been applied; retry it with the same request id.
 type RecordServiceClient interface {
 	// WriteEvents atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant.
+	//
+	// There is one exception. If the call fails with STORAGE_FULL, its blocking events and blocking
+	// attributes are still recorded while the reserve lasts. The error message says whether they
+	// were. Retry the whole request, with the same request id, to write the other events.
 	WriteEvents(ctx context.Context, in *WriteEventsRequest, opts ...grpc.CallOption) (*WriteEventsResponse, error)
 	// RecordUses records that a permission was used for many ids at the same time.
 	RecordUses(ctx context.Context, in *RecordUsesRequest, opts ...grpc.CallOption) (*RecordUsesResponse, error)
@@ -194,6 +198,10 @@ func (c *recordServiceClient) ListEvents(ctx context.Context, in *ListEventsRequ
 // have been applied; retry it with the same request id.
 type RecordServiceServer interface {
 	// WriteEvents atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant.
+	//
+	// There is one exception. If the call fails with STORAGE_FULL, its blocking events and blocking
+	// attributes are still recorded while the reserve lasts. The error message says whether they
+	// were. Retry the whole request, with the same request id, to write the other events.
 	WriteEvents(context.Context, *WriteEventsRequest) (*WriteEventsResponse, error)
 	// RecordUses records that a permission was used for many ids at the same time.
 	RecordUses(context.Context, *RecordUsesRequest) (*RecordUsesResponse, error)

@@ -124,7 +124,7 @@ func (j *job) writeRows(
 // isRestored reports whether a revision has another epoch than the earlier ones.
 func (j *job) isRestored(token string) bool {
 	revision, err := consent.ParseRevision(token)
-	if err != nil {
+	if err != nil || revision.Index == 0 { // the index is 0 until the server has written a row
 		return false
 	}
 	j.epoch = cmp.Or(j.epoch, revision.Epoch)

@@ -25,6 +25,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -39,6 +40,11 @@ import (
 // consent that waits for a restore holds up no withdrawal. All kept lines are then sent again in
 // their order, because the server dates an opt-out from the future at its arrival. That may be
 // before the time of the consent that it overrides.
+//
+// While the server rejects consents, the follower sends only blocking events, and retries the first
+// kept line as a probe. If the backlog fills up meanwhile, it drops lines instead of making a
+// withdrawal wait behind them. It prints no position from then on, and fails once the probe
+// succeeds, so that the source is read again from its checkpoint.
 type follower struct {
 	cli     *cli.Context
 	strict  bool
@@ -51,6 +57,8 @@ type follower struct {
 
 	retryAt   time.Time // zero if no line is kept
 	hindrance string    // why lines are kept, as it was reported
+	isHeld    bool      // the server rejects consents
+	dropped   int       // the number of lines that were removed from a full backlog
 
 	recorded, leftOut int
 	uncovered         map[string]bool // names that were reported
@@ -147,12 +155,17 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 		if err := f.record(ctx, from); err != nil {
 			return err
 		}
-		if err := f.printPositions(); err != nil {
+		if err := f.shrinkBacklog(); err != nil {
 			return err
 		}
 
 		if at := slices.IndexFunc(f.open, streamLine.isUnreadable); at >= 0 {
 			return f.unreadableError(at)
+		}
+		if f.dropped > 0 && f.open[0].settled && !slices.ContainsFunc(f.open, isUrgent) {
+			return fmt.Errorf("writes have resumed, but %s were dropped meanwhile, of which only "+
+				"the blocking events are recorded: start again %s",
+				cli.CountOf(f.dropped, "line"), f.resumeText())
 		}
 		if isLast {
 			break
@@ -191,7 +204,8 @@ func (f *follower) unreadableError(at int) error {
 // receive waits for a line, and adds all that are there. It returns nil in place of a closed
 // channel.
 func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan streamLine {
-	// A full backlog stops the reading until a retry has settled some lines.
+	// The backlog stays full only if the server takes no blocking events either. Reading on would
+	// then record nothing.
 	incoming := lines
 	if len(f.open) >= maxOpenLines {
 		incoming = nil
@@ -224,6 +238,7 @@ func (f *follower) add(line streamLine) {
 	}
 	isPositionAlone := line.event == nil && line.err == nil
 	line.settled = line.settled || isPositionAlone
+	line.reopen()
 	f.open = append(f.open, line)
 }
 
@@ -232,15 +247,26 @@ func (f *follower) add(line streamLine) {
 func (f *follower) leaveOut(line *streamLine, reason string) {
 	f.cli.Messagef("consentd: %s: rejected: %s", line.name(), reason)
 	line.settled = true
+	line.isUrgent = false
 	line.event = nil
 	f.leftOut++
 }
 
-// record writes the open lines from an index on. It returns only errors that a retry would get too.
+// record writes the open lines from an index on, as far as the server takes them. The index 0 means
+// a retry. It returns only errors that a retry would get too.
 func (f *follower) record(ctx context.Context, from int) error {
-	err := f.write(ctx, f.open[from:], func(*consentv1.Event) bool { return true })
-	if errors.Is(err, consent.ErrRestoring) { // blocking events are accepted nevertheless
-		err = cmp.Or(f.write(ctx, f.open, timeline.IsDenial), err)
+	var err error
+	if f.isHeld && from == 0 && len(f.open) > 0 {
+		err = f.probe(ctx)
+	}
+	if !f.isHeld {
+		err = f.write(ctx, f.open[from:], anyLine)
+		if errors.Is(err, consent.ErrRestoring) || errors.Is(err, consent.ErrStorageFull) {
+			f.isHeld = true
+		}
+	}
+	if f.isHeld {
+		err = cmp.Or(f.write(ctx, f.open, isUrgent), err)
 	}
 
 	switch {
@@ -256,6 +282,62 @@ func (f *follower) record(ctx context.Context, from int) error {
 
 	f.retryAt = time.Now().Add(streamRetry)
 	f.reportWaiting(err)
+	return nil
+}
+
+func anyLine(streamLine) bool { return true }
+
+func isUrgent(line streamLine) bool { return line.isUrgent }
+
+// probe sends the first kept line, and ends the hold unless the server rejects it again.
+func (f *follower) probe(ctx context.Context) error {
+	f.isHeld = false
+	err := f.write(ctx, f.open[:1], anyLine)
+	if err != nil || f.isHeld {
+		f.isHeld = true
+		return err
+	}
+
+	// A recorded opt-out may have to override the probe, so it needs another acknowledgement.
+	for i := range f.open[1:] {
+		f.open[1+i].reopen()
+	}
+	return nil
+}
+
+// shrinkBacklog removes the lines whose positions can be printed. If the backlog is full of
+// rejected consents, or has been, it drops lines instead.
+func (f *follower) shrinkBacklog() error {
+	if f.dropped == 0 {
+		if err := f.printPositions(); err != nil {
+			return err
+		}
+		if !f.isHeld || len(f.open) < maxOpenLines {
+			return nil
+		}
+	}
+
+	// The probe stays, with the opt-outs that have to be sent again after it.
+	probe := people.EventOf(f.open[0].event)
+	kept := slices.DeleteFunc(f.open[1:], func(line streamLine) bool {
+		event := people.EventOf(line.event)
+		if line.isUrgent || line.isUnreadable() || event.MayFollowInStream(&probe) {
+			return false
+		}
+		if line.settled {
+			f.countRecorded(&line)
+		}
+		return true
+	})
+
+	dropped := len(f.open) - 1 - len(kept)
+	if f.dropped == 0 && dropped > 0 {
+		f.cli.Messagef("consentd: the backlog of %d lines is full: recording only blocking events, "+
+			"and dropping other lines. Once writes resume, start again %s",
+			maxOpenLines, f.resumeText())
+	}
+	f.dropped += dropped
+	f.open = f.open[:1+len(kept)]
 	return nil
 }
 
@@ -281,8 +363,14 @@ func (f *follower) reportWaiting(err error) {
 		// A server that stops cuts new connections off, as a program with another protocol does.
 		text = fmt.Sprintf("no consentd answers at %s any more", f.cli.Addr)
 	}
-	if text != f.hindrance {
-		f.hindrance = text
+	if text == f.hindrance {
+		return
+	}
+
+	f.hindrance = text
+	if f.dropped > 0 {
+		f.cli.Messagef("consentd: waiting, and dropping lines: %s", text)
+	} else {
 		f.cli.Messagef("consentd: waiting, and nothing is lost: %s", text)
 	}
 }
@@ -290,7 +378,7 @@ func (f *follower) reportWaiting(err error) {
 // write writes some events of successive lines, and notes which lines are settled. It gives up an
 // attempt after --timeout, and goes on after a signal until then.
 func (f *follower) write(
-	ctx context.Context, lines []streamLine, selected func(*consentv1.Event) bool,
+	ctx context.Context, lines []streamLine, selected func(streamLine) bool,
 ) error {
 	sent := selectLines(lines, selected)
 	if len(sent) == 0 {
@@ -335,10 +423,10 @@ func (f *follower) write(
 }
 
 // selectLines returns the lines with a usable event that is selected.
-func selectLines(lines []streamLine, selected func(*consentv1.Event) bool) []*streamLine {
+func selectLines(lines []streamLine, selected func(streamLine) bool) []*streamLine {
 	var found []*streamLine
 	for i := range lines {
-		if line := &lines[i]; line.event != nil && line.err == nil && selected(line.event) {
+		if line := &lines[i]; line.event != nil && line.err == nil && selected(*line) {
 			found = append(found, line)
 		}
 	}
@@ -393,6 +481,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	refused := result.GetStatus()
 	if refused == nil {
 		line.settled = true
+		line.isUrgent = false
 		return
 	}
 
@@ -408,7 +497,13 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 			err = nil
 		}
 	case "STORAGE_FULL", "RESTORING", "UNKNOWN_TENANT":
-		// The line waits. A tenant is unknown until it has a policy.
+		// The line waits. A tenant is unknown until it has a policy. The server has recorded the
+		// line's blocking attributes if it can.
+		f.isHeld = true
+		line.isUrgent = timeline.IsDenial(line.event)
+		if !f.retryAt.IsZero() {
+			pause = 0 // further rejections don't postpone the probe
+		}
 	case "IMPORT_UNDONE":
 		// The lines from now on belong to a new import.
 		f.number = 0
@@ -461,10 +556,7 @@ func (f *follower) printPositions() error {
 	var out bytes.Buffer // written at once, so that a killed command leaves no half of a position
 	for ; settled < len(f.open) && f.open[settled].settled; settled++ {
 		line := &f.open[settled]
-		if line.event != nil {
-			f.recorded++
-			f.reportLostOptOut(line)
-		}
+		f.countRecorded(line)
 		if line.position != "" {
 			f.last = line.position
 			out.WriteString(line.position + "\n")
@@ -475,9 +567,14 @@ func (f *follower) printPositions() error {
 	return err
 }
 
-// reportLostOptOut reports a recorded opt-out with a damaged id. The stream goes on, because
-// sending the line again wouldn't repair the id, and other opt-outs follow.
-func (f *follower) reportLostOptOut(line *streamLine) {
+// countRecorded counts the event of a settled line, and reports an opt-out with a damaged id. The
+// stream goes on, because sending the line again wouldn't repair the id, and other opt-outs follow.
+func (f *follower) countRecorded(line *streamLine) {
+	if line.event == nil {
+		return
+	}
+	f.recorded++
+
 	err := lists.CheckOptOut(line.event)
 	if err == nil {
 		return

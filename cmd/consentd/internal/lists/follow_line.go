@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -28,7 +29,17 @@ type streamLine struct {
 	event    *consentv1.Event // nil for a line with a position alone, and for an unreadable one
 	err      error            // why the event can't be recorded
 
-	settled bool // it is recorded, or left out
+	settled  bool // it is recorded, or left out
+	isUrgent bool // it has a blocking event or blocking attributes that aren't recorded yet
+}
+
+// reopen marks a line with a usable event as not recorded.
+func (l *streamLine) reopen() {
+	if l.event == nil || l.err != nil {
+		return
+	}
+	l.settled = false
+	_, l.isUrgent = blocking.Part(people.EventOf(l.event))
 }
 
 // isUnreadable reports whether the line may be an opt-out that can't be recorded.

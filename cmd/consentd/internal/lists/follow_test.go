@@ -361,6 +361,7 @@ type denialServer struct {
 	isFull  bool
 	epoch   uint64
 	rows    []uint64 // that were accepted
+	refused []uint64 // the other rows
 }
 
 func (s *denialServer) ImportEvents(stream consentv1.RecordService_ImportEventsServer) error {
@@ -384,6 +385,7 @@ func (s *denialServer) ImportEvents(stream consentv1.RecordService_ImportEventsS
 			result := &consentv1.ImportRowResult{Row: row.GetRow()}
 			if s.isFull && !timeline.IsDenial(row.GetEvents()[0]) {
 				refused = s.refusal
+				s.refused = append(s.refused, row.GetRow())
 				result.Status = status.Convert(refused).Proto()
 			} else {
 				result.Effects = []consentv1.Effect{consentv1.Effect_EFFECT_APPLIED}
@@ -434,6 +436,58 @@ func TestFollowRecordsDenialsFirst(t *testing.T) {
 				t.Errorf("exit code %d:\n%s", code, stderr)
 			}
 		})
+	}
+}
+
+// TestFollowDropsFullBacklog sends a withdrawal behind more lines than the backlog holds.
+func TestFollowDropsFullBacklog(t *testing.T) {
+	t.Parallel()
+	s := &denialServer{
+		refusal: clitest.StatusError(t, codes.ResourceExhausted, "STORAGE_FULL", "only denials"),
+	}
+	setFull := func(isFull bool) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.isFull = isFull
+	}
+	f := startFollow(t, clitest.StartFake(t, func(g *grpc.Server) {
+		consentv1.RegisterRecordServiceServer(g, s)
+	}))
+	f.send(t, eventLine("1", "GRANTED", 2*time.Hour))
+	f.want(t, "1")
+
+	setFull(true)
+	f.send(t, eventLine("2", "GRANTED", time.Hour))
+	testwait.For(t, "a message", func() bool {
+		return strings.Contains(f.stderr.String(), "only denials")
+	})
+
+	// The clock of line 3 is slow, so it has to be sent again after the consent of line 2.
+	const filler, last = 120_000, 120_005
+	go fmt.Fprintf(f.in, "%s\n%s\n%s%s\n", eventLine("3", "WITHDRAWN", time.Hour+time.Minute),
+		eventLine("4", "GRANTED", time.Minute), strings.Repeat(`{"position": "x"}`+"\n", filler),
+		eventLine("last", "WITHDRAWN", time.Second))
+	testwait.For(t, "the last withdrawal", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return slices.Contains(s.rows, last)
+	})
+
+	setFull(false)
+	code, stderr := <-f.ended, f.stderr.String()
+	_, afterDrop, _ := strings.Cut(stderr, "the backlog of 100000 lines is full")
+	if code != 1 || !strings.HasSuffix(afterDrop, "start again after the position 1\n") ||
+		strings.Contains(afterDrop, "nothing is lost") {
+		t.Errorf("exit code %d, want 1 and the position to resume after:\n%s", code, stderr)
+	}
+	if position, found := <-f.positions; found {
+		t.Errorf("printed the position %s, which follows an unwritten line", position)
+	}
+	if want := []uint64{1, 3, last, 2, 2, 3}; !slices.Equal(s.rows, want) {
+		t.Errorf("recorded the lines %v, want %v", s.rows, want)
+	}
+	if slices.Contains(s.refused, 4) {
+		t.Errorf("sent the consents %v to a full server, want only the probe", s.refused)
 	}
 }
 

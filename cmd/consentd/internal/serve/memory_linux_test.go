@@ -1,15 +1,12 @@
 package serve
 
 import (
-	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/consentd/consentd/internal/memlimit"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -22,13 +19,7 @@ func TestReplicaSurvivesItsDataLimit(t *testing.T) {
 	replica := clitest.Plain.Replica(t, data)
 	clitest.GrantSubject(t, replica.Addr, "anna@example.com")
 
-	// The limit leaves a little less than the reserve, even if the usage falls a bit.
-	used := dataSize(t, replica)
-	limit := 2 * used
-	for limit-used > memlimit.Reserve(limit)-8<<20 {
-		limit -= 1 << 20
-	}
-	limitDataSize(t, replica, uint64(limit))
+	limit := replica.FillMemory(t)
 	replica.WaitMetric(t, "consentd_memory_full 1")
 	replica.Log.WaitMessage(t, "memory is nearly full, accepting only blocking events")
 
@@ -48,37 +39,13 @@ func TestReplicaSurvivesItsDataLimit(t *testing.T) {
 
 	replica.Kill(t)
 	replica = clitest.Plain.StartReplica(t, replica.Addr, data)
-	limitDataSize(t, replica, uint64(limit))
+	replica.LimitDataSize(t, limit)
 	replica.WaitReady(t)
 	clitest.CheckWithdrawn(t, replica.Addr, optedOut)
 
-	limitDataSize(t, replica, unix.RLIM_INFINITY)
+	replica.LimitDataSize(t, unix.RLIM_INFINITY)
 	testwait.For(t, "writes to resume", func() bool {
 		grant := []string{"record", "grant", "ben@example.com", "newsletter/email"}
 		return clitest.Ask(t, replica.Addr, append(grant, clitest.ProofArgs...)...).Code == 0
 	})
-}
-
-// dataSize returns the bytes of a process that count against RLIMIT_DATA.
-func dataSize(t *testing.T, p *clitest.ServerProcess) int64 {
-	t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Cmd.Process.Pid))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	_, rest, _ := strings.Cut(string(status), "VmData:")
-	var kibibytes int64
-	if _, err := fmt.Sscan(rest, &kibibytes); err != nil {
-		t.Fatal(err)
-	}
-	return kibibytes << 10
-}
-
-func limitDataSize(t *testing.T, p *clitest.ServerProcess, bytes uint64) {
-	t.Helper()
-	limit := unix.Rlimit{Cur: bytes, Max: unix.RLIM_INFINITY}
-	if err := unix.Prlimit(p.Cmd.Process.Pid, unix.RLIMIT_DATA, &limit, nil); err != nil {
-		t.Fatal(err)
-	}
 }

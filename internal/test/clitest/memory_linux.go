@@ -1,0 +1,47 @@
+package clitest
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/consentd/consentd/internal/memlimit"
+)
+
+// FillMemory lowers a replica's RLIMIT_DATA until only its reserve is free, and returns the limit.
+func (p *ServerProcess) FillMemory(t *testing.T) uint64 {
+	t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Cmd.Process.Pid))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_, rest, _ := strings.Cut(string(status), "VmData:")
+	var kibibytes int64
+	if _, err := fmt.Sscan(rest, &kibibytes); err != nil {
+		t.Fatal(err)
+	}
+
+	// The limit leaves a little less than the reserve, even if the usage falls a bit.
+	used := kibibytes << 10
+	limit := 2 * used
+	for limit-used > memlimit.Reserve(limit)-8<<20 {
+		limit -= 1 << 20
+	}
+
+	bytes := uint64(limit) //nolint:gosec // a size
+	p.LimitDataSize(t, bytes)
+	return bytes
+}
+
+// LimitDataSize sets the soft RLIMIT_DATA of the process.
+func (p *ServerProcess) LimitDataSize(t *testing.T, bytes uint64) {
+	t.Helper()
+	limit := unix.Rlimit{Cur: bytes, Max: unix.RLIM_INFINITY}
+	if err := unix.Prlimit(p.Cmd.Process.Pid, unix.RLIMIT_DATA, &limit, nil); err != nil {
+		t.Fatal(err)
+	}
+}

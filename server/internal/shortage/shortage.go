@@ -1,0 +1,153 @@
+// Package shortage records the blocking events of a write that the cluster rejects because its
+// memory or disk is nearly full, and completes that write when the caller retries it.
+//
+// The blocking events are written under the caller's request id. A retry during the shortage is
+// then idempotent, and a later retry of the whole write fails with consent.ErrRequestReused. That
+// error tells any replica to look for a partial write, and costs other writes nothing.
+//
+// The obvious way gives the blocking events a new id, and lets the retry write everything. But an
+// opt-out without a time would then get a later one, and cancel a consent that the person has given
+// in between. So the retry writes only the remainder, dated as if the first attempt had written it.
+package shortage
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/blocking"
+)
+
+// Writer commits a write atomically.
+type Writer interface {
+	Write(ctx context.Context, w consent.Write) (consent.WriteResult, error)
+}
+
+// Write commits all events or none, except that it may commit only the blocking ones if it returns
+// consent.ErrStorageFull. The error then says whether it did.
+func Write(ctx context.Context, records Writer, w consent.Write) (consent.WriteResult, error) {
+	result, err := records.Write(ctx, w)
+	isFull := errors.Is(err, consent.ErrStorageFull)
+	if !isFull && !errors.Is(err, consent.ErrRequestReused) {
+		return result, err
+	}
+
+	partial := w
+	partial.Events = blocking.Parts(w.Events)
+	switch {
+	case len(partial.Events) == 0:
+		return result, err
+	case blocking.AreWhole(w.Events):
+		return result, Explain(err, err)
+	}
+
+	// If the id is in use, this writes nothing, and returns the result of the earlier attempt.
+	first, partialErr := records.Write(ctx, partial)
+	switch {
+	case isFull:
+		return result, Explain(err, partialErr)
+	case partialErr != nil:
+		return result, partialErr
+	}
+	return complete(ctx, records, w, first)
+}
+
+// Explain returns the error of a rejected write, given the error of writing only its blocking
+// events, which may be nil. A consent.ErrStorageFull says whether these were recorded.
+func Explain(rejection, partialErr error) error {
+	const subject = "Opt-outs and other blocking events"
+	isFull := errors.Is(rejection, consent.ErrStorageFull)
+	switch {
+	case partialErr == nil:
+		return fmt.Errorf("%w. %s were recorded: send everything again later", rejection, subject)
+	case errors.Is(partialErr, consent.ErrStorageFull):
+		return fmt.Errorf("%w. %s were not recorded: send them again", partialErr, subject)
+	case isFull && errors.Is(partialErr, consent.ErrRequestReused):
+		return fmt.Errorf("%w. An earlier write has this request id, so this attempt recorded "+
+			"nothing", rejection)
+	default:
+		// Clients retry a transient error, whereas they wouldn't retry the rejection.
+		return partialErr
+	}
+}
+
+// complete writes the remainder of a write whose blocking events had the result first.
+func complete(
+	ctx context.Context, records Writer, w consent.Write, first consent.WriteResult,
+) (consent.WriteResult, error) {
+	remainder, positions := remainderOf(w, first.Stamp)
+	second, err := records.Write(ctx, remainder)
+	if errors.Is(err, consent.ErrStorageFull) {
+		return second, Explain(err, nil)
+	}
+	if err != nil {
+		return second, err
+	}
+
+	effects := make([]consent.Effect, len(w.Events))
+	for i, position := range positions {
+		effects[position] = second.Effects[i]
+	}
+
+	// An event may be in both writes. If the first one applied it, the second can't undo that.
+	partEffects := first.Effects
+	for i := range w.Events {
+		if _, found := blocking.Part(w.Events[i].Event); !found {
+			continue
+		}
+		if effects[i] == 0 || partEffects[0] == consent.Applied {
+			effects[i] = partEffects[0]
+		}
+		partEffects = partEffects[1:]
+	}
+	return consent.WriteResult{Revision: second.Revision, Stamp: first.Stamp, Effects: effects}, nil
+}
+
+// remainderOf returns the write that completes w, given the stamp of its blocking events, and the
+// position in w of each of its events.
+func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, positions []int) {
+	// An event without a time gets the stamp, as in a single write. With the time of the retry, a
+	// consent would override the opt-outs of its own request, and all opt-outs since.
+	events := slices.Clone(w.Events)
+	var isAnyAhead bool
+	for i := range events {
+		switch event := &events[i].Event; {
+		case blocking.IsWhole(event):
+		case event.OccurredAt == 0, event.Stamped && event.OccurredAt > stamp:
+			event.OccurredAt = stamp
+			event.Stamped = true
+		case event.OccurredAt > stamp:
+			isAnyAhead = true
+		}
+	}
+
+	remainder = w
+	remainder.RequestID = remainderID(w.RequestID)
+	remainder.Events = nil
+
+	// A single write lets an opt-out override a consent with a later time in two cases: the consent
+	// precedes it in the request, or is from the future. Such an opt-out is written again.
+	var latest consent.Time // of the remainder so far
+	for i, e := range events {
+		hasOlderTime := e.Event.OccurredAt != 0 && e.Event.OccurredAt < latest
+		if !blocking.IsWhole(&e.Event) {
+			latest = max(latest, e.Event.OccurredAt)
+		} else if !hasOlderTime && !isAnyAhead {
+			continue
+		}
+		remainder.Events = append(remainder.Events, e)
+		positions = append(positions, i)
+	}
+	return remainder, positions
+}
+
+// remainderID returns the request id of a remainder. It keeps the time, the version and the variant
+// of the caller's UUID, which are in its first nine bytes.
+func remainderID(id consent.RequestID) consent.RequestID {
+	sum := sha256.Sum256(id[:])
+	copy(id[9:], sum[:])
+	return id
+}

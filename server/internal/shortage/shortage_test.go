@@ -1,0 +1,188 @@
+package shortage_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/blocking"
+	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/server/internal/shortage"
+)
+
+// replica is a real replica with a simulated shortage.
+type replica struct {
+	*cluster.Node
+	isFull      bool // it takes only blocking events
+	isExhausted bool // it takes nothing
+}
+
+func (r *replica) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+	if r.isExhausted || r.isFull && !blocking.AreWhole(w.Events) {
+		return consent.WriteResult{}, consent.ErrStorageFull
+	}
+	return r.Node.Write(ctx, w)
+}
+
+func newReplica(t *testing.T) *replica {
+	t.Helper()
+	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { node.Close() })
+	testwait.For(t, "the replica", func() bool { return node.Ready() == nil })
+
+	if _, _, err := node.PutPolicy(t.Context(), consent.PolicyPut{
+		Tenant: "default", RequestID: newID(),
+		Document: []byte("purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}"),
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return &replica{Node: node}
+}
+
+func newID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
+
+// event returns an event that is dated some time ago, or has no time for the age 0.
+func event(kind consent.EventKind, permission string, age time.Duration) consent.Event {
+	e := consent.Event{
+		Kind: kind, Scope: consent.Scope{Permissions: []string{permission}},
+		Evidence: consent.Evidence{
+			Method: consent.MethodWebForm, Source: "shop", Reference: uuid.NewString(),
+		},
+	}
+	if age != 0 {
+		e.OccurredAt = consent.TimeOf(time.Now().Add(-age))
+	}
+	return e
+}
+
+func request(subject string, events ...consent.Event) consent.Write {
+	w := consent.Write{Tenant: "default", RequestID: newID()}
+	for _, e := range events {
+		w.Events = append(w.Events, consent.SubjectEvent{Subject: subject, Event: e})
+	}
+	return w
+}
+
+// mustWrite returns once the clock has passed the write, so that the next one gets a later stamp.
+func (r *replica) mustWrite(t *testing.T, w consent.Write) consent.WriteResult {
+	t.Helper()
+	result, err := shortage.Write(t.Context(), r, w)
+	if err != nil {
+		t.Fatalf("Write(%v) = %v", w.Events, err)
+	}
+	r.waitForNextStamp(t)
+	return result
+}
+
+func (r *replica) waitForNextStamp(t *testing.T) {
+	t.Helper()
+	now := consent.TimeOf(time.Now())
+	testwait.For(t, "the clock", func() bool { return consent.TimeOf(time.Now()) > now+1 })
+}
+
+// mustReject sends a write during a shortage, which then ends.
+func (r *replica) mustReject(t *testing.T, w consent.Write, message string) {
+	t.Helper()
+	r.isFull = true
+	_, err := shortage.Write(t.Context(), r, w)
+	r.isFull = false
+	if !errors.Is(err, consent.ErrStorageFull) || !strings.Contains(err.Error(), message) {
+		t.Fatalf("Write(%v) = %v, want ErrStorageFull with %q", w.Events, err, message)
+	}
+	r.waitForNextStamp(t)
+}
+
+func (r *replica) allows(t *testing.T, subject, permission string) bool {
+	t.Helper()
+	view, err := r.View(t.Context(), consent.Consistency{Full: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	tenant := view.Tenants["default"]
+	record, err := r.Record(t.Context(), tenant, subject, new(consent.Buffer))
+	if err != nil {
+		t.Fatal(err)
+	}
+	later := consent.TimeOf(time.Now().Add(time.Hour))
+	return consent.Decide(tenant.Policy.Permission(permission), record, consent.Question{}, later).
+		Allowed
+}
+
+// TestRetryEqualsSingleWrite sends a consent and a withdrawal in both orders, with all kinds of
+// times. The retry after a shortage has to give the answer of a write without a shortage.
+func TestRetryEqualsSingleWrite(t *testing.T) {
+	r := newReplica(t)
+	ages := []time.Duration{0, time.Minute, 2 * time.Minute, time.Hour, -time.Minute}
+	for _, consentAge := range ages {
+		for _, withdrawalAge := range ages {
+			events := []consent.Event{
+				event(consent.Granted, "ads", consentAge),
+				event(consent.Withdrawn, "ads", withdrawalAge),
+			}
+			for range 2 {
+				slices.Reverse(events)
+				name := fmt.Sprintf("%v first, consent %v and withdrawal %v ago",
+					events[0].Kind, consentAge, withdrawalAge)
+				r.mustWrite(t, request("single "+name, events...))
+
+				retried := request(name, events...)
+				r.mustReject(t, retried, "were recorded")
+				r.mustWrite(t, retried)
+
+				got, want := r.allows(t, name, "ads"), r.allows(t, "single "+name, "ads")
+				if got != want {
+					t.Errorf("%s: allowed = %v, want %v", name, got, want)
+				}
+			}
+		}
+	}
+}
+
+// TestRetryKeepsLaterChoices lets Anna change her mind between two attempts of a request.
+func TestRetryKeepsLaterChoices(t *testing.T) {
+	r := newReplica(t)
+	banner := request("anna", event(consent.Granted, "stats", 0), event(consent.Refused, "ads", 0))
+	r.mustReject(t, banner, "were recorded")
+	r.mustReject(t, banner, "were recorded")
+	r.mustWrite(t, request("anna",
+		event(consent.Granted, "ads", 0), event(consent.Withdrawn, "stats", 0)))
+
+	want := []consent.Effect{consent.Superseded, consent.Applied}
+	for range 2 {
+		if got := r.mustWrite(t, banner).Effects; !slices.Equal(got, want) {
+			t.Errorf("effects of the retry = %v, want %v", got, want)
+		}
+	}
+	if ads, stats := r.allows(t, "anna", "ads"), r.allows(t, "anna", "stats"); !ads || stats {
+		t.Errorf("allowed: ads %v and stats %v, want true and false", ads, stats)
+	}
+
+	banner.Events[0].Event = event(consent.Granted, "ads", 0)
+	if _, err := shortage.Write(t.Context(), r, banner); !errors.Is(err, consent.ErrRequestReused) {
+		t.Errorf("Write(other events) = %v, want %v", err, consent.ErrRequestReused)
+	}
+}
+
+func TestRejectionSaysWhenNothingWasRecorded(t *testing.T) {
+	r := newReplica(t)
+	banner := request("anna", event(consent.Granted, "stats", 0), event(consent.Refused, "ads", 0))
+
+	r.isExhausted = true
+	r.mustReject(t, banner, "were not recorded")
+	r.mustReject(t, request("anna", event(consent.Refused, "ads", 0)), "were not recorded")
+	r.isExhausted = false
+
+	r.mustWrite(t, banner)
+	r.mustReject(t, banner, "An earlier write has this request id")
+}
