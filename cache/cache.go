@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/cachesize"
 )
 
 // Options configure a cache.
@@ -180,6 +181,21 @@ func (c *Cache) Close() {
 		c.l1.slots[i].first.Store(nil)
 	}
 	c.store.Close()
+}
+
+func init() {
+	cachesize.Set = func(cache any, maxBytes int64) {
+		cache.(*Cache).resize(maxBytes) //nolint:errcheck // callers pass nothing else
+	}
+}
+
+// resize changes the limit for the memory of the cache. The tables keep their initial sizes.
+func (c *Cache) resize(maxBytes int64) {
+	c.storeMu.Lock()
+	defer c.storeMu.Unlock()
+	if !c.refs.closed.Load() {
+		c.store.resize(maxBytes - bucketBytes*int64(c.buckets) - c.l1.bytes())
+	}
 }
 
 // put adds an entry to ristretto, unless the cache is closed.

@@ -41,6 +41,8 @@ const (
 	// maxQueued limits the entries in ristretto's queue, because their memory isn't accounted for.
 	// Ristretto's own limit is 32,768.
 	maxQueued = 1024
+	// minEntryBytes is left for entries if the tables alone exceed a lowered limit.
+	minEntryBytes = 4 << 20
 	// bufferItems is the value that ristretto recommends.
 	bufferItems = 64
 )
@@ -66,6 +68,17 @@ func newEvictingStore(maxBytes int64) (*evictingStore, error) {
 		OnReject:           func(*ristretto.Item[entry]) { s.rejected.Add(1) },
 	})
 	return s, err
+}
+
+// resize changes the limit of the store, and empties a store that exceeds it. Evictions wouldn't
+// do, because they happen only when entries are added, and Go's maps never shrink. No entry may be
+// added meanwhile.
+func (s *evictingStore) resize(maxBytes int64) {
+	s.Wait() // Clear would report queued entries as removed
+	s.UpdateMaxCost(max(maxBytes-s.fixedBytes, minEntryBytes))
+	if s.RemainingCost() < 0 {
+		s.Clear()
+	}
 }
 
 // dequeued accounts for an entry, and returns its cost. Ristretto calls it once for each entry that

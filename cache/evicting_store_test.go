@@ -44,6 +44,28 @@ func TestMemoryStaysWithinLimit(t *testing.T) {
 	}
 }
 
+func TestResize(t *testing.T) {
+	const large, small = 2 * MinBytes, MinBytes + 4<<20
+	h := newChurner(t, large, 300)
+	defer h.c.Close()
+	for h.c.Stats().Evictions == 0 {
+		h.add(1000)
+	}
+
+	h.c.resize(small)
+	if got := h.c.Stats(); got.Bytes > small || got.Entries != 0 {
+		t.Errorf("Stats() = %+v, want an empty cache of at most %d bytes", got, small)
+	}
+	if got, want := h.c.store.MaxCost(), int64(small-h.c.Stats().Bytes); got != want {
+		t.Errorf("%d bytes are left for entries, want %d", got, want)
+	}
+
+	h.c.resize(large)
+	if got, want := h.c.store.MaxCost(), int64(large-h.c.Stats().Bytes); got != want {
+		t.Errorf("%d bytes are left for entries after growing, want %d", got, want)
+	}
+}
+
 // Entries in ristretto's queue aren't accounted for, so their number is limited, however fast
 // records arrive.
 func TestQueueIsBounded(t *testing.T) {

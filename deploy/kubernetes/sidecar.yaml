@@ -51,7 +51,6 @@ spec:
             - --ops-listen=0.0.0.0:7434
             # Needed because probes and scrapes come from outside the pod. The API remains reachable only from inside.
             - --allow-unauthenticated-network-access
-            - --cache-size=256MiB
             # The application has already exited when the sidecar drains.
             - --drain-timeout=5s
           # The PodMonitor scrapes the port "ops" of the container "consentd".

@@ -10,7 +10,6 @@ upstream_token_file: /etc/consentd/sidecar.token
 # Whoever may use the socket gets checks answered. Everything else needs a token of the caller's own.
 listen: unix:///run/consentd-sidecar/consentd.sock
 ops_listen: 127.0.0.1:7444
-cache_size: 256MiB
 
 # HTTP for all languages. Every user of this machine can ask here, and gets checks answered. To let only the group
 # consentd ask, use a socket: unix:///run/consentd-sidecar/http.sock. The packages for Python, JavaScript and PHP take

@@ -20,6 +20,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/cachesize"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -127,6 +128,9 @@ func New(o Options, calls Calls) (*Cache, error) {
 	}()
 	return n, nil
 }
+
+// Resize changes Options.MaxBytes. A cache that exceeds the new limit is emptied.
+func (n *Cache) Resize(maxBytes int64) { cachesize.Set(n.cache, maxBytes) }
 
 // Close stops the cache and waits for its goroutines. Waiting calls return an error, and so do
 // later calls that would request a record.

@@ -27,34 +27,36 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 		return func() {}
 	}
 
-	share, cause := memlimit.HeapLimit(root)
-	if share == 0 {
-		// A limit of -1 changes nothing.
-		before := debug.SetMemoryLimit(cmp.Or(limit, -1))
-		return func() { debug.SetMemoryLimit(before) }
-	}
+	before := debug.SetMemoryLimit(-1) // only reads the limit
+	limit = cmp.Or(limit, before)
+	current := before
+	isLogged := false
+	adjust := func() {
+		share, cause := memlimit.HeapLimit(root)
+		next := min(cmp.Or(share, limit), limit)
 
-	current := min(share, cmp.Or(limit, share))
-	before := debug.SetMemoryLimit(current)
-	if current != limit {
-		log.Info("limited the Go heap to fit the memory limit", "hint", "set GOMEMLIMIT for "+
-			"another limit", "limit_bytes", current, "source", string(cause.Source),
-			"source_bytes", cause.Bytes)
-	}
+		// SetMemoryLimit stops the world, so a small difference isn't worth a call.
+		if max(next-current, current-next) <= current/32 {
+			return
+		}
+		current = next
+		debug.SetMemoryLimit(current)
 
+		if current != limit && !isLogged {
+			isLogged = true
+			log.Info("limited the Go heap to fit the memory limit", "hint", "set GOMEMLIMIT for "+
+				"another limit", "limit_bytes", current, "source", string(cause.Source),
+				"source_bytes", cause.Bytes)
+		}
+	}
+	adjust()
+
+	// A limit may be added, changed or removed at any time.
 	ctx, stop := context.WithCancel(context.Background())
 	var adjusting sync.WaitGroup
 	adjusting.Go(func() {
 		for pause.For(ctx, heapLimitInterval) == nil {
-			share, _ := memlimit.HeapLimit(root)
-			next := min(share, cmp.Or(limit, share))
-
-			// SetMemoryLimit stops the world, so a small difference isn't worth a call. Without a
-			// share, the files couldn't be read this time.
-			if share > 0 && max(next-current, current-next) > current/32 {
-				current = next
-				debug.SetMemoryLimit(current)
-			}
+			adjust()
 		}
 	})
 

@@ -94,6 +94,23 @@ func TestHeapLeavesRoom(t *testing.T) {
 	testwait.For(t, "a lower limit", func() bool { return isNear(debug.SetMemoryLimit(-1), 4e9) })
 }
 
+func TestHeapFollowsLaterLimit(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "")
+	before := debug.SetMemoryLimit(math.MaxInt64)
+	defer debug.SetMemoryLimit(before)
+	root := &changingFS{}
+	root.store(files(nil))
+	defer LimitHeap(root, 0, slog.New(slog.DiscardHandler))()
+
+	root.store(files(
+		map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/memory.max": "1000000000\n"},
+	))
+	testwait.For(t, "the added limit", func() bool { return debug.SetMemoryLimit(-1) == 9e8 })
+
+	root.store(files(nil))
+	testwait.For(t, "no limit", func() bool { return debug.SetMemoryLimit(-1) == math.MaxInt64 })
+}
+
 // changingFS is a file system that a test replaces.
 type changingFS struct{ atomic.Pointer[fstest.MapFS] }
 

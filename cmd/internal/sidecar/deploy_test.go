@@ -51,8 +51,7 @@ func TestDeployedSidecars(t *testing.T) {
 				t.Fatal(err)
 			}
 			conn.Close()
-			if s.cacheSize != defaultCacheSize ||
-				!slices.Equal(s.endpoints.Listen, of.listen) {
+			if s.cacheSize != 0 || !slices.Equal(s.endpoints.Listen, of.listen) {
 				t.Errorf("%+v", s)
 			}
 		})

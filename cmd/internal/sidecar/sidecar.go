@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/certs"
 	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/memlimit"
 	"github.com/consentd/consentd/server"
 )
 
@@ -80,9 +81,8 @@ func NewRoot(c *cli.Context) *cobra.Command {
 const (
 	// readyInterval is the time between two checks whether the sidecar is ready.
 	readyInterval = 50 * time.Millisecond
-	// memoryOverhead is the memory that a sidecar needs beside its cache: for running calls,
-	// connections and the runtime.
-	memoryOverhead = 64 << 20
+	// resizeInterval is the time between two checks whether the memory limit has changed.
+	resizeInterval = time.Second
 )
 
 // sidecar is a running sidecar.
@@ -90,6 +90,7 @@ type sidecar struct {
 	daemon.Endpoints
 	config *sidecarConfig
 	near   *client.NearCache
+	sizer  cacheSizer
 }
 
 func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err error) {
@@ -118,12 +119,12 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 		return err
 	}
 
-	cache := int64(config.cacheSize)
-	defer daemon.LimitHeap(os.DirFS("/"), cache+cache/4+memoryOverhead, s.Log)()
+	s.sizer = cacheSizer{explicit: config.cacheSize, log: s.Log}
+	defer daemon.LimitHeap(os.DirFS("/"), s.sizer.heapLimit(), s.Log)()
 	defer cli.SetMinHeap(cli.MinHeapGrowth)()
 
 	s.near, err = client.NewNearCache(client.NearOptions{
-		Conn: conn, MaxBytes: int64(config.cacheSize), MaxStaleness: config.maxStaleness,
+		Conn: conn, MaxBytes: s.cacheSize(), MaxStaleness: config.maxStaleness,
 		Tenants: config.tenants, Logger: s.Log, Now: time.Now,
 	})
 	if err != nil {
@@ -162,6 +163,17 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	defer ops.Close() //nolint:errcheck // the process ends
 
 	return s.run(ctx, services)
+}
+
+// cacheSize returns the size of the cache under the current memory limit.
+func (s *sidecar) cacheSize() int64 { return s.sizer.update(memlimit.Configured(os.DirFS("/"))) }
+
+// followMemoryLimit resizes the cache if the memory limit calls for another size.
+func (s *sidecar) followMemoryLimit() {
+	before := int64(s.sizer.size)
+	if size := s.cacheSize(); size != before {
+		s.near.Resize(size)
+	}
 }
 
 // openCertificate loads the certificate for the replicas, if the sidecar has one.
@@ -209,6 +221,8 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 	defer poll.Stop()
 	refresh := time.NewTicker(certs.RefreshInterval)
 	defer refresh.Stop()
+	resize := time.NewTicker(resizeInterval)
+	defer resize.Stop()
 
 	// After a signal, ctx is replaced by the context of --shutdown-delay.
 	cancel := func() {}
@@ -231,6 +245,8 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 
 		select {
 		case <-poll.C:
+		case <-resize.C:
+			s.followMemoryLimit()
 		case <-refresh.C:
 			if s.Security.Upstream != nil {
 				s.Security.Upstream.Refresh()
@@ -271,14 +287,8 @@ func (s *sidecar) shutDown(services *server.Server) error {
 	return err
 }
 
-const (
-	// plaintextUpstreamFlag allows connections to replicas on other machines without TLS.
-	plaintextUpstreamFlag = "allow-plaintext-upstream"
-	// minCacheSize is the smallest useful cache, and defaultCacheSize the default.
-	minCacheSize, defaultCacheSize cli.ByteSize = 16 << 20, 256 << 20
-	// maxCacheSize detects typing errors.
-	maxCacheSize cli.ByteSize = 1 << 40
-)
+// plaintextUpstreamFlag allows connections to replicas on other machines without TLS.
+const plaintextUpstreamFlag = "allow-plaintext-upstream"
 
 // sidecarConfig is the configuration of sidecar, from file, environment and flags.
 type sidecarConfig struct {
@@ -289,7 +299,7 @@ type sidecarConfig struct {
 	serverName   string
 	tokenFile    string
 	plaintext    bool
-	cacheSize    cli.ByteSize
+	cacheSize    cli.ByteSize // 0 for the default
 	maxStaleness time.Duration
 	tenants      []string
 	checkReady   bool
@@ -316,8 +326,8 @@ func (s *sidecarConfig) add(cmd *cobra.Command) {
 	flags.BoolVar(&s.plaintext, plaintextUpstreamFlag, false,
 		"allow remote replicas without TLS; anyone on the network path can then read and forge "+
 			"answers")
-	s.cacheSize = defaultCacheSize
-	flags.Var(&s.cacheSize, "cache-size", "memory for cached records")
+	flags.Var(&s.cacheSize, "cache-size",
+		"memory for cached records (default: 256MiB, or less to fit the memory limit)")
 	flags.DurationVar(&s.maxStaleness, "max-staleness", 0,
 		"maximum time for a withdrawal to take effect on this sidecar; can't exceed the "+
 			"cluster's staleness bound (default: the cluster's bound)")
@@ -341,7 +351,7 @@ func (s *sidecarConfig) validate() error {
 	case len(s.upstream) == 0:
 		return cli.UsageErrorf("no replicas: set --upstream, such as n1:7433,n2:7433,n3:7433, or " +
 			"dns:///NAME:7433 for all addresses of a name")
-	case s.cacheSize < minCacheSize || s.cacheSize > maxCacheSize:
+	case s.cacheSize != 0 && (s.cacheSize < minCacheSize || s.cacheSize > maxCacheSize):
 		return cli.UsageErrorf("--cache-size %s must be at least %s and at most %s", &s.cacheSize,
 			new(minCacheSize), new(maxCacheSize))
 	case s.maxStaleness != 0 &&
