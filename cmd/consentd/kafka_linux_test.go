@@ -108,6 +108,7 @@ func TestKafkaRecipeWithKfake(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, string){
 		"misspelled topic": testMisspelledTopic,
 		"retention":        testKafkaRetention,
+		"expired marker":   testExpiredMarker,
 		"recreated topic":  testRecreatedTopic,
 		"tombstones":       testUnreadableTombstone,
 		"lag":              testKafkaLag,
@@ -170,6 +171,26 @@ func testKafkaRetention(t *testing.T, broker string) {
 	s.followAdvice()
 	s.follow()
 	s.want("WITHDRAWN", "cleo")
+}
+
+func testExpiredMarker(t *testing.T, broker string) {
+	t.Helper()
+	s, kafka := newKafkaShop(t, broker)
+	optOut := message(t, "anna@example.com", false, time.Now().Add(-time.Hour))
+	writeProgram(t, s.folder, "message", string(optOut))
+	s.run("kcat -P -K '|' -t newsletter -p 0 -X transactional.id=shop -b " + kafka.addr +
+		" < message")
+	kafka.messages[0] += 2 // the commit marker has an offset too
+
+	s.follow()
+	s.awaitRecorded()
+	s.want("WITHDRAWN", "anna")
+	s.kill()
+
+	kafka.execute(t, "expire 0 2")
+	kafka.send(t, 0, false, "ben")
+	s.follow()
+	s.want("WITHDRAWN", "ben")
 }
 
 func testRecreatedTopic(t *testing.T, broker string) {

@@ -4,7 +4,8 @@
 # Message: {email: string, newsletter: boolean, at: string, undated?: boolean}
 # Output: {event: Event} for each event, and then {position}
 #
-# {position, error: string} marks an unreadable message, in the input and in the output.
+# {position, error: string} marks an unreadable message, in the input and in the output. A {position}
+# without a message is passed on too.
 
 # event returns the line for one event of a message. kind is a string, such as "GRANTED".
 def event(kind): {
@@ -34,6 +35,6 @@ def lines:
 # Keep this part. After an uncaught error, jq would continue with the next message, and this one
 # would be lost.
 .position as $position |
-if .error then .
+if .error or keys == ["position"] then .
 else try lines catch {position: $position, error: "events.jq failed: \(.)"}
 end

@@ -1,8 +1,9 @@
 # Translates the records that `kcat -J` prints into the input of events.jq.
 #
 # Input:  {partition: number, offset: number, ts?: number, key: string | null,
-#          payload: string | null}
-# Output: {position, event: Message | string}, or {position, error: string} to stop the import
+#          payload: string | null}, or {partition: number, next: number} at a partition's end
+# Output: {position, event: Message | string}, {position} at a partition's end, or
+#         {position, error: string} to stop the import
 
 # is_address tests a string. The characters = / | { } are valid before an @, but in a key they
 # separate fields, as in email=anna@example.com. A withdrawal of such an id would reach nobody.
@@ -22,6 +23,9 @@ def tombstone:
   end;
 
 # After an uncaught error, jq would continue with the next record, and this one would be lost.
-{position: "\(.partition):\(.offset)"} +
+if has("next") then {position: "\(.partition):\(.next - 1)"}
+else
+  {position: "\(.partition):\(.offset)"} +
   try (if .payload == null then tombstone else {event: .payload} end)
   catch {error: "kafka.jq failed: \(.)"}
+end

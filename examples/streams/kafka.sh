@@ -110,10 +110,24 @@ check_positions() {
 	fi
 }
 
+# add_end_offsets passes on kcat's records, and turns its notices about the end of a partition into
+# records too. They move the position past a transaction's marker, which has an offset but is no
+# message. Other lines are errors.
+add_end_offsets() {
+	stdbuf -oL sed -E '
+		/^\{/b
+		s/^% Reached end of topic .* \[([0-9]+)\] at offset ([0-9]+)$/{"partition": \1, "next": \2}/
+		t
+		/^% Reading configuration/!w /dev/stderr
+		d'
+}
+
 # follow_partition prints the lines for the import from the partition with the number $1. A line
 # with "error" ends the import with exit code 1.
 follow_partition() {
-	kafka -q -m 30 -C -u -t "$topic" -p "$1" -o $((next[$1])) |
+	# One pipe keeps records and notices in order. The log of other threads could split a record.
+	kafka -X log_level=0 -m 30 -C -u -t "$topic" -p "$1" -o $((next[$1])) 2>&1 |
+		add_end_offsets |
 		jq --unbuffered -c -f kafka.jq |
 		jq --unbuffered -c -f events.jq
 	echo "{\"error\": \"kcat or jq ended in partition $1\"}"
