@@ -62,7 +62,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 func (n *Node) memberStatus(
 	cluster *health.Cluster, m *health.Member, advice forceNewAdvice,
 ) *consentv1.Member {
-	stop := n.shownStop(m, advice)
+	stop := n.shownStop(cluster, m, advice)
 	if stop != nil {
 		m.Unhealthy = "has stopped: " + membernotes.DescribeStop(stop)
 	}
@@ -83,6 +83,7 @@ func (n *Node) memberStatus(
 
 	status := m.Status(cluster.Leader, flaws...)
 	status.Stopped = stop
+	status.AwaitsPromotion = !m.Voter && !n.store.StaysLearner(m.ID)
 
 	// Only the leader watches the members all the time.
 	if leader := cluster.Find(cluster.Leader); leader != nil && m.Unhealthy != "" {
@@ -93,15 +94,19 @@ func (n *Node) memberStatus(
 
 // shownStop returns why a member has stopped, with the commands that can work. It returns nil if no
 // stop is known, or if the member answers again.
-func (n *Node) shownStop(m *health.Member, advice forceNewAdvice) *consentv1.MemberStop {
+func (n *Node) shownStop(
+	cluster *health.Cluster, m *health.Member, advice forceNewAdvice,
+) *consentv1.MemberStop {
 	stop := n.notes.StopOf(m.ID)
 	if m.Report != nil || stop == nil {
 		return nil
 	}
 
+	stop = proto.CloneOf(stop)
+	stop.Commands = cluster.Addressed(stop.GetCommands())
+
 	// A removal needs a leader, and the cluster after force-new has no such member.
 	if advice.onlyWay {
-		stop = proto.CloneOf(stop)
 		stop.Commands = withoutRemoval(stop.GetCommands())
 	}
 	return stop

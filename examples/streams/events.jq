@@ -4,8 +4,8 @@
 # Message: {email: string, newsletter: boolean, at: string, undated?: boolean}
 # Output: {event: Event} for each event, and then {position}
 #
-# {position, error: string} marks an unreadable message, in the input and in the output. A {position}
-# without a message is passed on too.
+# {position, error: string} marks an unreadable message, in the input and in the output.
+# A {position} without a message is passed on too.
 
 # event returns the line for one event of a message. kind is a string, such as "GRANTED".
 def event(kind): {

@@ -39,7 +39,7 @@ func TestCacheSizeFollowsMemoryLimit(t *testing.T) {
 			isLogRight := strings.Contains(log.String(), s.wantLog) &&
 				(log.Len() == 0) == (s.wantLog == "")
 			if got != s.wantMiB<<20 || !isLogRight {
-				t.Errorf("--cache-size %d: update(%d MiB) = %d MiB and logged %q, want %d MiB and %q",
+				t.Errorf("--cache-size %d: update(%d MiB) = %d MiB, log %q, want %d MiB, %q",
 					explicit, s.limitMiB, got>>20, log.String(), s.wantMiB, s.wantLog)
 			}
 		}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -53,6 +54,45 @@ func (m *Member) Status(leader string, flaws ...string) *consentv1.Member {
 	}
 	return status
 }
+
+// Addressed returns the commands for a stopped member's machine. Those that call the cluster get
+// the addresses of the running members, unless they have some.
+func (c *Cluster) Addressed(commands []string) []string {
+	var addresses []string
+	for i := range c.Members {
+		if address := c.Members[i].apiAddress(); address != "" {
+			addresses = append(addresses, address)
+		}
+	}
+
+	addressed := slices.Clone(commands)
+	for i, command := range commands {
+		isOffline := strings.Contains(command, " --data-dir ")
+		if !isOffline && !strings.Contains(command, " --addr ") && len(addresses) > 0 {
+			addressed[i] += " --addr " + strings.Join(addresses, ",")
+		}
+	}
+	return addressed
+}
+
+// apiAddress returns the address at which the machines of other members reach a member's API. It is
+// empty if there is none, or the member hasn't answered.
+func (m *Member) apiAddress() string {
+	peerHost, _, _ := net.SplitHostPort(m.Address) // empty after an error
+	for _, listen := range m.Report.GetListen() {
+		host, port, err := net.SplitHostPort(listen)
+		switch {
+		case err != nil, host == "unix":
+		case host == "", net.ParseIP(host).IsUnspecified():
+			return net.JoinHostPort(peerHost, port)
+		case !isLoopback(host), isLoopback(peerHost):
+			return listen
+		}
+	}
+	return ""
+}
+
+func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
 // Timestamp converts seconds since 1970. It returns nil for 0, which stands for no time.
 func Timestamp(seconds int64) *timestamppb.Timestamp {

@@ -30,9 +30,10 @@ If you pass several comma-separated replicas to --addr, the output also lists th
 respond or that have a different view of the cluster.
 
 By default, the exit code is 0 regardless of the members' health. With --wait-healthy, which is
-useful between the steps of a rolling upgrade, the command exits with 0 once there is a leader and
-all members are healthy. It exits with 1 after --wait-timeout or, if that isn't set, after a
-minute in which no replica has made progress starting up or catching up.`,
+useful between the steps of a rolling upgrade, the command exits with 0 once there is a leader, all
+members are healthy, and every new replica votes, unless it is meant to stay a learner. It exits
+with 1 after --wait-timeout or, if that isn't set, after a minute in which no replica has made
+progress starting up or catching up.`,
 		Example: `  consentd cluster status
   consentd cluster status --addr 10.0.0.1:7433,10.0.0.2:7433,10.0.0.3:7433
   consentd cluster status --wait-healthy --wait-timeout 2m && echo "the next replica may be restarted"
@@ -118,7 +119,8 @@ type memberOutput struct {
 	// Why it has stopped by itself. Null if it runs, or couldn't say so.
 	Stopped *stopOutput `json:"stopped"`
 
-	diskIOBytes uint64 // read and written since its start; 0 if unknown
+	diskIOBytes     uint64 // read and written since its start; 0 if unknown
+	awaitsPromotion bool
 }
 
 type stopOutput struct {
@@ -201,7 +203,7 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 				Commands:    append([]string{}, stop.GetCommands()...),
 				HasLastCopy: stop.GetHasLastCopy(), MissingSince: cli.OutputTime(stop.GetMissingSince()),
 			}),
-			diskIOBytes: m.GetDiskIoBytes(),
+			diskIOBytes: m.GetDiskIoBytes(), awaitsPromotion: m.GetAwaitsPromotion(),
 		})
 	}
 	return out
@@ -401,8 +403,11 @@ func (out *clusterOutput) faults() (faults []string) {
 		faults = append(faults, "nobody leads")
 	}
 	for _, m := range out.Members {
-		if !m.Healthy {
+		switch {
+		case !m.Healthy:
 			faults = append(faults, m.ID+" "+cmp.Or(m.Because, "isn't healthy"))
+		case m.awaitsPromotion:
+			faults = append(faults, m.ID+" is a learner, and hasn't been promoted yet")
 		}
 	}
 	return append(faults, out.differences...)

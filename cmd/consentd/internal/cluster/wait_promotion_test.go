@@ -1,0 +1,24 @@
+package cluster_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/test/clitest"
+)
+
+// TestWaitHealthyAwaitsPromotion adds a replica that stays a learner, and one that gets a vote.
+func TestWaitHealthyAwaitsPromotion(t *testing.T) {
+	t.Parallel()
+	c := clitest.Plain.NewCluster(t)
+	first := c.Add(t, "--bootstrap-expect", "1")
+	first.Start(t)
+	c.Add(t, "--join", first.Addr, "--learner").Start(t)
+	c.Add(t, "--join", first.Addr).Start(t)
+
+	status := clitest.Must(t, strings.Join(c.Addrs(), ","), "cluster", "status", "--wait-healthy",
+		"-o", "json")
+	if !clitest.Healthy(3, 2)(clitest.Decode[clitest.ClusterState](t, status)) {
+		t.Errorf("--wait-healthy printed %s, want two voters and a learner", status)
+	}
+}
