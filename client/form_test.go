@@ -178,7 +178,8 @@ func TestRecordForm(t *testing.T) {
 		},
 		{
 			name: "full disk", choices: mixed, consentError: consent.ErrStorageFull,
-			wantErr: consent.ErrStorageFull, optOutsRecorded: true, mustRetry: true, wantWrites: 2,
+			wantErr: consent.ErrStorageFull, optOutsRecorded: true, mustRetry: true,
+			wantWrites:       3, // the server writes the opt-outs too
 			wantAnswersAfter: onlyOptOut,
 		},
 		{
