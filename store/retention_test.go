@@ -78,11 +78,6 @@ func keptHistories() []subjectHistory {
 			f.writeNew(key, event(consent.Refused, 0, "ads"))
 			f.importUndated(key)
 		}},
-		{"an undated replay of a withdrawn consent", "eru", func(f *retentionFeeder, key Key) {
-			f.give(key)
-			f.writeNew(key, event(consent.Withdrawn, 0, "ads"))
-			f.importUndated(key)
-		}},
 		{"a link", "eor", link},
 		{"a former link", "eor", func(f *retentionFeeder, key Key) {
 			link(f, key)

@@ -12,7 +12,7 @@
 //	the record denies another permission       [Rules] follows each opt-out to all permissions
 //	it denies a TC string or unproven consent  [Rules] keeps such opt-outs
 //	an old consent is replayed with its time   it has expired
-//	a list without dates is imported again     [IsUndatedConsent] keeps its ids
+//	a list without dates is imported again     [IsUndatedConsent] keeps the ids of its consents
 //	a consent dated in the future is replayed  it has expired: servers allow a lead of minutes
 //	a confirmation or use names an old form    [Rules] keeps the ids of such permissions
 //	a later policy allows without consent      [Tenant.CheckPolicy] refuses the policy

@@ -161,8 +161,15 @@ func (p *publisher) noteHistory(day int, subject string) {
 		p.t.Errorf("day %d: %s was deleted with an undated consent", day, subject)
 	}
 	id.isRecorded = len(history.GetEvents()) > 0
+	id.mustBeKept = slices.ContainsFunc(history.GetEvents(), isUndatedConsent)
 	id.wasDeleted = id.wasDeleted || isDeleted
 	p.ids[subject] = id
+}
+
+func isUndatedConsent(recorded *consentv1.RecordedEvent) bool {
+	e := recorded.GetEvent()
+	isFromString := strings.HasPrefix(e.GetEvidence().GetSource(), "tcf")
+	return e.GetKind() == granted && e.GetUndated() && !isFromString
 }
 
 // noteSent updates the facts of an id after a call.
@@ -175,7 +182,6 @@ func (p *publisher) noteSent(m message) {
 
 	id := p.ids[m.id]
 	id.hasUntimed = true
-	id.mustBeKept = id.mustBeKept || m.event.GetUndated()
 	id.mayMissOriginal = id.wasDeleted
 	p.ids[m.id] = id
 }

@@ -200,8 +200,7 @@ type pairs struct {
 // idFacts is what the two limits depend on.
 type idFacts struct {
 	hasUntimed      bool // it got a consent without a time of its own
-	mustBeKept      bool // it got an undated consent from an import
-	wasDeleted      bool // it was deleted, and didn't have to be kept
+	wasDeleted      bool // it was deleted, and had no undated consent that should have kept it
 	mayMissOriginal bool // it got a consent without a time of its own after that
 }
 
@@ -223,7 +222,7 @@ func (p *pairs) beyondLimits(person int) (excused questionSet) {
 }
 
 // noteWritten updates the facts of an event's id.
-func (p *pairs) noteWritten(keyed *store.KeyedEvent, isImport bool) {
+func (p *pairs) noteWritten(keyed *store.KeyedEvent) {
 	e := &keyed.Event
 	isUntimed := e.OccurredAt == 0 || e.Stamped || e.Undated
 	if !isUntimed || !retention.GivesConsent(e) {
@@ -232,7 +231,6 @@ func (p *pairs) noteWritten(keyed *store.KeyedEvent, isImport bool) {
 
 	id := p.facts[keyed.Key]
 	id.hasUntimed = true
-	id.mustBeKept = id.mustBeKept || (isImport && e.Undated && e.Kind == consent.Granted)
 	id.mayMissOriginal = id.wasDeleted
 	p.facts[keyed.Key] = id
 }
@@ -308,22 +306,31 @@ func (p *pairs) applyAny(now consent.Time, commands []store.Command) {
 	if len(commands) == 0 {
 		return
 	}
-	p.replica.apply(now, commands...)
 
+	mayBeDeleted := map[store.Key]bool{}
 	for _, c := range commands {
 		if c.Retention == nil {
 			continue
 		}
 		for _, key := range c.Retention.Subjects {
-			if len(p.replica.record(key)) == 0 {
-				p.hasDeleted[personOf(key)/2] = true
-
-				id := p.facts[key]
-				id.wasDeleted = id.wasDeleted || !id.mustBeKept
-				p.facts[key] = id
-			}
+			mayBeDeleted[key] = !slices.ContainsFunc(p.replica.history(key), isUndatedImport)
 		}
 	}
+	p.replica.apply(now, commands...)
+
+	for key, isExpected := range mayBeDeleted {
+		if len(p.replica.record(key)) == 0 {
+			p.hasDeleted[personOf(key)/2] = true
+
+			id := p.facts[key]
+			id.wasDeleted = id.wasDeleted || isExpected
+			p.facts[key] = id
+		}
+	}
+}
+
+func isUndatedImport(e consent.RecordedEvent) bool {
+	return e.Event.Kind == consent.Granted && e.Event.Undated && e.Import != 0
 }
 
 // personOf reverses batch.key.
@@ -390,7 +397,7 @@ func (p *pairs) writes(now consent.Time, index int) (commands []store.Command) {
 			w.Tenant, w.RequestID = tenantOf(person), p.requestID(now)
 			for j := range w.Events {
 				s.complete(&w.Events[j].Event, &p.settings[i])
-				p.noteWritten(&w.Events[j], w.Import)
+				p.noteWritten(&w.Events[j])
 			}
 			if len(w.Events) > 0 {
 				commands = append(commands, store.Command{Write: &w})
@@ -464,6 +471,7 @@ func TestForgetting(t *testing.T) {
 		{"dated replay", "consent: grant a dated; withdraw a; wait; again#1", deletes},
 		{"replay while the id is kept", "consent: grant a; withdraw a; nightly#1 stamped", keeps},
 		{"limit 1", "consent: grant a dated; withdraw a; wait; nightly#1 stamped", deletes},
+		{"limit 1 for a list", "consent: grant a; nightly#1 import; nightly#1 import", deletes},
 		{"list without dates", "consent: grant a import; withdraw a; wait; nightly#1 import", keeps},
 		{"list after a refusal", "consent: refuse a; grant a import; wait; nightly#2 import", keeps},
 		{
