@@ -103,9 +103,9 @@ func TestRetentionSurvivesLeaderFailover(t *testing.T) {
 		}
 
 		// The leader's refusal keeps its faults on the way to a follower.
-		err := putAdsPolicy(t, follower, adsPolicy)
+		err := putAdsPolicy(t, follower, adsPolicy+"    proof_required: false\n")
 		if _, ok := errors.AsType[*consent.PolicyError](err); !ok {
-			t.Errorf("a policy without the key: %v", err)
+			t.Errorf("a policy that needs the deleted refusals: %v", err)
 		}
 
 		tenant := follower.store.Head().Tenants["shop"]

@@ -32,7 +32,7 @@ func TestCheckPolicy(t *testing.T) {
 		{"added basis", refused, news(customers, byMail), basis},
 		{"added basis after a consent", consented, news(customers, byMail), basis},
 		{"no key", refused, news("bases: [consent], expires_after: 30d", byMail), accepted},
-		{"no key, and longer", refused, news("bases: [consent], expires_after: 60d", byMail), "revive"},
+		{"no key, long", refused, news("bases: [consent], expires_after: 1y", byMail), "revive"},
 		{"no expiry", refused, news("bases: [consent]", byMail), "needs expires_after"},
 		{"longer, but expired", refused, news(fortyish, byMail), accepted},
 		{"longer", refused, news(long, byMail), "expires_after from 2025-03-28 on"},

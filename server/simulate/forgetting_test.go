@@ -59,7 +59,8 @@ func TestPublisherForgets(t *testing.T) {
 
 		deleted := p.deleted()
 		t.Logf("%d ids deleted, %d policies refused, %d equal answers of which %d allow, "+
-			"%d answers beyond the limits", deleted, p.refusedPolicies, p.answers, p.allowed, p.excused)
+			"%d answers beyond the limits",
+			deleted, p.refusedPolicies, p.answers, p.allowed, p.excused)
 		if deleted == 0 || p.refusedPolicies == 0 || p.allowed == 0 {
 			t.Error("the promise wasn't tested")
 		}
@@ -80,7 +81,8 @@ var firstSettings = publisherSettings{"bases: [consent]", 45, false}
 // riskySettings are proposed in turn, once the first ids may be deleted. Some would allow people
 // whose records are gone, so the tenant that forgets has to refuse them.
 var riskySettings = []publisherSettings{
-	{"bases: [consent, legitimate_interest], assessment: LIA-1, notice_at_collection: true", 0, false},
+	{analytics: "bases: [consent, legitimate_interest], assessment: LIA-1, " +
+		"notice_at_collection: true"},
 	{"bases: [consent]", 45, true},
 	{"bases: [consent]", 400, true},
 	{"bases: [consent], tcf: [1]", 45, false},

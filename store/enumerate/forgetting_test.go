@@ -518,7 +518,7 @@ func TestForgetting(t *testing.T) {
 
 		{"limit 2", "consent: refuse b; grant a import; wait", deletes},
 		{"limit 2 for a replay", "consent: grant a dated; copy#1 b; wait", deletes},
-		{"undated consent holds no other id", "consent: grant a import; refuse b; wait; wait", deletes},
+		{"list holds no other id", "consent: grant a import; refuse b; wait; wait", deletes},
 
 		{"added basis", "consent: withdraw a; wait; addbasis", deletes},
 		{"longer expiry", "consent: withdraw a; wait; extend; grant a before#1", deletes},
@@ -526,7 +526,7 @@ func TestForgetting(t *testing.T) {
 		{"no proof", "consent: refuse a; wait; dropproof; grant a dated noproof", deletes},
 		{"no expiry", "consent: grant a dated; withdraw a; wait; endless; again#1", deletes},
 		{"no key, then a basis", "consent: withdraw a; wait; unkey; addbasis", deletes},
-		{"no key, then longer", "consent: withdraw a; wait; unkey; extend; grant a before#1", deletes},
+		{"no key, longer", "consent: withdraw a; wait; unkey; extend; grant a before#1", deletes},
 		{"rename", "consent: withdraw a; wait; rename; addbasis", deletes},
 		{"new channel", "consent: withdraw a purpose; wait; addchannel", deletes},
 		{"other advertising", "consent: withdraw a; wait; advertise; sale a", deletes},
