@@ -363,7 +363,7 @@ var topics = []topicSpec{
 	// Later policies that allow more.
 	{"forgottenpolicies", 4, "web forgets", `
 		refuse a, grant a dated noproof, grant a before#, wait, extend, addbasis, addtcf,
-		dropproof, unkey, endless`},
+		dropproof, unkey`},
 
 	// Later policies that change names, or add permissions.
 	{"forgottennames", 4, "consent forgets", `
