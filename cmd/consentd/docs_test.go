@@ -46,7 +46,7 @@ var foreignFlags = []string{
 	"from-file", "now", "system", "local", "help", "subject", "unary", "near-cache", "python",
 	"pyi", "grpc", "plugin", "data-binary", "cacert", "java", "csharp", "php",
 	"retry", "retry-delay", "retry-all-errors", "unbuffered", "argjson",
-	"take-ownership", "server-side", "install", "allow-downgrades",
+	"take-ownership", "server-side", "install", "allow-downgrades", "no-interaction", "name",
 }
 
 // TestMentionedFlagsExist checks every flag that documents and examples mention.
