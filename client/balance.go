@@ -41,6 +41,9 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 	// The credentials are the only value of the client that gRPC passes to a policy.
 	if creds, ok := o.DialCreds.(trackedCredentials); ok {
 		p.client = creds.client
+		if former := p.client.lbPolicy.Load(); former != nil {
+			p.cluster.inherit(former.cluster)
+		}
 		p.client.lbPolicy.Store(p)
 	}
 
@@ -301,6 +304,12 @@ func (p *lbPolicy) waitingState() balancer.State {
 		default:
 			return connecting()
 		}
+	}
+
+	// The round robin would take turns with the errors of the addresses that are down.
+	mismatch := p.cluster.mismatch.Load()
+	if mismatch != nil && shown.ConnectivityState == connectivity.TransientFailure {
+		shown.Picker = base.NewErrPicker(*mismatch)
 	}
 	return shown
 }

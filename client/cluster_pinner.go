@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/internal/apierrors"
@@ -22,19 +23,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A client talks to one cluster at a time. An address may have been copied from a test environment,
-// or its machine was set up anew. Some answers would then lack opt-outs, and new opt-outs would be
-// recorded in the wrong cluster. So one of several replicas is used only once it has named its
-// cluster, unless its version can't.
+// A client stays with the first cluster that it has used, until its process restarts. Another
+// cluster lacks the opt-outs, and would receive new opt-outs in vain. Its address may have been
+// copied from a test environment, or a replica has restarted without its volume. So a server is
+// used only once it has named its cluster, unless its version can't.
 //
-// At the start, the cluster is that of the first address, even if its answer is a little late. The
-// client keeps that cluster while any connected replica has it, ready or not.
+// The only exception is a development server, which has a new cluster after each restart.
 const (
-	// At the start, the first replicas that answer wait this long for the other addresses.
+	// At the start, the cluster is that of the first address. The first replicas that answer wait
+	// this long for the other addresses.
 	firstClusterWait = 200 * time.Millisecond
-	// The client changes to another cluster only after no address has served its cluster for this
-	// long. A longer staleness bound applies instead: until then, callers rely on former answers.
-	otherClusterWait = 2 * time.Second
 	// A replica that can't name its cluster yet is asked again after this time.
 	clusterRetry = 100 * time.Millisecond
 )
@@ -42,26 +40,31 @@ const (
 // clusterPinner shows gRPC only the ready replicas of one cluster.
 type clusterPinner struct {
 	policy *lbPolicy
+	// mismatch is the error of calls while only servers of other clusters are connected, or nil.
+	mismatch atomic.Pointer[error]
 
 	mu        sync.Mutex // also held while gRPC's listeners run
 	connected map[*replica]*identity
-	answered  map[string]bool // the addresses that have ever answered
-	startedAt time.Time       // when the first replica answered
-	timer     *time.Timer     // calls recheck when a wait for a cluster ends
+	startedAt time.Time   // when the first replica answered
+	timer     *time.Timer // calls recheck when firstClusterWait ends
 
-	chosen   string        // the id of the client's cluster; empty before the first choice
-	chosenAt string        // the address that served the cluster last
-	bound    time.Duration // the longest staleness bound that the cluster's replicas have named
-	isServed bool          // whether a connected replica belongs to the cluster
-	seenAt   time.Time     // when a connected replica last belonged to the cluster
+	chosen   string // the id of the client's cluster; empty before the first choice
+	chosenAt string // the address that served the cluster last
 }
 
 func newClusterPinner(policy *lbPolicy) *clusterPinner {
-	p := &clusterPinner{
-		policy: policy, connected: map[*replica]*identity{}, answered: map[string]bool{},
-	}
-	p.timer = time.AfterFunc(time.Hour, p.recheck) // choose sets the real time
+	p := &clusterPinner{policy: policy, connected: map[*replica]*identity{}}
+	p.timer = time.AfterFunc(time.Hour, p.recheck) // chooseFirst sets the real time
 	return p
+}
+
+// inherit takes over the cluster of a former pinner, before p is in use. gRPC closes the policy of
+// an idle connection, and builds a new one for the next call.
+func (p *clusterPinner) inherit(former *clusterPinner) {
+	former.mu.Lock()
+	defer former.mu.Unlock()
+	p.chosen = former.chosen
+	p.chosenAt = former.chosenAt
 }
 
 // identity describes a connected replica since the last change of its health.
@@ -71,8 +74,6 @@ type identity struct {
 	reported    connectivity.State // the last state that updateState got
 
 	answered bool
-	// isLate is set while ask handles the first answer of an address, shortly after the start.
-	isLate bool
 	clusterAnswer
 }
 
@@ -80,12 +81,11 @@ type identity struct {
 type clusterAnswer struct {
 	cluster        string
 	node, instance string // node is empty for a sidecar
-	bound          time.Duration
 	conn           *trackedConn
 }
 
-// update passes the health of a replica on to gRPC. If there are several addresses, a ready replica
-// has to name its cluster first.
+// update passes the health of a replica on to gRPC. A ready replica has to name its cluster first,
+// unless it is the only candidate for the first choice.
 func (p *clusterPinner) update(
 	r *replica, health balancer.SubConnState, listener func(balancer.SubConnState),
 ) {
@@ -94,14 +94,15 @@ func (p *clusterPinner) update(
 
 	id := new(identity)
 	isReady := health.ConnectivityState == connectivity.Ready
-	if isReady && len(*p.policy.addresses.Load()) > 1 {
+	isOnlyCandidate := p.chosen == "" && len(*p.policy.addresses.Load()) <= 1
+	if isReady && !isOnlyCandidate {
 		id.updateState = listener
 	} else {
 		listener(health)
 	}
 	p.connected[r] = id
 
-	// A replica that isn't ready is asked too, because it keeps the client with its cluster.
+	// A replica that isn't ready is asked too, because it counts for the first choice.
 	if health.ConnectivityState != connectivity.Connecting {
 		go p.ask(r, id, isReady)
 	}
@@ -139,12 +140,7 @@ func (p *clusterPinner) accept(r *replica, id *identity, answer clusterAnswer) {
 	id.answered = true
 	id.clusterAnswer = answer
 	p.startedAt = cmp.Or(p.startedAt, time.Now())
-
-	// A late answer may overrule the first choice, but only at this moment.
-	id.isLate = !p.answered[r.address] && time.Since(p.startedAt) < otherClusterWait
-	p.answered[r.address] = true
 	p.choose()
-	id.isLate = false
 }
 
 // askCluster makes a health check, whose headers name the replica's cluster. It also notes the
@@ -175,9 +171,8 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 	clients, _ := strconv.ParseInt(get(apierrors.ClientsHeader), 10, 32) // 0 without the header
 	r.clients.Store(clients)
 
-	bound, _ := time.ParseDuration(get(apierrors.BoundHeader)) // 0 without the header
 	return clusterAnswer{
-		cluster: get(apierrors.ClusterHeader), bound: bound, conn: r.conn.Load(),
+		cluster: get(apierrors.ClusterHeader), conn: r.conn.Load(),
 		node: get(apierrors.NodeHeader), instance: get(apierrors.InstanceHeader),
 	}, err
 }
@@ -201,42 +196,40 @@ func (p *clusterPinner) recheck() {
 // choose chooses the cluster, and tells gRPC which replicas to use. The caller holds the lock.
 func (p *clusterPinner) choose() {
 	addresses := *p.policy.addresses.Load()
-	now := time.Now()
 	connected, failed := p.policy.connected()
 
 	// gRPC reports no health for a replica whose connection has ended.
 	maps.DeleteFunc(p.connected, func(r *replica, _ *identity) bool { return !connected[r] })
-	p.observeChosen(now)
 
-	first, answered := p.firstWithCluster(addresses)
-	if first != nil && p.connected[first].cluster != p.chosen {
-		wait := p.waitBeforeChange(first, len(addresses), answered+failed, now)
-		if wait > 0 {
-			p.timer.Reset(wait)
-		} else {
-			p.changeTo(first)
-		}
+	var mismatch *error
+	switch first, answered := p.firstWithCluster(addresses); {
+	case first == nil, p.observeChosen():
+		// There is no other cluster to consider.
+	case p.chosen == "":
+		p.chooseFirst(first, answered+failed < len(addresses))
+	case isDevCluster(p.chosen) && isDevCluster(p.connected[first].cluster):
+		p.log().Info("development server has restarted without its data", "address", first.address)
+		p.pin(first)
+	default:
+		mismatch = new(p.otherClusterError(first))
 	}
+	p.mismatch.Store(mismatch)
 
 	p.policy.batch(p.reportStates)
 }
 
-// observeChosen notes whether a connected replica serves the chosen cluster.
-func (p *clusterPinner) observeChosen(now time.Time) {
-	wasServed := p.isServed
-	p.isServed = false
+func isDevCluster(id string) bool { return strings.HasPrefix(id, apierrors.DevClusterPrefix) }
+
+// observeChosen reports whether a connected replica serves the chosen cluster, and notes its
+// address.
+func (p *clusterPinner) observeChosen() bool {
 	for r, id := range p.connected {
 		if id.cluster != "" && id.cluster == p.chosen {
-			p.isServed = true
 			p.chosenAt = r.address
-			p.bound = max(p.bound, id.bound)
+			return true
 		}
 	}
-
-	// If the cluster's last replica has just gone, the wait for its return begins now.
-	if p.isServed || wasServed {
-		p.seenAt = now
-	}
+	return false
 }
 
 // firstWithCluster returns the replica with the first address that has named a cluster, or nil. It
@@ -257,51 +250,26 @@ func isListedBefore(addresses []string, r, other *replica) bool {
 	return slices.Index(addresses, r.address) < slices.Index(addresses, other.address)
 }
 
-// waitBeforeChange returns how long the client still waits before it takes the cluster of a
-// replica. An address is settled once its replica has answered, or connecting to it has failed.
-func (p *clusterPinner) waitBeforeChange(
-	to *replica, addresses, settled int, now time.Time,
-) time.Duration {
-	switch {
-	case addresses == 1:
-		// No other address can serve the former cluster.
-		return 0
-	case p.chosen == "" && settled < addresses:
-		// An address earlier in the list may still answer.
-		return firstClusterWait - now.Sub(p.startedAt)
-	case p.chosen == "":
-		return 0
-	case p.isServed && p.connected[to].isLate:
-		// The first choice was made without this address, which comes earlier in the list.
-		return 0
+// chooseFirst makes the first choice, unless an address earlier in the list may still answer.
+// hasPending reports whether an address has neither answered nor failed to connect.
+func (p *clusterPinner) chooseFirst(r *replica, hasPending bool) {
+	if wait := firstClusterWait - time.Since(p.startedAt); hasPending && wait > 0 {
+		p.timer.Reset(wait)
+		return
 	}
-
-	// While the chosen cluster is served, seenAt is now, so this wait never ends.
-	wait := max(otherClusterWait, p.bound)
-	if c := p.policy.client; c != nil {
-		wait = max(wait, time.Duration(c.streams.bound.Load()))
-	}
-	return wait - now.Sub(p.seenAt)
+	p.pin(r)
 }
 
-// changeTo chooses the cluster of a replica. It closes the connections to the former cluster,
-// because their streams would go on.
-func (p *clusterPinner) changeTo(r *replica) {
-	next := p.connected[r]
-	if p.chosen != "" {
-		p.log().Warn("changing to another cluster", "address", r.address, "cluster", next.cluster,
-			"former_address", p.chosenAt, "former_cluster", p.chosen)
-		for _, id := range p.connected {
-			if id.cluster == p.chosen && id.conn != nil {
-				go id.conn.Close() //nolint:errcheck // it is discarded in any case
-			}
-		}
-	}
-
-	p.chosen = next.cluster
+// pin makes the cluster of a replica the client's cluster.
+func (p *clusterPinner) pin(r *replica) {
+	p.chosen = p.connected[r].cluster
 	p.chosenAt = r.address
-	p.bound = next.bound
-	p.isServed = true
+}
+
+// otherClusterError returns the error for a replica of another cluster.
+func (p *clusterPinner) otherClusterError(r *replica) error {
+	return fmt.Errorf("%s has cluster %s, but this client uses cluster %s of %s: %s",
+		r.address, p.connected[r].cluster, p.chosen, p.chosenAt, apierrors.OtherClusterRemedy)
 }
 
 // reportStates tells gRPC which of the ready replicas it may use.
@@ -334,8 +302,7 @@ func (p *clusterPinner) reportStates() {
 // that was in use, because its streams would go on.
 func (p *clusterPinner) refuse(r *replica, id *identity) error {
 	if id.cluster != "" && id.cluster != p.chosen {
-		return fmt.Errorf("%s has cluster %s, but this client uses cluster %s of "+
-			"%s: correct the list of addresses", r.address, id.cluster, p.chosen, p.chosenAt)
+		return p.otherClusterError(r)
 	}
 
 	// Two addresses may lead to one process. Two processes with one node id are clones.

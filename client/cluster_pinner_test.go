@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/stats"
 )
 
@@ -40,8 +40,8 @@ func (*checkCounter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.
 
 func (*checkCounter) HandleConn(context.Context, stats.ConnStats) {}
 
-// TestOneCluster has an address of another cluster in a client's list. That one isn't asked while a
-// replica of the client's cluster is connected, even if it isn't ready. It takes over afterwards.
+// TestOneCluster has an address of another cluster in a client's list. That one is never asked,
+// whether the client's cluster is ready, stale or gone.
 func TestOneCluster(t *testing.T) {
 	t.Parallel()
 	r := readOnlyFixture(t, 0)
@@ -76,10 +76,7 @@ func TestOneCluster(t *testing.T) {
 	}
 	testwait.For(t, "an answer", func() bool { return check() == nil })
 	testwait.For(t, "both replicas to name their cluster", func() bool {
-		chooser := c.lbPolicy.Load().cluster
-		chooser.mu.Lock()
-		defer chooser.mu.Unlock()
-		return len(chooser.answered) == 2
+		return namedClusters(c) == 2
 	})
 	reused.stop(t)
 	_, askedOther := serve(reused.address, "other")
@@ -87,124 +84,93 @@ func TestOneCluster(t *testing.T) {
 	refusal := reused.address + " has cluster other, but this client uses cluster own of " +
 		own.address
 	testwait.For(t, "the refusal", func() bool { return strings.Contains(log.String(), refusal) })
-	for began := time.Now(); time.Since(began) < otherClusterWait+time.Second/2; {
-		if _ = check(); askedOther.asked.Load() > 0 {
-			t.Fatal("the other cluster was asked")
-		}
-	}
+	testwait.For(t, "the stale replica to fail a check", func() bool { return check() != nil })
 	isStale.Store(false)
 	waitFor(asked)
+
 	own.stop(t)
-	waitFor(askedOther)
-	if !strings.Contains(log.String(), "changing to another cluster") {
-		t.Errorf("the change isn't logged:\n%s", log)
+	testwait.For(t, "the remedy", func() bool { return hasRemedy(check()) })
+	if got := askedOther.asked.Load(); got > 0 {
+		t.Errorf("the other cluster got %d checks, want none", got)
 	}
 }
 
-// TestLateFirstAddress starts the server of the first address a moment after the client. The client
-// changes to its cluster, and its open streams too.
-func TestLateFirstAddress(t *testing.T) {
-	t.Parallel()
-	r := readOnlyFixture(t, 0)
-	counters := map[string]*checkCounter{"own": {}, "other": {}}
-	serve := func(address, cluster string) *testServer {
-		return r.serve(t, address, func(o *server.Options) {
-			o.ClusterID, o.StatsHandler = func() string { return cluster }, counters[cluster]
-		})
-	}
-	own, other := serve("127.0.0.1:0", "own"), serve("127.0.0.1:0", "other")
-	own.stop(t)
-	c := dial(t, own.address+","+other.address)
-	check := func() bool {
-		_, err := c.Check(t.Context(), Question{Subject: "anna", Permission: newsletter})
-		return err == nil
-	}
-	testwait.For(t, "an answer", check)
-	chooser := c.lbPolicy.Load().cluster
-	chooser.mu.Lock()
-	chooser.startedAt = time.Now().Add(time.Hour) // however busy the machine is
-	chooser.mu.Unlock()
-	serve(own.address, "own")
-	testwait.For(t, "the change", func() bool { return check() && counters["own"].asked.Load() > 0 })
-	before := counters["other"].asked.Load()
-	for range 50 {
-		check()
-	}
-	if got := counters["other"].asked.Load() - before; got > 0 {
-		t.Errorf("the other cluster was asked %d more times", got)
-	}
+// namedClusters returns how many connected servers have named their cluster to a client.
+func namedClusters(c *Client) int {
+	pinner := c.lbPolicy.Load().cluster
+	pinner.mu.Lock()
+	defer pinner.mu.Unlock()
+	_, answered := pinner.firstWithCluster(nil)
+	return answered
 }
 
-// TestOtherClusterWaitsForTheBound stops the only server of a cluster with a long staleness bound.
-// A client, and a near cache as a sidecar has it, don't change to the other cluster meanwhile.
-func TestOtherClusterWaitsForTheBound(t *testing.T) {
+func hasRemedy(err error) bool {
+	return err != nil && strings.Contains(err.Error(), apierrors.OtherClusterRemedy)
+}
+
+// TestReplacedCluster restarts a client's only server with another cluster, and then with the
+// original one.
+func TestReplacedCluster(t *testing.T) {
 	t.Parallel()
-	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true, MaxStaleness: time.Hour})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = node.Close() })
-	r := &fixture{node: node}
-	r.fill(t)
-	for name, learnBound := range map[string]func(*testing.T, string) *shared{
-		"client": func(t *testing.T, target string) *shared {
-			t.Helper()
-			c := dial(t, target)
-			testwait.For(t, "an answer", func() bool {
-				_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
-				return err == nil
-			})
-			return c.shared
-		},
-		"client that only writes": func(t *testing.T, target string) *shared {
-			t.Helper()
-			return dial(t, target).shared
-		},
-		"sidecar": func(t *testing.T, target string) *shared {
-			t.Helper()
-			c := &shared{mistakeLimiter: logs.NewLimiter(mistakeInterval, time.Now)}
-			conn, err := connect(target, ConnOptions{}, c)
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = conn.Close() })
-			near, err := NewNearCache(NearOptions{Conn: conn})
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(near.Close)
-			testwait.For(t, "the bound", func() bool { return c.streams.bound.Load() != 0 })
-			return c
-		},
+	const dev = apierrors.DevClusterPrefix
+	const nobodyListens = "127.0.0.1:1"
+	idle := WithDialOptions(grpc.WithIdleTimeout(500 * time.Millisecond))
+
+	for _, test := range []struct {
+		name, first, second string
+		options             []Option
+		idles, follows      bool
+	}{
+		{name: "one address", first: "own", second: "other"},
+		{name: "unary calls", first: "own", second: "other", options: []Option{WithUnaryCalls()}},
+		{name: "near cache", first: "own", second: "other", options: []Option{WithNearCache(0)}},
+		{name: "fallback", first: "own", second: "other",
+			options: []Option{WithFallback(nobodyListens)}},
+		{name: "idle connection", first: "own", second: "other", idles: true,
+			options: []Option{WithUnaryCalls(), idle}},
+		{name: "real to development", first: "own", second: dev + "2"},
+		{name: "development to real", first: dev + "1", second: "other"},
+		{name: "development", first: dev + "1", second: dev + "2", follows: true},
 	} {
-		t.Run(name, func(t *testing.T) {
-			serve := func(id string) *testServer {
-				return r.serve(t, "127.0.0.1:0", func(o *server.Options) {
-					o.ClusterID = func() string { return id }
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			r := newFixture(t, 0)
+			serve := func(address, cluster string) *testServer {
+				return r.serve(t, address, func(o *server.Options) {
+					o.ClusterID = func() string { return cluster }
 				})
 			}
-			own, other := serve("own"), serve("other")
-			chooser := learnBound(t, own.address+","+other.address).lbPolicy.Load().cluster
-			// state returns the choice as it is when the own cluster has been away for a time.
-			state := func(away time.Duration) (chosen string, isHere bool, answered int) {
-				chooser.mu.Lock()
-				defer chooser.mu.Unlock()
-				chooser.seenAt = time.Now().Add(-away)
-				chooser.choose()
-				return chooser.chosen, chooser.isServed, len(chooser.answered)
+			first := serve("127.0.0.1:0", test.first)
+			log := new(logtest.Recorder)
+			c := dial(t, first.address, append(test.options, WithLogger(log.Logger()),
+				WithTimeout(300*time.Millisecond), WithWriteTimeout(300*time.Millisecond))...)
+			check := func() error {
+				_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
+				return err
 			}
-			testwait.For(t, "both to name their cluster", func() bool {
-				chosen, _, answered := state(0)
-				return chosen == "own" && answered == 2
+			testwait.For(t, "an answer", func() bool { return check() == nil && namedClusters(c) > 0 })
+
+			first.stop(t)
+			if test.idles {
+				testwait.For(t, "idleness", func() bool { return c.servers() == noServers })
+			}
+			second := serve(first.address, test.second)
+			if test.follows {
+				testwait.For(t, "an answer after the restart", func() bool { return check() == nil })
+				return
+			}
+
+			testwait.For(t, "a check with the remedy", func() bool { return hasRemedy(check()) })
+			testwait.For(t, "a write with the remedy", func() bool {
+				return hasRemedy(c.Withdraw(t.Context(), "ben", newsletter))
 			})
-			own.stop(t)
-			testwait.For(t, "the loss", func() bool { _, isHere, _ := state(0); return !isHere })
-			if chosen, _, _ := state(59 * time.Minute); chosen != "own" {
-				t.Errorf("it changed to cluster %s within the bound", chosen)
+			if !strings.Contains(log.String(), apierrors.OtherClusterRemedy) {
+				t.Errorf("the log lacks the remedy:\n%s", log)
 			}
-			if chosen, _, _ := state(61 * time.Minute); chosen != "other" {
-				t.Errorf("it stays with cluster %s after the bound", chosen)
-			}
+
+			second.stop(t)
+			serve(first.address, test.first)
+			testwait.For(t, "the recovery", func() bool { return check() == nil })
 		})
 	}
 }

@@ -262,6 +262,18 @@ groups:
             If the sidecar is down, check its log. If it is stale, its /readyz shows the cause: restore its connection
             to at least one replica. If it is low on memory, add memory or lower --cache-size.
 
+      - alert: ConsentdOtherCluster
+        expr: count by (job) (consentd_upstream_cluster_mismatch == 1)
+        for: 1m
+        labels: {severity: page, role: sidecar}
+        annotations:
+          summary: "{{ $labels.job }}: sidecars fail closed, because their replicas now belong to another cluster ({{ $value }} affected)"
+          runbook: >-
+            A replica has probably restarted without its volume, and lacks all opt-outs. The sidecars' logs name its
+            address. Start it with its original data directory, and the sidecars recover. Don't restart them before
+            that, or they will use the empty cluster. If the new cluster is intended, restore the backup into it, replay
+            the opt-outs, and then restart the sidecars and Go applications.
+
       - alert: ConsentdLastCopy
         expr: max by (job, member) (consentd_member_has_last_copy) == 1
         labels: {severity: page}

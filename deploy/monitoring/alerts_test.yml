@@ -793,3 +793,23 @@ tests:
                 With --backup-to, run 'consentd cluster status' for the error and the fix. Otherwise run 'consentd
                 cluster backup FILE', and check your backup job. Offline backups (--data-dir) aren't tracked. If your
                 job runs less than once a day, set the threshold in this rule to twice its interval.
+
+  - name: a replica comes back with another cluster
+    interval: 1m
+    input_series:
+      - {series: 'consentd_upstream_cluster_mismatch{job="shop",instance="app-1"}', values: '0x4 1x5 0x5'}
+      - {series: 'consentd_upstream_cluster_mismatch{job="shop",instance="app-2"}', values: '0x16'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: ConsentdOtherCluster, exp_alerts: []}
+      - eval_time: 7m
+        alertname: ConsentdOtherCluster
+        exp_alerts:
+          - exp_labels: {job: shop, severity: page, role: sidecar}
+            exp_annotations:
+              summary: "shop: sidecars fail closed, because their replicas now belong to another cluster (1 affected)"
+              runbook: >-
+                A replica has probably restarted without its volume, and lacks all opt-outs. The sidecars' logs name its
+                address. Start it with its original data directory, and the sidecars recover. Don't restart them before
+                that, or they will use the empty cluster. If the new cluster is intended, restore the backup into it,
+                replay the opt-outs, and then restart the sidecars and Go applications.
+      - {eval_time: 13m, alertname: ConsentdOtherCluster, exp_alerts: []}

@@ -37,7 +37,8 @@ On a cache miss, the sidecar fetches the record from a replica in --upstream. It
 writes and explanations to the replicas. It stores nothing on disk, and needs no pseudonym key.
 
 If no replica is reachable, the sidecar keeps answering from its cache until the staleness bound
-expires. After that, it fails closed: checks fail with STALE.
+expires. After that, it fails closed: checks fail with STALE. A sidecar never changes to another
+cluster, so restart it after a restore into a new cluster.
 
 On SIGTERM or Ctrl-C, it drains in-flight requests and exits. Set --shutdown-delay if the
 application receives the signal at the same time.`,
@@ -131,6 +132,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	}
 	defer s.near.Close()
 	s.Export(s.metrics)
+	s.Export(upstreamCluster{conn}.metrics)
 
 	replicas, _ := address.ParseList(strings.Join(config.upstream, ","))
 	// The other replicas would hide a misspelt name.

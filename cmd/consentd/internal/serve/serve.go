@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/server"
 )
 
@@ -144,10 +145,22 @@ func (r *replica) newServices() (*server.Server, error) {
 		MaxConnectionAge: r.config.maxConnectionAge, ClusterID: r.clients.ClusterID,
 		NodeID: r.clients.ID(),
 	}
+	if r.config.dev {
+		o.ClusterID = r.devClusterID
+	}
 	if !r.config.peers.standalone() {
 		o.Discovery = r.clients.Node
 	}
 	return r.NewServer(o)
+}
+
+// devClusterID returns the id by which clients know the cluster of --dev, or "" before it exists.
+func (r *replica) devClusterID() string {
+	id := r.clients.ClusterID()
+	if id == "" {
+		return ""
+	}
+	return apierrors.DevClusterPrefix + id
 }
 
 // prepare does everything that can fail because of a user error, before it touches the data.

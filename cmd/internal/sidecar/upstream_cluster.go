@@ -1,0 +1,37 @@
+package sidecar
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/consentd/consentd/cmd/internal/daemon"
+	"github.com/consentd/consentd/internal/apierrors"
+)
+
+// upstreamCluster reports whether another cluster has replaced the sidecar's.
+type upstreamCluster struct{ conn *grpc.ClientConn }
+
+func (u upstreamCluster) metrics() []daemon.Metric {
+	return []daemon.Metric{
+		{"upstream_cluster_mismatch", "Whether all reachable replicas belong to another cluster " +
+			"than the one that the sidecar has used (1 for yes, 0 for no).", u.isReplaced()},
+	}
+}
+
+// isReplaced reports whether calls fail because the reachable replicas have another cluster.
+func (u upstreamCluster) isReplaced() bool {
+	if u.conn.GetState() != connectivity.TransientFailure {
+		return false
+	}
+
+	// In this state, a call fails with the cause at once. The timeout is for a state change.
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_, err := healthpb.NewHealthClient(u.conn).Check(ctx, new(healthpb.HealthCheckRequest))
+	return err != nil && strings.Contains(err.Error(), apierrors.OtherClusterRemedy)
+}
