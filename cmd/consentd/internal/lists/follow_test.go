@@ -455,7 +455,7 @@ func TestFollowStaysInItsCluster(t *testing.T) {
 	serve(t)
 	f.send(t, eventLine("2", "WITHDRAWN", time.Minute))
 	code, stderr := f.finish()
-	if code == cli.ExitDone || !strings.Contains(stderr, "the stream began in cluster") ||
+	if code == cli.ExitDone || !strings.Contains(stderr, "but this client uses cluster") ||
 		strings.Contains(stderr, "restored") {
 		t.Errorf("exit code %d:\n%s", code, stderr)
 	}
