@@ -44,7 +44,6 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		Listen:            n.options.Listen,
 		Instance:          n.instance[:],
 		StorageFull:       n.space.IsFull(),
-		Rules:             uint32(n.options.tuning.rules.Newest),
 		LogSyncUs:         n.logs.SyncTime().Microseconds(),
 		Checksums:         checksumsOf(n.store),
 		FirstStart:        n.dir.FirstStart(),
@@ -58,6 +57,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		ElectionTimeoutMs: n.options.tuning.electionTimeout.Milliseconds(),
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
 	}
+	n.hold.FillReport(report)
 	n.notes.FillReport(report, n.servers())
 	report.Warnings = n.reportedWarnings()
 	n.addOptionalStats(report)
@@ -209,6 +209,7 @@ func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportRespons
 		return nil, err
 	}
 
+	n.hold.Observe(report)
 	n.notes.Record(of, report)
 	n.memory.gate.Observe(of.ID, usageOf(report))
 	return report, nil

@@ -81,9 +81,10 @@ func (n *Node) openDir() (err error) {
 	n.onClose(n.dir.Close)
 
 	n.notes = membernotes.Open(n.dir, o.Logger)
+	n.hold = membership.OpenUpgradeHold(n.dir, o.tuning.rules.Newest, o.HoldUpgrade)
 	n.stops = stopnotice.New(stopnotice.Options{
 		Dir: n.dir, Notes: n.notes, Peers: n.peers, Mux: o.Wire, Logger: n.log, Now: o.Now,
-		Version: o.Version, Rules: o.tuning.rules.Newest,
+		Version: o.Version, Rules: n.hold.Accepted(),
 		Address: n.address(), Listen: o.Listen, Join: o.Join, OfflineFlags: n.offlineFlags(),
 	})
 
@@ -401,7 +402,7 @@ func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
 func (n *Node) attachToRaft(notifications chan bool, progress *proposal.Progress) {
 	tuning := n.options.tuning
 	n.transfer = n.transport.LeaderTransfer(tuning.electionTimeout)
-	n.rules = membership.NewRulesGate(n.dir.NodeID(), tuning.rules.Newest, components{n}, n.notes)
+	n.rules = membership.NewRulesGate(n.dir.NodeID(), n.hold, components{n}, n.notes)
 
 	n.clockMonitor = clock.NewMonitor(components{n}, n.dir.NodeID(), health.ReportTimeout, n.log)
 	n.entryClock = clock.NewEntryClock(n.clockMonitor, n.store, n.options.Version, n.log)

@@ -30,6 +30,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	if within := n.EverywhereWithin(); within > 0 {
 		status.EverywhereWithin = durationpb.New(within)
 	}
+	status.UpgradeHolders, status.UpgradeHeld = n.rules.Holders()
 	if loss := n.LostWrites(); loss != nil {
 		status.Warnings = append(status.Warnings, loss.Error())
 	}

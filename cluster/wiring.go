@@ -172,7 +172,15 @@ func (n components) WarnHigherBound() {
 
 // The following methods are for package proposal.
 
-func (n components) NewestKnownRules() consent.Rules { return n.rules.NewestKnown() }
+// NewestKnownRules makes the rules final before the leader uses them. So a hold that is set
+// afterwards doesn't promise a rollback.
+func (n components) NewestKnownRules() consent.Rules {
+	rules := n.rules.NewestKnown()
+	if rules > n.hold.Final() && n.leads() && n.hold.Advance(rules) != nil {
+		return n.hold.Final() // the next command retries it
+	}
+	return rules
+}
 
 // AllowAfterReport is like membership.RulesGate.allow, but asks the members for new reports before
 // it refuses. A member may have been upgraded since its last report.
@@ -205,6 +213,11 @@ func (n components) HasEntries() bool {
 }
 
 func (n components) WriteFirstEntry(members []raft.Server) error {
+	// A new cluster has no earlier version to roll back to.
+	if err := n.hold.Advance(n.options.tuning.rules.Newest); err != nil {
+		return err
+	}
+
 	// Raft writes the term before the first entry, and refuses to bootstrap if there is a term. A
 	// crash may have interrupted an earlier attempt between the two.
 	if err := n.logs.ResetTerm(); err != nil {

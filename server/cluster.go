@@ -169,6 +169,21 @@ func (s *clusterService) SetMaxStaleness(
 	return response, rpcerror.Public(err)
 }
 
+// upgradeFinalizer is a Cluster that can hold upgrades.
+type upgradeFinalizer interface {
+	FinalizeUpgrade(ctx context.Context) error
+}
+
+func (s *clusterService) FinalizeUpgrade(
+	ctx context.Context, _ *consentv1.FinalizeUpgradeRequest,
+) (*consentv1.FinalizeUpgradeResponse, error) {
+	finalizer, ok := s.Cluster.(upgradeFinalizer)
+	if !ok {
+		return nil, rpcerror.ErrUnimplemented
+	}
+	return &consentv1.FinalizeUpgradeResponse{}, rpcerror.Public(finalizer.FinalizeUpgrade(ctx))
+}
+
 // TenantRemover is a Cluster that can remove tenants.
 type TenantRemover interface {
 	// RemoveTenant erases a page of a tenant's subjects, or counts the data of a tenant.

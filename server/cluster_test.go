@@ -89,6 +89,10 @@ func (m *memoryCluster) SetMaxStaleness(
 	return &consentv1.SetMaxStalenessResponse{}, m.called("SetMaxStaleness", bound.String())
 }
 
+func (m *memoryCluster) FinalizeUpgrade(context.Context) error {
+	return m.called("FinalizeUpgrade")
+}
+
 func (m *memoryCluster) TakeSnapshot(context.Context) (uint64, error) {
 	return 42, m.called("TakeSnapshot")
 }
@@ -146,8 +150,8 @@ func TestClusterCallsReachTheBackend(t *testing.T) {
 		}
 	}
 	want := []string{
-		"BackUp", "DemoteMember b", "Enrol b localhost:7433", "Introduce", "Join [localhost:7433]",
-		"Promise b b", "PromoteMember b", "PurgeTenant b",
+		"BackUp", "DemoteMember b", "Enrol b localhost:7433", "FinalizeUpgrade", "Introduce",
+		"Join [localhost:7433]", "Promise b b", "PromoteMember b", "PurgeTenant b",
 		"RemoveMember b", "RemoveTenant b", "Restore true", "SetMaxStaleness 1m0s",
 		"Status", "TakeSnapshot",
 		"TransferLeadership b",

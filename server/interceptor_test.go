@@ -225,6 +225,10 @@ func everyClusterCall(r *rig, name, address, file string) map[string]func(contex
 			})
 			return err
 		},
+		"FinalizeUpgrade": func(ctx context.Context) error {
+			_, err := r.cluster.FinalizeUpgrade(ctx, &consentv1.FinalizeUpgradeRequest{})
+			return err
+		},
 		"TakeSnapshot": func(ctx context.Context) error {
 			_, err := r.cluster.TakeSnapshot(ctx, &consentv1.TakeSnapshotRequest{})
 			return err

@@ -81,6 +81,9 @@ spreadOverZones: none
 # RollingUpdate or OnDelete. With OnDelete, a pod is replaced only when you delete it.
 updateStrategy: RollingUpdate
 
+# Keeps "helm rollback" safe after an upgrade, until you run "consentd cluster finalize-upgrade".
+holdUpgrade: false
+
 # Additional flags for "consentd serve", such as --require-tenant.
 extraArgs: []
 # Additional environment variables, each with a name and either value or valueFrom.

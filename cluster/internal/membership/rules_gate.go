@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
@@ -14,10 +15,10 @@ import (
 //
 // It remembers the last report of each member, including dead ones: a dead member returns with the
 // same version, or a newer one. If it is started with an older version, its first error explains
-// that.
+// that. A member that holds the upgrade counts as an older member: see UpgradeHold.
 type RulesGate struct {
 	self    string
-	newest  consent.Rules // the newest rules that this replica knows
+	hold    *UpgradeHold // has the rules that this replica knows and accepts
 	members Configuration
 	notes   *membernotes.Notes // the last reports of the members
 }
@@ -28,11 +29,11 @@ type Configuration interface {
 	Servers() []raft.Server
 }
 
-// NewRulesGate returns the gate of the replica self, which knows the rules up to newest.
+// NewRulesGate returns the gate of the replica self.
 func NewRulesGate(
-	self string, newest consent.Rules, members Configuration, notes *membernotes.Notes,
+	self string, hold *UpgradeHold, members Configuration, notes *membernotes.Notes,
 ) *RulesGate {
-	return &RulesGate{self: self, newest: newest, members: members, notes: notes}
+	return &RulesGate{self: self, hold: hold, members: members, notes: notes}
 }
 
 // Allow returns nil if every member, including learners, can apply an entry that needs these rules.
@@ -41,8 +42,16 @@ func (g *RulesGate) Allow(rules consent.Rules) error {
 	if rules <= consent.OldestRules {
 		return nil // a replica doesn't start beside an older member
 	}
-	if rules > g.newest {
+	if rules > g.hold.known {
 		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.self)
+	}
+
+	if rules > g.hold.Final() {
+		if holders, isHeld := g.Holders(); isHeld {
+			return fmt.Errorf("%w: the upgrade is held by %s (--hold-upgrade): once all replicas "+
+				"are upgraded, run 'consentd cluster finalize-upgrade'",
+				consent.ErrUpgrade, strings.Join(holders, ", "))
+		}
 	}
 
 	older := g.notes.OlderThan(rules, g.members.Servers())
@@ -53,10 +62,26 @@ func (g *RulesGate) Allow(rules consent.Rules) error {
 		consent.ErrUpgrade, strings.Join(older, "; "))
 }
 
-// NewestKnown returns the newest rules that every member knows.
+// Holders returns the members that hold upgrades by their last reports, sorted, and whether they
+// hold one at present.
+func (g *RulesGate) Holders() (ids []string, isHeld bool) {
+	if g.hold.isSet {
+		ids = append(ids, g.self)
+	}
+	for _, member := range g.members.Servers() {
+		if g.notes.LastReport(string(member.ID)).GetHeldRules() > 0 {
+			ids = append(ids, string(member.ID))
+		}
+	}
+
+	slices.Sort(ids)
+	return ids, len(ids) > 0 && g.hold.Final() < g.hold.known
+}
+
+// NewestKnown returns the newest rules that every member knows and accepts.
 func (g *RulesGate) NewestKnown() consent.Rules {
 	// The loop ends at consent.OldestRules, which are always allowed.
-	rules := min(g.newest, consent.NewestRules)
+	rules := min(g.hold.known, consent.NewestRules)
 	for g.Allow(rules) != nil {
 		rules--
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
@@ -23,7 +25,12 @@ func (l memberList) Servers() []raft.Server { return l }
 // newTestRulesGate returns the RulesGate of a replica n1.
 func newTestRulesGate(tb testing.TB, members ...raft.Server) *RulesGate {
 	tb.Helper()
-	return NewRulesGate("n1", nextRules, memberList(members), newTestNotes(tb, "n1"))
+	dir, err := datadir.Open(vfs.NewMem(), "data", "n1")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	hold := OpenUpgradeHold(dir, nextRules, false)
+	return NewRulesGate("n1", hold, memberList(members), newTestNotes(tb, "n1"))
 }
 
 func TestRulesGate(t *testing.T) {

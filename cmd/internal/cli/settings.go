@@ -159,9 +159,9 @@ func unsetSettings(cmd *cobra.Command, known []string) []*pflag.Flag {
 // settingsOfOthers are the settings that only other commands than sidecar have. The program
 // consentd-sidecar passes over them, because all commands can share one file.
 const settingsOfOthers = "advertise allow_plaintext_peers backup_every backup_keep backup_to " +
-	"bootstrap_expect country data_dir dev election_timeout join learner max_connection_age " +
-	"no_browser node_id peer_tls_ca peer_tls_cert peer_tls_key policy pseudonym_key_file " +
-	"raft_listen raft_log_retention timezone"
+	"bootstrap_expect country data_dir dev election_timeout hold_upgrade join learner " +
+	"max_connection_age no_browser node_id peer_tls_ca peer_tls_cert peer_tls_key policy " +
+	"pseudonym_key_file raft_listen raft_log_retention timezone"
 
 // SettingNames returns the keys of the file. The environment has them in upper case.
 func SettingNames(root *cobra.Command) []string {

@@ -118,6 +118,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            {{- if $.Values.holdUpgrade }}
+            # An older image ignores this variable, but would reject the flag.
+            - name: CONSENTD_HOLD_UPGRADE
+              value: "true"
+            {{- end }}
             {{- with $.Values.extraEnv }}
             {{- include "consentd.stringValues" . | nindent 12 }}
             {{- end }}

@@ -28,6 +28,7 @@ const (
 	ClusterService_DemoteMember_FullMethodName       = "/consent.v1.ClusterService/DemoteMember"
 	ClusterService_TransferLeadership_FullMethodName = "/consent.v1.ClusterService/TransferLeadership"
 	ClusterService_SetMaxStaleness_FullMethodName    = "/consent.v1.ClusterService/SetMaxStaleness"
+	ClusterService_FinalizeUpgrade_FullMethodName    = "/consent.v1.ClusterService/FinalizeUpgrade"
 	ClusterService_TakeSnapshot_FullMethodName       = "/consent.v1.ClusterService/TakeSnapshot"
 	ClusterService_BackUp_FullMethodName             = "/consent.v1.ClusterService/BackUp"
 	ClusterService_Restore_FullMethodName            = "/consent.v1.ClusterService/Restore"
@@ -58,6 +59,10 @@ type ClusterServiceClient interface {
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
 	// SetMaxStaleness changes the staleness bound of a running cluster.
 	SetMaxStaleness(ctx context.Context, in *SetMaxStalenessRequest, opts ...grpc.CallOption) (*SetMaxStalenessResponse, error)
+	// FinalizeUpgrade releases an upgrade that replicas hold (serve --hold-upgrade). Afterwards, they
+	// can't be rolled back in place. The call is idempotent. It fails with UPGRADE_REPLICAS while a
+	// member runs an older version or is unreachable.
+	FinalizeUpgrade(ctx context.Context, in *FinalizeUpgradeRequest, opts ...grpc.CallOption) (*FinalizeUpgradeResponse, error)
 	// TakeSnapshot makes the replica that you call take a snapshot and truncate its log.
 	TakeSnapshot(ctx context.Context, in *TakeSnapshotRequest, opts ...grpc.CallOption) (*TakeSnapshotResponse, error)
 	// BackUp streams a consistent copy of the entire state, including every write acknowledged before
@@ -154,6 +159,16 @@ func (c *clusterServiceClient) SetMaxStaleness(ctx context.Context, in *SetMaxSt
 	return out, nil
 }
 
+func (c *clusterServiceClient) FinalizeUpgrade(ctx context.Context, in *FinalizeUpgradeRequest, opts ...grpc.CallOption) (*FinalizeUpgradeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FinalizeUpgradeResponse)
+	err := c.cc.Invoke(ctx, ClusterService_FinalizeUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterServiceClient) TakeSnapshot(ctx context.Context, in *TakeSnapshotRequest, opts ...grpc.CallOption) (*TakeSnapshotResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TakeSnapshotResponse)
@@ -239,6 +254,10 @@ type ClusterServiceServer interface {
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
 	// SetMaxStaleness changes the staleness bound of a running cluster.
 	SetMaxStaleness(context.Context, *SetMaxStalenessRequest) (*SetMaxStalenessResponse, error)
+	// FinalizeUpgrade releases an upgrade that replicas hold (serve --hold-upgrade). Afterwards, they
+	// can't be rolled back in place. The call is idempotent. It fails with UPGRADE_REPLICAS while a
+	// member runs an older version or is unreachable.
+	FinalizeUpgrade(context.Context, *FinalizeUpgradeRequest) (*FinalizeUpgradeResponse, error)
 	// TakeSnapshot makes the replica that you call take a snapshot and truncate its log.
 	TakeSnapshot(context.Context, *TakeSnapshotRequest) (*TakeSnapshotResponse, error)
 	// BackUp streams a consistent copy of the entire state, including every write acknowledged before
@@ -285,6 +304,9 @@ func (UnimplementedClusterServiceServer) TransferLeadership(context.Context, *Tr
 }
 func (UnimplementedClusterServiceServer) SetMaxStaleness(context.Context, *SetMaxStalenessRequest) (*SetMaxStalenessResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetMaxStaleness not implemented")
+}
+func (UnimplementedClusterServiceServer) FinalizeUpgrade(context.Context, *FinalizeUpgradeRequest) (*FinalizeUpgradeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinalizeUpgrade not implemented")
 }
 func (UnimplementedClusterServiceServer) TakeSnapshot(context.Context, *TakeSnapshotRequest) (*TakeSnapshotResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TakeSnapshot not implemented")
@@ -448,6 +470,24 @@ func _ClusterService_SetMaxStaleness_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_FinalizeUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinalizeUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).FinalizeUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_FinalizeUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).FinalizeUpgrade(ctx, req.(*FinalizeUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ClusterService_TakeSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TakeSnapshotRequest)
 	if err := dec(in); err != nil {
@@ -554,6 +594,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetMaxStaleness",
 			Handler:    _ClusterService_SetMaxStaleness_Handler,
+		},
+		{
+			MethodName: "FinalizeUpgrade",
+			Handler:    _ClusterService_FinalizeUpgrade_Handler,
 		},
 		{
 			MethodName: "TakeSnapshot",

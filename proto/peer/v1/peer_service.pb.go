@@ -542,7 +542,12 @@ type ReportResponse struct {
 	// The replica's wall clock when it answered, in microseconds since 1970. Zero if unknown.
 	ClockUs int64 `protobuf:"varint,11,opt,name=clock_us,json=clockUs,proto3" json:"clock_us,omitempty"`
 	// The newest version of the decision rules that the replica can apply. Versions begin at zero.
+	// A replica that holds upgrades reports no more than final_rules.
 	Rules uint32 `protobuf:"varint,12,opt,name=rules,proto3" json:"rules,omitempty"`
+	// The newest rules that the replica knows, if it holds upgrades. Zero otherwise.
+	HeldRules uint32 `protobuf:"varint,70,opt,name=held_rules,json=heldRules,proto3" json:"held_rules,omitempty"`
+	// The newest rules that the cluster has begun to use, or that an operator has released.
+	FinalRules uint32 `protobuf:"varint,71,opt,name=final_rules,json=finalRules,proto3" json:"final_rules,omitempty"`
 	// How long its disk takes at present to store log entries, in microseconds. Zero if unknown.
 	LogSyncUs int64 `protobuf:"varint,13,opt,name=log_sync_us,json=logSyncUs,proto3" json:"log_sync_us,omitempty"`
 	// The newest checksums of its state, the oldest first. Only replicas with equal versions may
@@ -700,6 +705,20 @@ func (x *ReportResponse) GetClockUs() int64 {
 func (x *ReportResponse) GetRules() uint32 {
 	if x != nil {
 		return x.Rules
+	}
+	return 0
+}
+
+func (x *ReportResponse) GetHeldRules() uint32 {
+	if x != nil {
+		return x.HeldRules
+	}
+	return 0
+}
+
+func (x *ReportResponse) GetFinalRules() uint32 {
+	if x != nil {
+		return x.FinalRules
 	}
 	return 0
 }
@@ -1651,7 +1670,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bbegan_us\x18\x02 \x01(\x03R\abeganUs\x12\x17\n" +
 	"\atook_us\x18\x03 \x01(\x03R\x06tookUs\"\x0f\n" +
-	"\rReportRequest\"\xa5\f\n" +
+	"\rReportRequest\"\xe5\f\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
@@ -1666,7 +1685,11 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\fstorage_full\x18\n" +
 	" \x01(\bR\vstorageFull\x12\x19\n" +
 	"\bclock_us\x18\v \x01(\x03R\aclockUs\x12\x14\n" +
-	"\x05rules\x18\f \x01(\rR\x05rules\x12\x1e\n" +
+	"\x05rules\x18\f \x01(\rR\x05rules\x12\x1d\n" +
+	"\n" +
+	"held_rules\x18F \x01(\rR\theldRules\x12\x1f\n" +
+	"\vfinal_rules\x18G \x01(\rR\n" +
+	"finalRules\x12\x1e\n" +
 	"\vlog_sync_us\x18\r \x01(\x03R\tlogSyncUs\x124\n" +
 	"\tchecksums\x18\x0e \x03(\v2\x16.peer.v1.StateChecksumR\tchecksums\x12Q\n" +
 	"\x0eothers_applied\x18\x0f \x03(\v2*.peer.v1.ReportResponse.OthersAppliedEntryR\rothersApplied\x12Q\n" +

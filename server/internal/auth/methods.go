@@ -83,6 +83,7 @@ var methodAccess = map[string]access{
 	consentv1.ClusterService_PromoteMember_FullMethodName:      operation,
 	consentv1.ClusterService_DemoteMember_FullMethodName:       operation,
 	consentv1.ClusterService_TransferLeadership_FullMethodName: operation,
+	consentv1.ClusterService_FinalizeUpgrade_FullMethodName:    operation,
 	consentv1.ClusterService_SetMaxStaleness_FullMethodName:    operation,
 	consentv1.ClusterService_TakeSnapshot_FullMethodName:       operation,
 	consentv1.ClusterService_BackUp_FullMethodName: {

@@ -59,7 +59,7 @@ type Options struct {
 	Now    func() time.Time
 
 	Version string        // the version of the program
-	Rules   consent.Rules // the newest rules that it knows
+	Rules   consent.Rules // the newest rules that it accepts
 
 	// The following fields are for the commands that an error tells the operator to run.
 	Address      raft.ServerAddress // the address of this replica's peer port

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -20,7 +22,7 @@ func NewCommand(c *cli.Context) *cobra.Command {
 	group := cli.NewGroup("cluster", "Manage a cluster: members, backups, restores",
 		newClusterStatusCommand(c), newClusterSetCommand(c), newClusterRemoveCommand(c),
 		newClusterBackupCommand(c), newClusterRestoreCommand(c), newClusterInspectCommand(c),
-		newClusterForceNewCommand(c),
+		newClusterForceNewCommand(c), newClusterFinalizeUpgradeCommand(c),
 		clusterCommand(c, cobra.Command{
 			Use: "join ADDR ...", Short: "Join a new replica to a cluster",
 			Long: `Join a replica that was started without --join to an existing cluster. Set
@@ -133,6 +135,25 @@ once the previous bound has elapsed.`,
 			"the longest --election-timeout")
 	cobra.CheckErr(cmd.MarkFlagRequired("max-staleness"))
 	return cmd
+}
+
+func newClusterFinalizeUpgradeCommand(c *cli.Context) *cobra.Command {
+	return clusterCommand(c, cobra.Command{
+		Use: "finalize-upgrade", Short: "Finalize an upgrade that --hold-upgrade holds",
+		Long: `Finalize an upgrade that is held by 'consentd serve --hold-upgrade'. The cluster
+starts to use the new version's rules and policy keys, and can no longer be rolled back in place.
+
+All replicas must be running the new version. The command is idempotent. You can leave
+--hold-upgrade set, which holds the next upgrade too. See docs/upgrading.md.`,
+		Example: "  consentd cluster finalize-upgrade", Args: cli.NoArguments,
+	}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
+		_, err := s.FinalizeUpgrade(ctx, &consentv1.FinalizeUpgradeRequest{})
+		if status.Code(err) == codes.Unimplemented {
+			err = fmt.Errorf("%s runs an older version, or is a sidecar: upgrade all replicas, "+
+				"and set --addr to a replica", c.Addr)
+		}
+		return cli.Object{{Name: "finalized", Value: true}}, "the upgrade is finalized", err
+	})
 }
 
 func newClusterRemoveCommand(c *cli.Context) *cobra.Command {

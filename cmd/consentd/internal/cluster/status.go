@@ -72,6 +72,8 @@ type clusterOutput struct {
 	LastBackup        *string        `json:"last_backup"`     // null if there is none
 	RestorePercent    *uint32        `json:"restore_percent"` // null if no restore is running
 	Warnings          []string       `json:"warnings"`
+	UpgradeHolders    []string       `json:"upgrade_holders"` // the members with --hold-upgrade
+	UpgradeHeld       bool           `json:"upgrade_held"`    // an upgrade isn't finalized yet
 	// Of the replica that answered: the callers that expire, and the load of the last minute.
 	ExpiringCallers []expiringOutput `json:"expiring_callers"`
 	CallerLoads     []loadOutput     `json:"caller_loads"`
@@ -168,6 +170,8 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 		CheckP99MS: known(reply.GetCheckP99() != nil,
 			reply.GetCheckP99().AsDuration().Seconds()*1000),
 		CallerLoads: []loadOutput{}, rules: consent.Rules(reply.GetRules()),
+		UpgradeHolders: append([]string{}, reply.GetUpgradeHolders()...),
+		UpgradeHeld:    reply.GetUpgradeHeld(),
 	}
 	for _, load := range reply.GetCallerLoads() {
 		out.CallerLoads = append(out.CallerLoads,
@@ -306,6 +310,14 @@ func (out *clusterOutput) printFacts(w io.Writer) {
 	if out.EverywhereWithin != nil && *out.EverywhereWithin != *out.MaxStaleness {
 		fmt.Fprintf(w, "the bound was lowered: for a while, writes may still take %s to take effect "+
 			"everywhere\n", *out.EverywhereWithin)
+	}
+
+	switch holders := strings.Join(out.UpgradeHolders, ", "); {
+	case out.UpgradeHeld:
+		fmt.Fprintf(w, "upgrade: held by %s, so a rolling rollback is possible. To finish it, run "+
+			"'consentd cluster finalize-upgrade'\n", holders)
+	case holders != "":
+		fmt.Fprintf(w, "upgrade: finalized. The next one will be held by %s\n", holders)
 	}
 
 	if out.LeadsSince != nil {

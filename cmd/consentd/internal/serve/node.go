@@ -120,6 +120,7 @@ func (r *replica) nodeOptions() cluster.Options {
 		Version: r.cli.Version.Version, BootstrapExpect: s.peers.bootstrapExpect, Join: s.peers.join,
 		Learner: s.peers.learner, LogRetentionBytes: int64(s.logRetention),
 		Backups: s.backups, Listen: r.ReadyOutput().Listen, Memory: daemon.Memory,
+		HoldUpgrade: s.holdUpgrade,
 	}
 	if r.Security.TLS != nil {
 		o.CertificateExpires = r.Security.TLS.CertificateExpires

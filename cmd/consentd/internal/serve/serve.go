@@ -275,6 +275,7 @@ type serveConfig struct {
 	maxStaleness    time.Duration
 	logRetention    cli.ByteSize
 	electionTimeout time.Duration
+	holdUpgrade     bool
 	peers           peersConfig
 	backups         cluster.BackupSchedule
 
@@ -310,6 +311,9 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 	flags.DurationVar(&s.electionTimeout, "election-timeout", 250*time.Millisecond,
 		"time without a heartbeat before leader failover; must be the same on all replicas, at "+
 			"least two round trips between them, and at most a quarter of the staleness bound")
+	flags.BoolVar(&s.holdUpgrade, "hold-upgrade", false,
+		"keep a rolling rollback possible until 'consentd cluster finalize-upgrade'; prefer "+
+			"CONSENTD_HOLD_UPGRADE=true, which older versions ignore")
 
 	s.endpoints.Add(cmd)
 	s.peers.add(cmd)

@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+const holdFlag = "--hold-upgrade"
+
+// TestHeldUpgradeAndRollbacks takes a cluster of the last release through a held upgrade, its
+// rolling rollback, a second upgrade and the finalization. Each restart is a kill -9 under load.
+// Then a fresh backup goes back to the last release. No acknowledged withdrawal is lost.
+func TestHeldUpgradeAndRollbacks(t *testing.T) {
+	t.Parallel()
+	// On a busy machine, proofs of fresh data and a new leader take longer.
+	c := clitest.LastRelease.Cluster(t, 3, "--max-staleness", "1m", "--election-timeout", "500ms")
+	first, last := c.Members[0], c.Members[2]
+	c.WaitStatus(t, first, "a cluster of three", clitest.Healthy(3, 3))
+	load := startRollingLoad(t, c.Addrs())
+
+	crashInto := func(program clitest.Program, flags []string, members ...*clitest.Member) {
+		t.Helper()
+		for _, m := range members {
+			m.Kill(t)
+			m.Program = program
+			m.Flags = append(cli.Without(m.Flags, []string{holdFlag}), flags...)
+			m.Start(t)
+			c.WaitStatus(t, m, "a cluster of three again", clitest.Healthy(3, 3))
+			load.reconnect(t)
+			load.waitWrites(t)
+		}
+	}
+	hold := []string{holdFlag}
+
+	crashInto(clitest.Plain, hold, first)
+	wantNotFinalized(t, first, "n2 runs consentd")
+	wantNotFinalized(t, last, "runs an older version")
+	crashInto(clitest.Plain, hold, c.Members[1:]...)
+	putRolling(t, first, 1)
+	clitest.Must(t, first.Addr, "cluster", "snapshot")
+	wantUpgrade(t, first, consent.OldestRules, "upgrade: held by n1, n2, n3")
+
+	crashInto(clitest.LastRelease, nil, c.Members...)
+
+	// One replica with the setting is enough, also while it is down.
+	crashInto(clitest.Plain, hold, first)
+	crashInto(clitest.Plain, nil, c.Members[1:]...)
+	crashInto(clitest.Plain, hold, first)
+	wantUpgrade(t, last, consent.OldestRules, "upgrade: held by n1,")
+
+	clitest.Must(t, last.Addr, "cluster", "finalize-upgrade")
+	crashInto(clitest.Plain, hold, last, first)
+	wantUpgrade(t, first, consent.NewestRules, "upgrade: finalized")
+	clitest.Must(t, first.Addr, "cluster", "finalize-upgrade")
+	putRolling(t, first, 2)
+
+	acknowledged := load.stop()
+	for _, m := range c.Members {
+		clitest.CheckWithdrawn(t, m.Addr, acknowledged)
+	}
+	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c), acknowledged)
+	wantSameState(t, c)
+	t.Logf("%d writes acknowledged, none lost; %d checks, none failed", len(acknowledged),
+		load.checks.Load())
+}
+
+// TestHoldAfterAnUpgrade sets the hold too late, so it must not promise a rollback.
+func TestHoldAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
+	m := clitest.LastRelease.NewCluster(t).Add(t, "--bootstrap-expect", "1")
+	m.Start(t)
+	m.Stop(t)
+
+	m.Program = clitest.Plain
+	m.Start(t)
+	clitest.Must(t, m.Addr, "record", "withdraw", "anna", "--all")
+	m.Kill(t)
+
+	m.Flags = append(m.Flags, holdFlag)
+	m.Start(t)
+	wantUpgrade(t, m, consent.NewestRules, "upgrade: finalized")
+}
+
+func wantNotFinalized(t *testing.T, m *clitest.Member, cause string) {
+	t.Helper()
+	got := clitest.Ask(t, m.Addr, "cluster", "finalize-upgrade")
+	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, cause) {
+		t.Errorf("finalize-upgrade on %s = %+v, want an error with %q", m.ID, got, cause)
+	}
+}
+
+// wantUpgrade checks the rules that a member would write by, and its status in text and JSON.
+func wantUpgrade(t *testing.T, m *clitest.Member, rules consent.Rules, line string) {
+	t.Helper()
+	service := consentv1.NewClusterServiceClient(clitest.Dial(t, m.Addr))
+	status, err := service.GetClusterStatus(t.Context(), new(consentv1.GetClusterStatusRequest))
+	if err != nil || consent.Rules(status.GetRules()) != rules {
+		t.Errorf("rules on %s = %d, %v, want %d", m.ID, status.GetRules(), err, rules)
+	}
+
+	if got := clitest.Ask(t, m.Addr, "cluster", "status"); !strings.Contains(got.Stdout, line) {
+		t.Errorf("status of %s = %+v, want %q", m.ID, got, line)
+	}
+
+	out := clitest.Decode[clusterOutput](t,
+		clitest.Ask(t, m.Addr, "cluster", "status", "-o", "json").Stdout)
+	wantHeld := rules < consent.NewestRules
+	if out.UpgradeHeld != wantHeld || !slices.Contains(out.UpgradeHolders, "n1") {
+		t.Errorf("upgrade_held = %t by %q, want %t by n1", out.UpgradeHeld, out.UpgradeHolders,
+			wantHeld)
+	}
+}
+
+// restoreIntoLastRelease restores a fresh backup of a cluster into a new replica of the last
+// release, as docs/upgrading.md describes. It returns that replica's address.
+func restoreIntoLastRelease(t *testing.T, c *clitest.Cluster) string {
+	t.Helper()
+	addr := "unix://" + filepath.Join(c.Dir, "old.sock")
+	clitest.LastRelease.Start(t, addr, "serve", "--data-dir", t.TempDir(), "--listen", addr,
+		"--ops-listen", "127.0.0.1:0", "--pseudonym-key-file", c.Key).WaitReady(t)
+
+	backup := filepath.Join(t.TempDir(), "fresh.backup")
+	for _, args := range [][]string{
+		{"cluster", "backup", backup, "--addr", c.Members[0].Addr},
+		{"cluster", "restore", backup, "--addr", addr},
+	} {
+		if got := clitest.LastRelease.Run(t, nil, args...); got.Code != cli.ExitDone {
+			t.Fatalf("%q with the last release = %+v, want exit code 0", args, got)
+		}
+	}
+	return addr
+}
