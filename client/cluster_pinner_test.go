@@ -89,7 +89,7 @@ func TestOneCluster(t *testing.T) {
 	waitFor(asked)
 
 	own.stop(t)
-	testwait.For(t, "the remedy", func() bool { return hasRemedy(check()) })
+	testwait.For(t, "the remedy", func() bool { return apierrors.IsOtherCluster(check()) })
 	if got := askedOther.asked.Load(); got > 0 {
 		t.Errorf("the other cluster got %d checks, want none", got)
 	}
@@ -102,10 +102,6 @@ func namedClusters(c *Client) int {
 	defer pinner.mu.Unlock()
 	_, answered := pinner.firstWithCluster(nil)
 	return answered
-}
-
-func hasRemedy(err error) bool {
-	return err != nil && strings.Contains(err.Error(), apierrors.OtherClusterRemedy)
 }
 
 // TestReplacedCluster restarts a client's only server with another cluster, and then with the
@@ -148,7 +144,9 @@ func TestReplacedCluster(t *testing.T) {
 				_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
 				return err
 			}
-			testwait.For(t, "an answer", func() bool { return check() == nil && namedClusters(c) > 0 })
+			testwait.For(t, "an answer", func() bool {
+				return check() == nil && namedClusters(c) > 0
+			})
 
 			first.stop(t)
 			if test.idles {
@@ -160,9 +158,11 @@ func TestReplacedCluster(t *testing.T) {
 				return
 			}
 
-			testwait.For(t, "a check with the remedy", func() bool { return hasRemedy(check()) })
+			testwait.For(t, "a check with the remedy", func() bool {
+				return apierrors.IsOtherCluster(check())
+			})
 			testwait.For(t, "a write with the remedy", func() bool {
-				return hasRemedy(c.Withdraw(t.Context(), "ben", newsletter))
+				return apierrors.IsOtherCluster(c.Withdraw(t.Context(), "ben", newsletter))
 			})
 			if !strings.Contains(log.String(), apierrors.OtherClusterRemedy) {
 				t.Errorf("the log lacks the remedy:\n%s", log)

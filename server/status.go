@@ -7,6 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/views"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
@@ -43,7 +44,7 @@ func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *
 		}
 	}
 	if result.Message() == consent.ErrStale.Error() {
-		result = cmp.Or(m.lossStatus(), m.migrationStatus(), result)
+		result = cmp.Or(m.lossStatus(), m.migrationStatus(), m.otherClusterStatus(), result)
 	}
 
 	if result.Code() == codes.Internal {
@@ -80,6 +81,16 @@ func (m *statusMapper) lossStatus() *status.Status {
 	default:
 		return rpcerror.Status(loss)
 	}
+}
+
+// otherClusterStatus returns the status of a STALE from a sidecar that refuses its replicas,
+// because they have another cluster now. Otherwise it returns nil.
+func (m *statusMapper) otherClusterStatus() *status.Status {
+	cause := m.ready()
+	if !apierrors.IsOtherCluster(cause) {
+		return nil
+	}
+	return rpcerror.Status(rpcerror.WithText(consent.ErrStale, cause.Error()))
 }
 
 // migrationStatus returns the status of a STALE that is due to an upgrade, or nil. A server that is

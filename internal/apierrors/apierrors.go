@@ -25,11 +25,6 @@ const ClusterHeader = "consentd-cluster"
 // restart, although it leads to a new cluster.
 const DevClusterPrefix = "dev-"
 
-// OtherClusterRemedy ends the error of a client that refuses a server of another cluster.
-const OtherClusterRemedy = "start that server with its original data directory, or correct the " +
-	"list of addresses. If the new cluster is intended, restore its data, and then restart the " +
-	"sidecars and Go applications"
-
 // BoundHeader comes with ClusterHeader, and has that cluster's staleness bound, such as "1.5s".
 // Only clients up to 0.6.0 read it.
 const BoundHeader = "consentd-bound"

@@ -17,7 +17,8 @@ func TestNearMetricsAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := map[string]bool{"consentd_build_info": true}
-	for _, m := range nearMetrics(client.NearStats{}, 0, consent.View{}) {
+	metrics := append(nearMetrics(client.NearStats{}, 0, consent.View{}), upstreamMetrics(false)...)
+	for _, m := range metrics {
 		known["consentd_"+m.Name] = true
 		if !strings.Contains(string(docs), "`consentd_"+m.Name+"`") {
 			t.Errorf("consentd_%s isn't mentioned", m.Name)

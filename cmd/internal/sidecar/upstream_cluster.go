@@ -2,7 +2,6 @@ package sidecar
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,10 +15,12 @@ import (
 // upstreamCluster reports whether another cluster has replaced the sidecar's.
 type upstreamCluster struct{ conn *grpc.ClientConn }
 
-func (u upstreamCluster) metrics() []daemon.Metric {
+func (u upstreamCluster) metrics() []daemon.Metric { return upstreamMetrics(u.isReplaced()) }
+
+func upstreamMetrics(isReplaced bool) []daemon.Metric {
 	return []daemon.Metric{
 		{"upstream_cluster_mismatch", "Whether all reachable replicas belong to another cluster " +
-			"than the one that the sidecar has used (1 for yes, 0 for no).", u.isReplaced()},
+			"than the one that the sidecar has used (1 for yes, 0 for no).", isReplaced},
 	}
 }
 
@@ -33,5 +34,5 @@ func (u upstreamCluster) isReplaced() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_, err := healthpb.NewHealthClient(u.conn).Check(ctx, new(healthpb.HealthCheckRequest))
-	return err != nil && strings.Contains(err.Error(), apierrors.OtherClusterRemedy)
+	return apierrors.IsOtherCluster(err)
 }

@@ -174,6 +174,7 @@ func TestClusterStatus(t *testing.T) {
 	"failures_tolerated": 1, "node_id": "n2", "max_staleness": "2s", "everywhere_within": "1m0s",
 	"leads_since": "2027-01-15T08:00:00Z", "last_backup": "2027-01-15T08:01:00Z",
 	"restore_percent": 41, "warnings": ["n1: scheduled backup failed"],
+	"upgrade_holders": [], "upgrade_held": false,
 	"expiring_callers": [{"name": "dpo", "expires": "2030-03-17T17:46:40Z"}], "check_p99_ms": 0.25,
 	"caller_loads": [
 		{"name": "shop-web", "requests_per_second": 1520.4}, {"name": "dpo", "requests_per_second": 0.1}

@@ -266,7 +266,7 @@ func (f *follower) isPermanent(err error) bool {
 		codes.Unimplemented:
 		return true
 	case codes.Unavailable, codes.DeadlineExceeded:
-		return strings.Contains(err.Error(), apierrors.OtherClusterRemedy)
+		return apierrors.IsOtherCluster(err)
 	default:
 		// Before the first connection, the error is in the settings, such as a wrong --ca.
 		return f.server == nil

@@ -472,6 +472,54 @@ func TestRestoreThroughSidecar(t *testing.T) {
 	}
 }
 
+// TestSidecarStaysWithItsCluster restarts a sidecar's replica without its data, and then with it.
+func TestSidecarStaysWithItsCluster(t *testing.T) {
+	t.Parallel()
+	volume := t.TempDir()
+	replica := clitest.Plain.Replica(t, volume)
+	clitest.Must(t, replica.Addr, "record", "withdraw", clitest.Subject, "newsletter/email")
+	sidecar := clitest.Plain.Sidecar(t, replica.Addr)
+	check := []string{"check", clitest.Subject, "newsletter/email"}
+
+	replica.Stop(t)
+	empty := clitest.Plain.ReplicaAt(t, replica.Addr, t.TempDir())
+	sidecar.WaitMetric(t, "consentd_upstream_cluster_mismatch 1")
+	for _, args := range [][]string{check, {"record", "withdraw", "ben", "newsletter/email"}} {
+		testwait.For(t, args[0]+" to fail with the remedy", func() bool {
+			got := clitest.Ask(t, sidecar.Addr, append(args, "--timeout", "1s")...)
+			return strings.Contains(got.Stderr, "original data directory")
+		})
+	}
+
+	empty.Stop(t)
+	clitest.Plain.ReplicaAt(t, replica.Addr, volume)
+	sidecar.WaitMetric(t, "consentd_upstream_cluster_mismatch 0")
+	testwait.For(t, "the withdrawal", func() bool {
+		return strings.Contains(clitest.Ask(t, sidecar.Addr, check...).Stdout, "WITHDRAWN")
+	})
+}
+
+// TestSidecarFollowsDev restarts a sidecar's development server, which then has a new cluster.
+func TestSidecarFollowsDev(t *testing.T) {
+	t.Parallel()
+	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
+	start := func() *clitest.ServerProcess {
+		dev := clitest.Plain.Start(t, addr, "serve", "--dev", "--listen", addr, "--log-level", "info")
+		dev.WaitReady(t)
+		return dev
+	}
+	dev := start()
+	sidecar := clitest.Plain.Sidecar(t, addr)
+
+	dev.Stop(t)
+	start()
+	clitest.Must(t, addr, "record", "withdraw", "anna", "newsletter/email")
+	testwait.For(t, "the withdrawal", func() bool {
+		got := clitest.Ask(t, sidecar.Addr, "check", "anna", "newsletter/email")
+		return strings.Contains(got.Stdout, "WITHDRAWN")
+	})
+}
+
 // TestSidecarOverTLS connects to a replica behind a proxy with mutual TLS: with a certificate,
 // without one, and with the wrong CA.
 func TestSidecarOverTLS(t *testing.T) {
