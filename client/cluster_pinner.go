@@ -81,6 +81,7 @@ type identity struct {
 type clusterAnswer struct {
 	cluster        string
 	node, instance string // node is empty for a sidecar
+	isServing      bool
 	conn           *trackedConn
 }
 
@@ -119,11 +120,15 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 
 		p.mu.Lock()
 		isCurrent := p.connected[r] == id // a change of health starts another ask
-		if isCurrent && err == nil {
+		// With gRPC's health checks disabled, a starting replica counts as ready. It has no cluster
+		// yet, and mustn't pass for a version that can't name one.
+		isStarting := p.chosen != "" && answer.cluster == "" && !answer.isServing
+		isAnswered := err == nil && !isStarting
+		if isCurrent && isAnswered {
 			p.accept(r, id, answer)
 		}
 		p.mu.Unlock()
-		if !isCurrent || !isReady || err == nil {
+		if !isCurrent || !isReady || isAnswered {
 			return
 		}
 
@@ -152,12 +157,14 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 	defer cancel()
 
 	began := time.Now()
-	check, err := checkHealth(ctx, calls)
+	response := new(healthpb.HealthCheckResponse)
+	check, err := checkHealth(ctx, calls, response)
 	if err == nil || status.Code(err) == codes.Unimplemented {
 		r.health.Measured(time.Since(began))
 	}
 	if status.Code(err) == codes.Unimplemented {
-		return clusterAnswer{}, nil // a server without health checks can't name its cluster
+		// A server without health checks can't name its cluster.
+		return clusterAnswer{isServing: true}, nil
 	}
 	if err != nil {
 		return clusterAnswer{}, err
@@ -174,16 +181,19 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 	return clusterAnswer{
 		cluster: get(apierrors.ClusterHeader), conn: r.conn.Load(),
 		node: get(apierrors.NodeHeader), instance: get(apierrors.InstanceHeader),
+		isServing: response.GetStatus() == healthpb.HealthCheckResponse_SERVING,
 	}, err
 }
 
 // checkHealth makes a health check as a stream, which shows the headers and the connection.
-func checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (grpc.ClientStream, error) {
+func checkHealth(
+	ctx context.Context, conn grpc.ClientConnInterface, response *healthpb.HealthCheckResponse,
+) (grpc.ClientStream, error) {
 	check, err := conn.NewStream(ctx, &grpc.StreamDesc{}, healthpb.Health_Check_FullMethodName)
 	if err != nil {
 		return nil, err
 	}
-	return check, errors.Join(sendCheck(check), check.RecvMsg(new(healthpb.HealthCheckResponse)))
+	return check, errors.Join(sendCheck(check), check.RecvMsg(response))
 }
 
 // recheck is choose for callers without the lock.

@@ -175,6 +175,35 @@ func TestReplacedCluster(t *testing.T) {
 	}
 }
 
+// TestStartingReplicaOfAnotherCluster connects without gRPC's health checks, as the CLI does, to a
+// replica that has no cluster yet.
+func TestStartingReplicaOfAnotherCluster(t *testing.T) {
+	t.Parallel()
+	r := readOnlyFixture(t, 0)
+	own := r.serve(t, "127.0.0.1:0", func(o *server.Options) {
+		o.ClusterID = func() string { return "own" }
+	})
+	c := dial(t, own.address, WithTimeout(300*time.Millisecond),
+		WithDialOptions(grpc.WithDisableHealthCheck()))
+	testwait.For(t, "the cluster's id", func() bool { return namedClusters(c) > 0 })
+	own.stop(t)
+
+	var hasAnswered atomic.Bool
+	r.serve(t, own.address, func(o *server.Options) {
+		o.Ready = func() error { return consent.ErrNotReady }
+		o.ClusterID = func() string {
+			if hasAnswered.Swap(true) {
+				return "other"
+			}
+			return ""
+		}
+	})
+	testwait.For(t, "the remedy", func() bool {
+		_, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
+		return apierrors.IsOtherCluster(err)
+	})
+}
+
 // TestCopyOfAReplica has two processes with one node id in a client's list. Only the first is
 // asked, at both of its addresses. The second takes over afterwards, as a moved replica has to.
 func TestCopyOfAReplica(t *testing.T) {

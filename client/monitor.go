@@ -225,7 +225,7 @@ func (m *monitor) remeasure() {
 
 		calls, release := m.replica.calls()
 		began := time.Now()
-		_, err := checkHealth(m.ctx, calls)
+		_, err := checkHealth(m.ctx, calls, new(healthpb.HealthCheckResponse))
 		release()
 		if err == nil {
 			health.Measured(time.Since(began))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
 func askedOf(r *memoryReplica) *atomic.Int64 { return &r.asked }
@@ -150,7 +151,7 @@ func TestDetoursAvoidTheStreamsReplica(t *testing.T) {
 		c, _ := dialMemory(t, eachReplica)
 		synctest.Wait()
 		call := func(ctx context.Context) *replica {
-			if _, err := checkHealth(ctx, c.conn); err != nil {
+			if _, err := checkHealth(ctx, c.conn, new(healthpb.HealthCheckResponse)); err != nil {
 				t.Fatal(err)
 			}
 			return routeOf(ctx).replica()
