@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -143,7 +144,8 @@ func (r *importRun) run(ctx context.Context) error {
 
 // waitToRetry pauses after a failed attempt, and reports whether to make another attempt.
 func (r *importRun) waitToRetry(ctx context.Context, err error) bool {
-	if !isWriteRetryable(err) {
+	// Only an operator can bring a replaced cluster back.
+	if !isWriteRetryable(err) || apierrors.IsOtherCluster(err) {
 		return false
 	}
 
