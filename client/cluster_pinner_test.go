@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/stats"
 )
 
@@ -84,7 +85,10 @@ func TestOneCluster(t *testing.T) {
 	refusal := reused.address + " has cluster other, but this client uses cluster own of " +
 		own.address
 	testwait.For(t, "the refusal", func() bool { return strings.Contains(log.String(), refusal) })
-	testwait.For(t, "the stale replica to fail a check", func() bool { return check() != nil })
+	testwait.For(t, "no usable replica", func() bool {
+		_ = check() // an open stream may still get an answer from the stale replica
+		return c.servers().connectivity != connectivity.Ready
+	})
 	isStale.Store(false)
 	waitFor(asked)
 
