@@ -348,7 +348,7 @@ func (f *follower) isPermanent(err error) bool {
 		codes.Unimplemented:
 		return true
 	case codes.Unavailable, codes.DeadlineExceeded:
-		return false
+		return apierrors.IsOtherCluster(err)
 	default:
 		// Before the first connection, the error is in the settings, such as a wrong --ca.
 		return f.server == nil

@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/server"
 )
 
@@ -144,10 +145,22 @@ func (r *replica) newServices() (*server.Server, error) {
 		MaxConnectionAge: r.config.maxConnectionAge, ClusterID: r.clients.ClusterID,
 		NodeID: r.clients.ID(),
 	}
+	if r.config.dev {
+		o.ClusterID = r.devClusterID
+	}
 	if !r.config.peers.standalone() {
 		o.Discovery = r.clients.Node
 	}
 	return r.NewServer(o)
+}
+
+// devClusterID returns the id by which clients know the cluster of --dev, or "" before it exists.
+func (r *replica) devClusterID() string {
+	id := r.clients.ClusterID()
+	if id == "" {
+		return ""
+	}
+	return apierrors.DevClusterPrefix + id
 }
 
 // prepare does everything that can fail because of a user error, before it touches the data.
@@ -262,6 +275,7 @@ type serveConfig struct {
 	maxStaleness    time.Duration
 	logRetention    cli.ByteSize
 	electionTimeout time.Duration
+	holdUpgrade     bool
 	peers           peersConfig
 	backups         cluster.BackupSchedule
 
@@ -297,6 +311,9 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 	flags.DurationVar(&s.electionTimeout, "election-timeout", 250*time.Millisecond,
 		"time without a heartbeat before leader failover; must be the same on all replicas, at "+
 			"least two round trips between them, and at most a quarter of the staleness bound")
+	flags.BoolVar(&s.holdUpgrade, "hold-upgrade", false,
+		"keep a rolling rollback possible until 'consentd cluster finalize-upgrade'; prefer "+
+			"CONSENTD_HOLD_UPGRADE=true, which older versions ignore")
 
 	s.endpoints.Add(cmd)
 	s.peers.add(cmd)
