@@ -121,7 +121,7 @@ func compileWithJavaClient(t *testing.T, folder string) (java []string) {
 		missing(t, "%s isn't installed: .ci/run installs it", driver)
 	}
 
-	library := filepath.Join(checkout(t), "clients/java/src/main/java/io/github/consentd/*.java")
+	library := checkout(t) + "/clients/java/src/main/java/io/github/consentd/*.java"
 	mustRun(t, folder, "sh", "-c", `"$0" -Xlint:all -Werror -d . ./*.java $1`, javac, library)
 	return []string{lookRuntime(t, "java"), "-cp", ".:" + driver}
 }

@@ -103,6 +103,7 @@ func TestOutboxLastClickWins(t *testing.T) {
 	t.Logf("CONSENTD_SEED=%d", seed)
 
 	forEachOutbox(t, func(t *testing.T, o *outboxExample) {
+		t.Helper()
 		random := rand.New(rand.NewPCG(seed, 1))
 		lastClick := map[[2]string]bool{}
 		submit := func(count int) {
@@ -158,6 +159,7 @@ func (*fullDisk) after() error { return nil }
 func TestOutboxNeverDelaysOptOuts(t *testing.T) {
 	t.Parallel()
 	forEachOutbox(t, func(t *testing.T, o *outboxExample) {
+		t.Helper()
 		disk := new(fullDisk)
 		sdk := o.serve(t, disk)
 

@@ -120,7 +120,7 @@ func query(ctx context.Context, db *sql.DB, statement string, args ...any) ([]st
 	if err != nil {
 		return nil, err
 	}
-	defer rows.Close()
+	defer rows.Close() //nolint:errcheck // rows.Err reports a failure
 
 	var forms []storedForm
 	for rows.Next() {
