@@ -65,10 +65,52 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	for _, m := range c.Members {
 		clitest.CheckWithdrawn(t, m.Addr, acknowledged)
 	}
-	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c), acknowledged)
+	fresh := backUpWithLastRelease(t, first)
+	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c, fresh), acknowledged)
 	wantSameState(t, c)
 	t.Logf("%d writes acknowledged, none lost; %d checks, none failed", len(acknowledged),
 		load.checks.Load())
+}
+
+// TestNewKeyNeedsTheOlderBackup applies a policy with a key that the last release doesn't know. A
+// hold refuses it. After the finalization, that release can't take a fresh backup any more, and
+// restores only the backup from before the upgrade.
+func TestNewKeyNeedsTheOlderBackup(t *testing.T) {
+	t.Parallel()
+	c := clitest.LastRelease.NewCluster(t)
+	m := c.Add(t, "--bootstrap-expect", "1")
+	m.Start(t)
+	clitest.Must(t, m.Addr, "record", "withdraw", "anna", "newsletter/email")
+	older := backUpWithLastRelease(t, m)
+
+	m.Stop(t)
+	m.Program = clitest.Plain
+	m.Flags = append(m.Flags, holdFlag)
+	m.Start(t)
+
+	policy := clitest.WriteFile(t, "policy.yaml", `
+tcf:
+  vendor: 9001
+  consent: [1]
+  vendors:
+    9002: {consent: [1, 3], since: {3: 168}}
+purposes: {ads: {bases: [consent], tcf: [1]}}
+`)
+	apply := []string{"policy", "apply", policy, "--tenant", "ads"}
+	got := clitest.Ask(t, m.Addr, apply...)
+	if !strings.Contains(got.Stderr, "UPGRADE_REPLICAS") ||
+		!strings.Contains(got.Stderr, "consentd cluster finalize-upgrade") {
+		t.Errorf("a new key during the hold = %+v, want UPGRADE_REPLICAS with the remedy", got)
+	}
+	clitest.Must(t, m.Addr, "cluster", "finalize-upgrade")
+	clitest.Must(t, m.Addr, apply...)
+
+	fresh := filepath.Join(t.TempDir(), "fresh.backup")
+	got = clitest.LastRelease.Run(t, nil, "cluster", "backup", fresh, "--addr", m.Addr)
+	if got.Code == cli.ExitDone {
+		t.Errorf("a fresh backup with the last release = %+v, want an error", got)
+	}
+	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c, older), []string{"anna"})
 }
 
 // TestHoldAfterAnUpgrade sets the hold too late, so it must not promise a rollback.
@@ -118,22 +160,28 @@ func wantUpgrade(t *testing.T, m *clitest.Member, rules consent.Rules, line stri
 	}
 }
 
-// restoreIntoLastRelease restores a fresh backup of a cluster into a new replica of the last
-// release, as docs/upgrading.md describes. It returns that replica's address.
-func restoreIntoLastRelease(t *testing.T, c *clitest.Cluster) string {
+// backUpWithLastRelease takes a backup with the last release's CLI, and returns its path.
+func backUpWithLastRelease(t *testing.T, m *clitest.Member) string {
+	t.Helper()
+	backup := filepath.Join(t.TempDir(), "consentd.backup")
+	runLastRelease(t, "cluster", "backup", backup, "--addr", m.Addr)
+	return backup
+}
+
+// restoreIntoLastRelease restores a cluster's backup into a new replica of the last release, and
+// returns that replica's address.
+func restoreIntoLastRelease(t *testing.T, c *clitest.Cluster, backup string) string {
 	t.Helper()
 	addr := "unix://" + filepath.Join(c.Dir, "old.sock")
 	clitest.LastRelease.Start(t, addr, "serve", "--data-dir", t.TempDir(), "--listen", addr,
 		"--ops-listen", "127.0.0.1:0", "--pseudonym-key-file", c.Key).WaitReady(t)
-
-	backup := filepath.Join(t.TempDir(), "fresh.backup")
-	for _, args := range [][]string{
-		{"cluster", "backup", backup, "--addr", c.Members[0].Addr},
-		{"cluster", "restore", backup, "--addr", addr},
-	} {
-		if got := clitest.LastRelease.Run(t, nil, args...); got.Code != cli.ExitDone {
-			t.Fatalf("%q with the last release = %+v, want exit code 0", args, got)
-		}
-	}
+	runLastRelease(t, "cluster", "restore", backup, "--addr", addr)
 	return addr
+}
+
+func runLastRelease(t *testing.T, args ...string) {
+	t.Helper()
+	if got := clitest.LastRelease.Run(t, nil, args...); got.Code != cli.ExitDone {
+		t.Fatalf("%q with the last release = %+v, want exit code 0", args, got)
+	}
 }
