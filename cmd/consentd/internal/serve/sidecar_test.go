@@ -504,7 +504,8 @@ func TestSidecarFollowsDev(t *testing.T) {
 	t.Parallel()
 	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
 	start := func() *clitest.ServerProcess {
-		dev := clitest.Plain.Start(t, addr, "serve", "--dev", "--listen", addr, "--log-level", "info")
+		dev := clitest.Plain.Start(t, addr, "serve", "--dev", "--listen", addr,
+			"--log-level", "info")
 		dev.WaitReady(t)
 		return dev
 	}
