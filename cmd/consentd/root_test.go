@@ -325,7 +325,7 @@ func TestUsage(t *testing.T) {
 			"--similar-goods require --dry-run",
 		},
 		{"cluster nothing", []string{"cluster"},
-			"missing subcommand: choose backup, demote, force-new, inspect, join, promote"},
+			"missing subcommand: choose backup, demote, finalize-upgrade, force-new, inspect"},
 		{"remove nobody", []string{"cluster", "remove"}, "expected one member id"},
 		{"remove two", []string{"cluster", "remove", "n1", "n2"}, "expected one member id"},
 		{
