@@ -272,7 +272,8 @@ groups:
             A replica has probably restarted without its volume, and lacks all opt-outs. The sidecars' logs name its
             address. Start it with its original data directory, and the sidecars recover. Don't restart them before
             that, or they will use the empty cluster. If the new cluster is intended, restore the backup into it, replay
-            the opt-outs, and then restart the sidecars and Go applications.
+            the opt-outs, and then restart the sidecars and Go applications. Otherwise, replay the opt-outs that other
+            clients have sent to the empty cluster.
 
       - alert: ConsentdLastCopy
         expr: max by (job, member) (consentd_member_has_last_copy) == 1

@@ -811,5 +811,6 @@ tests:
                 A replica has probably restarted without its volume, and lacks all opt-outs. The sidecars' logs name its
                 address. Start it with its original data directory, and the sidecars recover. Don't restart them before
                 that, or they will use the empty cluster. If the new cluster is intended, restore the backup into it,
-                replay the opt-outs, and then restart the sidecars and Go applications.
+                replay the opt-outs, and then restart the sidecars and Go applications. Otherwise, replay the opt-outs that
+                other clients have sent to the empty cluster.
       - {eval_time: 13m, alertname: ConsentdOtherCluster, exp_alerts: []}

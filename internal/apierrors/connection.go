@@ -45,8 +45,8 @@ func ConnectionCause(message string) string {
 
 // OtherClusterRemedy ends the error of a client that refuses a server of another cluster.
 const OtherClusterRemedy = "start that server with its original data directory, or correct the " +
-	"list of addresses. If the new cluster is intended, restore its data, and then restart the " +
-	"sidecars and Go applications"
+	"list of addresses, and replay the opt-outs that other clients have sent to it. If the new " +
+	"cluster is intended, restore its data, and then restart the sidecars and Go applications"
 
 // IsOtherCluster reports whether a call failed because the client refuses a server of another
 // cluster. gRPC keeps only the text of such an error.
