@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/retention"
 	"github.com/consentd/consentd/store"
 )
@@ -52,17 +53,26 @@ func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
 	return ""
 }
 
-// commitBlockingEvents commits only the blocking events of a rejected write. They get a new request
-// id, because the caller's id stands for all events.
+// commitBlockingEvents commits only the blocking events and attributes of a rejected write. They
+// get a new request id, because the caller's id stands for all events.
 func (n *Node) commitBlockingEvents(ctx context.Context, write store.WriteCommand) (err error) {
 	// An import separates the blocking events of a rejected row by itself.
-	if write.Import || !write.HasDenials() {
+	if write.Import {
 		return nil
 	}
 
-	write.Events = slices.DeleteFunc(slices.Clone(write.Events), func(e store.KeyedEvent) bool {
-		return !e.Event.IsDenial()
-	})
+	all := write.Events
+	write.Events = nil
+	for _, keyed := range all {
+		var isBlocking bool
+		if keyed.Event, isBlocking = blocking.Part(keyed.Event); isBlocking {
+			write.Events = append(write.Events, keyed)
+		}
+	}
+	if len(write.Events) == 0 {
+		return nil
+	}
+
 	if write.RequestID, err = n.NewRequestID(); err != nil {
 		return fmt.Errorf("%w: %w", consent.ErrNotWritten, err)
 	}

@@ -43,6 +43,22 @@ func TestDroppedConsentIsReported(t *testing.T) {
 		if err := commit("bert", "news"); err != nil {
 			t.Errorf("a consent that an opt-out supersedes got %v, want nil", err)
 		}
+
+		// A write that is rejected beforehand keeps its blocking attributes.
+		mixed := grant(t, "carl")
+		mixed.Events[0].Event.Scope.Permissions = []string{"ads"}
+		mixed.Events[0].Event.Undated = true
+		mixed.Events = append(mixed.Events, consent.SubjectEvent{Subject: "carl", Event: consent.Event{
+			Kind: consent.AttributesSet, Attributes: consent.Attributes{ContractActive: new(false)},
+		}})
+		_, err := n.Write(t.Context(), mixed)
+		wantError(t, err, consent.ErrUpgrade, "forget_after")
 		c.waitEqual()
+
+		events, _, err := n.History(t.Context(), n.store.Head().Tenants[mixed.Tenant], "carl",
+			consent.HistoryPage{Limit: 10})
+		if err != nil || len(events) != 1 || events[0].Event.Kind != consent.AttributesSet {
+			t.Errorf("History(carl) = %+v, %v, want only the attribute", events, err)
+		}
 	})
 }

@@ -80,7 +80,7 @@ func DecodeTC(s *wire.Signals) Answers {
 func (a *Answers) Answered(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {
-	f := a.find(&p.TCF, permission, now)
+	f := a.findOwnVendor(p, permission, now)
 	if f.signal.Kind == consent.SignalRefused && !f.isPersonal() {
 		return consent.Signal{}
 	}
@@ -93,7 +93,7 @@ func (a *Answers) Answered(
 func (a *Answers) AcceptsInterest(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) bool {
-	return a.find(&p.TCF, permission, now).cause == byInterest
+	return a.findOwnVendor(p, permission, now).cause == byInterest
 }
 
 // ObjectionSource returns the source of the person's objection to ads: SourceGPC, or SourceGPP with

@@ -296,6 +296,40 @@ func TestRegisteredVendors(t *testing.T) {
 	}
 }
 
+// TestOwnVendorGainedPurpose: the versions in the own vendor's entry apply to checks and records.
+func TestOwnVendorGainedPurpose(t *testing.T) {
+	p := newPolicy(t, `
+tcf:
+  vendor: 755
+  consent: [1, 3, 4]
+  vendors:
+    755: {consent: [1, 3, 4], since: {3: 11}}
+purposes:
+  ads: {bases: [consent], tcf: [1, 3, 4]}
+  storage: {bases: [consent], tcf: [1]}
+`)
+	for _, tt := range []struct {
+		permission  string
+		listVersion int
+		want        consent.SignalKind
+	}{
+		{"ads", 10, consent.SignalInvalid},
+		{"ads", 11, consent.SignalGiven},
+		{"storage", 10, consent.SignalGiven},
+	} {
+		choice := testtcf.AcceptAll(answered)
+		choice.ListVersion = tt.listVersion
+		a := Decode(&wire.Signals{TCString: choice.String()})
+
+		permission := p.Permission(tt.permission)
+		checked, recorded := a.For(p, permission, june2026), a.Answered(p, permission, june2026)
+		if checked.Kind != tt.want || recorded.Kind != tt.want {
+			t.Errorf("%s, list %d: For() = %+v, Answered() = %+v, want the kind %v",
+				tt.permission, tt.listVersion, checked, recorded, tt.want)
+		}
+	}
+}
+
 // TestInterestOfVendorIsNoConsent: a publisher needs consent to pass data on, and the string has no
 // answer to the publisher itself.
 func TestInterestOfVendorIsNoConsent(t *testing.T) {

@@ -258,7 +258,25 @@ func (a *Answers) findOwn(
 	if refusal := a.findRefusedSibling(p, permission); refusal.denies() {
 		return refusal
 	}
-	return a.find(&p.TCF, permission, now)
+	return a.findOwnVendor(p, permission, now)
+}
+
+// findOwnVendor is find for the policy's own registration. If tcf.vendors lists that vendor, the
+// list versions of its entry apply.
+func (a *Answers) findOwnVendor(
+	p *consent.Policy, permission *consent.Permission, now time.Time,
+) finding {
+	answer := a.find(&p.TCF, permission, now)
+	if answer.denies() || permission.TCF == 0 || p.Vendors == nil {
+		return answer
+	}
+
+	entry, _ := p.Vendors.Lookup(p.TCF.Vendor)
+	entry.Vendor = tcf.Vendor{
+		ID: p.TCF.Vendor, Consent: tcf.Purposes(p.TCF.Consent),
+		Interest: tcf.Purposes(p.TCF.Interest), Flexible: tcf.Purposes(p.TCF.Flexible),
+	}
+	return a.withoutLaterGains(answer, &entry, permission)
 }
 
 // findRefusedSibling returns the person's refusal of another channel of the purpose, if that denies

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/tcf"
 )
 
@@ -451,34 +452,37 @@ func (a *Answers) findRegistered(
 	}
 
 	entry, _ := registry.Lookup(id)
+	return a.withoutLaterGains(answer, &entry, permission)
+}
+
+// withoutLaterGains returns a denial instead of the answer if a string allows a purpose only by a
+// part of the vendor's registration that is newer than the string.
+func (a *Answers) withoutLaterGains(
+	answer finding, entry *tcf.Registration, permission *consent.Permission,
+) finding {
+	if !vendorlines.HasVersions(*entry) {
+		return answer
+	}
+
 	for _, s := range [...]*tcString{&a.tc, &a.inGPP} {
-		if purpose, found := s.laterGain(&entry, tcf.Purposes(permission.TCF)); found {
-			invalid := consent.Signal{Kind: consent.SignalInvalid}
-			return finding{signal: invalid, cause: gainedLater, purpose: purpose}
+		if !s.given {
+			continue
+		}
+
+		then := entry.AsOf(s.ListVersion())
+		if then == entry.Vendor {
+			continue
+		}
+		for purpose := range tcf.Purposes(permission.TCF).All {
+			isGained := s.VendorBasis(&entry.Vendor, purpose).Allows() &&
+				!s.VendorBasis(&then, purpose).Allows()
+			if isGained {
+				invalid := consent.Signal{Kind: consent.SignalInvalid}
+				return finding{signal: invalid, cause: gainedLater, purpose: purpose}
+			}
 		}
 	}
 	return answer
-}
-
-// laterGain returns a purpose that the string doesn't allow as of its own version of the list,
-// given that it allows all purposes by the vendor's current registration.
-func (s *tcString) laterGain(
-	entry *tcf.Registration, purposes tcf.Purposes,
-) (purpose int, found bool) {
-	if !s.given {
-		return 0, false
-	}
-	then := entry.AsOf(s.ListVersion())
-	if then == entry.Vendor {
-		return 0, false
-	}
-
-	for purpose := range purposes.All {
-		if !s.VendorBasis(&then, purpose).Allows() {
-			return purpose, true
-		}
-	}
-	return 0, false
 }
 
 // findStrictest returns the finding for a vendor whose registration is unknown: the stricter

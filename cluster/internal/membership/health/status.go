@@ -55,8 +55,8 @@ func (m *Member) Status(leader string, flaws ...string) *consentv1.Member {
 	return status
 }
 
-// Addressed returns the commands for a stopped member's machine. Those that call the cluster get
-// the addresses of the running members, unless they have some.
+// Addressed returns the commands for a stopped member's machine. A command that calls the cluster
+// gets the addresses of the running members, unless it has --addr already.
 func (c *Cluster) Addressed(commands []string) []string {
 	var addresses []string
 	for i := range c.Members {

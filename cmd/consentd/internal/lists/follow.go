@@ -496,7 +496,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		if lead > -streamRetry {
 			err = nil
 		}
-	case "STORAGE_FULL", "RESTORING", "UNKNOWN_TENANT":
+	case "STORAGE_FULL", "RESTORING", "UNKNOWN_TENANT", "UPGRADE_REPLICAS":
 		// The line waits. A tenant is unknown until it has a policy. The server has recorded the
 		// line's blocking attributes if it can.
 		f.isHeld = true

@@ -407,6 +407,7 @@ func TestFollowRecordsDenialsFirst(t *testing.T) {
 	t.Parallel()
 	for reason, code := range map[string]codes.Code{
 		"STORAGE_FULL": codes.ResourceExhausted, "RESTORING": codes.Unavailable,
+		"UPGRADE_REPLICAS": codes.FailedPrecondition,
 	} {
 		t.Run(reason, func(t *testing.T) {
 			t.Parallel()

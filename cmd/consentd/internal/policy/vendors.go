@@ -113,6 +113,11 @@ func updateVendors(c *cli.Context, f *vendorsFlags, policyPath, listPath string)
 	for _, warning := range out.Warnings {
 		c.Messagef("warning: %s", warning.Format(policyPath))
 	}
+	isChanged := func(change gvl.Change) bool { return change.Before != nil && change.After != nil }
+	if list.Version == 0 && slices.ContainsFunc(result.Changes, isChanged) {
+		c.Messagef("warning: the list has no vendorListVersion, so old strings allow the purposes " +
+			"that vendors have gained: use the IAB's original file")
+	}
 	if result.Outdated > 0 {
 		c.Messagef("warning: the entries of %s that you didn't name are outdated: add --listed "+
 			"to update them", cli.CountOf(result.Outdated, "vendor"))
