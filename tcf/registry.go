@@ -35,9 +35,15 @@ func (r *Registration) AsOf(listVersion int) Vendor {
 	return v
 }
 
-// lastGain returns the newest version of the list in which the vendor gained anything, or 0.
-func (r *Registration) lastGain() uint16 {
-	return max(slices.Max(r.Since[:]), slices.Max(r.FlexibleSince[:]))
+// gains returns a bit for each purpose that has a version, and the newest of the versions.
+func (r *Registration) gains() (purposes, newest uint16) {
+	for purpose := range r.Since {
+		if version := max(r.Since[purpose], r.FlexibleSince[purpose]); version > 0 {
+			purposes |= 1 << purpose
+			newest = max(newest, version)
+		}
+	}
+	return purposes, newest
 }
 
 // IsDeleted reports whether the vendor has left the framework by a time.
@@ -53,8 +59,7 @@ type Registry struct {
 	details  []details
 
 	deletions []int64 // ascending, in Unix milliseconds
-	// gainers are the vendors with a lastGain, by id. A string that names the version lastGain of
-	// the whole registry, or a later one, needs none of them.
+	// gainers are the vendors that have versions, by id. lastGain is the newest of these versions.
 	gainers  map[int]*Registration
 	lastGain uint16
 	// onlyByConsent are the purposes that no vendor has registered on legitimate interest. A
@@ -81,8 +86,8 @@ const notDeleted Purposes = 1
 type details struct {
 	flexible Purposes
 	isListed bool
-	lastGain uint16
-	deleted  int64 // in Unix milliseconds, or never
+	gained   uint16 // the purposes that have versions
+	deleted  int64  // in Unix milliseconds, or never
 }
 
 const never = math.MaxInt64
@@ -110,7 +115,8 @@ func NewRegistry(vendors []Registration) *Registry {
 
 		// As in VendorBasis, consent wins if a purpose is registered on both bases.
 		purposes := byBasisOf(v.Consent&allPurposes, v.Interest&allPurposes&^v.Consent)
-		rest := details{flexible: v.Flexible, isListed: true, lastGain: v.lastGain(), deleted: never}
+		gained, lastGain := v.gains()
+		rest := details{flexible: v.Flexible, isListed: true, gained: gained, deleted: never}
 		if v.Deleted.IsZero() {
 			purposes |= byBasisOf(notDeleted, notDeleted)
 		} else {
@@ -121,11 +127,11 @@ func NewRegistry(vendors []Registration) *Registry {
 		r.details[v.ID] = rest
 		r.onlyByConsent &^= v.Interest
 
-		if rest.lastGain > 0 {
+		if gained != 0 {
 			r.gainers[v.ID] = &Registration{
 				Vendor: r.vendor(v.ID), Since: v.Since, FlexibleSince: v.FlexibleSince,
 			}
-			r.lastGain = max(r.lastGain, rest.lastGain)
+			r.lastGain = max(r.lastGain, lastGain)
 		}
 	}
 	slices.Sort(r.deletions)
@@ -139,7 +145,7 @@ func (r *Registry) Lookup(id int) (Registration, bool) {
 	}
 
 	found := Registration{Vendor: r.vendor(id)}
-	if r.details[id].lastGain > 0 {
+	if r.details[id].gained != 0 {
 		found = *r.gainers[id]
 	}
 	if deleted := r.details[id].deleted; deleted != never {
@@ -219,23 +225,19 @@ func (c *Consent) removeLaterGains(
 		for rest := allowed[word]; rest != 0; rest &= rest - 1 {
 			at := word*wordBits + bits.TrailingZeros64(rest)
 			id := int(l.ids[at])
-			if int(r.details[id].lastGain) <= version {
-				continue
-			}
-
-			if !c.allowsAsOf(r.gainers[id], version, purposes, restricted) {
+			gained := purposes & Purposes(r.details[id].gained)
+			if gained != 0 && !c.allowsAsOf(r.gainers[id], version, gained, restricted) {
 				allowed.remove(at)
 			}
 		}
 	}
 }
 
-// allowsAsOf reports whether a vendor that is allowed today is also allowed as of an older list.
+// allowsAsOf reports whether a vendor that is allowed today is also allowed as of an older list,
+// for some purposes that have versions.
 func (c *Consent) allowsAsOf(v *Registration, version int, purposes, restricted Purposes) bool {
 	for purpose := range purposes.All {
 		switch {
-		case purpose >= len(v.Since):
-			// A policy can't name this purpose, so it has no version.
 		case int(v.Since[purpose]) > version:
 			return false
 		case int(v.FlexibleSince[purpose]) > version && restricted.Has(purpose):
