@@ -183,6 +183,7 @@ func (c *Cache) Close() {
 	c.store.Close()
 }
 
+//nolint:gochecknoinits // the hook keeps resize out of the public API
 func init() {
 	cachesize.Set = func(cache any, maxBytes int64) {
 		cache.(*Cache).resize(maxBytes) //nolint:errcheck // callers pass nothing else

@@ -56,12 +56,12 @@ func TestResize(t *testing.T) {
 	if got := h.c.Stats(); got.Bytes > small || got.Entries != 0 {
 		t.Errorf("Stats() = %+v, want an empty cache of at most %d bytes", got, small)
 	}
-	if got, want := h.c.store.MaxCost(), int64(small-h.c.Stats().Bytes); got != want {
+	if got, want := h.c.store.MaxCost(), small-h.c.Stats().Bytes; got != want {
 		t.Errorf("%d bytes are left for entries, want %d", got, want)
 	}
 
 	h.c.resize(large)
-	if got, want := h.c.store.MaxCost(), int64(large-h.c.Stats().Bytes); got != want {
+	if got, want := h.c.store.MaxCost(), large-h.c.Stats().Bytes; got != want {
 		t.Errorf("%d bytes are left for entries after growing, want %d", got, want)
 	}
 }

@@ -125,7 +125,7 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 		isStarting := p.chosen != "" && answer.cluster == "" && !answer.isServing
 		isAnswered := err == nil && !isStarting
 		if isCurrent && isAnswered {
-			p.accept(r, id, answer)
+			p.accept(id, answer)
 		}
 		p.mu.Unlock()
 		if !isCurrent || !isReady || isAnswered {
@@ -141,7 +141,7 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 }
 
 // accept stores a replica's answer, and chooses the cluster again. The caller holds the lock.
-func (p *clusterPinner) accept(r *replica, id *identity, answer clusterAnswer) {
+func (p *clusterPinner) accept(id *identity, answer clusterAnswer) {
 	id.answered = true
 	id.clusterAnswer = answer
 	p.startedAt = cmp.Or(p.startedAt, time.Now())

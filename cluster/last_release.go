@@ -24,7 +24,8 @@ func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (stor
 		if err != nil {
 			return result, err
 		}
-		return result, n.checkNoneDropped(ctx, write, &result)
+		err = n.checkNoneDropped(ctx, write, &result)
+		return result, err
 	}
 
 	result, refused := n.commit(ctx, store.Command{Write: write, Rules: consent.NinthRules})

@@ -1,6 +1,7 @@
 package consent
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"reflect"
@@ -152,7 +153,7 @@ func TestDowngradeListVersions(t *testing.T) {
 
 	got := p.Downgrade(document, EighthRules)
 	want := policyWithVendors(plain + "\n    2: {consent: [1], interest: [2], deleted: 2030-01-01}")
-	if string(got.Document) != string(want) || got.Denies("ads") {
+	if !bytes.Equal(got.Document, want) || got.Denies("ads") {
 		t.Errorf("Downgrade() = %s, denying %v, want %s", got.Document, got.denied, want)
 	}
 

@@ -113,6 +113,7 @@ func TestFullClusterRecordsOptOuts(t *testing.T) {
 		{"signal", `{"subject": "WHO", "signals": {"tc_string": "` + statsOnlyString() + `"}}`,
 			viaHTTP("http://" + web + "/v1/signals"), "ads", recorded},
 		{"record", "WHO contract_active=false country=DE", func(t *testing.T, input string) string {
+			t.Helper()
 			return command("record set "+input)(t, "")
 		}, "service", recorded},
 		{"import", statsYes + "\n" + adsNo, command("import - --format ndjson"), "ads", recorded},
@@ -216,6 +217,7 @@ func messageOf(err error) string {
 
 func viaSDK(addr string) writePath {
 	return func(t *testing.T, input string) string {
+		t.Helper()
 		request := new(consentv1.WriteEventsRequest)
 		if err := protojson.Unmarshal([]byte(input), request); err != nil {
 			t.Fatal(err)
@@ -227,6 +229,7 @@ func viaSDK(addr string) writePath {
 
 func viaForm(sdk *client.Client) writePath {
 	return func(t *testing.T, subject string) string {
+		t.Helper()
 		return messageOf(sdk.RecordForm(t.Context(), client.Form{
 			Subject: subject, Choices: map[string]bool{"stats": true, "ads": false},
 			Reference: "clicks/1", Source: "site", Method: "banner", SubmittedAt: time.Now(),
@@ -237,7 +240,7 @@ func viaForm(sdk *client.Client) writePath {
 // post returns the body of the response to a POST request, and its URL after any redirects.
 func post(t *testing.T, c *http.Client, to, contentType, body string) (text, at string) {
 	t.Helper()
-	request, err := http.NewRequestWithContext(t.Context(), "POST", to, strings.NewReader(body))
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, to, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -260,6 +263,7 @@ func post(t *testing.T, c *http.Client, to, contentType, body string) (text, at 
 
 func viaHTTP(to string) writePath {
 	return func(t *testing.T, input string) string {
+		t.Helper()
 		text, _ := post(t, http.DefaultClient, to, "application/json", input)
 		return text
 	}
@@ -267,6 +271,7 @@ func viaHTTP(to string) writePath {
 
 func viaCommand(addr, args string) writePath {
 	return func(t *testing.T, input string) string {
+		t.Helper()
 		call := clitest.Call{Args: append(strings.Fields(args), "--addr", addr), Stdin: input}
 		return call.Run(t).Stderr
 	}
@@ -287,6 +292,7 @@ func (i *interrupter) Write(message []byte) (int, error) {
 // been read by then.
 func viaFollow(addr string) writePath {
 	return func(t *testing.T, input string) string {
+		t.Helper()
 		lines := strings.Split(input, "\n")
 		slices.Reverse(lines)
 
@@ -305,6 +311,7 @@ var hiddenField = regexp.MustCompile(`<input type="hidden" name="([^"]+)" value=
 // viaConsole submits the form that corrects facts, and confirms its preview.
 func viaConsole(sdk *client.Client) writePath {
 	return func(t *testing.T, subject string) string {
+		t.Helper()
 		site := httptest.NewUnstartedServer(nil)
 		pages, err := console.New(console.Options{
 			Client: sdk, Hosts: []string{site.Listener.Addr().String()}, AnswerTimeout: time.Minute,
@@ -323,7 +330,7 @@ func viaConsole(sdk *client.Client) writePath {
 		if err != nil {
 			t.Fatal(err)
 		}
-		opened, err := browser.Get(site.URL + link.RequestURI()) //nolint:noctx // a test
+		opened, err := browser.Get(site.URL + link.RequestURI())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -347,6 +354,7 @@ func viaConsole(sdk *client.Client) writePath {
 
 func viaScript(language, runtime string) writePath {
 	return func(t *testing.T, program string) string {
+		t.Helper()
 		path, folder := lookRuntime(t, runtime), t.TempDir()
 		installClient(t, language, folder)
 		return mustRun(t, folder, path, writeProgram(t, folder, "banner", program))
@@ -354,6 +362,7 @@ func viaScript(language, runtime string) writePath {
 }
 
 func viaJava(t *testing.T, program string) string {
+	t.Helper()
 	folder := t.TempDir()
 	writeProgram(t, folder, "Banner.java", program)
 	java := compileWithJavaClient(t, folder)

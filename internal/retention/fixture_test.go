@@ -107,10 +107,6 @@ func noReference(e *consent.Event) { e.Evidence.Reference = "" }
 func endsSoon(e *consent.Event)    { e.Terms.ExpiresAt = e.OccurredAt + 5*day }
 func preTicked(e *consent.Event)   { e.Evidence.Method = consent.MethodPreTicked }
 
-func form(n int) change {
-	return func(e *consent.Event) { e.Evidence.Reference = fmt.Sprint("forms/", n) }
-}
-
 func ofPurpose(e *consent.Event) {
 	name, _ := consent.SplitPermission(e.Scope.Permissions[0])
 	e.Scope = consent.Scope{Purposes: []string{name}}
