@@ -82,7 +82,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 			"ETAG_MISMATCH"},
 		{"record", "record grant anna newsletter/email --method web_form --source s --proof p",
 			cli.ExitDone, unseen},
-		{"record", "record grant anna newsletter/email --method web_form --proof q -o json",
+		{"record", "record grant anna newsletter/email --method web_form --source s --proof q -o json",
 			cli.ExitDone, ""},
 		{"record", "record withdraw anna newsletter/email", cli.ExitDone, unseen},
 		{"record", "record withdraw anna --all", cli.ExitDone, unseen},

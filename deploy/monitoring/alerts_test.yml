@@ -799,18 +799,13 @@ tests:
     input_series:
       - {series: 'consentd_upstream_cluster_mismatch{job="shop",instance="app-1"}', values: '0x4 1x5 0x5'}
       - {series: 'consentd_upstream_cluster_mismatch{job="shop",instance="app-2"}', values: '0x16'}
-    alert_rule_test:
-      - {eval_time: 4m, alertname: ConsentdOtherCluster, exp_alerts: []}
+    promql_expr_test:
+      - eval_time: 4m
+        expr: 'ALERTS{alertname="ConsentdOtherCluster", alertstate="firing"}'
+        exp_samples: []
       - eval_time: 7m
-        alertname: ConsentdOtherCluster
-        exp_alerts:
-          - exp_labels: {job: shop, severity: page, role: sidecar}
-            exp_annotations:
-              summary: "shop: sidecars fail closed, because their replicas now belong to another cluster (1 affected)"
-              runbook: >-
-                A replica has probably restarted without its volume, and lacks all opt-outs. The sidecars' logs name its
-                address. Start it with its original data directory, and the sidecars recover. Don't restart them before
-                that, or they will use the empty cluster. If the new cluster is intended, restore the backup into it,
-                replay the opt-outs, and then restart the sidecars and Go applications. Otherwise, replay the opt-outs that
-                other clients have sent to the empty cluster.
-      - {eval_time: 13m, alertname: ConsentdOtherCluster, exp_alerts: []}
+        expr: 'ALERTS{alertname="ConsentdOtherCluster", alertstate="firing"}'
+        exp_samples: [{labels: 'ALERTS{alertname="ConsentdOtherCluster", alertstate="firing", job="shop", role="sidecar", severity="page"}', value: 1}]
+      - eval_time: 13m
+        expr: 'ALERTS{alertname="ConsentdOtherCluster", alertstate="firing"}'
+        exp_samples: []

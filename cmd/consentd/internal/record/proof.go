@@ -14,9 +14,11 @@ import (
 // them. Repeating the grant wouldn't help, because a consent with the same reference is a replay.
 func reportMissingProof(c *cli.Context, w *recordWrite) {
 	event := w.events[0]
-	if event.GetKind() != consentv1.EventKind_EVENT_KIND_GRANTED {
-		return
+	isSuperseded := slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_SUPERSEDED)
+	if event.GetKind() != consentv1.EventKind_EVENT_KIND_GRANTED || isSuperseded {
+		return // no proof helps a superseded consent
 	}
+
 	denied, reasons := w.deniedPermissions()
 	if len(denied) == 0 {
 		return
