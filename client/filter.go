@@ -147,7 +147,7 @@ func (n *nearChecker) filter(
 
 	subjects := make([]string, len(ids)) // empty for an unusable id
 	for i, id := range ids {
-		if subject, fault := consent.CheckableSubject(id, tenant.KeepsCase()); fault == "" {
+		if subject, problem := consent.CheckableSubject(id, tenant.KeepsCase()); problem == "" {
 			subjects[i] = subject
 		}
 	}

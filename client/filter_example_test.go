@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// A ranking service keeps the candidates whose data it may use. After an error it keeps nobody.
+// A ranking service keeps the allowed candidates. After an error it keeps nobody.
 func ExampleClient_Filter() {
 	ctx, target, stop := ownReplica()
 	defer stop()

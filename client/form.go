@@ -90,12 +90,12 @@ func (c *Client) RecordForm(ctx context.Context, f Form) error {
 		return &FormError{MustRetry: true, Err: err}
 	}
 
-	var reply *consentv1.WriteEventsResponse
 	events, err := f.events(c.o.now())
-	if err == nil {
-		reply, err = c.writeForm(ctx, events)
+	if err != nil {
+		return c.recordOptOutsAfter(ctx, &f, err)
 	}
 
+	reply, err := c.writeForm(ctx, events)
 	switch {
 	case err != nil:
 		return c.recordOptOutsAfter(ctx, &f, err)

@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/server/internal/views"
 )
 
-// missList has the subjects of a small list whose records a sidecar lacks.
+// missList collects the cache misses of a small list on a sidecar.
 //
 // The sidecar first decides the cached subjects, and sets the others aside. It then fetches their
 // records in one round trip, and decides them too. Each record is exact at the list's view or a

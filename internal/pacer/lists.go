@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// A small list has the deadline of a check, so it mustn't queue behind jobs, and jobs give way to
+// A small list has the deadline of a check, so it mustn't queue behind jobs, and jobs yield to
 // it. But a bulk client may send any number of small lists at once. So lists have slots of their
-// own, which leave one processor to single checks.
+// own, which leave one CPU to single checks.
 //
 // A list isn't paced, because it is short, and on a busy machine each yield would cost it a whole
 // time slice. But a long queue of lists is bulk work: its lists yield and obey the CPU budget.
@@ -59,11 +59,11 @@ func (p *Pacer) BeginList(ctx context.Context) (Loop, error) {
 	return loop, nil
 }
 
-// IsPaced reports whether the loop gives way to checks.
+// IsPaced reports whether the loop has lower priority than checks.
 func (l *Loop) IsPaced() bool { return l.pacer != nil }
 
 // endList releases a list's slot. If other lists wait, checks run first: a queue of lists would
-// otherwise keep a processor from ever polling the network.
+// otherwise keep a CPU from ever polling the network.
 func (p *Pacer) endList() {
 	if p.lists.waiting.Load() > 0 {
 		p.polledAt.Store(int64(p.now()))

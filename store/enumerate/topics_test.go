@@ -343,7 +343,7 @@ var topics = []topicSpec{
 		grant a dated, grant a before#, withdraw a, wait, again#, nightly#, nightly# stamped,
 		nightly# import`},
 
-	// Lists without dates, whose ids have to stay.
+	// An id from a list without dates must be kept.
 	{"forgottenlists", 4, "consent forgets", `
 		grant a import, grant a, refuse a, withdraw a, wait, nightly# import`},
 

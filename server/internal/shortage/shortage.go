@@ -74,7 +74,7 @@ func Explain(rejection, partialErr error) error {
 	}
 }
 
-// complete writes the remainder of a write whose blocking events had the result first.
+// complete writes the remainder of w. first is the result of writing its blocking events.
 func complete(
 	ctx context.Context, records Writer, w consent.Write, first consent.WriteResult,
 ) (consent.WriteResult, error) {
