@@ -255,6 +255,8 @@ func TestAbandonedChecksAreCounted(t *testing.T) {
 			ctx, cancel := context.WithCancel(background(t))
 			defer cancel()
 			r := newRig(t, func(o *Options) { o.State = hangingState{o.State, cancel} })
+			// On a slow machine, the server's background sampler runs before the call.
+			r.server.shared.propagation.NoteRevision()
 
 			call.send(ctx, r, "crm_storage", "a")
 			wantCounted(t, r.server, r.registry, counted{call.label + " failed CANCELLED": 1})
@@ -273,8 +275,11 @@ type hangingState struct {
 }
 
 func (s hangingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
-	s.giveUp()
-	<-ctx.Done()
+	// Background reads have no caller, and would block forever.
+	if isCall := ctx.Done() != nil; isCall {
+		s.giveUp()
+		<-ctx.Done()
+	}
 	return s.State.View(context.WithoutCancel(ctx), c)
 }
 
