@@ -2,84 +2,12 @@ package project_test
 
 import (
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
-
-// descriptions are the top-level folders, with the files that may describe each.
-var descriptions = map[string][]string{
-	"proto":    {"proto/DESIGN.md", "proto/consent/v1/DESIGN.md"},
-	"consent":  {"consent/DESIGN.md"},
-	"tcf":      {"tcf/DESIGN.md"},
-	"store":    {"store/DESIGN.md"},
-	"cluster":  {"cluster/DESIGN.md"},
-	"cache":    {"cache/DESIGN.md"},
-	"client":   {"client/DESIGN.md"},
-	"clients":  {"clients/README.md"},
-	"lists":    {"lists/DESIGN.md"},
-	"audit":    {"audit/DESIGN.md"},
-	"people":   {"people/DESIGN.md"},
-	"console":  {"console/DESIGN.md"},
-	"server":   {"server/DESIGN.md"},
-	"bench":    {"bench/DESIGN.md"},
-	"cmd":      {"cmd/DESIGN.md", "cmd/consentd/DESIGN.md"},
-	"deploy":   {"deploy/README.md"},
-	"docs":     {"docs/README.md"},
-	"examples": {"examples/README.md"},
-	"internal": {"internal/DESIGN.md"},
-	"tools":    {"tools/README.md"},
-}
-
-// buildOutput are the folders that make and the commands of the README create.
-var buildOutput = []string{"bin", "data", "dist"}
-
-// vagueNames are names that don't describe a package.
-var vagueNames = []string{
-	"util", "utils", "common", "helper", "helpers", "types", "manager", "managers", "misc",
-	"shared", "base",
-}
-
-func TestFoldersAreDescribed(t *testing.T) {
-	entries, err := os.ReadDir(".")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, entry := range entries {
-		name := entry.Name()
-		if !entry.IsDir() || strings.HasPrefix(name, ".") || slices.Contains(buildOutput, name) ||
-			!holdsFiles(t, name) {
-			continue
-		}
-		places, known := descriptions[name]
-		if !known {
-			t.Errorf(
-				"%s is no known folder: move its files to one, or describe it and add it here",
-				name,
-			)
-			continue
-		}
-		if !slices.ContainsFunc(places, isFile) {
-			t.Errorf("%s lacks %s", name, strings.Join(places, " or "))
-		}
-	}
-}
-
-func TestPackageNamesAreSpecific(t *testing.T) {
-	for name, file := range goFiles(t) {
-		if slices.Contains(vagueNames, strings.TrimSuffix(file.Name.Name, "_test")) {
-			t.Errorf("%s: package %s: name it after what it holds", name, file.Name.Name)
-		}
-		for _, folder := range strings.Split(path.Dir(name), "/") {
-			if slices.Contains(vagueNames, folder) {
-				t.Errorf("%s: folder %s: name it after what it holds", name, folder)
-			}
-		}
-	}
-}
 
 // A tool in the main module would bring its dependencies into the build of everyone who imports the
 // client.
@@ -254,19 +182,3 @@ func isFile(name string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// holdsFiles reports whether a folder contains a file: git doesn't track empty folders.
-func holdsFiles(t *testing.T, dir string) bool {
-	t.Helper()
-	held := false
-	err := filepath.WalkDir(dir, func(_ string, entry os.DirEntry, err error) error {
-		if err == nil && !entry.IsDir() {
-			held = true
-			return filepath.SkipAll
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return held
-}

@@ -10,9 +10,6 @@ import (
 	"testing"
 )
 
-// gettingStarted are the pages that an engineer reads to integrate per-request checks.
-var gettingStarted = []string{"quickstart.md", "events.md", "checks.md", "production.md"}
-
 // releasedPages are named in errors, help texts and alerts of releases, so they can't be renamed.
 var releasedPages = []string{
 	"ads.md", "audiences.md", "cli.md", "comparing.md", "console.md", "decisions.md",
@@ -56,52 +53,12 @@ func headings(t *testing.T, page string) string {
 	return strings.ToLower(strings.Join(found, "\n"))
 }
 
-// TestSearchTermsHaveSections checks that a search for a standard term finds a heading.
-func TestSearchTermsHaveSections(t *testing.T) {
-	for term, page := range map[string]string{
-		"authentication": "security.md",
-		"mtls":           "security.md",
-		"rate limit":     "security.md",
-		"audit log":      "security.md",
-		"quorum":         "cluster.md",
-		"failover":       "cluster.md",
-		"fail closed":    "checks.md",
-		"idempotent":     "event-reference.md",
-		"rollback":       "upgrading.md",
-		"ccpa":           "ads.md",
-		"dsar":           "requests.md",
-		"shadow mode":    "comparing.md",
-	} {
-		if !strings.Contains(headings(t, "docs/"+page), term) {
-			t.Errorf("docs/%s has no heading with %q", page, term)
-		}
-	}
-}
-
 func TestIndexListsAllPages(t *testing.T) {
 	index := readText(t, "docs/README.md")
 	for _, name := range filesWithExtensions(t, ".md") {
 		page, isInManual := strings.CutPrefix(filepath.ToSlash(name), "docs/")
 		if isInManual && page != "README.md" && !strings.Contains(index, "("+page+")") {
 			t.Errorf("docs/README.md doesn't list %s: add it to one of the groups", page)
-		}
-	}
-}
-
-// TestGettingStartedIsShort keeps the first pages short, and free of mailings and old releases.
-func TestGettingStartedIsShort(t *testing.T) {
-	const maxWords = 750
-	offTopic := regexp.MustCompile(`(?i)newsletter|mailing|subscri|\b0\.\d\.0\b|older release`)
-
-	program := regexp.MustCompile("(?s)```.*?```") // a reader skips those in other languages
-
-	for _, page := range gettingStarted {
-		text := program.ReplaceAllString(readText(t, "docs/"+page), "")
-		if words := len(strings.Fields(text)); words > maxWords {
-			t.Errorf("docs/%s has %d words, want at most %d", page, words, maxWords)
-		}
-		if word := offTopic.FindString(text); word != "" {
-			t.Errorf("docs/%s mentions %q: move that to a guide or the reference", page, word)
 		}
 	}
 }

@@ -105,6 +105,10 @@ func TestTextsThatProgramsRead(t *testing.T) {
 			if !slices.ContainsFunc(texts, func(s string) bool { return strings.HasPrefix(s, rest) }) {
 				missing = []string{rest}
 			}
+		case "contains":
+			if !strings.Contains(strings.Join(texts, "\n"), rest) {
+				missing = []string{rest}
+			}
 		default:
 			t.Errorf("%s: unknown kind of line: %s", list, line)
 		}
