@@ -170,6 +170,18 @@ func TestUnavailableOverHTTP(t *testing.T) {
 	}
 }
 
+func TestProbesOnAPIPort(t *testing.T) {
+	r := newHTTPRig(t)
+	for _, ready := range []int{http.StatusOK, http.StatusServiceUnavailable} {
+		for path, want := range map[string]int{"/livez": 200, "/readyz": ready, "/healthz": ready} {
+			if got, _ := r.do(t, r.request(t, "GET", path, "")); got.StatusCode != want {
+				t.Errorf("GET %s = %d, want %d", path, got.StatusCode, want)
+			}
+		}
+		r.server.health.Shutdown()
+	}
+}
+
 func TestPages(t *testing.T) {
 	r := newHTTPRig(t)
 	if _, body := r.do(t, r.request(t, "GET", "/healthz", "")); body != `{"status":"SERVING"}` {
@@ -343,6 +355,7 @@ func TestRolesOverHTTP(t *testing.T) {
 		},
 	} {
 		request := r.request(t, "POST", tt.path, tt.body)
+		request.Host = "service-name:7436" // allowed, because the call needs a token
 		request.Header.Set("Authorization", tt.header)
 		if tt.header == "" {
 			request.Header.Del("Authorization")

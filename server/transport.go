@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/consentd/consentd/internal/certs"
 	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc/credentials"
 )
@@ -61,8 +62,11 @@ type TLSOptions struct {
 // when they change. A connection ends within seconds after the caller's certificate has expired or
 // its CA was removed.
 type TLS struct {
+	certsRef
 	tls *transport.TLS
 }
+
+type certsRef = certs.Ref
 
 // NewTLS returns the credentials for Options.TransportCredentials. Close them after the server has
 // stopped. It returns an error with file, cause and remedy for files that can't be used.
@@ -74,7 +78,7 @@ func NewTLS(o TLSOptions) (*TLS, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &TLS{secured}, nil
+	return &TLS{secured.Certs().Ref(), secured}, nil
 }
 
 // Close stops reloading the files, and ends the connections of callers with a certificate.

@@ -536,8 +536,11 @@ groups:
             Correct this machine's clock, and check its time synchronization, for example with 'chronyc tracking'. No
             restart is needed.
 
+      # A short-lived certificate alerts only in the last quarter of its lifetime. cert-manager renews it with a third left.
       - alert: ConsentdCertificateEnds
-        expr: consentd_peer_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        expr: >-
+          consentd_peer_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          unless consentd_peer_certificate_expiry_timestamp_seconds - time() > consentd_peer_certificate_lifetime_seconds / 4
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.instance }}: the peer certificate {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}; without a valid one, the replica is cut off"
@@ -545,7 +548,9 @@ groups:
             Replace the --peer-tls-cert and --peer-tls-key files. No restart is needed.
 
       - alert: ConsentdServerCertificateEnds
-        expr: consentd_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        expr: >-
+          consentd_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          unless consentd_tls_certificate_expiry_timestamp_seconds - time() > consentd_tls_certificate_lifetime_seconds / 4
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.instance }}: the server certificate {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}; without a valid one, all calls fail"
@@ -554,7 +559,9 @@ groups:
             says why they couldn't be loaded.
 
       - alert: ConsentdSidecarCertificateEnds
-        expr: consentd_upstream_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        expr: >-
+          consentd_upstream_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          unless consentd_upstream_certificate_expiry_timestamp_seconds - time() > consentd_upstream_certificate_lifetime_seconds / 4
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.instance }}: the sidecar's client certificate {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}; without a valid one, its checks fail with STALE"

@@ -376,6 +376,22 @@ tests:
       - eval_time: 5m
         expr: 'ALERTS{alertname="ConsentdClockOff", alertstate="firing"}'
         exp_samples: []
+  # Certificates that are valid for a day, before and after their renewal is overdue.
+  - interval: 1m
+    input_series:
+      - {series: 'consentd_peer_certificate_expiry_timestamp_seconds{job="shop",instance="n1"}', values: '22200x20'}
+      - {series: 'consentd_peer_certificate_lifetime_seconds{job="shop",instance="n1"}', values: '86400x20'}
+      - {series: 'consentd_tls_certificate_expiry_timestamp_seconds{job="shop",instance="n1"}', values: '22200x20'}
+      - {series: 'consentd_tls_certificate_lifetime_seconds{job="shop",instance="n1"}', values: '86400x20'}
+      - {series: 'consentd_upstream_certificate_expiry_timestamp_seconds{job="shop",instance="n1"}', values: '22200x20'}
+      - {series: 'consentd_upstream_certificate_lifetime_seconds{job="shop",instance="n1"}', values: '86400x20'}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: 'ALERTS{alertname=~".*CertificateEnds"}'
+        exp_samples: []
+      - eval_time: 15m
+        expr: 'count(ALERTS{alertname=~".*CertificateEnds", alertstate="firing"})'
+        exp_samples: [{labels: '{}', value: 3}]
   - interval: 30s
     input_series:
       - {series: 'consentd_peer_certificate_expiry_timestamp_seconds{job="shop",instance="n1"}', values: '86400x20'}

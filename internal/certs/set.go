@@ -1,5 +1,4 @@
-// Package certs holds a certificate with its key and a CA, from files that are read again when they
-// change.
+// Package certs loads a certificate, its key and a CA from files, and reloads them on changes.
 package certs
 
 import (
@@ -17,7 +16,7 @@ import (
 type Files struct {
 	Cert string // a certificate, followed by the intermediate ones
 	Key  string // the private key of Cert
-	CA   string // the certificates that verify those of other programs
+	CA   string // the CA certificates for verifying peers
 }
 
 // Set is the content of the files at one time. It is immutable.
@@ -30,14 +29,14 @@ type Set struct {
 	now    func() time.Time
 }
 
-// contents are those of the files.
+// contents is the raw PEM data of the files.
 type contents struct{ cert, key, ca string }
 
 func (f *Files) read() (c contents, err error) {
 	read := func(name, path string) string {
-		text, fault := os.ReadFile(path)
-		if fault != nil && err == nil {
-			err = fmt.Errorf("failed to read the %s: %w", name, fault)
+		text, readErr := os.ReadFile(path)
+		if readErr != nil && err == nil {
+			err = fmt.Errorf("failed to read the %s: %w", name, readErr)
 		}
 		return string(text)
 	}
@@ -48,7 +47,7 @@ func (f *Files) read() (c contents, err error) {
 	return c, err
 }
 
-// load returns the set with some contents of the files.
+// load parses and validates the PEM data.
 func load(o *Options, c contents) (s *Set, err error) {
 	s = &Set{mutual: o.Mutual, now: o.Now}
 	if o.PrivateKey {
@@ -80,8 +79,7 @@ func load(o *Options, c contents) (s *Set, err error) {
 // readableByAll is the permission for users who neither own a file nor are in its group.
 const readableByAll = 0o004
 
-// CheckPrivate returns an error for a key that every user of this machine can read. The modes of
-// files say nothing on Windows.
+// CheckPrivate returns an error for a world-readable key. File modes are ignored on Windows.
 func CheckPrivate(key string) error {
 	info, err := os.Stat(key)
 	if err != nil {
@@ -100,8 +98,8 @@ func (s *Set) Verify(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 	return err
 }
 
-// ValidUntil returns until when a chain leads to the CA, or an error if it currently doesn't. If
-// there are several ways to the CA, the one that is valid longest counts.
+// ValidUntil verifies a chain against the CA, and returns its expiry. With several verification
+// paths, it returns the latest expiry.
 func (s *Set) ValidUntil(chain []*x509.Certificate, use x509.ExtKeyUsage) (time.Time, error) {
 	var latest time.Time
 	if len(chain) == 0 {
@@ -110,24 +108,24 @@ func (s *Set) ValidUntil(chain []*x509.Certificate, use x509.ExtKeyUsage) (time.
 	if s.Authorities == nil {
 		return latest, errors.New("no CA certificate to verify it")
 	}
-	between := x509.NewCertPool()
+	intermediates := x509.NewCertPool()
 	for _, certificate := range chain[1:] {
-		between.AddCert(certificate)
+		intermediates.AddCert(certificate)
 	}
-	ways, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: s.Authorities, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{use},
+	chains, err := chain[0].Verify(x509.VerifyOptions{
+		Roots: s.Authorities, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{use},
 		CurrentTime: s.now(),
 	})
-	for _, way := range ways {
-		if end := earliestExpiry(way); end.After(latest) {
+	for _, verified := range chains {
+		if end := earliestExpiry(verified); end.After(latest) {
 			latest = end
 		}
 	}
 	return latest, err
 }
 
-// Expires returns when other programs stop accepting the certificate. Without a CA that has signed
-// it, that is the expiry of the certificate or of the next one in its file, which has signed it.
+// Expires returns when peers stop accepting the certificate. Without Options.Mutual, only the
+// certificate and its issuer, if that is in the same file, are considered.
 func (s *Set) Expires() time.Time {
 	if !s.mutual {
 		return earliestExpiry(s.Chain[:min(2, len(s.Chain))])

@@ -13,11 +13,12 @@ import (
 // or a removed CA.
 const RefreshInterval = 5 * time.Second
 
-// Expiry warnings start expiryNotice before the end of a certificate, or in the last third of its
-// lifetime if that is shorter, as for certificates that are valid for a day.
+// Expiry warnings start expiryNotice before a certificate expires, or in the last quarter of its
+// lifetime if that is shorter. cert-manager renews with a third left, and the new files take a
+// while to arrive.
 const (
 	expiryNotice       = 14 * 24 * time.Hour
-	expiryShare        = 3
+	expiryShare        = 4
 	expiryWarnInterval = 24 * time.Hour // before the expiry
 	expiredLogInterval = time.Hour      // after the expiry
 	reloadWarnInterval = time.Minute
@@ -28,8 +29,8 @@ type Options struct {
 	Files      Files
 	Logger     *slog.Logger
 	Now        func() time.Time
-	Mutual     bool // the CA has to sign this certificate too
-	PrivateKey bool // refuses a key that every user of this machine can read
+	Mutual     bool // the CA must also have signed this certificate
+	PrivateKey bool // rejects a world-readable key
 }
 
 // Store holds the newest usable content of the files. It is safe for concurrent use.
@@ -42,10 +43,22 @@ type Store struct {
 	mu       sync.Mutex
 	reader   logs.Reader
 	current  *Set
-	check    func(*Set) error // what a set needs beyond fitting together; nil for nothing
-	contents contents         // of the current set
+	check    func(*Set) error // additional validation; may be nil
+	contents contents         // the raw files of the current set
 	err      error            // why the newest content isn't in use; nil if it is
 }
+
+// Ref lets a public type share its Store within this module without exporting a method. The type
+// embeds Ref through an unexported alias, and StoreOf returns the store.
+type Ref struct{ store *Store }
+
+// Ref returns a reference to s, which may be nil.
+func (s *Store) Ref() Ref { return Ref{s} }
+
+func (r Ref) deref() *Store { return r.store }
+
+// StoreOf returns the store of a value that embeds a Ref.
+func StoreOf(owner interface{ deref() *Store }) *Store { return owner.deref() }
 
 // Open reads the files for the first time. Its error names the unusable file and the cause.
 func Open(o Options) (*Store, error) {
@@ -81,7 +94,7 @@ func (s *Store) Err() error {
 	return s.err
 }
 
-// Require returns the error of a check of the current set. Later sets have to pass the check, too.
+// Require validates the current set with check, and applies check to every later reload.
 func (s *Store) Require(check func(*Set) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -379,6 +379,7 @@ func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
 			"every record", "hint", "set --callers, --tls-cert and --tls-key")
 	}
 	f.Export(f.Security.Metrics)
+	f.Export(func() []Metric { return f.Security.lifetimeMetrics(peers) })
 	return nil
 }
 

@@ -1,11 +1,15 @@
 package daemon
 
 import (
+	"crypto/tls"
 	"math"
 	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/server"
 )
 
 // Metric is a metric with its value at a scrape. A name that ends with _total is a counter's.
@@ -156,5 +160,29 @@ func (s Security) Metrics() []Metric {
 		{"upstream_certificate_expiry_timestamp_seconds", "Unix time in seconds at which this " +
 			"sidecar's upstream client certificate expires. Absent if it has " +
 			"none.", upstreamExpires},
+	}
+}
+
+// lifetimeMetrics returns the total lifetime of each certificate, so that alerts can tell a
+// short-lived certificate from an overdue renewal. peers may be nil.
+func (s Security) lifetimeMetrics(peers server.PeerTLS) []Metric {
+	lifetime := func(c tls.Certificate) any { return c.Leaf.NotAfter.Sub(c.Leaf.NotBefore) }
+
+	var own, peer, upstream any
+	if s.TLS != nil && certs.StoreOf(s.TLS) != nil {
+		own = lifetime(certs.StoreOf(s.TLS).Current().Certificate)
+	}
+	if peers != nil {
+		peer = lifetime(peers.ServerTLS().Certificates[0])
+	}
+	if s.Upstream != nil {
+		upstream = lifetime(s.Upstream.Current().Certificate)
+	}
+
+	const help = "Total validity period in seconds of the certificate in "
+	return []Metric{
+		{"tls_certificate_lifetime_seconds", help + "--tls-cert.", own},
+		{"peer_certificate_lifetime_seconds", help + "--peer-tls-cert.", peer},
+		{"upstream_certificate_lifetime_seconds", help + "--upstream-tls-cert.", upstream},
 	}
 }

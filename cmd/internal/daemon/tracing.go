@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
 	"net/url"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -106,6 +109,14 @@ func (f *Endpoints) StartTracing(instance string) {
 	if config.endpoint == "" {
 		return
 	}
+
+	protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"),
+		os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL"), "grpc")
+	if !strings.EqualFold(protocol, "grpc") {
+		log.Warn("unsupported OTEL_EXPORTER_OTLP_PROTOCOL, using grpc", "protocol", protocol,
+			"hint", "point --trace-endpoint at the collector's gRPC port, usually 4317")
+	}
+
 	ctx := context.Background()
 	exporter, err := otlptracegrpc.New(ctx, otlptracegrpc.WithEndpointURL(config.endpoint))
 	if err != nil { // checks matter more than traces

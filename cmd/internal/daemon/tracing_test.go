@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 )
@@ -32,5 +33,30 @@ func TestTracingFlags(t *testing.T) {
 	f.StartTracing("n1")
 	if f.tracing.serverHandler() != nil {
 		t.Error("without an endpoint, calls have a handler")
+	}
+}
+
+func TestUnsupportedTraceProtocol(t *testing.T) {
+	for _, tt := range []struct {
+		general, traces string
+		warns           bool
+	}{
+		{"", "", false},
+		{"grpc", "", false},
+		{"http/protobuf", "", true},
+		{"http/protobuf", "grpc", false},
+		{"grpc", "http/json", true},
+	} {
+		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", tt.general)
+		t.Setenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", tt.traces)
+		var log strings.Builder
+		f := &Endpoints{config: new(EndpointConfig), Log: slog.New(slog.NewTextHandler(&log, nil))}
+		f.config.tracing.endpoint = "http://127.0.0.1:4317" // never dialed, as there are no spans
+
+		f.StartTracing("n1")
+		f.tracing.provider.Shutdown(t.Context())
+		if got := strings.Contains(log.String(), "unsupported"); got != tt.warns {
+			t.Errorf("StartTracing(%q, %q) warned = %t, want %t", tt.general, tt.traces, got, tt.warns)
+		}
 	}
 }

@@ -31,8 +31,8 @@ var (
 	errNotJSON = httpError(consentv1.ErrorReason_NOT_JSON,
 		"the request isn't declared as JSON: send the header Content-Type: application/json")
 	errForeignHost = httpError(consentv1.ErrorReason_FOREIGN_SITE,
-		"the header Host has a name that isn't this server's: use its address, localhost or a "+
-			"name in its TLS certificate, or start it with --http-allow-origin for the name")
+		"unknown name in the Host header: use an IP address, localhost or a name in the TLS "+
+			"certificate, or start the server with --http-allow-origin http://NAME:PORT")
 	errForeignOrigin = httpError(consentv1.ErrorReason_FOREIGN_SITE,
 		"the request comes from a page of another site: start the server with "+
 			"--http-allow-origin for the site if its pages may use it")

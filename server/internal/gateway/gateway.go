@@ -81,6 +81,8 @@ type Options struct {
 	AllowOrigins []string
 	// Certificate is nil if the listener's certificate isn't known.
 	Certificate Certificate
+	// Authenticates is set if every call requires a token or a client certificate.
+	Authenticates bool
 	// Stats observes all calls. It may be nil.
 	Stats stats.Handler
 }
@@ -109,6 +111,7 @@ func New(o Options) (*Gateway, error) {
 		return nil, err
 	}
 	guard.certificate = o.Certificate
+	guard.authenticates = o.Authenticates
 
 	routes, err := newRoutes()
 	if err != nil {
@@ -126,6 +129,8 @@ func New(o Options) (*Gateway, error) {
 	}
 	routes.addPage("/openapi.yaml", serveOpenAPI)
 	routes.addPage("/healthz", g.serveHealth)
+	routes.addPage("/readyz", g.serveHealth)
+	routes.addPage("/livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	g.server = newHTTPServer(g, o.Logger)
 	return g, nil
 }

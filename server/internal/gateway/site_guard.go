@@ -10,12 +10,14 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// siteGuard keeps pages of other sites from using the API with the rights of their reader's
-// machine. They could otherwise send requests to an address that only the reader can reach.
+// siteGuard prevents cross-site request forgery and DNS rebinding. Without it, a web page could
+// use its visitor's browser to reach a server on a private address.
 type siteGuard struct {
-	origins     map[string]bool // the allowed sites, as https://shop.example
+	origins     map[string]bool // the allowed origins, such as https://shop.example
 	hosts       map[string]bool // the host names of these sites
 	certificate Certificate     // nil if the server's certificate isn't known
+
+	authenticates bool
 }
 
 // CheckOrigins returns an error for Options.AllowOrigins that can't be used.
@@ -39,7 +41,7 @@ func newSiteGuard(allowed []string) (*siteGuard, error) {
 	return g, nil
 }
 
-// defaultPorts has the schemes of sites, each with the port that browsers leave out.
+// defaultPorts maps each supported scheme to the port that browsers omit.
 var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
 // isOrigin reports whether a URL names a whole site, and nothing more.
@@ -53,7 +55,7 @@ func isOrigin(site *url.URL) bool {
 	return site.User == nil && afterHost == ""
 }
 
-// browserOrigin returns a site as browsers write it in the header Origin.
+// browserOrigin returns a site as browsers write it in the Origin header.
 func browserOrigin(site *url.URL) string {
 	host := strings.ToLower(site.Host)
 	if port := site.Port(); port == defaultPorts[site.Scheme] {
@@ -62,7 +64,7 @@ func browserOrigin(site *url.URL) string {
 	return site.Scheme + "://" + host
 }
 
-// hostname returns the name in a header Host, without its port.
+// hostname returns the name in a Host header, without its port.
 func hostname(host string) string {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -100,9 +102,9 @@ func isFromOtherSite(r *http.Request) bool {
 	return origin != scheme+r.Host
 }
 
-// knowsHost reports whether the header Host is this server's. The owner of a foreign name may have
-// pointed it here after a browser has loaded their page (DNS rebinding). An address can't be
-// pointed elsewhere, and nobody else gets a certificate with this server's names.
+// knowsHost reports whether the Host header is safe from DNS rebinding, in which an attacker points
+// their own name at this server after a browser has loaded their page. An IP address can't be
+// rebound, and an attacker can't get a certificate for this server's names.
 func (g *siteGuard) knowsHost(r *http.Request) bool {
 	host := hostname(r.Host)
 	from, _ := peer.FromContext(r.Context())
@@ -110,6 +112,9 @@ func (g *siteGuard) knowsHost(r *http.Request) bool {
 	switch {
 	case from != nil && from.Addr.Network() == "unix":
 		// No browser can reach a unix socket.
+		return true
+	case g.authenticates && (r.TLS == nil || len(r.TLS.PeerCertificates) == 0):
+		// The call needs a token, which a browser never adds by itself, unlike a certificate.
 		return true
 	case host == "localhost" || net.ParseIP(host) != nil || g.hosts[host]:
 		return true

@@ -57,6 +57,7 @@ func handleProbes(mux *http.ServeMux, ready func() error) {
 
 	mux.Handle("GET /livez", probeHandler(func() error { return nil }))
 	mux.Handle("GET /readyz", probeHandler(ready))
+	mux.Handle("GET /healthz", probeHandler(ready))
 	mux.Handle("GET /startupz", probeHandler(hasStarted))
 }
 

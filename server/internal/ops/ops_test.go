@@ -57,9 +57,11 @@ func TestOps(t *testing.T) {
 	}
 	want(server, "/livez", http.StatusOK, "ok")
 	want(server, "/readyz", http.StatusOK, "ok")
+	want(server, "/healthz", http.StatusOK, "ok")
 	want(server, "/debug/pprof/", http.StatusNotFound, "")
 	want(profiled, "/debug/pprof/", http.StatusOK, "goroutine")
 	ready = errors.New("no proof of freshness yet")
+	want(server, "/healthz", http.StatusServiceUnavailable, "no proof of freshness yet")
 	want(server, "/readyz", http.StatusServiceUnavailable, "no proof of freshness yet")
 	want(server, "/livez", http.StatusOK, "ok")
 }

@@ -117,15 +117,15 @@ func (c *settingsChange) readParameter(name, value string) (err error) {
 	case "for":
 		c.lasts, err = time.ParseDuration(value)
 		if err != nil || c.lasts <= 0 {
-			return errors.New("it must be a time such as 10m")
+			return errors.New("must be a positive duration, such as 10m")
 		}
 		return nil
 	default:
-		return errors.New("there is no such setting")
+		return errors.New("unknown setting")
 	}
 }
 
-// resetAfter restores a setting after a time, unless a later request changes it. It needs the lock.
+// resetAfter restores a setting after a delay, unless it changes again. s.mu must be held.
 func (s *liveSettings) resetAfter(lasts time.Duration, name string) {
 	if earlier := s.resets[name]; earlier != nil {
 		earlier.Stop()
@@ -144,7 +144,7 @@ func (s *liveSettings) resetAfter(lasts time.Duration, name string) {
 	s.resets[name] = reset
 }
 
-// restore gives one setting its initial value. It needs the lock.
+// restore gives one setting its initial value. s.mu must be held.
 func (s *liveSettings) restore(name string) {
 	level := s.level.Level()
 	profiling := s.profiling
@@ -153,10 +153,10 @@ func (s *liveSettings) restore(name string) {
 	} else {
 		profiling = s.initialProfiling
 	}
-	s.set(level, profiling, "restored a setting of the start", "setting", name)
+	s.set(level, profiling, "setting reverted to its startup value", "setting", name)
 }
 
-// set applies the settings, and logs them whatever the log's level is. It needs the lock.
+// set applies the settings, and logs them at any log level. s.mu must be held.
 func (s *liveSettings) set(level slog.Level, profiling bool, message string, args ...any) {
 	s.level.Set(level)
 	s.profiling = profiling

@@ -152,6 +152,9 @@ func (t *TLS) Err() error {
 	return t.certs.Err()
 }
 
+// Certs returns the store of the server's certificate, or nil if there is none.
+func (t *TLS) Certs() *certs.Store { return t.certs }
+
 // Handshake secures a new gRPC connection. Its AuthInfo is a *ConnInfo.
 func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn := &tlsConn{Conn: raw, tls: t}

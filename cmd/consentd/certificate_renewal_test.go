@@ -1,0 +1,81 @@
+package main
+
+import (
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testca"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// TestCertificateRenewalUnderLoad renews a cluster's certificate, and keeps writing and checking
+// until the old one has expired, which makes the replicas reconnect. The clients never retry.
+func TestCertificateRenewalUnderLoad(t *testing.T) {
+	t.Parallel()
+	ca := testca.New(t)
+	nodes := func(c *x509.Certificate) { c.DNSNames = append(c.DNSNames, "n1", "n2", "n3") }
+	expiry := time.Now().Add(40 * time.Second)
+	files := ca.Issue(t, "consentd", nodes, func(c *x509.Certificate) { c.NotAfter = expiry })
+
+	// The timeouts keep a busy machine from causing an election or a stale check.
+	cluster := clitest.Plain.Cluster(t, 3, "--election-timeout=3s", "--max-staleness=12s",
+		"--tls-cert", files.Cert, "--tls-key", files.Key,
+		"--peer-tls-cert", files.Cert, "--peer-tls-key", files.Key, "--peer-tls-ca", files.CA)
+	ca.IssueInto(t, files, "consentd", nodes)
+	sidecar := clitest.Plain.Sidecar(t, strings.Join(cluster.Addrs(), ","),
+		"--upstream-tls-ca", files.CA, "--upstream-tls-server-name=consentd")
+	testwait.For(t, "the old certificate to be about to expire", func() bool {
+		return time.Until(expiry) < time.Second
+	})
+
+	var clients sync.WaitGroup
+	var done atomic.Bool
+	defer clients.Wait()
+	defer done.Store(true)
+	for client, addr := range append(cluster.Addrs(), sidecar.Addr) {
+		conn := clitest.Dial(t, addr)
+		clients.Go(func() {
+			for n := 0; !done.Load(); n++ {
+				if err := withdrawAndCheck(t, conn, fmt.Sprint("user-", client, "-", n)); err != nil {
+					t.Errorf("%s: %v", addr, err)
+					return
+				}
+			}
+		})
+	}
+
+	// Connections are verified once per interval, and then need a moment to be replaced.
+	testwait.For(t, "the old connections to be replaced", func() bool {
+		return time.Since(expiry) > certs.RefreshInterval+2*time.Second
+	})
+	for _, member := range cluster.Members {
+		member.WaitMetric(t, "consentd_peer_certificate_lifetime_seconds 7200")
+	}
+}
+
+func withdrawAndCheck(t *testing.T, conn *grpc.ClientConn, id string) error {
+	t.Helper()
+	permissions := []string{"newsletter/email"}
+	_, err := consentv1.NewRecordServiceClient(conn).WriteEvents(t.Context(),
+		&consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
+			Subject: id, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+			Scope: &consentv1.Scope{Permissions: permissions},
+		}}})
+	if err != nil {
+		return err
+	}
+
+	_, err = consentv1.NewPermissionServiceClient(conn).Check(t.Context(),
+		&consentv1.CheckRequest{Subject: id, Permissions: permissions})
+	return err
+}
