@@ -67,6 +67,12 @@ func runScript(t *testing.T, folder, script string, env ...string) (output strin
 	return string(out), err
 }
 
+// certificateRecipe returns the shell functions with which all pages create certificates.
+func certificateRecipe(t *testing.T) string {
+	t.Helper()
+	return pageBlocks(t, "docs/security.md", "openssl")[0]
+}
+
 // TestCertificatesOfPages creates the certificates as the pages say. Python 3.13 and other clients
 // verify as strictly as this test.
 func TestCertificatesOfPages(t *testing.T) {
@@ -75,22 +81,23 @@ func TestCertificatesOfPages(t *testing.T) {
 	for page, verify := range map[string]string{
 		"deploy/README.md": "openssl verify -x509_strict -verify_hostname consentd-2 " +
 			"-CAfile ca.pem consentd-2/replica.pem",
-		"deploy/kubernetes/README.md": "for host in consentd consentd-0 " +
-			"consentd-1.consentd-members consentd.$ns.svc consentd-6.consentd-members.$ns.svc; " +
-			"do openssl verify -x509_strict -verify_hostname $host -CAfile ca.crt tls.crt; done",
+		"deploy/kubernetes/README.md": "for host in consentd consentd-0 consentd.$ns.svc " +
+			"consentd-learner-6; " +
+			"do openssl verify -x509_strict -verify_hostname $host -CAfile ca.pem tls.pem; done",
 		"docs/security.md": "openssl verify -x509_strict -CAfile callers-ca.pem crm.pem",
 	} {
 		folder := t.TempDir()
-		blocks := pageBlocks(t, page, "openssl")
+		blocks := pageBlocks(t, page, "new_ca ")
 		if page == "deploy/README.md" {
 			// The certificates have to stay valid with the CA that an upgrade recreates.
-			blocks = append(blocks, pageBlocks(t, "docs/upgrading-older.md", "openssl")...)
+			blocks = append(blocks, pageBlocks(t, "docs/upgrading-older.md", "new_ca ")...)
 		}
 
 		for _, block := range blocks {
 			commands := regexp.MustCompile(`(?m)^(consentd|kubectl|mkdir -m).*\n`).
 				ReplaceAllString(block, "")
-			out, err := runScript(t, folder, "set -e\n"+commands+verify, "ns=privacy")
+			script := "set -e\n" + certificateRecipe(t) + commands + verify
+			out, err := runScript(t, folder, script, "ns=privacy")
 			if err != nil {
 				t.Errorf("%s: %v\n%s", page, err, out)
 			}

@@ -34,8 +34,8 @@ func newProductionSite(t *testing.T, addrs ...string) productionSite {
 		"consentd-1 consentd-2 consentd-3", "n1 n2 n3",
 		"DNS:$node", names,
 	)
-	script := local.Replace(pageBlocks(t, "deploy/README.md", "openssl")[0])
-	site.run(t, script)
+	script := local.Replace(pageBlocks(t, "deploy/README.md", "new_ca ")[0])
+	site.run(t, certificateRecipe(t)+script)
 	return site
 }
 
@@ -109,7 +109,8 @@ func TestClusterAndSidecarOfPages(t *testing.T) {
 	remote := " --addr " + all + " --ca ca.pem --token-file "
 	site.run(t, "consentd cluster status --wait-healthy"+remote+"operator.token\n"+
 		"consentd policy apply "+clitest.CommonPolicy(t)+remote+"operator.token\n"+
-		"consentd record withdraw anna@example.com newsletter/email"+remote+"shop.token")
+		"consentd record withdraw anna@example.com newsletter/email"+remote+"shop.token\n"+
+		"consentd record erase ben@example.com"+remote+"shop.token")
 
 	local := strings.NewReplacer("n1:7433,n2:7433,n3:7433", all,
 		"unix:///run/consentd-sidecar/consentd.sock", socket, "127.0.0.1:7446", "127.0.0.1:0")
@@ -137,7 +138,7 @@ func TestCallersOfSecurityPage(t *testing.T) {
 		local.Replace(pageBlocks(t, page, "shop-web.token")[0]), "consentd serve")
 	makeCertificate, serveWithCA, checkByCertificate := cutAtCommand(t,
 		local.Replace(pageBlocks(t, page, "callers-ca.pem")[0]), "consentd serve")
-	site.run(t, makeToken+makeCertificate)
+	site.run(t, certificateRecipe(t)+makeToken+makeCertificate)
 
 	// The second command only adds a flag to the first.
 	serve += strings.TrimPrefix(serveWithCA, "consentd serve")

@@ -111,12 +111,26 @@ serviceAccount:
   # Whether to mount the account's token. consentd doesn't call the Kubernetes API.
   automount: false
 
+# Lets cert-manager issue and renew the certificate in secrets.tls. By default, the chart also
+# creates a dedicated CA, in the secret consentd-ca.
+certManager:
+  enabled: false
+  # Lifetime in hours. cert-manager renews the certificate after two thirds of it.
+  duration: 2160h
+  # An existing TLS secret with the certificate and key of your own CA.
+  caSecret: ""
+  # Or an existing issuer that fills in ca.crt, such as {kind: Issuer, name: vault}. Use it only for
+  # consentd, because replicas trust the certificates of their CA as peers.
+  issuerRef: {}
+  # Names in addition to those of the pods and services.
+  extraDnsNames: []
+
 # Names of existing secrets in the replicas' namespace. The chart never generates them, because a
 # reinstall with a new pseudonym key would make every record unreachable.
 secrets:
   # Contains pseudonym.key.
   pseudonymKey: consentd-pseudonym-key
-  # Contains tls.crt, tls.key and ca.crt.
+  # Contains tls.crt, tls.key and ca.crt. With certManager.enabled, cert-manager creates it.
   tls: consentd-tls
   # Contains callers.yaml.
   callers: consentd-callers

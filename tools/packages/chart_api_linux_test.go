@@ -30,6 +30,7 @@ func TestChartAtAPIServer(t *testing.T) {
 		{"manifest", testManifest},
 		{"all-values", testAllValues},
 		{"only-learners", testOnlyLearners},
+		{"cert-manager", testCertManager},
 		{"examples", testExamples},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, c.newNamespace(t, test.name)) })
@@ -193,6 +194,31 @@ func testOnlyLearners(t *testing.T, n namespace) {
 	if got = strings.ReplaceAll(got, name, "NAME"); got != want {
 		t.Errorf("the objects are %s, want %s", got, want)
 	}
+}
+
+// testCertManager switches a running cluster to cert-manager, which must not replace its CA.
+func testCertManager(t *testing.T, n namespace) {
+	t.Helper()
+	const enable = "--set=certManager.enabled=true"
+	installReleasedChart(t, n)
+	n.kubectl(t, "create", "secret", "generic", "consentd-tls")
+	err := n.tryHelm(t, "any-name", currentChart, "--reuse-values", enable)
+	if err == nil || !strings.Contains(err.Error(), "set certManager.caSecret") {
+		t.Errorf("upgrade with a new CA = %v, want an error that names caSecret", err)
+	}
+
+	n.helm(t, "any-name", currentChart, "--reuse-values", enable, "--set=certManager.caSecret=own")
+	expectFields(t, n, "issuer/consentd-ca", map[string]string{".spec.ca.secretName": "own"})
+	expectFields(t, n, "certificate/consentd", map[string]string{
+		".spec.secretName":     "consentd-tls",
+		".spec.issuerRef.name": "consentd-ca",
+		".spec.usages[*]":      "digital signature server auth client auth",
+	})
+
+	n.helm(t, "new", currentChart, enable,
+		"--set=fullnameOverride=new,secrets.tls=new-tls,learners.replicas=9")
+	expectFields(t, n, "certificate/new-ca", map[string]string{".spec.isCA": "true"})
+	expectFields(t, n, "certificate/new", map[string]string{".spec.dnsNames[-1]": "new-learner-8"})
 }
 
 // testExamples applies the manifests that the chart doesn't install.

@@ -16,8 +16,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// imageUser is the user of the image, without any right. The manifests in deploy/kubernetes and
-// other images without a distribution use the same number.
+// imageUser is the unprivileged user of the image. The manifests in deploy/kubernetes and
+// distroless images use the same UID.
 const imageUser = 65532
 
 // writeImage writes one image of a program for several architectures as an OCI layout in a tar
@@ -71,6 +71,7 @@ func (r *release) image(target platform, program string) (v1.Image, error) {
 	}
 	err = writeTar(file, []entry{
 		{name: "usr/bin/" + program, source: r.binary(target, program), mode: 0o755},
+		{name: "tmp", mode: 0o777}, // commands spool stdin there
 		{name: "var/lib/consentd", mode: 0o700, owner: imageUser},
 	}, r.time)
 	if err := errors.Join(err, file.Close()); err != nil {

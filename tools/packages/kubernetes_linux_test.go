@@ -32,6 +32,8 @@ func TestKubernetesByThePage(t *testing.T) {
 	day.follow(t, "1.", 1)
 	day.follow(t, "2.", 0)
 	day.follow(t, "3.", 0, 1, 2, 3)
+	day.issueCertificates(t, replicasNamespace)
+	day.follow(t, "3.", 4)
 	day.startReplicas(t)
 	day.follow(t, "4.", 0, 1)
 
@@ -99,6 +101,41 @@ func (d *firstDay) shell(t *testing.T, script string) string {
 		readFile(t, "testdata/kubernetes.sh"), `. /mnt/variables; cd "$PWD"; set -a`,
 		adapt.Replace(script), "export -p >/mnt/variables",
 	}, "\n"))
+}
+
+// issueCertificates stands in for cert-manager: it creates the secrets of the installed
+// Certificates, with their names and issuers.
+func (d *firstDay) issueCertificates(t *testing.T, namespace string) {
+	t.Helper()
+	type secret struct {
+		Name string `yaml:"secretName"`
+	}
+	objects := objectsOf[struct {
+		Spec struct {
+			Secret   secret                `yaml:",inline"`
+			IsCA     bool                  `yaml:"isCA"`
+			DNSNames []string              `yaml:"dnsNames"`
+			Issuer   struct{ Name string } `yaml:"issuerRef"`
+			CA       secret
+		}
+	}](t, readFile(t, d.shared, namespace, "chart.yaml"))
+
+	var authorities, leaves string
+	for name, object := range objects {
+		switch spec := object.Spec; {
+		case spec.IsCA:
+			authorities += fmt.Sprintf(`mkdir %[1]s
+				new_ca %[1]s/tls ca && mv %[1]s/tls.pem %[1]s/tls.crt
+				`, spec.Secret.Name)
+		case strings.HasPrefix(name, "Certificate/"):
+			ca := objects["Issuer/"+spec.Issuer.Name].Spec.CA.Name
+			leaves += fmt.Sprintf(`mkdir %[1]s
+				cp %[2]s/tls.crt %[2]s/tls.pem && cp %[2]s/tls.crt %[1]s/ca.crt
+				new_cert %[2]s/tls %[1]s/tls 'DNS:%[3]s' && mv %[1]s/tls.pem %[1]s/tls.crt
+				`, spec.Secret.Name, ca, strings.Join(spec.DNSNames, ",DNS:"))
+		}
+	}
+	d.run(t, certificateRecipe(t)+"cd /mnt/"+namespace+"\n"+authorities+leaves)
 }
 
 // startReplicas runs the installed StatefulSet. As in Kubernetes, a name without a namespace can

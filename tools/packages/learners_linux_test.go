@@ -32,6 +32,8 @@ func TestLearnersByThePage(t *testing.T) {
 	day.follow(t, "1.", 1)
 	day.follow(t, "2.", 0)
 	day.follow(t, "3.", 0, 3)
+	day.issueCertificates(t, replicasNamespace)
+	day.follow(t, "3.", 4)
 	day.startPods(t, voterPool, 0, 1, 2)
 	day.follow(t, "4.", 0, 1)
 	day.page = readFile(t, currentChart, "learners.md")
@@ -76,8 +78,10 @@ func TestLearnersByThePage(t *testing.T) {
 	}
 	day.expectMembers(t, members)
 
+	day.follow(t, step, 2)
 	day.shell(t, "ns="+remoteNamespace)
-	day.follow(t, step, 2, 3)
+	day.follow(t, step, 3)
+	day.issueCertificates(t, remoteNamespace)
 	day.startPods(t, remotePool, 0, 1)
 	for i := range remotePool.size {
 		members[remotePool.pod(i)] = "learner at " + remotePool.advertisedName(i) + ":7435"

@@ -49,7 +49,7 @@ func TestDeployingByThePage(t *testing.T) {
 
 	admin := machines["consentd-1"]
 	const keys = "cd /root/consentd-keys\n"
-	admin.run(t, "cd /root\n"+commands(t, page, "2. Create keys", 0))
+	admin.run(t, "cd /root\n"+certificateRecipe(t)+commands(t, page, "2. Create keys", 0))
 	admin.run(t, keys+standIns+commands(t, page, "3. Start", 0))
 	for _, name := range names[:3] {
 		machines[name].run(t, "cp /mnt/$(hostname)/* /etc/consentd/\n"+standIns+
@@ -168,6 +168,12 @@ func useReleasedSidecar(t *testing.T, m *machine) {
 	) {
 		t.Errorf("after the withdrawal: %s", got)
 	}
+}
+
+// certificateRecipe returns the shell functions with which all pages create certificates.
+func certificateRecipe(t *testing.T) string {
+	t.Helper()
+	return commands(t, readFile(t, "../../docs/security.md"), "TLS", 0)
 }
 
 var codeBlock = regexp.MustCompile(`(?m)(?:^    .*\n|^\n    .*\n)+`)

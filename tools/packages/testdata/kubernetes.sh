@@ -22,10 +22,15 @@ kubectl() (
 	"create namespace") mkdir "/mnt/$3" ;;
 	"create secret")
 		mkdir "$folder/$4"
+		if [ "$3" = tls ]; then
+			cp "$6" "$folder/$4/tls.crt"
+			cp "$8" "$folder/$4/tls.key"
+		fi
 		for flag; do
 			case $flag in --from-file=*) cp "${flag#*=}" "$folder/$4/" ;; esac
 		done
 		;;
+	"get secret") base64 "$folder/$3/$(printf %s "${5#*.data.}" | tr -d '\\}')" ;;
 	"apply -f") cp "$3" "$folder/" ;;
 	"delete pvc") rm -r "/pods/${3#data-}/var/lib/consentd" ;;
 	"exec backup-files")

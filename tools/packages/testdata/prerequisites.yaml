@@ -1,4 +1,5 @@
-# What all-values.yaml needs in a cluster. The definition has no schema: it stands in for the Prometheus Operator's.
+# What the chart needs in a cluster. The definitions have no schema: they stand in for those of the Prometheus Operator
+# and cert-manager.
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata: {name: "1"}
@@ -11,6 +12,34 @@ spec:
   group: monitoring.coreos.com
   scope: Namespaced
   names: {kind: PodMonitor, plural: podmonitors}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      schema:
+        openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: certificates.cert-manager.io}
+spec:
+  group: cert-manager.io
+  scope: Namespaced
+  names: {kind: Certificate, plural: certificates}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      schema:
+        openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: issuers.cert-manager.io}
+spec:
+  group: cert-manager.io
+  scope: Namespaced
+  names: {kind: Issuer, plural: issuers}
   versions:
     - name: v1
       served: true
