@@ -61,12 +61,11 @@ const (
 // Several rules give the same advice.
 const (
 	dontContact = "Don't contact the person for this, and don't use their data for it."
-	askLater    = "Ask for consent on your website, in your app or shop, or over a channel " +
-		"that is allowed"
-	withoutIt  = "Serve this request without it."
-	waitTill18 = "Wait until the person is 18, or do without profiling and marketing here."
+	askLater    = "Ask for consent on your website, in your app or shop, or over an allowed channel"
+	withoutIt   = "Serve this request without using the data for this purpose."
+	waitTill18  = "Wait until the person is 18, or exclude them from profiling and marketing."
 
-	recordBusiness = "Record that the person acts for a business, if so, and check them as a " +
+	recordBusiness = "If the person acts for a business, record that, and check them as a " +
 		"business (--business, or subject_type)."
 )
 
@@ -105,7 +104,7 @@ var generalRules = [ruleCount]rule{
 			return p.ProfiledAdsOnline && p.SpecialCategory
 		},
 
-		condition: "an online platform would show such ads by health, belief or other special " +
+		condition: "an online platform would target ads by health, beliefs or other special " +
 			"categories of data",
 		source: "Art. 26(3) DSA",
 		denial: "profiled ads must not use special categories of data",
@@ -148,12 +147,13 @@ var generalRules = [ruleCount]rule{
 			return at != 0 && !e.overriddenByConsent(ruleSuppressed, e.hasLaterConsent(at))
 		},
 
-		condition: "this is advertising, or profiling for it, and the person never wants any again",
-		source:    "Art. 21(3), 17(3)(b) GDPR",
-		denial:    "the person was put on the suppression list",
-		remedy:    RemedyDontContact,
-		advice:    dontContact,
-		isOptOut:  true,
+		condition: "this is advertising, or profiling for it, and the person is on the " +
+			"suppression list",
+		source:   "Art. 21(3), 17(3)(b) GDPR",
+		denial:   "the person was put on the suppression list",
+		remedy:   RemedyDontContact,
+		advice:   dontContact,
+		isOptOut: true,
 		facts: func(e *evaluation, _ Basis) []string {
 			return append(e.laterConsentFacts(), facts("suppressed_at", e.record.SuppressedAt(),
 				"direct_marketing", e.marketingText(),
@@ -176,12 +176,13 @@ var generalRules = [ruleCount]rule{
 			return at != 0 && !e.overriddenByConsent(ruleRestricted, isOverridden)
 		},
 
-		condition: "the person's data may only be stored for now",
+		condition: "processing is restricted, so the person's data may only be stored",
 		source:    "Art. 18(2) GDPR",
 		denial:    "processing of the person's data was restricted",
 		remedy:    RemedyLift,
 		isOptOut:  true,
-		advice:    "Tell the person first, then lift the restriction, once its reason is settled.",
+		advice: "Once the reason for the restriction is resolved, notify the person, and then " +
+			"lift it.",
 		facts: func(e *evaluation, _ Basis) []string {
 			return append(e.laterConsentFacts(), facts("restricted_at", e.record.RestrictedAt(),
 				"exempt_from.restriction", quotedOrNone(e.permission.RestrictionExemption),
@@ -258,19 +259,20 @@ var generalRules = [ruleCount]rule{
 		reason: ReasonSignalObjected,
 		number: "signal",
 
-		condition: "the visitor's browser objects, by Global Privacy Control or a GPP string",
-		source:    "Art. 21(5) GDPR",
-		denial:    "the request objects to this",
-		remedy:    RemedyDontContact,
-		advice:    withoutIt,
-		facts:     func(e *evaluation, _ Basis) []string { return e.signalFacts(false) },
+		condition: "the visitor's browser sends an opt-out through Global Privacy Control or a " +
+			"GPP string",
+		source: "Art. 21(5) GDPR",
+		denial: "the request contains an opt-out signal",
+		remedy: RemedyDontContact,
+		advice: withoutIt,
+		facts:  func(e *evaluation, _ Basis) []string { return e.signalFacts(false) },
 	},
 
 	ruleSignalInvalid: {
 		reason: ReasonSignalInvalid,
 		number: "signal",
 
-		condition: "the consent string can't be read, isn't valid, or has no answer to the vendor",
+		condition: "the consent string is malformed or invalid, or doesn't cover the vendor",
 		source:    "Art. 7(1) GDPR",
 		denial:    "the request's consent string isn't valid, or doesn't cover a vendor",
 		remedy:    RemedyAttachProof,
@@ -284,7 +286,7 @@ var generalRules = [ruleCount]rule{
 		reason: ReasonConsent,
 		number: "signal",
 
-		condition: "the consent string in the request agrees, and no opt-out is recorded",
+		condition: "the consent string in the request gives consent, and no opt-out is recorded",
 		source:    "Art. 6(1)(a) GDPR",
 		facts:     func(e *evaluation, _ Basis) []string { return e.signalFacts(true) },
 	},
@@ -364,16 +366,17 @@ var generalRules = [ruleCount]rule{
 			if b == BasisConsent {
 				return ""
 			}
-			return "special categories of data need explicit consent, or another ground of " +
-				"Art. 9(2) GDPR: name it as " + b.String() + " under article_9_grounds, or " +
+			return "special categories of data need explicit consent, or another ground under " +
+				"Art. 9(2) GDPR: add the " +
+				"ground for " + b.String() + " under article_9_grounds, or " +
 				"remove the basis"
 		},
 
-		condition: "health, belief and the like need an explicit consent, or an exception that " +
-			"the policy names",
+		condition: "special categories of data, such as health or beliefs, need explicit consent " +
+			"or an exception in the policy",
 		source: "Art. 9 GDPR",
-		denial: "special categories of data need an explicit consent, or a ground of Art. 9(2) " +
-			"GDPR",
+		denial: "special categories of data need explicit consent, or a ground under Art. " +
+			"9(2) GDPR",
 		remedy: RemedyMendPolicy,
 		advice: "Add the ground for this basis to the policy, if there is one.",
 		advise: adviseExplicitConsent,
@@ -401,8 +404,8 @@ var generalRules = [ruleCount]rule{
 				"statute (Art. 22(2) GDPR): remove the basis"
 		},
 
-		condition: "a machine alone decides something important. Only an explicit consent, " +
-			"contract and legal_obligation allow that",
+		condition: "a fully automated decision with significant effects needs explicit consent, " +
+			"contract or legal_obligation",
 		source: "Art. 22 GDPR",
 		denial: "a significant automated decision needs another basis",
 		remedy: RemedyMendPolicy,
@@ -421,7 +424,7 @@ var generalRules = [ruleCount]rule{
 		bases:  anyBasis &^ onConsent,
 		policy: func(p *Permission, _ Basis) bool { return p.NeedsDeviceConsent() },
 		fault: func(_ *Permission, _ Basis) string {
-			return "reading from or writing to somebody's device needs consent unless it is " +
+			return "reading from or writing to a person's device needs consent unless it is " +
 				"strictly necessary (Sec. 25 TDDDG): remove the basis"
 		},
 
@@ -449,13 +452,12 @@ var generalRules = [ruleCount]rule{
 			return e.facts.needsGuardian(e.record, e.permission, e.consent.Since)
 		},
 
-		condition: "a guardian refused, or the person couldn't consent alone and no guardian " +
-			"authorised it",
+		condition: "a guardian refused, or the person was under the age of consent and no " +
+			"guardian authorized the consent",
 		source: "Art. 8 GDPR",
-		denial: "no guardian authorised the consent, which the person couldn't give alone",
+		denial: "the consent requires a guardian's authorization, which is missing or was refused",
 		remedy: RemedyRecordFacts,
-		advice: "Record the guardian's authorisation or the correct birth date, if you " +
-			"have them.",
+		advice: "Record the guardian's authorization or the correct birth date, if you have them.",
 		facts: func(e *evaluation, _ Basis) []string {
 			authorised := e.facts.at(factAuthorised).String()
 			if e.facts.at(factAuthorised) == MaxTime {
@@ -481,13 +483,12 @@ var generalRules = [ruleCount]rule{
 		policy: func(p *Permission, _ Basis) bool { return p.isAdvertising() },
 		holds:  func(e *evaluation, _ Basis) bool { return e.isMinor() },
 
-		condition: "the person is under 18, so that advertising, and profiling for it, needs " +
-			"consent",
-		source: "Art. 6(1)(f), recital 38 GDPR",
-		denial: "the person is under 18, and minors get no marketing without consent",
-		remedy: RemedyWait,
-		advice: waitTill18,
-		advise: adviseErasedBirthDate,
+		condition: "the person is under 18, so advertising and profiling for it need consent",
+		source:    "Art. 6(1)(f), recital 38 GDPR",
+		denial:    "the person is under 18, and minors get no marketing without consent",
+		remedy:    RemedyWait,
+		advice:    waitTill18,
+		advise:    adviseErasedBirthDate,
 		facts: func(e *evaluation, _ Basis) []string {
 			return facts("birth_date", e.birthText(), "now", e.nowText(),
 				"direct_marketing", e.permission.DirectMarketing,
@@ -505,7 +506,7 @@ var generalRules = [ruleCount]rule{
 		holds: func(e *evaluation, b Basis) bool { return !e.lawAllows(b) },
 		fault: marketingLawFault,
 
-		condition: "the policy has rules for the person's country, and these demand consent",
+		condition: "the policy's rules for the person's country require consent",
 		source:    "the policy",
 		denial:    "marketing over this channel needs consent",
 		describe:  func(e *evaluation, _ string) string { return e.countryDenial() },
@@ -538,12 +539,12 @@ var generalRules = [ruleCount]rule{
 				"remove the basis"
 		},
 
-		condition: "advertising by e-mail, text message, messenger, fax, automated call or push " +
+		condition: "advertising by email, text message, messenger, fax, automated call or push " +
 			"message needs consent, or existing_customer",
 		source: "Sec. 7(2) no. 2 UWG, Art. 13 ePrivacy",
 		denial: "marketing over this channel needs consent",
 		remedy: RemedyUseAnotherChannel,
-		advice: "Use a channel that is allowed on this basis, such as post.",
+		advice: "Use a channel that is allowed on this basis, such as postal mail",
 		facts: func(e *evaluation, _ Basis) []string {
 			return facts("kind", e.permission.Kind,
 				"direct_marketing", e.permission.DirectMarketing,
@@ -574,7 +575,7 @@ var generalRules = [ruleCount]rule{
 		source:    "Sec. 7(2) no. 1 UWG",
 		denial:    "marketing calls need consent",
 		remedy:    RemedyUseAnotherChannel,
-		advice:    "Use a channel that is allowed on this basis, such as post.",
+		advice:    "Use a channel that is allowed on this basis, such as postal mail",
 		advise: func(_ *evaluation, b Basis) (Remedy, string) {
 			if b == BasisPresumedConsent {
 				return RemedyRecordFacts, recordBusiness

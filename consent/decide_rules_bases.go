@@ -17,8 +17,8 @@ var basisRules = [ruleCount]rule{
 			if p.reachesCustomers() {
 				return ""
 			}
-			return "it only applies to e-mail (Sec. 7(3) UWG): remove the basis, or use a " +
-				"channel of kind email"
+			return "it only applies to email (Sec. 7(3) UWG): remove the basis, or use a channel " +
+				"of kind email"
 		},
 
 		condition: "a condition of EXISTING_CUSTOMER isn't met",
@@ -28,11 +28,11 @@ var basisRules = [ruleCount]rule{
 			return denial + ": " + strings.Join(e.missingCustomerConditions(), ", ")
 		},
 		remedy: RemedyRecordSale,
-		advice: "Record the missing facts, if they are true.",
+		advice: "Record the missing attributes, if they are true.",
 		advise: func(e *evaluation, _ Basis) (Remedy, string) {
 			if !e.permission.reachesCustomers() {
 				return RemedyMendPolicy, "Remove this basis from the permission in the policy: " +
-					"it applies to email alone."
+					"it only applies to email."
 			}
 
 			// The record has all attributes, and only the question lacks similar_goods.
@@ -79,8 +79,8 @@ var basisRules = [ruleCount]rule{
 			return !e.hasRelationship() && (b != BasisPresumedConsent || e.isBusiness())
 		},
 
-		condition: "the policy limits the basis, for example to customers, and the person isn't " +
-			"one",
+		condition: "the policy requires a relationship, such as customer, that the person " +
+			"doesn't have",
 		source: "recital 47 GDPR, BVerwG 6 C 3.23",
 		denial: "the person doesn't have the relationship that the policy requires",
 		remedy: RemedyRecordFacts,
@@ -189,7 +189,7 @@ var basisRules = [ruleCount]rule{
 		needs:  lacksProof,
 		policy: func(p *Permission, _ Basis) bool { return p.ProofRequired },
 
-		condition: "the policy requires a proof, and there is none",
+		condition: "the policy requires proof of consent, and none is recorded",
 		source:    "Art. 7(1) GDPR",
 		denial:    "the consent has no proof",
 		remedy:    RemedyAttachProof,
@@ -214,7 +214,8 @@ var basisRules = [ruleCount]rule{
 		source:    "BGH I ZR 164/09",
 		denial:    "the consent wasn't confirmed by double opt-in",
 		remedy:    RemedyRecordConfirmation,
-		advice:    "Record the confirmation, if it came in time. Don't send another request.",
+		advice: "Record the confirmation, if it arrived before the deadline. Don't send " +
+			"another request.",
 		advise: func(e *evaluation, _ Basis) (Remedy, string) {
 			// The confirmation came too late, so only a new consent helps.
 			if e.consent.ConfirmedAt != 0 {
@@ -243,7 +244,7 @@ var basisRules = [ruleCount]rule{
 			return e.termsRule(b) == ruleNotYetValid && e.allowsApartFromTerms(b)
 		},
 
-		condition: "the consent begins later",
+		condition: "the consent's start date is in the future",
 		source:    "the consent's start date",
 		denial:    "the consent isn't valid yet",
 		remedy:    RemedyWait,
@@ -282,8 +283,8 @@ var basisRules = [ruleCount]rule{
 			return end != 0 && e.hasEnded(end)
 		},
 
-		condition: "the consent is over, by its own end date or by the policy (expires_after, " +
-			"once, ends_with_contract)",
+		condition: "the consent has reached its end date or a limit in the policy " +
+			"(expires_after, once, ends_with_contract)",
 		source: "the policy, the consent's end date",
 		denial: "the consent has expired",
 		remedy: RemedyUseAnotherChannel,
@@ -314,7 +315,7 @@ var basisRules = [ruleCount]rule{
 			return e.hasEnded(lastActive + e.permission.dormancy())
 		},
 
-		condition: "the consent wasn't used for longer than dormant_after in the policy",
+		condition: "the consent has been unused for longer than dormant_after in the policy",
 		source:    "AG München 161 C 12736/22",
 		denial:    "the consent went unused for too long",
 		remedy:    RemedyUseAnotherChannel,
@@ -343,9 +344,8 @@ var basisRules = [ruleCount]rule{
 		advice:    askLater,
 		advise: func(e *evaluation, _ Basis) (Remedy, string) {
 			if e.consent.NoticeVersion == 0 {
-				return RemedyAttachProof, "Record the version of the notice that was shown, " +
-					"if it is known. For a list, say it when you check or import the list " +
-					"(--notice-version)."
+				return RemedyAttachProof, "Record the version of the notice that was shown, if " +
+					"it is known. For a list, pass --notice-version when you audit or import it."
 			}
 			return RemedyNone, ""
 		},
@@ -399,8 +399,8 @@ var basisRules = [ruleCount]rule{
 		policy: func(p *Permission, _ Basis) bool { return p.NecessaryForContract },
 		holds:  func(e *evaluation, _ Basis) bool { return e.facts.isTrue(answerContract) },
 		fault: func(_ *Permission, _ Basis) string {
-			return "the policy doesn't say that the contract needs it (Art. 6(1)(b) GDPR): set " +
-				"necessary_for_contract: true if it does, or remove the basis"
+			return "the permission isn't marked as necessary for the contract (Art. 6(1)(b) " +
+				"GDPR): set necessary_for_contract: true if it is, or remove the basis"
 		},
 
 		condition: "an active contract requires this",
@@ -416,7 +416,7 @@ var basisRules = [ruleCount]rule{
 			return !e.facts.isTrue(answerContract) || !e.permission.NecessaryForContract
 		},
 
-		condition: "no contract is active, or the policy doesn't say that it needs this use",
+		condition: "no contract is active, or the policy doesn't set necessary_for_contract",
 		source:    "Art. 6(1)(b) GDPR",
 		denial:    "no active contract requires this",
 		remedy:    RemedyRecordFacts,
@@ -436,8 +436,8 @@ var basisRules = [ruleCount]rule{
 		bases:  onStatute,
 		policy: func(p *Permission, _ Basis) bool { return p.Statute != "" },
 		fault: func(_ *Permission, _ Basis) string {
-			return "the policy names no statute that requires it (Art. 6(1)(c) GDPR): name it " +
-				"under statute, or remove the basis"
+			return "missing statute (Art. 6(1)(c) GDPR): set statute to the law that requires " +
+				"this, or remove the basis"
 		},
 
 		condition: "a statute requires this",
@@ -476,8 +476,8 @@ var basisRules = [ruleCount]rule{
 				return "it only applies to calls (Sec. 7(2) no. 1 UWG): remove the basis, or use " +
 					"a channel of kind phone"
 			}
-			return "nothing says why businesses would agree (Sec. 7(2) no. 1 UWG): name it under " +
-				"presumed_consent_grounds"
+			return "missing grounds for presuming that businesses consent (Sec. 7(2) no. 1 UWG): " +
+				"set presumed_consent_grounds"
 		},
 
 		condition: "the consent of a business to calls is presumed",
@@ -493,7 +493,7 @@ var basisRules = [ruleCount]rule{
 		number: "36",
 		bases:  anyBasis,
 
-		condition: "no basis fits",
+		condition: "no legal basis applies",
 		source:    "Art. 5(1)(a), 6(1) GDPR: prohibition with reservation of permission",
 		denial:    "no rule allows this",
 		remedy:    RemedyMendPolicy,

@@ -21,11 +21,11 @@ var (
 	// ErrEpoch is returned for a revision of another epoch: a backup was restored since, or the
 	// revision is from another cluster.
 	ErrEpoch = errors.New("the revision is from before a restore: read again, and use the " +
-		"revision of that reply")
+		"revision from that response")
 	// ErrNotWritten is returned when a write has certainly not happened, and can be retried.
 	ErrNotWritten = errors.New("not written: try again")
 	// ErrOutcomeUnknown is returned when a write may or may not have happened.
-	ErrOutcomeUnknown = errors.New("the outcome of the write is unknown: repeat it with the same " +
+	ErrOutcomeUnknown = errors.New("the outcome of the write is unknown: retry with the same " +
 		"request id")
 	// ErrOverloaded is returned when too many writes are pending.
 	ErrOverloaded = errors.New("overloaded: wait, then try again")
@@ -37,22 +37,23 @@ var (
 		"executed: check the record, then use a new id")
 	// ErrRequestFuture is returned for a request id with a time too far ahead of the leader's
 	// clock.
-	ErrRequestFuture = errors.New("the request id has a time in the future: set the clock of the " +
-		"machine that created it")
+	ErrRequestFuture = errors.New("the request id has a timestamp in the future: correct the " +
+		"clock of the machine that created it")
 	// ErrETag is returned when the given ETag isn't that of the newest policy version.
 	ErrETag = errors.New("the policy has changed: read the newest version, merge, and try again " +
 		"with its etag")
 	// ErrTooManyLinks is returned for a write that would link more than 100 ids with each other.
-	ErrTooManyLinks = errors.New("at most 100 ids can be linked with each other: unlink those " +
-		"that are no longer used, and link no ids that many people share")
+	ErrTooManyLinks = errors.New("at most 100 ids can be linked with each other: unlink unused " +
+		"ids, and don't link ids that many people share")
 	// ErrLongHistory is returned if a very long history would have to be folded again. That is
 	// needed for a retraction, an undo, a past answer, and for an event that may allow something
 	// and isn't the newest.
 	ErrLongHistory = errors.New("this id has too many events to evaluate again, so nothing in " +
 		"this call was recorded. Send the events of other ids in a separate call. Use 'consentd " +
-		"subject history' to find the program that repeats events. Send this id's dated events " +
-		"oldest first, one per call. If that fails too, you can only record a consent that is " +
-		"given now, or the opposite of a mistaken event instead of retracting it")
+		"subject history' to find the application that resends events. Send this id's dated " +
+		"events oldest first, one per call. If that also fails, record a consent with the " +
+		"current time, or correct a mistaken event by recording its opposite instead of " +
+		"retracting it")
 	// ErrUpgrade is returned for a command that some replicas can't apply yet, because they run an
 	// older version. The wrapping error names them.
 	ErrUpgrade = errors.New("not every replica can apply this yet")
@@ -67,7 +68,7 @@ var (
 	ErrUnknownVersion = errors.New("unknown policy version: run 'consentd policy list'")
 	// ErrPastUnknown is returned for a past answer if events of that time are missing. The wrapping
 	// error names what removed them.
-	ErrPastUnknown = errors.New("the answer of that time is unknown")
+	ErrPastUnknown = errors.New("the decision at that time can't be reconstructed")
 	// ErrStorageFull is returned for writes while the disk has less free space than the floor, or
 	// the memory of a replica is nearly full. Blocking events have lower floors, so a server may
 	// have recorded those of the write. The wrapping error says so, and names the resource.
@@ -87,7 +88,7 @@ var (
 	ErrUnknownMember = errors.New("unknown replica: run 'consentd cluster status'")
 	// ErrMembership is returned for a change of the members that is impossible or not allowed now.
 	// The wrapping error gives the reason.
-	ErrMembership = errors.New("this change of the members isn't possible")
+	ErrMembership = errors.New("membership change rejected")
 	// ErrPositionGone is returned for a position of the state after which some changes are no
 	// longer remembered. Copies made before are then invalid.
 	ErrPositionGone = errors.New("the changes after this position are no longer available: start " +
@@ -114,11 +115,12 @@ const requestWindow Time = 10 * 60 * 1000
 
 // Error returns both times, the likely cause, and what to do.
 func (e *RequestTimeError) Error() string {
-	clock, wrong := "the replicas' clock", "one of the two clocks is wrong: set it"
+	clock, wrong := "the replicas' clock", "one of the two clocks is wrong: correct it"
 	if e.Agreed {
-		clock, wrong = "most replicas' clocks", "the clock that made it is behind: set it"
+		clock, wrong = "most replicas' clocks", "the caller's clock is behind: correct it"
 	}
-	times := fmt.Sprintf("the request id was made at %s, and it is %s by %s", e.Made, e.Now, clock)
+	times := fmt.Sprintf("the request id was created at %s, but the time is %s according to %s",
+		e.Made, e.Now, clock)
 
 	// If the id's time is near the replicas' time, the caller isn't at fault. The id was compared
 	// with another time, such as a stamp from a clock that was ahead.
@@ -128,25 +130,25 @@ func (e *RequestTimeError) Error() string {
 	case isNear && wasAhead && !e.Agreed:
 		// Without a majority of the clocks, this replica's clock may just as well be slow. A slow
 		// clock makes an old id look new, although its outcome is forgotten.
-		return times + fmt.Sprintf(". The newest entry is stamped %s: either the clock is slow, "+
-			"or a clock was ahead then. So this write may have been executed before: set the "+
-			"clock if it is slow, or look at the record, then use a new id. If a replica runs "+
-			"the first release or is unreachable, upgrade, start or remove it",
+		return times + fmt.Sprintf(". The last log entry has the timestamp %s: either the clock "+
+			"is slow now, or a clock was ahead then. This write may already have been applied: "+
+			"correct the clock if it is slow, or check the record and then use a new id. If a "+
+			"replica runs the first release or is unreachable, upgrade, start or remove it",
 			e.Stamp)
 	case isNear && wasAhead:
-		return times + fmt.Sprintf(". A replica's clock was ahead: it stamped the newest entry "+
-			"%s. The cluster uses that time as long as a replica runs the first release or is "+
-			"unreachable: upgrade, start or remove it", e.Stamp)
+		return times + fmt.Sprintf(". A replica's clock was ahead: the last log entry has the "+
+			"timestamp %s. The cluster uses that time as long as a replica runs the first "+
+			"release or is unreachable: upgrade, start or remove it", e.Stamp)
 	case isNear:
-		return times + ". The leader had another time: try again with the same id. If that " +
-			"doesn't help, run 'consentd cluster status'"
+		return times + ". The leader's clock differed: retry with the same id. If that doesn't " +
+			"help, run 'consentd cluster status'"
 	case errors.Is(e.Err, ErrRequestFuture) && e.Agreed:
-		return times + ": set the clock that made it, which is ahead"
+		return times + ": correct the caller's clock, which is ahead"
 	case errors.Is(e.Err, ErrRequestFuture):
-		return times + ": set the clock that is wrong"
+		return times + ": correct whichever clock is wrong"
 	}
-	return times + ". An id is valid for ten minutes. If it is that old, look at the record, " +
-		"then use a new one; if it was just made, " + wrong
+	return times + ". Request ids expire after ten minutes. If this one has expired, check the " +
+		"record and then use a new id. If it was just created, " + wrong
 }
 
 // Unwrap returns ErrRequestExpired or ErrRequestFuture.
@@ -157,7 +159,7 @@ type StaleError struct{ Reached Revision }
 
 func (e *StaleError) Error() string {
 	return "this server is only at revision " + e.Reached.String() +
-		", older than the request allows: ask again, or ask another replica"
+		", older than the request allows: try again, or call another replica"
 }
 
 // Unwrap returns ErrStale.

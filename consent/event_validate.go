@@ -61,10 +61,10 @@ func checkTime(field string, t Time) error {
 
 func checkText(field, text string, most int) error {
 	if len(text) > most {
-		return fault(field, "%d bytes, but the limit is %d: shorten it", len(text), most)
+		return fault(field, "too long: %d bytes, but the limit is %d", len(text), most)
 	}
 	if !utf8.ValidString(text) {
-		return fault(field, "not valid UTF-8: convert it")
+		return fault(field, "not valid UTF-8")
 	}
 	return nil
 }
@@ -83,8 +83,8 @@ func checkScope(e *Event) error {
 	if e.Kind == AttributesSet && len(scope.Permissions) > 0 {
 		answer := e.Attributes.GuardianAuthorised
 		if answer == nil || e.Attributes != (Attributes{GuardianAuthorised: answer}) {
-			return fault("scope.permissions", "only guardian_authorised can apply to single "+
-				"permissions: set it alone, or omit the scope")
+			return fault("scope.permissions", "only guardian_authorised can apply to individual "+
+				"permissions: remove the other attributes, or omit the scope")
 		}
 		rule = scopePermissions
 	}
@@ -102,12 +102,14 @@ func checkNames(
 ) error {
 	switch {
 	case len(names) > 0 && !allowed && kind.scope() == scopePermissions:
-		return fault(field, "%s applies to single permissions: set only scope.permissions", kind)
+		return fault(field, "%s applies to individual permissions: set only scope.permissions",
+			kind)
 	case len(names) > 0 && !allowed:
-		return fault(field, "%s applies to the whole person: omit the scope, or write a "+
-			"withdrawal or an objection with it", kind)
+		return fault(field, "%s applies to the whole person: omit the scope, or record a "+
+			"withdrawal or an objection instead", kind)
 	case len(names) > maxNames:
-		return fault(field, "%d names, but the limit is %d: write several events", len(names),
+		return fault(field, "%d names, but the limit is %d: split them across several events",
+			len(names),
 			maxNames)
 	}
 
@@ -126,16 +128,16 @@ func checkEvidence(e *Event) error {
 	evidence := &e.Evidence
 	switch hashLength := len(evidence.NoticeHash); {
 	case e.Kind == EvidenceAdded && *evidence == (Evidence{}):
-		return fault("evidence", "missing: send method, source and reference of the proof")
+		return fault("evidence", "missing: send the method, source and reference of the proof")
 	case e.Kind == EvidenceAdded && evidence.Method.isInvalid():
 		return fault("evidence.method", "a pre-ticked box, silence or a bought list isn't "+
-			"consent: write invalidated ('consentd record invalidate')")
+			"consent: record an invalidation instead ('consentd record invalidate')")
 	case hashLength != 0 && hashLength != hashBytes:
-		return fault("evidence.notice_hash", "%d bytes aren't a SHA-256 hash: send all %d bytes, "+
-			"or none", hashLength, hashBytes)
+		return fault("evidence.notice_hash", "invalid SHA-256 hash: got %d bytes, expected %d",
+			hashLength, hashBytes)
 	case evidence.Method > MethodBanner && !evidence.Method.isInvalid():
 		// The invalid methods are the only known methods after MethodBanner.
-		return fault("evidence.method", "unknown method %d: use one of the enum, or omit it",
+		return fault("evidence.method", "unknown method %d: use a defined enum value, or omit it",
 			evidence.Method)
 	}
 
@@ -146,7 +148,8 @@ func checkEvidence(e *Event) error {
 func checkTerms(e *Event) error {
 	terms := &e.Terms
 	if e.Kind != Granted && *terms != (Terms{}) {
-		return fault("terms", "%s can't have start or end dates: omit them, or write granted",
+		return fault("terms", "%s can't have start or end dates: omit them, or use the "+
+			"kind granted",
 			e.Kind)
 	}
 	if err := checkTime("terms.valid_from", terms.ValidFrom); err != nil {
@@ -159,10 +162,11 @@ func checkTerms(e *Event) error {
 	switch {
 	case terms.ExpiresAt != 0 && terms.ExpiresAt <= terms.ValidFrom:
 		// A consent that ends before it begins, or before it is given, would never be valid.
-		return fault("terms.expires_at", "%s isn't after valid_from, %s: use a later time",
+		return fault("terms.expires_at", "%s isn't after valid_from (%s): use a later time",
 			terms.ExpiresAt, terms.ValidFrom)
 	case terms.ExpiresAt != 0 && terms.ExpiresAt <= e.OccurredAt:
-		return fault("terms.expires_at", "%s isn't after the consent, %s: use a later time",
+		return fault("terms.expires_at", "%s isn't after the time of the consent (%s): use a "+
+			"later time",
 			terms.ExpiresAt, e.OccurredAt)
 	}
 	return nil
@@ -171,11 +175,11 @@ func checkTerms(e *Event) error {
 func checkObjection(e *Event) error {
 	switch {
 	case e.Objection > ObjectionProfiling:
-		return fault("objection", "unknown objection kind %d: use one of the enum, or omit it "+
-			"for all kinds", e.Objection)
+		return fault("objection", "unknown objection kind %d: use a defined enum value, or omit "+
+			"it for all kinds", e.Objection)
 	case e.Objection != ObjectionUnclear && e.Kind != Objected && e.Kind != ObjectionLifted:
-		return fault("objection", "%s can't have this field: omit it, or write objected or "+
-			"objection_lifted", e.Kind)
+		return fault("objection", "%s can't have this field: omit it, or use the kind objected "+
+			"or objection_lifted", e.Kind)
 	}
 	return nil
 }
@@ -187,11 +191,13 @@ func checkGrantAt(e *Event) error {
 		// Zero means the latest consent in a proof, and is the only value for other kinds.
 		return nil
 	case e.Kind != EvidenceAdded:
-		return fault("grant_at", "%s can't have this field: omit it, or write evidence_added",
+		return fault("grant_at", "%s can't have this field: omit it, or use the kind "+
+			"evidence_added",
 			e.Kind)
 	case e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:
 		// An event without a time gets one later, so there is nothing to compare yet.
-		return fault("grant_at", "%s is after the evidence, %s: use the time of an earlier consent",
+		return fault("grant_at", "%s is after the time of the evidence (%s): use the time of an "+
+			"earlier consent",
 			e.GrantAt, e.OccurredAt)
 	}
 	return checkTime("grant_at", e.GrantAt)
@@ -207,22 +213,23 @@ func checkAttributes(e *Event) error {
 	case isEmpty && e.Kind == AttributesSet:
 		return fault("attributes", "missing: set at least one attribute")
 	case !isEmpty && e.Kind != AttributesSet:
-		return fault("attributes", "%s can't have attributes: omit them, or write attributes_set",
+		return fault("attributes", "%s can't have attributes: omit them, or use the kind "+
+			"attributes_set",
 			e.Kind)
 	case a.Relationship > RelationshipFormerCustomer:
-		return fault("attributes.relationship", "unknown relationship %d: use one of the enum",
+		return fault("attributes.relationship", "unknown relationship %d: use a defined enum value",
 			a.Relationship)
 	case a.Country != nil && *a.Country != "" && !isCountry(*a.Country):
-		return fault("attributes.country", "%q is not an ISO 3166-1 code: use two capital "+
-			"letters, such as DE", *a.Country)
+		return fault("attributes.country", "invalid country code %q: use two uppercase letters "+
+			"(ISO 3166-1), such as DE", *a.Country)
 	case isSet(a.BirthDate) && !isBirthDate(*a.BirthDate, e.OccurredAt):
 		d := *a.BirthDate
-		return fault("attributes.birth_date", "invalid birth date %04d-%02d-%02d: use a date "+
-			"from %d that isn't after the event", d.Year, d.Month, d.Day, firstBirthYear)
+		return fault("attributes.birth_date", "invalid birth date %04d-%02d-%02d: must be "+
+			"between %d and the time of the event", d.Year, d.Month, d.Day, firstBirthYear)
 	case isSet(a.LastSale) && !isSaleDate(*a.LastSale, e.OccurredAt):
 		d := *a.LastSale
-		return fault("attributes.last_sale", "invalid date of a sale %04d-%02d-%02d: use a date "+
-			"from 1970 that isn't after the event", d.Year, d.Month, d.Day)
+		return fault("attributes.last_sale", "invalid sale date %04d-%02d-%02d: must be between "+
+			"1970 and the time of the event", d.Year, d.Month, d.Day)
 	}
 	return nil
 }
@@ -232,12 +239,13 @@ func checkRetraction(e *Event) error {
 	r := &e.Retraction
 	switch {
 	case e.Kind != Retracted && *r != Retraction{}:
-		return fault("retraction", "%s can't have a retraction: omit it, or write retracted",
+		return fault("retraction", "%s can't have a retraction: omit it, or use the kind retracted",
 			e.Kind)
 	case e.Kind != Retracted:
 		return nil
 	case r.Of == EventID{}:
-		return fault("retraction", "missing: copy revision and position from the person's history")
+		return fault("retraction", "missing: copy the revision and position from the "+
+			"person's history")
 	case r.Reason == "":
 		return fault("retraction.reason", "missing: describe what was wrong with the event")
 	case r.Author == "":

@@ -51,7 +51,7 @@ func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
 		return RemedyDontContact, dontContact
 	}
 	if kind := eval.permission.Kind; kind != KindWeb && kind != KindApp {
-		advice += "; never by a message over this channel"
+		advice += ". Don't send the consent request over this channel"
 	}
 	return remedy, advice + "."
 }

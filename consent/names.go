@@ -11,9 +11,9 @@ import (
 )
 
 // ErrTooManyNames is returned when a tenant has no numbers left for new names.
-var ErrTooManyNames = errors.New("the tenant has no room for new names of permissions, purposes " +
-	"and channels: use names that it has, or move its people to another tenant with " +
-	"'consentd subject export' and 'consentd import --tenant NEW'")
+var ErrTooManyNames = errors.New("the tenant has reached its limit of permission, purpose and " +
+	"channel names: use existing names, or move its people to another tenant with 'consentd " +
+	"subject export' and 'consentd import --tenant NEW'")
 
 const (
 	maxNameID    = 1<<16 - 1
@@ -77,7 +77,7 @@ func ValidName(text string) error {
 	case text == "":
 		return errors.New("the name is empty: use at least one character")
 	case len(text) > maxNameBytes:
-		return fmt.Errorf("the name %.20q... has %d bytes: shorten it to %d", text,
+		return fmt.Errorf("the name %.20q... is too long: %d bytes, but the limit is %d", text,
 			len(text), maxNameBytes)
 	case strings.ContainsFunc(text, isInvalid):
 		return fmt.Errorf("the name %q has an invalid character: use only a to z, 0 to 9, dots, "+

@@ -36,8 +36,8 @@ func purposesText(set uint32) string {
 // iabPurposes reads a list of the IAB's purposes as a set.
 func (p *policyParser) iabPurposes(n node) (set uint32, ok bool) {
 	if n.Kind != yaml.SequenceNode {
-		p.Add(n, "expected numbers of the IAB's purposes, found %s: write them as [1, 3, "+
-			"4]", n.Describe())
+		p.Add(n, "expected a list of TCF purposes, found %s: use numbers, such as [1, 3, 4]",
+			n.Describe())
 		return 0, false
 	}
 
@@ -45,7 +45,7 @@ func (p *policyParser) iabPurposes(n node) (set uint32, ok bool) {
 	for _, item := range n.Items() {
 		purpose, valid := p.Integer(item, 1, iabPurposeCount)
 		if valid && set>>purpose&1 == 1 {
-			p.Add(item, "%d is listed twice: keep it once", purpose)
+			p.Add(item, "duplicate purpose %d: remove it", purpose)
 			valid = false
 		}
 		ok = ok && valid
@@ -81,22 +81,22 @@ func (p *policyParser) registration(n node) bool {
 	faultsBefore := len(p.Faults)
 	switch {
 	case tcf.Vendor != 0 && tcf.Publisher:
-		p.Add(n, "a tenant is a vendor or the publisher, not both: keep one, and use another "+
-			"tenant for the other")
+		p.Add(n, "vendor and publisher are mutually exclusive: remove one, or use a separate "+
+			"tenant for each")
 		return false
 	case tcf.Vendor == 0 && !tcf.Publisher:
-		p.Add(n, "it isn't clear whose answers to read from a consent string: write vendor with "+
-			"your id in the Global Vendor List, or publisher: true")
+		p.Add(n, "missing vendor or publisher: set vendor to your id in the Global Vendor List, "+
+			"or set publisher: true")
 		return false
 	case tcf.Publisher:
 		for key, at := range lists {
-			p.Add(at, "a publisher registers no purposes: leave %s out", key)
+			p.Add(at, "publishers don't register purposes: remove %s", key)
 		}
 		return len(lists) == 0
 	}
 
 	if tcf.Consent|tcf.Interest == 0 {
-		p.Add(n, "vendor %d has no purposes: list those of its registration under consent and "+
+		p.Add(n, "vendor %d has no purposes: list its registered purposes under consent and "+
 			"interest", tcf.Vendor)
 	}
 	p.checkRegisteredBases(tcf, lists)
@@ -117,7 +117,7 @@ func (p *policyParser) checkRegisteredBases(tcf *TCF, lists map[string]node) {
 	refuse("interest", tcf.Interest&needConsent,
 		"legitimate interest isn't allowed for %s since TCF 2.2: move it to consent")
 	refuse("interest", tcf.Interest&tcf.Consent&^needConsent,
-		"consent lists %s too: keep it only where the vendor is registered")
+		"both consent and interest list %s: keep only the basis that the vendor registered")
 	refuse("flexible", tcf.Flexible&^registered,
 		"neither consent nor interest lists %s: add it there, or remove it here")
 	refuse("flexible", tcf.Flexible&registered&needConsent,
@@ -130,8 +130,8 @@ const gpcObjection, gpcIgnore = "objection", "ignore"
 // checkSignals refuses a permission that can't follow the signals of a request.
 func (p *policyParser) checkSignals(d *draft) {
 	if unobjectable := d.unobjectableBases(); d.HonoursGPC && unobjectable != "" {
-		p.Add(d.at("gpc"), "%s rests on %s too, to which people can't object: remove that basis, "+
-			"or write gpc: ignore", d.Name, unobjectable)
+		p.Add(d.at("gpc"), "%s is based on %s, which people can't object to: remove that basis, "+
+			"or set gpc: ignore", d.Name, unobjectable)
 	}
 
 	// The remaining checks are for permissions that use consent strings. A registration that
@@ -161,14 +161,14 @@ func (d *draft) unobjectableBases() string {
 func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 	isVendor := t.Vendor != 0
 	if *t == (TCF{}) {
-		reasons = append(reasons, "it isn't clear whose answers to read from them: write tcf at "+
-			"the top, with vendor or publisher")
+		reasons = append(reasons, "missing TCF registration: add a top-level tcf key with vendor "+
+			"or publisher")
 	}
 
 	// A publisher registers no purposes, so it can't lack any.
 	if missing := d.TCF &^ (t.Consent | t.Interest); isVendor && missing != 0 {
 		reasons = append(reasons, "vendor "+strconv.Itoa(t.Vendor)+" isn't registered for "+
-			purposesText(missing)+": remove it, or complete tcf at the top")
+			purposesText(missing)+": remove it, or add it to the top-level tcf key")
 	}
 
 	hasConsent := d.HasBasis(BasisConsent)
@@ -178,8 +178,8 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 			"one of these bases, or remove tcf")
 	} else if unobjectable := d.unobjectableBases(); unobjectable != "" {
 		// An ALLOW on such a basis would outlast an opt-out in the string.
-		reasons = append(reasons, "an opt-out in them has no effect on "+unobjectable+
-			": remove that basis, or tcf")
+		reasons = append(reasons, "an opt-out in a consent string has no effect on "+unobjectable+
+			": remove that basis or the tcf key")
 	}
 
 	// A vendor has registered which purposes need consent. A publisher may ask for consent to any
@@ -189,8 +189,8 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 		needingConsent = d.TCF & needConsent
 	}
 	if isVendor && hasConsent && needingConsent == 0 {
-		reasons = append(reasons, "dialogs never ask for consent to "+purposesText(d.TCF)+
-			": list legitimate_interest in place of consent, or another purpose of the IAB")
+		reasons = append(reasons, "CMPs never ask for consent to "+purposesText(d.TCF)+
+			": list legitimate_interest instead of consent, or use another TCF purpose")
 	}
 	if hasInterest && needingConsent != 0 {
 		// Without a string, the interest would allow a purpose to which nobody has agreed.
@@ -205,11 +205,12 @@ func (d *draft) settingsAgainstStrings() (reasons []string) {
 	// Sec. 25 TDDDG.
 	if d.NeedsDeviceConsent() && d.TCF&storeOnDevice == 0 {
 		reasons = append(reasons,
-			"terminal_equipment needs the consent to purpose 1, access to devices: add 1")
+			"terminal_equipment requires consent to purpose 1 (device access): add 1 to tcf")
 	}
 	if d.Kind.reachesPeople() {
-		reasons = append(reasons, "they are about pages and apps, and "+d.Kind.String()+" needs "+
-			"a consent of its own: write tcf only at other channels")
+		reasons = append(reasons, "they only cover websites and "+
+			"apps, and "+d.Kind.String()+" needs "+
+			"separate consent: remove tcf from this channel")
 	}
 
 	// The answer to a dialog is neither confirmed nor explicit. Only a consent has to be so.
@@ -225,7 +226,7 @@ func (d *draft) settingsAgainstStrings() (reasons []string) {
 		key, demand = "significant_decision", "explicit"
 	}
 	if key != "" && d.HasBasis(BasisConsent) {
-		reasons = append(reasons, "their consent is never "+demand+", as "+key+" requires: remove "+
+		reasons = append(reasons, "TCF consent is never "+demand+", as "+key+" requires: remove "+
 			"one of the two")
 	}
 	return reasons

@@ -83,8 +83,8 @@ func (p *policyParser) vendorID(key node) int {
 	id, err := strconv.Atoi(key.Value)
 	isCanonical := err == nil && strconv.Itoa(id) == key.Value
 	if !isCanonical || id < 1 || id > maxVendor {
-		p.Add(key, "found %s, but expected a vendor's id in the Global Vendor List: write a "+
-			"number from 1 to %d", key.Describe(), maxVendor)
+		p.Add(key, "invalid vendor id %s: use a Global Vendor List id from 1 to %d",
+			key.Describe(), maxVendor)
 		return 0
 	}
 	return id
@@ -145,7 +145,7 @@ func (p *policyParser) listVersions(n node) (versions vendorlines.Versions, ok b
 func (p *policyParser) deletionDate(n node) (time.Time, bool) {
 	date, ok := vendorlines.ParseDate(n.Value)
 	if !ok {
-		p.Add(n, "expected the day of the vendor's deletion, found %s: write it as 2026-05-28",
+		p.Add(n, "expected a deletion date, found %s: use the format 2026-05-28",
 			n.Describe())
 	}
 	return date, ok
@@ -165,13 +165,15 @@ func (p *policyParser) compareOwnEntry(vendorsKey node) {
 
 	otherBasis := own.Consent&^uint32(listed.Consent) | own.Interest&^uint32(listed.Interest)
 	if unregistered := otherBasis | own.Flexible&^uint32(listed.Flexible); unregistered != 0 {
-		p.warnings.Add(vendorsKey, "your own vendor %d has another registration for %s here than "+
-			"under tcf, which applies: correct consent, interest and flexible there", own.Vendor,
+		p.warnings.Add(vendorsKey, "the entry for your own vendor %d differs from the top-level "+
+			"tcf key for %s: update tcf.consent, tcf.interest and tcf.flexible, which take "+
+			"precedence", own.Vendor,
 			purposesText(unregistered))
 	}
 	if !listed.Deleted.IsZero() {
-		p.warnings.Add(vendorsKey, "your own vendor %d is deleted from the Global Vendor List on "+
-			"%s, but its registration under tcf still applies: renew it, or remove it", own.Vendor,
+		p.warnings.Add(vendorsKey, "your own vendor %d is deleted from the Global Vendor List as "+
+			"of %s, but its registration under tcf still applies: renew it, or remove it",
+			own.Vendor,
 			listed.Deleted.Format(time.DateOnly))
 	}
 }

@@ -16,8 +16,8 @@ func (r Record) Validate() error {
 	// No version writes the format zero. It means a missing or damaged header, which is refused
 	// below.
 	if format := r.headerFormat(); format > newestFormat || (format != 0 && format < firstFormat) {
-		return fmt.Errorf("%w of format %d to %d, which this version reads, but of format %d: %w",
-			errRecord, firstFormat, newestFormat, format, ErrUnknownFormat)
+		return fmt.Errorf("%w: unsupported format %d (supported: %d to %d): %w",
+			errRecord, format, firstFormat, newestFormat, ErrUnknownFormat)
 	}
 
 	// The header comes first, because it says where the facts begin.

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrRevision is returned for a text that isn't a revision from consentd.
-var ErrRevision = errors.New("not a valid revision: copy it unchanged from a reply")
+var ErrRevision = errors.New("not a valid revision: copy it unchanged from a response")
 
 // Revision is a position of the replicated state: a Raft index, and the epoch of the cluster that
 // it belongs to. The zero Revision is before everything.

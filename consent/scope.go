@@ -31,7 +31,8 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 	switch {
 	case everything && e.Kind.scope() == scopePermissions && !e.IsDenial():
 		// An invalid consent is exempt, because it is a blocking event and must not be lost.
-		return fault(field, "%s applies to single permissions: set only scope.permissions", e.Kind)
+		return fault(field, "%s applies to individual permissions: set only scope.permissions",
+			e.Kind)
 	case everything && hasNames && e.opensScope():
 		return fault(field, "everything is true, but the scope has names too: omit one of them")
 	case !everything && isEmptyList && e.opensScope():
