@@ -18,17 +18,17 @@ func TestRequestTimeError(t *testing.T) {
 		{
 			"a caller that is ahead",
 			RequestTimeError{Err: ErrRequestFuture, Made: now + 2*requestWindow, Agreed: true},
-			"set the clock that made it, which is ahead",
+			"correct the caller's clock, which is ahead",
 		},
 		{
 			"a caller that is ahead, or a replica that is behind",
 			RequestTimeError{Err: ErrRequestFuture, Made: now + 2*requestWindow},
-			"set the clock that is wrong",
+			"correct whichever clock is wrong",
 		},
 		{
 			"an old id, or a caller that is behind",
 			RequestTimeError{Err: ErrRequestExpired, Made: now - 2*requestWindow, Agreed: true},
-			"the clock that made it is behind",
+			"the caller's clock is behind",
 		},
 		{
 			"an old id, or a wrong clock",
@@ -44,7 +44,7 @@ func TestRequestTimeError(t *testing.T) {
 		{
 			"a leader with another time",
 			RequestTimeError{Err: ErrRequestFuture, Made: now, Agreed: true},
-			"try again with the same id",
+			"retry with the same id",
 		},
 	} {
 		tt.err.Now = now

@@ -93,7 +93,7 @@ func TestForgetAfterWarnsIfItDeletesNothing(t *testing.T) {
 		"ask_again_after: 1y": false,
 	} {
 		warnings := newFixture(t, "purposes:\n  a: {"+settings+key+"}\n").policy.Warnings
-		got := len(warnings) == 1 && strings.Contains(warnings[0].Message, "deletes no id")
+		got := len(warnings) == 1 && strings.Contains(warnings[0].Message, "never deletes")
 		if got != warns {
 			t.Errorf("%s: got the warnings %v", key, warnings)
 		}
