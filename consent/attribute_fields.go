@@ -1,11 +1,11 @@
 package consent
 
-// attributeField is one field of Attributes. Each field is a statement of its own: see
-// fold_statements.go.
+// attributeField identifies a field of Attributes. Replays are detected separately for each field
+// (see fold_statements.go).
 type attributeField uint8
 
-// The fields. The first five are in the order of Attributes.answers. Stored hashes have these
-// numbers, so they never change.
+// The first five fields match the order of Attributes.answers. These values are inputs to stored
+// hashes, and must never change.
 const (
 	fieldGuardian attributeField = iota
 	fieldAddressFromSale
@@ -45,7 +45,7 @@ func (a *Attributes) fields() (set attributeFields) {
 	return set
 }
 
-// value returns a field's value as a number, or zero for none. A later day is a higher number.
+// value returns a field's value as an integer, or zero if it is unset. Dates keep their order.
 func (a *Attributes) value(field attributeField) int {
 	switch field {
 	case fieldRelationship:
@@ -61,7 +61,7 @@ func (a *Attributes) value(field attributeField) int {
 	}
 }
 
-// dateValue is Attributes.value for a date. It adds 1, so that the zero Date differs from none.
+// dateValue encodes a date for Attributes.value. It adds 1 to distinguish the zero Date from nil.
 func dateValue(d *Date) int {
 	if d == nil {
 		return 0
@@ -69,7 +69,7 @@ func dateValue(d *Date) int {
 	return 1 + int(d.Year)<<16 + int(d.Month)<<8 + int(d.Day)
 }
 
-// countryValue is Attributes.value for a country. It adds 1, so that "" differs from none.
+// countryValue encodes a country for Attributes.value. It adds 1 to distinguish "" from nil.
 func countryValue(code *string) int {
 	if code == nil {
 		return 0
@@ -79,7 +79,7 @@ func countryValue(code *string) int {
 	return 1 + int(letters[0])<<8 + int(letters[1])
 }
 
-// The values of a yes-or-no answer.
+// The encoded values of a boolean attribute.
 const valueFalse, valueTrue = 1, 2
 
 func answerValue(answer *bool) int {
@@ -93,7 +93,7 @@ func answerValue(answer *bool) int {
 	}
 }
 
-// omit removes some fields.
+// omit unsets the given fields.
 func (a *Attributes) omit(fields attributeFields) {
 	for field := range fields.each {
 		switch field {
@@ -111,9 +111,9 @@ func (a *Attributes) omit(fields attributeFields) {
 	}
 }
 
-// onlyAllows reports whether a field's value can't take a permission away. That is true of a
-// customer, and of "yes" in the fields before fieldBusiness. It is never true of a country or of a
-// business, because the law for them may be stricter.
+// onlyAllows reports whether a field's value can never remove a permission. This holds for
+// RelationshipCustomer, and for true in the boolean fields before fieldBusiness. It never holds for
+// Country or Business, because either may select a stricter law.
 func (a *Attributes) onlyAllows(field attributeField) bool {
 	if field == fieldRelationship {
 		return a.Relationship == RelationshipCustomer
@@ -126,26 +126,25 @@ func (a *Attributes) onlyAllows(field attributeField) bool {
 func (a *Attributes) limits(field attributeField, recorded *Attributes) bool {
 	switch field {
 	case fieldBirthDate:
-		// Born later means younger, and an unknown birth date means an adult.
+		// A later birth date is more restrictive. An unknown birth date is treated as an adult's.
 		return a.value(field) > recorded.value(field)
 	case fieldBusiness, fieldCountry, fieldLastSale:
-		// Another value of these fields may allow more.
+		// Changing these fields may allow more.
 		return false
 	default:
 		return !a.onlyAllows(field)
 	}
 }
 
-// mayOmit reports whether the fold may take a field for a replay. An event that isn't Verbatim is
-// from an earlier release, which has removed the replays on arrival. The remaining fields are taken
-// as new, except for a value that only allows: a mistake about that value would allow too much.
+// mayOmit reports whether the fold may discard a field as a replay. Events without Verbatim were
+// written by an earlier release, which stripped replayed fields on arrival. Their remaining fields
+// are treated as new, except for values that can only allow, where a missed replay would fail open.
 func (e *Event) mayOmit(field attributeField) bool {
 	return e.Verbatim || e.Attributes.onlyAllows(field)
 }
 
-// attributeKeys returns the keys under which the event's attributes may be replayed. Only a new
-// reference makes an attribute new, so an attribute with a reference is also replayed by one
-// without any.
+// attributeKeys returns the replay-detection keys of the event's attributes. An attribute with a
+// reference also gets a key without it, because resending it with no reference is a replay too.
 func (e *Event) attributeKeys() (keys []lookupKey) {
 	for field := range e.Attributes.fields().each {
 		keys = append(keys, e.attributeKey(field, ""))
@@ -156,9 +155,9 @@ func (e *Event) attributeKeys() (keys []lookupKey) {
 	return keys
 }
 
-// omitOldAttributes removes the attributes from an event that aren't new. Support corrects Anna's
-// birth date on Monday, and the CRM's old date must not return with the next nightly list.
-// omitOldAttributes reports whether the record has another value for one of the omitted attributes.
+// omitOldAttributes removes replayed and outdated attributes from event, and reports whether any of
+// them differs from the recorded value. For example, if support corrects Anna's birth date, the
+// CRM's nightly sync must not restore the old one.
 func (f *foldState) omitOldAttributes(event *Event, replay *attributeReplay) (isSuperseded bool) {
 	recorded := f.record.currentAttributes()
 	sent := &event.Attributes
@@ -175,7 +174,7 @@ func (f *foldState) omitOldAttributes(event *Event, replay *attributeReplay) (is
 	return isSuperseded
 }
 
-// isOldAttribute reports whether one field of an event without a time is ignored as old.
+// isOldAttribute reports whether to ignore a field of an event that has no explicit time.
 func (f *foldState) isOldAttribute(
 	event *Event, field attributeField, replay *attributeReplay, recorded *Attributes,
 ) bool {
@@ -187,33 +186,34 @@ func (f *foldState) isOldAttribute(
 		// An attribute that takes permissions away always applies.
 		return false
 	case replay.replayed.has(field):
-		// The source only replays its last value. But a contract that was taken for an erased one
-		// applies together with a new sale.
+		// The source is resending its last value. Exception: a contract that was ignored because it
+		// might predate an erasure is accepted when it arrives with a new sale.
 		wasDropped := field == fieldContract && recorded.value(field) == 0 && f.mayBeErased(field)
 		isNewSale := !replay.replayed.has(fieldLastSale) && f.hasSaleSinceErasure(event)
 		return !wasDropped || !isNewSale
 	case !overwrites:
-		// The remaining cases protect another value in the record, and there is none.
+		// The remaining cases only prevent overwriting a different recorded value.
 		return false
 	case replay.weak.has(field):
-		// The value was retracted later, so it may fill a gap, but replaces no other value.
+		// The original was retracted later, so this value may set an empty field but not overwrite
+		// one.
 		return true
 	case !event.Verbatim:
-		// An earlier release has decided the remaining cases on arrival: see mayOmit.
+		// An earlier release already filtered the event on arrival (see mayOmit).
 		return false
 	case replay.unnamed.has(field) && f.mayBeErased(field):
 		// The source seems never to have sent the field, but an erasure may have removed that
 		// event.
 		return !f.hasSaleSinceErasure(event)
 	default:
-		// The value is new from its source, and replaces the recorded value. Only for sales does
-		// the latest day apply, instead of the latest event.
+		// The source hasn't sent this value before, so it overwrites the recorded one. The
+		// exception is LastSale, where the latest date wins regardless of event order.
 		return field == fieldLastSale && f.hasLaterSale(sent, recorded)
 	}
 }
 
-// mayBeErased reports whether an attribute is taken for the replay of an erased event, of which no
-// trace is left. A retracted erasure has removed its events too.
+// mayBeErased reports whether the field must be treated as a possible replay of an erased event. A
+// retracted erasure is included, because retracting it doesn't restore the events.
 func (f *foldState) mayBeErased(field attributeField) bool {
 	erasedAt := max(f.record.ErasedAt(), f.record.subjectTime(erasureRetracted))
 	switch {
@@ -223,16 +223,16 @@ func (f *foldState) mayBeErased(field attributeField) bool {
 		// The country may be new, and its law may be stricter.
 		return false
 	case field == fieldLastSale:
-		// The latest sale applies anyway.
+		// The latest sale date wins, so a replay is harmless.
 		return false
 	default:
 		return true
 	}
 }
 
-// hasLaterSale reports whether the record has a later sale, which applies whichever source spoke
-// last. A stated day replaces a day that was only assumed. The zero Date has the lowest value,
-// but is no earlier sale: it asks to remove the day.
+// hasLaterSale reports whether the recorded sale date is later than the one sent, and must be kept.
+// An assumed date is always overwritten. The zero Date sorts first, but is a request to clear the
+// date.
 func (f *foldState) hasLaterSale(sent, recorded *Attributes) bool {
 	isAssumed := Time(f.record.fact(factLastSale, 0))&saleDayBits == saleDayAssumed
 	isRemoval := *sent.LastSale == Date{}

@@ -11,38 +11,38 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// DowngradedPolicy is a policy for a sidecar, or a cache in a program, that knows only older rules.
+// DowngradedPolicy is a policy converted for a sidecar or in-process cache with an older rules
+// version.
 type DowngradedPolicy struct {
-	// Document is empty if those rules can't express any of the policy.
+	// Document is empty if the policy can't be converted at all.
 	Document []byte
-	// denied has the purposes whose settings those rules can't express.
+	// denied is the set of purposes with settings that the reader doesn't support.
 	denied map[string]bool
 }
 
-// Denies reports whether the older rules can't express the settings of a permission. Such a
-// permission has to be bound to a number under which no consent is ever recorded, so that nothing
-// allows it.
+// Denies reports whether a permission has settings that the reader doesn't support. The caller must
+// bind such a permission to a NameID that never has a consent, so that it is always denied.
 func (d *DowngradedPolicy) Denies(permission string) bool {
 	purpose, _ := SplitPermission(permission)
 	return d.denied[purpose]
 }
 
-// Downgrade returns a policy, given its document, for a reader that knows only some rules. It
-// denies the purposes with keys that the reader doesn't know. If the reader still can't parse the
-// result, it denies all purposes.
+// Downgrade converts the policy's document for a reader with an older rules version. Purposes with
+// unsupported keys are denied. If the reader still can't parse the result, all purposes are denied.
 func (p *Policy) Downgrade(document []byte, reader Rules) DowngradedPolicy {
 	if p.Vendors != nil && reader < EighthRules {
 		return p.downgradeVendors(document, reader)
 	}
 	if p.Vendors != nil && reader < NinthRules {
-		// The reader can't compare list versions, so it denies what vendors have gained.
+		// The reader can't compare vendor list versions, so it denies purposes that a vendor
+		// registered later.
 		document = vendorlines.WithoutVersions(document)
 	}
 	return p.downgradeKeys(document, reader)
 }
 
-// downgradeVendors is Downgrade for a reader that doesn't know tcf.vendors. It would allow vendors
-// that aren't registered, so it has to deny the purposes that use consent strings.
+// downgradeVendors implements Downgrade for a reader without tcf.vendors. That reader would allow
+// unregistered vendors, so all purposes that use consent strings are denied.
 func (p *Policy) downgradeVendors(document []byte, reader Rules) DowngradedPolicy {
 	denied := map[string]bool{}
 	for i := range p.Permissions {
@@ -51,7 +51,7 @@ func (p *Policy) downgradeVendors(document []byte, reader Rules) DowngradedPolic
 		}
 	}
 
-	// Each older sidecar asks for this, so the long list is cut before YAML is parsed.
+	// This runs for every older sidecar, so strip the long vendor list before parsing the YAML.
 	document, _ = vendorlines.Abridge(document)
 	document = editYAML(document, func(root *yaml.Node) bool {
 		removeKey(valueOf(root, "tcf"), "vendors")
@@ -64,7 +64,7 @@ func (p *Policy) downgradeVendors(document []byte, reader Rules) DowngradedPolic
 	return downgraded
 }
 
-// downgradeKeys is Downgrade for the keys that the reader's rules report as faults.
+// downgradeKeys implements Downgrade for the keys that the reader's parser rejects.
 func (p *Policy) downgradeKeys(document []byte, reader Rules) DowngradedPolicy {
 	// Each attempt drops more of the document than the attempt before.
 	if _, err := ParsePolicyBy(document, reader); err == nil {
@@ -92,22 +92,22 @@ func (p *Policy) downgradeKeys(document []byte, reader Rules) DowngradedPolicy {
 	return DowngradedPolicy{bare, denied}
 }
 
-// inexpressiblePurposes returns the purposes that a reader has to deny, given the faults that its
-// rules find in the document.
+// inexpressiblePurposes returns the purposes that a reader must deny, given the errors from parsing
+// the document with its rules.
 func (p *Policy) inexpressiblePurposes(faults []Fault, reader Rules) map[string]bool {
 	denied := map[string]bool{}
 	for i := range p.Permissions {
 		permission := &p.Permissions[i]
 
-		// A name may have a dot, so a fault of the purpose news.daily also matches the purpose
-		// news. That mistake only denies more.
+		// Names may contain dots, so an error in news.daily also matches the purpose news. That
+		// false match fails closed.
 		path := "purposes." + permission.Purpose
 		isInPurpose := func(f Fault) bool {
 			return f.Path == path || strings.HasPrefix(f.Path, path+".")
 		}
 
-		// The policy's own lines of marketing law decide about the bases other than consent. A
-		// reader that doesn't get these lines could allow too much.
+		// marketing_without_consent restricts the bases other than consent. A reader that ignores
+		// it could allow too much.
 		needsOwnLaw := permission.MarketingLaw != nil &&
 			!slices.Equal(permission.Bases, []Basis{BasisConsent})
 		lacksOwnLaw := needsOwnLaw && reader < topKeys[marketingKey]
@@ -119,8 +119,8 @@ func (p *Policy) inexpressiblePurposes(faults []Fault, reader Rules) map[string]
 	return denied
 }
 
-// denyPurposes returns a document in which some purposes keep nothing but their names and channels.
-// It also removes the top keys that the reader doesn't know.
+// denyPurposes returns the document with the denied purposes reduced to their names and channels.
+// It also removes top-level keys that the reader doesn't support.
 func (p *Policy) denyPurposes(document []byte, denied map[string]bool, reader Rules) []byte {
 	return editYAML(document, func(root *yaml.Node) bool {
 		removeUnknownKeys(root, topKeys, reader)
@@ -131,13 +131,13 @@ func (p *Policy) denyPurposes(document []byte, denied map[string]bool, reader Ru
 // replacePurposes removes the settings of the denied purposes from a document. They stay declared,
 // so that their checks get a denial instead of an error.
 //
-// It returns false if a purpose can't be replaced, so that the document stays as it was. The
-// reader's rules then still refuse it, and Downgrade denies all purposes.
+// It returns false if a purpose can't be replaced, which leaves the document unchanged. The
+// reader's parser then still rejects it, and Downgrade denies all purposes.
 func (p *Policy) replacePurposes(root *yaml.Node, denied map[string]bool) bool {
 	for name, plain := range p.consentOnly(denied) {
 		purpose := valueOf(valueOf(root, "purposes"), name)
 		if purpose == nil {
-			// The purpose has no node of its own under that name.
+			// The document has no key for this purpose.
 			return false
 		}
 		if err := purpose.Encode(plain); err != nil {
@@ -148,18 +148,18 @@ func (p *Policy) replacePurposes(root *yaml.Node, denied map[string]bool) bool {
 	return true
 }
 
-// topKeys are the keys at the top of a document that later rules added.
+// topKeys maps top-level keys to the rules version that added them.
 var topKeys = map[string]Rules{"tcf": SecondRules, marketingKey: ThirdRules}
 
-// noteKeys are the keys that no decision depends on, with the rules that added them.
+// noteKeys maps the keys that don't affect decisions to the rules version that added them.
 var noteKeys = map[string]Rules{
 	"title": ThirdRules, "public_description": ThirdRules, "ask_again_after": ThirdRules,
 	"keep_proof_for": ThirdRules, "recipients": FifthRules, "storage_period": FifthRules,
 	"origin": FifthRules, "controller": SixthRules, "forget_after": EighthRules,
 }
 
-// withoutNotes returns a document without the noteKeys and the texts of notices that a reader
-// doesn't know. It also replaces the ages of consent that the reader can't parse.
+// withoutNotes removes the noteKeys and notice texts that the reader doesn't support. It also
+// replaces ages of consent that the reader can't parse.
 func withoutNotes(document []byte, reader Rules) []byte {
 	return editYAML(document, func(root *yaml.Node) bool {
 		// Settings may be at the top, in a purpose, or in a channel of a purpose.
@@ -182,8 +182,8 @@ func withoutNotes(document []byte, reader Rules) []byte {
 	})
 }
 
-// replaceDatedAges replaces each age of consent that changes with a date by the highest possible
-// age, which allows least. The node is the value of age_of_consent.
+// replaceDatedAges replaces each date-dependent age under age_of_consent with 18, the strictest
+// value.
 func replaceDatedAges(ages *yaml.Node) {
 	candidates := append(valuesOf(valueOf(ages, "by_country")), valueOf(ages, "default"), ages)
 	for _, age := range candidates {
@@ -199,7 +199,7 @@ type plainPurpose struct {
 	Channels map[string]struct{} `yaml:",omitempty"`
 }
 
-// consentOnly returns some purposes, by name, with consent as the only basis.
+// consentOnly returns the given purposes with consent as their only basis, keyed by name.
 func (p *Policy) consentOnly(purposes map[string]bool) map[string]plainPurpose {
 	plain := map[string]plainPurpose{}
 	for i := range p.Permissions {
@@ -218,8 +218,8 @@ func (p *Policy) consentOnly(purposes map[string]bool) map[string]plainPurpose {
 	return plain
 }
 
-// denyAll returns a document that declares the same permissions without their settings, and all of
-// their purposes as denied.
+// denyAll returns a document that declares the same permissions without their settings, and marks
+// every purpose as denied.
 func (p *Policy) denyAll() (document []byte, denied map[string]bool) {
 	denied = map[string]bool{}
 	ownChannels := map[string]string{}
@@ -227,7 +227,7 @@ func (p *Policy) denyAll() (document []byte, denied map[string]bool) {
 		permission := &p.Permissions[i]
 		denied[permission.Purpose] = true
 
-		// A channel of the tenant's own needs some kind. Nothing is allowed, so any kind does.
+		// A custom channel must declare a kind. Everything is denied, so the choice is arbitrary.
 		if _, isStandard := ParseKind(permission.Channel); permission.Channel != "" && !isStandard {
 			ownChannels[permission.Channel] = KindPost.String()
 		}
@@ -244,8 +244,8 @@ func (p *Policy) denyAll() (document []byte, denied map[string]bool) {
 	return document, denied
 }
 
-// editYAML returns a document after a change of its top mapping. It returns the document as it was
-// if that isn't valid YAML, or if edit returns false.
+// editYAML applies edit to the document's root mapping. It returns the document unchanged if it
+// isn't valid YAML, or if edit returns false.
 func editYAML(document []byte, edit func(root *yaml.Node) bool) []byte {
 	var parsed yaml.Node
 	if err := yaml.Unmarshal(document, &parsed); err != nil || len(parsed.Content) != 1 {
@@ -288,7 +288,7 @@ func removeKey(mapping *yaml.Node, key string) {
 	}
 }
 
-// removeUnknownKeys removes the keys from a mapping that were added after the reader's rules.
+// removeUnknownKeys removes the keys that the reader's rules version doesn't support.
 func removeUnknownKeys(mapping *yaml.Node, addedBy map[string]Rules, reader Rules) {
 	for key, since := range addedBy {
 		if since > reader {

@@ -7,23 +7,23 @@ package consent
 // consent that is proven, confirmed, and under a notice that is new enough. BatchDecider decides
 // the first record of each class, and gives the rest of the class the same decision.
 //
-// No rule can distinguish two records of a class. Such a record has at most one fact or one
-// consent, so it has no times to compare with each other. And the time at which its consent ends is
-// easy to compute. Records outside these classes are decided one by one.
+// Records in the same class are indistinguishable to the rules. Each has at most one fact or one
+// consent, so there are no timestamps to compare, and the expiry is cheap to compute. All other
+// records are decided individually.
 //
-// A BatchDecider is for one goroutine at a time.
+// A BatchDecider is not safe for concurrent use.
 type BatchDecider struct {
 	permission *Permission
 	question   Question
-	// lifetime is how long a consent lasts that is never used. It is zero if there is no limit.
+	// lifetime is how long an unused consent stays valid, or zero if there is no limit.
 	lifetime Time
-	// decisions has the decision of each class. It is zero until a record of the class is decided.
+	// decisions caches the decision of each class. It is filled lazily.
 	decisions [grantClass + grantClasses]Decision
 }
 
-// The numbers of the classes. Class 0 has no fact and no consent about the permission. A record
-// with one fact has factClass plus the kind of the fact. A record with one consent has grantClass
-// plus a bit for each property that a permission may demand.
+// Class indexes. Class 0 has no fact or consent for the permission. A record with one fact has
+// class factClass plus the fact's kind. A record with one consent has class grantClass plus a bit
+// for each requirement that the consent meets.
 const (
 	factClass  = 1
 	grantClass = factClass + 1<<kindBits
@@ -31,11 +31,11 @@ const (
 	grantIsExplicit  = 1 << 0
 	grantIsProven    = 1 << 1
 	grantIsConfirmed = 1 << 2
-	grantInforms     = 1 << 3 // its notice is new enough
+	grantInforms     = 1 << 3 // the notice version is at least NoticeMin
 	grantClasses     = 1 << 4
 )
 
-// Reset sets the permission and the question. It has to be called before the first decision.
+// Reset sets the permission and the question. It must be called before the first decision.
 func (d *BatchDecider) Reset(p *Permission, q Question) {
 	*d = BatchDecider{permission: p, question: q, lifetime: Time(p.ExpiresAfter)}
 	if p.DormantAfter > 0 {
@@ -43,14 +43,14 @@ func (d *BatchDecider) Reset(p *Permission, q Question) {
 	}
 }
 
-// Decide returns the result of the function Decide for a record.
+// Decide returns the same result as the package-level Decide.
 func (d *BatchDecider) Decide(r Record, now Time) Decision {
 	return d.DecideWithin(r, Instant(now))
 }
 
-// DecideWithin returns the result of the function DecideWithin for a record.
+// DecideWithin returns the same result as the package-level DecideWithin.
 func (d *BatchDecider) DecideWithin(r Record, now Interval) Decision {
-	// The decision of a class is only for consents that haven't ended yet.
+	// Cached decisions are valid only for unexpired consents.
 	class, consentEnd, hasClass := d.classOf(r)
 	if !hasClass || (consentEnd != 0 && consentEnd <= now.Latest) {
 		return DecideWithin(d.permission, r, d.question, now)
@@ -62,16 +62,16 @@ func (d *BatchDecider) DecideWithin(r Record, now Interval) Decision {
 		d.decisions[class] = decision
 	}
 
-	// The consents of a class differ in their end, and no other time can change the decision.
-	// Without a NextChange, the consent has no end, or is denied for a reason that doesn't end.
+	// Within a class, only the expiry differs. A zero NextChange means that the consent never
+	// expires, or is denied for a reason that doesn't depend on time.
 	if decision.NextChange != 0 {
 		decision.NextChange = consentEnd
 	}
 	return decision
 }
 
-// classOf returns the class of a record, and the time at which its consent ends, or zero for never.
-// hasClass is false if the record has to be decided by itself.
+// classOf returns a record's class and the expiry of its consent (zero if none). hasClass is false
+// if the record must be decided individually.
 func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass bool) {
 	p := d.permission
 	facts, _ := decidingFacts(r.facts())
@@ -79,13 +79,13 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 
 	switch {
 	case (p.EndsWithContract || p.ConfirmByReference || p.Once) && first < end:
-		// These settings read facts that decidingFacts leaves out: the end of the contract, unclear
+		// These settings read facts that decidingFacts omits: the end of the contract, unclear
 		// confirmations, and uses under other ids. These facts only limit a consent, so they make
 		// no difference to a record without one.
 		return 0, 0, false
 	case p.MarketingLaw != nil && r.subjectTime(erasureRetracted) != 0:
-		// The erasure may have removed the country, and then the policy's rules for countries
-		// demand consent: see mayLackAttributes. decidingFacts leaves this time out, too.
+		// The erasure may have removed the country, in which case the per-country rules require
+		// consent (see mayLackAttributes). decidingFacts omits this fact too.
 		return 0, 0, false
 	case d.question.Signal.Kind != SignalNone:
 		// The time of the signal is compared with times in the record.
@@ -97,12 +97,12 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 	case len(facts) == 1 && first == end:
 		kind, id, _ := factOf(facts[0])
 		if kind == factSubject {
-			// The number of such a fact is no name, and the fact may deny: see otherErased.
+			// Here id doesn't refer to a name, and the fact may deny (see otherErased).
 			return 0, 0, false
 		}
 		if !kind.covers(id, p) {
-			// A fact about another name makes no difference, unless it may be an opt-out of the
-			// same address or of a former name: see refusesAddress and readFormer.
+			// A fact for another name is irrelevant, unless it may be an opt-out of the same
+			// address or of a former name (see refusesAddress and readFormer).
 			_, isSameAddress := findScope(p.SameAddress, id)
 			_, isFormerName := findScope(p.Former, id)
 			return 0, 0, !kind.isMark() || (!isSameAddress && !isFormerName)

@@ -168,10 +168,10 @@ var generalRules = [ruleCount]rule{
 		needs:  withStop,
 		policy: func(p *Permission, _ Basis) bool { return p.RestrictionExemption == "" },
 		holds: func(e *evaluation, _ Basis) bool {
-			// A later consent isn't enough: the person has to give it in spite of the restriction.
+			// The consent must be later than the restriction, and must explicitly override it.
 			at := e.facts.at(factRestricted)
 
-			// The consent's proof and confirmation are left to the rules of the basis consent.
+			// Proof and confirmation are checked later, by the rules for BasisConsent.
 			isOverridden := e.isGiven() && e.consent.Since > at && e.consent.OverridesRestriction
 			return at != 0 && !e.overriddenByConsent(ruleRestricted, isOverridden)
 		},
@@ -242,7 +242,7 @@ var generalRules = [ruleCount]rule{
 		},
 	},
 
-	// The rules of signals have no conditions here: decideWithSignal chooses among them.
+	// Signal rules have no conditions, because decideWithSignal selects them directly.
 	ruleSignalRefused: {
 		reason: ReasonSignalRefused,
 		number: "signal",
@@ -291,7 +291,7 @@ var generalRules = [ruleCount]rule{
 		facts:     func(e *evaluation, _ Basis) []string { return e.signalFacts(true) },
 	},
 
-	// An opt-out of the permission denies the bases that depend on the person's will.
+	// An opt-out of the permission denies every basis that a person can opt out of.
 	ruleWithdrawn: {
 		reason: ReasonWithdrawn,
 		number: "7",
@@ -351,14 +351,14 @@ var generalRules = [ruleCount]rule{
 		},
 	},
 
-	// The law rules out some bases for some data, people and channels.
+	// These rules exclude bases by law, depending on the data, the person and the channel.
 	ruleSpecialCategory: {
 		reason: ReasonSpecialCategory,
 		number: "8",
 		bases:  anyBasis,
 		policy: func(p *Permission, b Basis) bool {
-			// A ground in the policy exempts another basis for everybody. A consent has to be
-			// explicit, which only the record shows.
+			// An Art. 9 ground in the policy disables this rule for a non-consent basis. Whether a
+			// consent is explicit depends on the record.
 			return p.SpecialCategory && (b == BasisConsent || p.Article9Ground[b] == "")
 		},
 		holds: func(e *evaluation, b Basis) bool { return b != BasisConsent || !e.isExplicit() },
@@ -464,7 +464,7 @@ var generalRules = [ruleCount]rule{
 				authorised = "any time"
 			}
 
-			// If several countries apply to the person, the highest age does.
+			// If several countries apply, report the highest age of consent.
 			age := 0
 			e.record.eachHome(e.consent.Since, func(country [2]byte) {
 				age = max(age, e.permission.ageOfConsent(country, e.consent.Since))
@@ -563,7 +563,7 @@ var generalRules = [ruleCount]rule{
 			return b != BasisPresumedConsent || !e.isBusiness()
 		},
 		fault: func(_ *Permission, b Basis) string {
-			// These two bases have faults of their own.
+			// rulePresumed and ruleNoCustomer report the policy errors for these bases.
 			if b == BasisPresumedConsent || b == BasisExistingCustomer {
 				return ""
 			}

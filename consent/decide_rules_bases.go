@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// basisRules are the second part of the decision table: the conditions of each basis itself. They
-// are the rules in ownRules.
+// basisRules is the second part of the decision table. It defines the rules that are specific to
+// each basis (ownRules).
 var basisRules = [ruleCount]rule{
 	ruleNoCustomer: {
 		reason: ReasonExistingCustomerConditions,
@@ -35,7 +35,7 @@ var basisRules = [ruleCount]rule{
 					"it only applies to email."
 			}
 
-			// The record has all attributes, and only the question lacks similar_goods.
+			// The only unmet condition is similar_goods, which comes from the request.
 			if len(e.missingCustomerConditions()) == 1 && !e.question.SimilarGoods {
 				return RemedyRecordSale, "If you advertise goods similar to those bought, check " +
 					"with similar_goods (--similar-goods)."
@@ -92,7 +92,7 @@ var basisRules = [ruleCount]rule{
 		},
 	},
 
-	// The person has given no answer that another basis could override, so the next basis is tried.
+	// The person hasn't expressed a choice, so the next basis may be tried.
 	ruleNoConsent: {
 		reason: ReasonNoConsent,
 		number: "15",
@@ -113,9 +113,9 @@ var basisRules = [ruleCount]rule{
 		facts:  func(e *evaluation, _ Basis) []string { return e.stateFacts() },
 	},
 
-	// A request tells the person that the choice is theirs. Going on without their consent, on
-	// another basis, would make the question a pretence (EDPB, Guidelines 05/2020, section 6). So
-	// this rule and most of the following rules rule out other bases.
+	// Asking for consent tells the person that the choice is theirs, so falling back to another
+	// basis would be misleading (EDPB, Guidelines 05/2020, section 6). This rule and most of the
+	// following ones therefore rule out other bases.
 	ruleRequested: {
 		reason: ReasonPending,
 		number: "16",
@@ -131,8 +131,8 @@ var basisRules = [ruleCount]rule{
 		facts:     func(e *evaluation, _ Basis) []string { return e.stateFacts() },
 	},
 
-	// This rule and the next never decide, because ruleRefused and ruleWithdrawn match first. They
-	// give each state of a consent its rule.
+	// The next two rules never decide, because ruleRefused and ruleWithdrawn match first. They
+	// exist so that every consent state has a rule.
 	ruleStateRefused: {
 		reason: ReasonRefused,
 		number: "17",
@@ -179,8 +179,8 @@ var basisRules = [ruleCount]rule{
 		facts:  func(e *evaluation, _ Basis) []string { return e.stateFacts() },
 	},
 
-	// The next basis is tried, so that an old list without proofs takes nothing away from somebody
-	// whom a legitimate interest allows. rulesOutOtherBases has the exceptions.
+	// This rule falls through to the next basis, so that importing unproven consents doesn't deny
+	// people who are allowed by legitimate interest. See rulesOutOtherBases for the exceptions.
 	ruleUnproven: {
 		reason: ReasonUnproven,
 		number: "20",
@@ -240,7 +240,7 @@ var basisRules = [ruleCount]rule{
 			if b == BasisConsent {
 				return e.isGiven() && !e.hasBegun(e.consent.ValidFrom)
 			}
-			// A basis that fails anyway is denied for its own reason.
+			// If another rule also denies this basis, report that rule instead.
 			return e.termsRule(b) == ruleNotYetValid && e.allowsApartFromTerms(b)
 		},
 
@@ -259,7 +259,8 @@ var basisRules = [ruleCount]rule{
 		},
 	},
 
-	// This rule doesn't need withTerms, because the policy also ends consents without dates.
+	// This rule can't require withTerms, because the policy can expire a consent that has no end
+	// date.
 	ruleExpired: {
 		reason: ReasonExpired,
 		number: "23",
@@ -267,8 +268,8 @@ var basisRules = [ruleCount]rule{
 		ends:   true,
 		holds: func(e *evaluation, b Basis) bool {
 			if b != BasisConsent {
-				// Only the person's own end date denies other bases, and the policy's limits don't.
-				// A basis that fails anyway is denied for its own reason.
+				// Other bases are denied only by an end date that the person chose, not by policy
+				// limits. If another rule also denies this basis, report that rule instead.
 				return e.termsRule(b) == ruleExpired && e.allowsApartFromTerms(b)
 			}
 			if !e.isGiven() {

@@ -5,46 +5,46 @@ import (
 	"unsafe"
 )
 
-// This file has the types of the decision table, and finds the rules that match. The rules
-// themselves are in decide_rules.go and decide_rules_bases.go.
+// This file defines the types of the decision table and implements rule matching. The rules are in
+// decide_rules.go and decide_rules_bases.go.
 
-// rule is a row of the decision table: a condition, the answer if it matches, and the texts that
-// explain both.
+// rule is a row of the decision table: a condition, its outcome, and the messages that explain
+// them.
 type rule struct {
 	reason Reason
-	number string // its label in the API: the field row
-	// bases are the bases for which the rule is evaluated. Rules without any belong to signals.
+	number string // the value of the API's row field
+	// bases is the set of bases for which the rule is evaluated. It is empty for signal rules.
 	bases basisSet
-	// ends says that only existing_customer is tried after the rule has denied.
+	// ends is set if a denial by this rule excludes all remaining bases except existing_customer.
 	ends bool
 
 	// The condition has four parts, and matches if all of them do. A zero part always matches. Only
 	// holds is called for each decision: the other parts are looked up in precomputed sets.
-	states uint8  // the set of 1 << State that the consent may have
+	states uint8  // bitmask of the matching consent states
 	needs  traits // the traits that the record must have
 	policy func(p *Permission, b Basis) bool
 	holds  func(e *evaluation, b Basis) bool
 
 	// condition explains the rule to data protection officers.
 	condition string
-	source    string // the law, or the judgment
+	source    string // the statute or court ruling
 	denial    string // a sentence that explains the denial
 	remedy    Remedy
-	advice    string // the remedy in words
+	advice    string // human-readable remedy
 	// describe adds facts to the denial.
 	describe func(e *evaluation, denial string) string
 	// advise replaces remedy and advice, unless it returns RemedyNone.
 	advise func(e *evaluation, b Basis) (Remedy, string)
-	// isOptOut says that nobody may ask the person for consent while the rule matches.
+	// isOptOut is set if the person must not be asked for consent while the rule matches.
 	isOptOut bool
-	// fault explains to the author of a policy why the rule rules a basis out for everybody, and
-	// what to do: see policyFaults. An empty text means that some people may be allowed.
+	// fault returns the policy validation error for a basis that this rule makes unusable (see
+	// policyFaults). It returns "" if the basis can still allow some people.
 	fault func(p *Permission, b Basis) string
 	// facts returns the values that the condition reads, each as "name = value".
 	facts func(e *evaluation, b Basis) []string
 }
 
-// basisSet is a set of 1 << Basis.
+// basisSet is a bitmask indexed by Basis.
 type basisSet uint16
 
 const (
@@ -61,12 +61,12 @@ const (
 	onPublicTask    basisSet = 1 << BasisPublicTask
 
 	anyBasis = 1<<(BasisPublicTask+1) - 1 - forAll
-	// Contracts, legal obligations and vital interests don't depend on the person's will.
+	// A person can't opt out of contracts, legal obligations or vital interests.
 	openToDenials = anyBasis &^ (onContract | onStatute | onVitalInterest)
 )
 
-// traits is a set of properties that few records have. Decide skips the rules that need a trait
-// which the record lacks. A record may have a trait without need, but must never miss one.
+// traits is a bitmask of uncommon record properties. Decide skips rules that need a trait the
+// record lacks, so false positives are harmless but false negatives are not.
 type traits uint8
 
 const (
@@ -89,53 +89,53 @@ func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
 		has |= withStop
 	}
 
-	// Start and end dates are among the kinds before the attributes.
+	// Start and end dates sort before factAttributes.
 	if len(facts) > 0 && facts[0] < factKey(factAttributes, 0) {
 		has |= withTerms
 	}
 
-	// The place of factSubject has the time of a guardian's refusal: see readSubject.
+	// The factSubject slot holds the time of a guardian's refusal (see readSubject).
 	if s[factAttributes]>>dateShift|s[factSubject] != 0 {
 		has |= withAge
 	}
 	return has
 }
 
-// ruleSet is a set of 1 << ruleID. It has room for 63 rules.
+// ruleSet is a bitmask indexed by ruleID. It holds up to 63 rules.
 type ruleSet uint64
 
-// This constant fails to compile if there are more rules.
+// Compile-time check that all rules fit in a ruleSet.
 const _ ruleSet = 1 << (ruleCount - 1)
 
-// ownRules are the rules after rulePhone: the conditions of each basis itself. The rules before
-// them are about opt-outs, and about laws that rule out several bases.
+// ownRules is the set of basis-specific rules, which follow rulePhone. The earlier rules cover
+// opt-outs and laws that exclude several bases.
 const ownRules = ^ruleSet(1<<(rulePhone+1) - 1)
 
 func (s ruleSet) has(id ruleID) bool { return s>>id&1 != 0 }
 
-// rulesByBasis has a set of rules for each basis. The common rules are under BasisNone.
+// rulesByBasis holds a set of rules for each basis. The common rules are under BasisNone.
 type rulesByBasis [BasisPublicTask + 1]ruleSet
 
 // table is the decision table, with indexes for speed.
 //
-// An evaluation reaches it by a pointer, and not by the variable decisions. The conditions of rules
-// evaluate other rules, and in Go the value of a variable can't refer to that variable.
+// An evaluation accesses the table through a pointer instead of the decisions variable. Conditions
+// evaluate other rules, so using the variable would create an initialization cycle.
 type table struct {
 	rules [ruleCount]rule
 
-	// holds and reasons are copies from the rules, close together in memory. With 64 entries, an
-	// index into holds needs no bounds check.
+	// holds and reasons are copied from rules for cache locality. holds has 64 entries to eliminate
+	// a bounds check.
 	holds   [64]func(e *evaluation, b Basis) bool
 	reasons [ruleCount]Reason
 
 	byBasis rulesByBasis
-	// byRecord has the rules that can match a record, by the state of the consent and the traits of
-	// the record. The last state stands for all states of later versions.
+	// byRecord holds the rules that can match a record, indexed by consent state and traits. The
+	// last state index is used for unknown states.
 	byRecord [StateInvalidated + 2][allTraits + 1]ruleSet
 
-	// These sets have the rules that allow, the rules with ends, and the rules with isOptOut.
+	// The sets of rules that allow, that set rule.ends, and that set rule.isOptOut.
 	allowing, ending, optOuts ruleSet
-	// asking has the denials whose remedy is to ask for consent, or to use another channel.
+	// asking holds the denials whose remedy is to ask for consent, or to use another channel.
 	asking ruleSet
 }
 
@@ -188,8 +188,8 @@ func (t *table) index(id ruleID) {
 	}
 }
 
-// Prepared has the rules that can match under the policy, so that Decide evaluates no other rules.
-// It is valid as long as the permission doesn't change.
+// Prepared caches the rules that can match under the policy, so that Decide can skip the others. It
+// is valid until the permission is modified.
 type Prepared struct {
 	rules rulesByBasis
 	// from is a copy of the permission when it was prepared.
@@ -208,8 +208,8 @@ func (p *Permission) prepare() {
 	}
 }
 
-// candidateRules returns the prepared rules. The fields of a permission are exported, so a caller
-// may have built or changed it. Then the result has all rules of the table.
+// candidateRules returns the prepared rules. It falls back to all rules if the caller constructed
+// or modified the permission through its exported fields.
 func (p *Permission) candidateRules() *rulesByBasis {
 	if from := p.Prepared.from; from != nil && p.memory() == from.memory() {
 		return &p.Prepared.rules
@@ -225,7 +225,7 @@ func (p *Permission) memory() string {
 
 // filterByPolicy returns a set without the rules that can't match for a basis under the policy.
 func (t *table) filterByPolicy(p *Permission, rules ruleSet, basis Basis) ruleSet {
-	// Each round takes the lowest bit of the set, and then clears it.
+	// Iterate over the set bits, lowest first.
 	for left := rules; left != 0; left &= left - 1 {
 		id := ruleID(bits.TrailingZeros64(uint64(left)))
 		if policy := t.rules[id].policy; policy != nil && !policy(p, basis) {
@@ -246,7 +246,7 @@ func (t *table) policyFaults(p *Permission, basis Basis) []string {
 			continue
 		}
 
-		// A rule that denies is in the way if it can match, and a rule that allows if it can't.
+		// A basis is blocked by a denying rule that can match, or by an allowing rule that can't.
 		if canMatch.has(id) == rule.reason.Allows() {
 			continue
 		}
@@ -257,8 +257,8 @@ func (t *table) policyFaults(p *Permission, basis Basis) []string {
 	return faults
 }
 
-// firstMatch returns the first rule of a basis that matches, or ruleNone. For most records no
-// common rule can match, and then it saves a call.
+// firstMatch returns the first matching rule for basis, or ruleNone. It avoids a call if there are
+// no candidates, which is typical for the common rules.
 func (eval *evaluation) firstMatch(basis Basis) ruleID {
 	if rules := eval.byPolicy[basis] & eval.byRecord; rules != 0 {
 		return eval.firstMatchAmong(rules, basis)
@@ -266,10 +266,10 @@ func (eval *evaluation) firstMatch(basis Basis) ruleID {
 	return ruleNone
 }
 
-// firstMatchAmong returns the first rule of a set that matches for a basis, or ruleNone. The set
-// has to be a part of byPolicy and of byRecord.
+// firstMatchAmong returns the first of rules that matches for basis, or ruleNone. rules must be a
+// subset of both byPolicy and byRecord.
 func (eval *evaluation) firstMatchAmong(rules ruleSet, basis Basis) ruleID {
-	// The conditions are called by pointer, so the compiler would put the evaluation on the heap.
+	// The conditions are indirect calls, so eval would otherwise escape to the heap.
 	onStack := noescape(eval)
 	conditions := &eval.table.holds
 
@@ -277,8 +277,7 @@ func (eval *evaluation) firstMatchAmong(rules ruleSet, basis Basis) ruleID {
 		rules = eval.table.filterByPolicy(onStack.permission, rules, basis)
 	}
 
-	// Each round takes the lowest bit of the set, and then clears it. The remainder shows the
-	// compiler that the index is in range.
+	// Iterate over the set bits, lowest first. The modulo eliminates a bounds check.
 	for ; rules != 0; rules &= rules - 1 {
 		id := bits.TrailingZeros64(uint64(rules)) % 64
 		if holds := conditions[id]; holds == nil || holds(onStack, basis) {

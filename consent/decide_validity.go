@@ -2,33 +2,33 @@ package consent
 
 import "cmp"
 
-// This file decides when a consent begins and ends: by the policy, by a use, and by its terms.
-// Terms are the start and end dates that the person set, as in "only until March".
+// This file computes when a consent is valid, based on the policy, its uses, and its terms. Terms
+// are the start and end dates that the person chose, as in "only until March".
 
-// expiry returns the end of the consent by its own dates and by the policy, or zero.
+// expiry returns the earlier of the consent's end date and its expiry under the policy, or zero.
 func (eval *evaluation) expiry() Time {
 	p, consent := eval.permission, &eval.consent
 	if p.ExpiresAfter == 0 {
 		return consent.ExpiresAt
 	}
 
-	// For a consent string, the policy's time runs from the string's date, whether the string is
-	// recorded or in the request.
+	// For a consent string, recorded or in the request, expires_after is measured from the string's
+	// date.
 	stringDate := p.stringDate(consent.Since, consent.ValidFrom, consent.ExpiresAt)
 	start := cmp.Or(stringDate, consent.Since)
 	return earlier(consent.ExpiresAt, start+Time(p.ExpiresAfter))
 }
 
-// dormancy returns the time after its last use from which a consent is dormant. The consent has to
-// be unused for longer than DormantAfter, which is at least one millisecond more.
+// dormancy returns how long after its last use a consent becomes dormant. The idle time must exceed
+// DormantAfter, hence the extra millisecond.
 func (p *Permission) dormancy() Time { return Time(p.DormantAfter) + 1 }
 
-// isUsedUp reports whether the consent was for one use or for the time of a contract, and that is
-// over.
+// isUsedUp reports whether a single-use consent has been consumed, or a consent has ended with its
+// contract.
 func (eval *evaluation) isUsedUp() bool {
 	p, consent := eval.permission, &eval.consent
 	if p.Once {
-		// A use under another id has no time in this record, but has ended the consents.
+		// A use under another id doesn't set LastUsedAt, but marks the consents as ended.
 		wasUsed := consent.LastUsedAt >= consent.Since || eval.record.allEnded(p.ID)
 		if wasUsed && !eval.hasUnused() {
 			return true
@@ -37,17 +37,17 @@ func (eval *evaluation) isUsedUp() bool {
 	return p.EndsWithContract && eval.record.contractEnded() >= consent.Since
 }
 
-// hasUnused reports whether the consent that applies is still unused, because each use ended an
-// older consent. Anna asks for a call on Monday, and again on Tuesday. The call on Wednesday uses
+// hasUnused reports whether the effective consent is still unused, because every use consumed an
+// older consent. Anna asks for a call on Monday, and again on Tuesday. Wednesday's call consumes
 // Monday's consent, so one more call is allowed.
 //
-// It replays the consents and their uses in order. A record doesn't have the time of each use, but
-// only the number of uses between a consent and the next.
+// It walks through the consents and uses in order. A record stores only the number of uses between
+// consecutive consents, not their times.
 func (eval *evaluation) hasUnused() bool {
 	p, record := eval.permission, eval.record
 	first, end := record.grantsOf(p.ID)
 
-	// The caller has found a use. With a single consent, no older consent can have taken that use.
+	// The caller has found a use, so a sole consent must have been consumed.
 	if end-first < 2 {
 		return false
 	}
@@ -62,13 +62,13 @@ func (eval *evaluation) hasUnused() bool {
 			applying = position
 		}
 
-		// An undated consent has only the date of its list, so it isn't known when it was valid.
+		// Skip undated consents, because their validity period is unknown.
 		meetsDemands := consent.meetsAllDemands(record, p, &eval.facts)
 		if meetsDemands && !note.ended && !note.undated {
 			unused[position] = eval.validityIfUnused(consent, position)
 		}
 
-		// The uses of this note came after this consent, and not after the next consent.
+		// The uses counted in note occurred between this consent and the next.
 		usedBy := eval.consent.LastUsedAt
 		if next := first + position + 1; next < end {
 			usedBy = min(usedBy, record.grant(next).at)
@@ -80,7 +80,7 @@ func (eval *evaluation) hasUnused() bool {
 	return unused[applying].until != 0
 }
 
-// validity is the time in which a consent is valid. The zero value means never.
+// validity is the period in which a consent is valid. The zero value means never.
 type validity struct{ from, until Time }
 
 // validityIfUnused returns when the consent at a position is valid, if no use keeps it from going
@@ -97,13 +97,13 @@ func (eval *evaluation) validityIfUnused(consent grant, position int) validity {
 	return validity{from, cmp.Or(until, MaxTime+1)}
 }
 
-// unusedConsents has the validity of a permission's consents, by position. A consent that is used
+// unusedConsents holds the validity of a permission's consents, by position. A consent that is used
 // up has the zero value.
 type unusedConsents [maxGrants]validity
 
-// useOldest applies a use, of which only the earliest and the latest possible time are known, to
-// the first count consents. The use ends the oldest consent that was valid during all of that time.
-// Without such a consent, the use may have been about any of them, so it ends them all.
+// useOldest applies a use that occurred between earliest and latest to the first count consents. It
+// consumes the oldest consent that was valid for that whole interval. If there is none, the use is
+// ambiguous, and consumes all of them.
 func (u *unusedConsents) useOldest(count int, earliest, latest Time) {
 	for i := range count {
 		if u[i].from <= earliest && u[i].until > latest {
@@ -117,17 +117,17 @@ func (u *unusedConsents) useOldest(count int, earliest, latest Time) {
 // termsRule returns ruleNotYetValid or ruleExpired if now is outside the consent's own start and
 // end dates, or else ruleNone.
 //
-// These dates are an opt-out with a date. Anna says "nothing before 19 January", so she gets no
-// newsletter as an existing customer before then either. The dates rule out the same bases as an
-// opt-out, until the person takes them back (Sec. 7(3) no. 3 UWG, Art. 21(3) GDPR).
+// These dates act as a scheduled opt-out. If Anna asks for "nothing before 19 January", she must
+// not get the newsletter as an existing customer either. The dates rule out the same bases as an
+// opt-out until they are revoked (Sec. 7(3) no. 3 UWG, Art. 21(3) GDPR).
 func (eval *evaluation) termsRule(basis Basis) ruleID {
 	anyDate := eval.facts[factEnded]
 	for _, date := range eval.facts[factValidFrom:factAttributes] {
 		anyDate |= date
 	}
 
-	// An erasure forgets the dates. If they applied to a permission that is exempt from erasure,
-	// the erasure would allow that permission again.
+	// The dates never apply to an erasure-exempt permission. An erasure removes them, and would
+	// otherwise turn DENY into ALLOW.
 	if anyDate == 0 || !isOpenToDenials(basis) || eval.permission.isExemptFromErasure() {
 		return ruleNone
 	}
@@ -141,7 +141,7 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 		return ruleNone
 	}
 
-	// The end of a pause is no real date, so it isn't compared with the clock: see endOfPause.
+	// endOfPause is a sentinel, so it isn't compared with the clock.
 	endedBeforeStart := end == endOfPause(eval.lastLifted(MarkWithdrawn))
 	if endedBeforeStart || eval.hasEnded(end) {
 		return ruleExpired
@@ -149,8 +149,8 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 	return ruleNone
 }
 
-// allowsApartFromTerms reports whether another basis than consent would allow, if the consent's
-// dates didn't rule it out.
+// allowsApartFromTerms reports whether a non-consent basis would allow if the consent's start and
+// end dates were ignored.
 func (eval *evaluation) allowsApartFromTerms(basis Basis) bool {
 	const otherRules = ownRules &^ (1<<ruleNotYetValid | 1<<ruleExpired)
 	return eval.allows(eval.firstMatchAmong(eval.byPolicy[basis]&eval.byRecord&otherRules, basis))
@@ -174,15 +174,15 @@ func (s *factSet) terms(position int, doubleOptIn bool) (validFrom, expiresAt Ti
 	return validFrom, expiresAt
 }
 
-// ownTerms returns the start and the end that the person set for the consent. It returns zeros if
-// there are no dates, or if the person took them back.
+// ownTerms returns the start and end dates that the person chose for the consent. It returns zeros
+// if there are none, or if they were revoked.
 func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 	if !eval.isGiven() {
 		return 0, 0
 	}
 
-	// An import or an unconfirmed form lifts no dates. So the dates are those of the latest proven
-	// and confirmed consent, or else those of the oldest consent, which is limited most.
+	// An unproven or unconfirmed consent can't lift earlier dates. Use the dates of the latest
+	// proven and confirmed consent, or else of the oldest consent, whose dates are the narrowest.
 	first, end := eval.record.grantsOf(eval.permission.ID)
 	chosen := max(first, eval.latestProvenConsent())
 	onlyConfirmed := eval.permission.DoubleOptIn && eval.record.grant(chosen).confirmedAt != 0
@@ -191,13 +191,13 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 		return 0, 0
 	}
 
-	// The dates are an opt-out, and are lifted as a withdrawal is. A revocation takes back only the
-	// dates that were set before it.
+	// The dates act as an opt-out, and are lifted like a withdrawal. A revocation lifts only dates
+	// that were set before it.
 	liftedAt := eval.lastLifted(MarkWithdrawn)
 	invalidEnd := eval.endOfInvalidConsent(liftedAt)
 
-	// The dates may come from a later consent that was found invalid. Nothing then shows that the
-	// revocation is newer than they are.
+	// The dates may come from a later consent that was invalidated. Keep them in that case, because
+	// they may be newer than the revocation.
 	mayBeItsEnd := invalidEnd != 0 && invalidEnd == expiresAt
 	mayBeItsStart := invalidEnd == endOfPause(liftedAt) && validFrom != 0
 	if mayBeItsEnd || mayBeItsStart {
@@ -212,20 +212,20 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 		}
 	}
 
-	// The revocation has taken this end back, but it may hide a later one. Anna agrees until
-	// January, and lifts that end. Then she agrees until March, which is found invalid. March still
-	// applies.
+	// The revocation lifted this end date, but a later one may remain. Anna consents until January,
+	// and lifts that end date. She then consents until March, and that consent is invalidated. The
+	// March end date still applies.
 	if expiresAt != 0 && invalidEnd > expiresAt {
 		return 0, invalidEnd
 	}
 	return 0, 0
 }
 
-// endOfInvalidConsent returns the end that a consent left behind when it was found invalid, or
-// endOfPause if it hadn't started yet. It returns zero if there is none that still applies.
+// endOfInvalidConsent returns the end date retained from an invalidated consent, or endOfPause if
+// that consent hadn't started. It returns zero if no such date applies.
 func (eval *evaluation) endOfInvalidConsent(liftedAt Time) Time {
-	// An end before endOfPause is missing, or the revocation has taken it back. Only an
-	// invalidation can remove a consent and leave older ones: see markName.
+	// A value below endOfPause is unset or revoked. Only an invalidation can remove a consent while
+	// keeping older ones (see markName).
 	endedAt := eval.facts.at(factEnded)
 	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
 		return 0
@@ -233,8 +233,8 @@ func (eval *evaluation) endOfInvalidConsent(liftedAt Time) Time {
 	return endedAt
 }
 
-// latestProvenConsent returns the index of the latest consent that is proven, and confirmed as the
-// policy demands, or -1. This needn't be the consent that applies to the permission.
+// latestProvenConsent returns the index of the latest proven consent that meets the policy's
+// confirmation requirement, or -1. It may differ from the effective consent.
 func (eval *evaluation) latestProvenConsent() int {
 	if !eval.isGiven() {
 		return -1
@@ -251,16 +251,16 @@ func (eval *evaluation) latestProvenConsent() int {
 	return -1
 }
 
-// endOfPause returns the end that a record keeps for a consent that was ended before its start. The
-// person has asked for a pause, which lasts until the next revocation. So the end is the earliest
-// time that the last revocation doesn't take back.
+// endOfPause returns the sentinel end date stored for a consent that was canceled before its start
+// date. The pause that the person asked for then lasts until the next revocation. So the value is
+// the earliest time that the revocation at liftedAt doesn't cover.
 func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 
-// endOfConsent returns the end that the person set for the consent, or zero.
+// endOfConsent returns the end date that the person chose for the consent, or zero.
 func (eval *evaluation) endOfConsent() Time {
-	// factEnded is the end of a consent that a blocking event has removed. A later revocation takes
-	// that end back. So does any proven consent in the record, because the blocking event has
-	// removed the consents before it. Only an invalidation may leave older consents, and ownTerms
+	// factEnded is the end date of a consent that a blocking event removed. A later revocation
+	// lifts it. So does any proven consent in the record, because it must be newer than the
+	// blocking event. The exception is an invalidation, which may keep older consents, but ownTerms
 	// returns their dates.
 	formerEnd := eval.facts.at(factEnded)
 	if formerEnd != 0 {

@@ -5,21 +5,20 @@ import (
 	"slices"
 )
 
-// WithoutRepeated returns an event with attributes that came without a date, less the attributes
-// that only replay their source's latest value, although the record has another value by now. So an
-// attribute that somebody corrected doesn't return with the next nightly list. An attribute that
-// takes permissions away stays.
+// WithoutRepeated filters an attribute event that has no explicit time. It removes attributes that
+// repeat their source's latest value but differ from the record, so that a nightly sync can't undo
+// a correction. Attributes that restrict permissions are kept.
 //
-// before has the events in which the source set attributes earlier, the newest first. Retracted
-// events among them have a Retraction.
+// before lists the source's earlier attribute events, newest first. Retracted events have their
+// Retraction field set.
 //
 // Deprecated: the fold decides this.
 func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 	recorded := r.Expand(names).Attributes
 	sent := e.Attributes
 
-	// The latest sale applies, whichever source spoke last. The zero Date is no earlier sale, but
-	// removes the day.
+	// The latest sale date wins, regardless of its source. The zero Date is a request to clear the
+	// date.
 	statesSale := sent.LastSale != nil && *sent.LastSale != (Date{})
 	if statesSale && recorded.LastSale != nil &&
 		sent.LastSale.reaches(0, [2]byte{}) < recorded.LastSale.reaches(0, [2]byte{}) {
@@ -32,13 +31,13 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 			return reflect.DeepEqual(fieldOf(&sent).Interface(), fieldOf(a).Interface())
 		}
 
-		// The value is mostly a pointer, so comparing it with a field of sent tells which it is.
+		// Most fields are pointers, so pointer equality identifies the field.
 		value := fieldOf(&sent).Interface()
 		isCountry := value == any(sent.Country)
 		isBirthDate := value == any(sent.BirthDate)
 
-		// Another value isn't the source's latest if it was retracted. Nor is it without a source,
-		// because nobody knows who corrected a birth date or a country.
+		// Skip a different value if it was retracted. Also skip a different birth date or country
+		// if there is no source, because it may be another system's correction.
 		hidesCorrector := e.Evidence.Source == "" && (isBirthDate || isCountry)
 		last := slices.IndexFunc(before, func(previous Event) bool {
 			needsSameValue := hidesCorrector || previous.Retraction != (Retraction{})
@@ -64,15 +63,16 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 func valueLimits(value any, sent, recorded *Attributes) bool {
 	switch value := value.(type) {
 	case *bool:
-		// "No" limits, except for Business: a law may allow more for firms, or for other people.
+		// False is restrictive, except for Business, where either value may select a more
+		// permissive law.
 		return !*value && value != sent.Business
 	case *Date:
 		if value != sent.BirthDate {
-			// The other date is the day of a sale, which is never taken for a limit.
+			// The only other date is LastSale, which is never treated as restrictive.
 			return false
 		}
 
-		// Born later means younger, and an unknown birth date means an adult.
+		// A later birth date is more restrictive. An unknown birth date is treated as an adult's.
 		return recorded.BirthDate == nil ||
 			value.reaches(adultAge, [2]byte{}) > recorded.BirthDate.reaches(adultAge, [2]byte{})
 	case Relationship:

@@ -1,11 +1,10 @@
-// Package consent holds the decision rules of consentd. It parses policies, folds a person's events
-// into a small record, and decides from a policy, a record and a time whether a use of the person's
-// data is allowed.
+// Package consent implements the decision rules of consentd. It parses policies, folds a person's
+// events into a compact record, and decides from a policy, a record and a time whether a use of the
+// person's data is allowed.
 //
-// Every replica runs this code on the same input, and has to get the same output for ever. So the
-// package does no I/O, reads no clock, starts no goroutine and writes no log. The caller supplies
-// times and histories, and stores the results. Package store is that caller in consentd. An
-// application that only asks for decisions needs package client instead.
+// Every replica runs this code on the same input, so it must be deterministic. The package doesn't
+// perform I/O, read the clock, start goroutines or log. The caller supplies times and histories,
+// and stores the results. In consentd, that caller is package store.
 //
 //	document ─ParsePolicy─▶ Policy ─Bind─▶ bound Policy ─┐
 //	                                                     ├─Decide, Explain─▶ Decision
@@ -13,15 +12,15 @@
 //
 // # Usage
 //
-// First, parse a policy, and bind it to a tenant's [Names]. A record has numbers in the place of
-// names such as "newsletter/email", and [Policy.Bind] assigns these numbers. The snippets leave out
-// error handling. The package's example runs the same steps.
+// First, parse a policy, and bind it to a tenant's [Names]. Records store interned ids ([NameID])
+// instead of names such as "newsletter/email", and [Policy.Bind] assigns them. These snippets omit
+// error handling. The package example runs the same steps.
 //
 //	policy, err := consent.ParsePolicy(document)
 //	policy, names, err := policy.Bind(1, nil)
 //
-// Second, fold each event into the record of its id. The nil [Record] stands for an id without
-// events. Validate the event, give it a time, and add its names before:
+// Second, fold each event into the record of its id. An id without events has a nil [Record].
+// Before folding, validate the event, assign its time, and intern its names:
 //
 //	err := consent.ValidateEvent(event)
 //	event = event.Clamped(now)
@@ -49,23 +48,23 @@
 //
 // # Records
 //
-// A record is a slice of 64-bit words: a header, up to four grants for each permission, and facts.
-// A grant is a consent that still applies. A fact is any other word, with a kind, a name and a
-// value. A record keeps no evidence and few past events. The history has those.
+// A record is a slice of 64-bit words: a header, up to four grants per permission, and facts. A
+// grant is a consent that still applies. A fact is a word with a kind, a NameID and a value.
+// Evidence and past events are stored in the history, not in the record.
 //
 // A blocking event can only take permissions away: an opt-out, a bounce, a restriction, or a
 // consent that was found invalid. The record keeps the latest time of each kind of blocking event
 // for each name. Such a fact is a mark. A maximum doesn't depend on the order of arrival, so a late
 // withdrawal has the same result as a prompt one.
 //
-// All other events are folded in the order of their times. Among the events of one instant,
-// blocking events come last, and so win. Four functions fold, and they have to agree:
+// All other events are folded in time order. If timestamps are equal, blocking events are folded
+// last, and so win. The four fold functions must produce the same results:
 //
-//   - [Fold] adds an event that is newer than the record, and needs nothing but the record.
-//   - [FoldLate] folds the whole history again, so the event may belong anywhere in it.
-//   - [FoldTogether] does that once for many events.
-//   - [FoldWithSummary] uses a summary in the place of a history that is too long to read. If the
-//     summary isn't enough, it says so, and the caller falls back to FoldLate.
+//   - [Fold] applies an event that is newer than the record, without reading the history.
+//   - [FoldLate] refolds the whole history, so it accepts out-of-order events.
+//   - [FoldTogether] refolds the history once for a batch of events.
+//   - [FoldWithSummary] uses a summary instead of a history that is too long to read. If it reports
+//     that the summary is insufficient, the caller falls back to FoldLate.
 //
 // An erasure removes consents and attributes. It keeps blocking events, and the events that lift
 // them. A retraction takes back an event that was recorded by mistake.
@@ -75,30 +74,30 @@
 // Anna consents on Monday, and opts out on Tuesday. On Wednesday the CRM sends her consent again,
 // without a date. If that event applied from its arrival, it would undo her opt-out.
 //
-// So an event that may allow something, and has no time of its own, is first compared with the
-// history. Each event makes one or more statements, and each statement has a key. For a consent,
-// that is its permission and its reference, and the pair is called a submission. The first
-// statement with a key is the original. A later one is a replay, and applies from the time of its
-// original. An exact replay equals its original apart from the time, so the history needn't keep
-// it. A blocking event never gets an earlier time, because it would then deny less.
+// So an event that may allow something and has no explicit time is first compared with the history.
+// Each event consists of one or more statements, each identified by a key. A consent's key is its
+// permission and reference, a pair called a submission. The first statement with a given key is the
+// original. Later ones are replays, and are backdated to the original. An exact replay differs from
+// its original only in time, and isn't stored. Blocking events are never backdated, because they
+// would then deny less.
 //
 // Attributes are different, because they can change and change back. An attribute is a replay only
 // if it equals the latest value from the same source. The same holds for a revocation without a
 // reference.
 //
-// The history may lack the original, as after an erasure. The caller then keeps its time under a
-// hash of its key, and the fold asks for it through [FoldContext].
+// The original may have been removed from the history, for example by an erasure. The caller then
+// stores its time under a hash of its key, and the fold looks it up through [FoldContext].
 //
 // # Several ids of a person
 //
-// Each id has its own history and its own record. [Record.WithDenialsOf] merges the record of
-// another id into it, so Decide needs no rule about ids. The merge adds the other id's blocking
-// events, and its attributes that restrict what is allowed. It dates the replays of the other id's
-// consents, and ends the consents that were used up there. It never adds a consent.
+// Each id has its own history and record. [Record.WithDenialsOf] merges in the record of another
+// id, so Decide only ever sees one record. The merge adds the other id's blocking events and
+// restrictive attributes. It also backdates replays of the other id's consents, and marks consents
+// that were consumed there. It never adds a consent.
 //
-// Linked ids are merged when an event is written: [LinkedID.Served] has their histories, and finds
-// replays exactly. The aliases that a check names are merged during that check:
-// [Record.WithFurtherIDs] has only their records, and finds replays by short hashes.
+// Linked ids are merged at write time by [LinkedID.Served], which detects replays exactly from
+// their histories. Aliases are merged at check time by [Record.WithFurtherIDs], which has only
+// their records, and detects replays by short hashes.
 //
 // An id is reassigned when it passes to another person, as a phone number does. The caller records
 // that as the invalidation of all consents, followed by an unlink.
@@ -113,8 +112,8 @@
 //     New keys and stricter checks belong to newer [Rules].
 //  5. Invalid input ends in an error, never in a panic. Each decoder has a fuzz target.
 //  6. Adding a blocking event never turns DENY into ALLOW, in any order of arrival.
-//     TestDenialNeverAllows names four limits. A fifth: an opt-out makes the next revocation of its
-//     own source new.
+//     TestDenialNeverAllows lists four exceptions. The fifth is that, after an opt-out, the next
+//     revocation from the same source is no longer a replay.
 //  7. Only a new event, a deliberate correction, a new policy, or a date that the law, the policy
 //     or the consent names turns DENY into ALLOW. Replaying, linking, moving, renaming, erasing and
 //     restoring never do. The exception: an erasure removes a child's age, so their next consent is
@@ -122,9 +121,10 @@
 //
 // # Versions
 //
-// [Rules] number the versions of the fold, and each record names the rules that folded it.
-// [Record.Downgrade] and [Policy.Downgrade] convert for older sidecars, and deny whatever these
-// can't express. [Record.Upgrade] converts the records that a sidecar gets from an older replica.
+// [Rules] is the version of the fold, and each record stores the version that folded it.
+// [Record.Downgrade] and [Policy.Downgrade] convert data for older sidecars, and fail closed on
+// unsupported features. [Record.Upgrade] converts records that a sidecar receives from an older
+// replica.
 //
 // # Terms
 //
@@ -134,8 +134,11 @@
 //	denial       in names such as IsDenial, a blocking event
 //	revocation   an event that lifts an opt-out, or ends another blocking event
 //	terms        the conditions of a consent, above all its start and end dates
-//	stamped      dated by a clock on sending or arrival, so the event has no time of its own
-//	undated      dated by the list that the event was imported from
+//	stamped      has no explicit time, and carries the time at which it was sent or received
+//	undated      has no explicit time, and carries the time of the list it was imported from
+//	late         older than the newest event in the record
+//	global       applies to all permissions (NameID 0)
+//	borrowed     copied from another id of the person by a merge
 //
 // Some released names keep an older term:
 //
@@ -147,8 +150,8 @@
 //
 // # Reading the source
 //
-// kinds.go has a line for each kind of event, and scope.go decides which permissions an event
-// applies to. All other code asks these two files. The rest is grouped by prefix:
+// kinds.go defines the properties of each event kind, and scope.go determines which permissions an
+// event applies to. The other files build on these two, and are grouped by prefix:
 //
 //	policy*    parsing and checking a policy
 //	decide*    the decision table; begin with decide.go and decide_rules.go
@@ -157,6 +160,9 @@
 //	fold*      the fold; begin with fold.go, fold_marks.go and fold_grants.go
 //	summary*   the same fold without the history
 //
-// For replays, read fold_statements.go first. DESIGN.md has the rejected alternatives, the
-// trade-offs and the limits.
+// For replays, read fold_statements.go first. DESIGN.md covers rejected alternatives, trade-offs
+// and limits.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package consent

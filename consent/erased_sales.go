@@ -1,12 +1,13 @@
 package consent
 
-// An erasure without a time is dated by its arrival, so its day doesn't show whether a sale came
-// before it. Anna is erased in the morning, and orders again at noon. So such an erasure leaves a
-// keyed hash of each day of a sale. An order of any other day is none of the erased orders.
+// Sale dates alone can't show whether a sale predates an erasure that was stamped on arrival: Anna
+// may be erased in the morning, and order again at noon. Such an erasure therefore stores a keyed
+// hash of each erased sale date. An order with any other date must be new.
 
-// ErasedSales returns the keys that FoldContext.Erased has to know after an erasure without a time,
-// given the id's attributes before it. previous is the time of the erasure before, or zero. If that
-// one has left no keys, the sales before it are unknown, and there are none now either.
+// ErasedSales returns the keys to store for FoldContext.Erased after an erasure without an explicit
+// time. attributes are the id's earlier attribute events, and previous is the time of the previous
+// erasure, or zero. If that erasure stored no keys, the set of erased sales is incomplete, and
+// ErasedSales returns nil.
 func (c *FoldContext) ErasedSales(attributes []Event, previous, erasedAt Time) (keys []Event) {
 	if previous != 0 && !c.knowsSalesBefore(previous) {
 		return nil
@@ -24,8 +25,8 @@ func (c *FoldContext) knowsSalesBefore(erasedAt Time) bool {
 	return c.traceTime(allSalesKey(erasedAt)) != 0
 }
 
-// hasSaleSinceErasure reports whether the event states a sale that can't be one of the erased
-// sales, whatever the event's time.
+// hasSaleSinceErasure reports whether the event contains a sale that can't be a replay of an erased
+// sale.
 func (f *foldState) hasSaleSinceErasure(event *Event) bool {
 	day := event.Attributes.LastSale
 	if day == nil || *day == (Date{}) {
@@ -36,7 +37,8 @@ func (f *foldState) hasSaleSinceErasure(event *Event) bool {
 		return true
 	}
 
-	// A sync or a list may know of old sales that were never recorded. An order has a reference.
+	// Only an order, identified by its reference, qualifies. A sync or import may contain old sales
+	// that were never recorded.
 	isOrder := event.Evidence.Reference != "" && !event.Undated
 	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.traceTime(saleKey(*day)) == 0
 }

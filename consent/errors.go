@@ -5,17 +5,18 @@ import (
 	"fmt"
 )
 
-// Errors of a replica or a sidecar that can't decide or can't write. None of them is ever a
-// permission.
+// Errors returned when a replica or sidecar can't serve a check or a write. Callers must never
+// treat them as an ALLOW.
 var (
 	// ErrStale is returned when the local state is older than the request or the staleness bound
 	// allows.
 	ErrStale = errors.New("the data is older than the staleness bound allows: try again, or call " +
 		"another replica")
-	// ErrLostWrites is the ErrStale of checks while the cluster knows that it has lost acknowledged
-	// writes. It lasts until an operator has restored them or given them up, so a retry is useless.
+	// ErrLostWrites is returned for checks after the cluster has lost acknowledged writes. It wraps
+	// ErrStale, but retrying doesn't help until an operator restores the writes or accepts the
+	// loss.
 	ErrLostWrites = fmt.Errorf("the cluster has lost acknowledged writes (%w)", ErrStale)
-	// ErrNotReady is returned before the first proof that the local state is current, and during
+	// ErrNotReady is returned until the local state is first confirmed to be current, and during
 	// shutdown.
 	ErrNotReady = errors.New("not ready yet: try again")
 	// ErrEpoch is returned for a revision of another epoch: a backup was restored since, or the
@@ -31,23 +32,22 @@ var (
 	ErrOverloaded = errors.New("overloaded: wait, then try again")
 	// ErrRequestReused is returned for a request id that was used before with another payload.
 	ErrRequestReused = errors.New("the request id belongs to another write: create a new one")
-	// ErrRequestExpired is returned for a request id older than the remembered ones. The request
-	// may have been executed already.
+	// ErrRequestExpired is returned for a request id older than the deduplication window. The
+	// request may already have been executed.
 	ErrRequestExpired = errors.New("the request id is too old to tell whether the write was " +
 		"executed: check the record, then use a new id")
 	// ErrRequestFuture is returned for a request id with a time too far ahead of the leader's
 	// clock.
 	ErrRequestFuture = errors.New("the request id has a timestamp in the future: correct the " +
 		"clock of the machine that created it")
-	// ErrETag is returned when the given ETag isn't that of the newest policy version.
+	// ErrETag is returned when the given ETag doesn't match the newest policy version.
 	ErrETag = errors.New("the policy has changed: read the newest version, merge, and try again " +
 		"with its etag")
 	// ErrTooManyLinks is returned for a write that would link more than 100 ids with each other.
 	ErrTooManyLinks = errors.New("at most 100 ids can be linked with each other: unlink unused " +
 		"ids, and don't link ids that many people share")
-	// ErrLongHistory is returned if a very long history would have to be folded again. That is
-	// needed for a retraction, an undo, a past answer, and for an event that may allow something
-	// and isn't the newest.
+	// ErrLongHistory is returned when a history is too long to refold. Refolding is required for
+	// retractions, undos, historical checks, and out-of-order events that may allow something.
 	ErrLongHistory = errors.New("this id has too many events to evaluate again, so nothing in " +
 		"this call was recorded. Send the events of other ids in a separate call. Use 'consentd " +
 		"subject history' to find the application that resends events. Send this id's dated " +
@@ -66,12 +66,12 @@ var (
 	ErrUnknownTenant = errors.New("unknown tenant: check its name, or apply a policy first")
 	// ErrUnknownVersion is returned when the tenant has no policy of that version.
 	ErrUnknownVersion = errors.New("unknown policy version: run 'consentd policy list'")
-	// ErrPastUnknown is returned for a past answer if events of that time are missing. The wrapping
-	// error names what removed them.
+	// ErrPastUnknown is returned for a historical check whose events are no longer available. The
+	// wrapping error says what removed them.
 	ErrPastUnknown = errors.New("the decision at that time can't be reconstructed")
-	// ErrStorageFull is returned for writes while the disk has less free space than the floor, or
-	// the memory of a replica is nearly full. Blocking events have lower floors, so a server may
-	// have recorded those of the write. The wrapping error says so, and names the resource.
+	// ErrStorageFull is returned for writes while a replica is low on disk space or memory.
+	// Blocking events have lower thresholds, so the blocking events in the write may have been
+	// recorded. The wrapping error reports that, and names the resource.
 	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
 	// ErrRestoring is returned while a backup is restored, for all writes but blocking events.
 	ErrRestoring = errors.New("a backup is being restored: try again afterwards. Until then, " +
@@ -80,20 +80,22 @@ var (
 	// reached.
 	ErrNoLeader = errors.New("no leader: try again in a moment. If that doesn't help, run " +
 		"'consentd cluster status'")
-	// ErrUnreached is returned when a call has certainly not arrived at the other replica. After
-	// any other error it may have.
+	// ErrUnreached is returned when a call definitely didn't reach the other replica. With any
+	// other error, the call may have been delivered.
 	ErrUnreached = errors.New("the replica can't be reached: try again, or run 'consentd cluster " +
 		"status'")
-	// ErrUnknownMember is returned when the cluster has no member with that id.
+	// ErrUnknownMember is returned when the cluster has no member with that id. Replicas of other
+	// versions match on its text, which must not change.
 	ErrUnknownMember = errors.New("unknown replica: run 'consentd cluster status'")
-	// ErrMembership is returned for a change of the members that is impossible or not allowed now.
+	// ErrMembership is returned for a membership change that is invalid or currently not allowed.
 	// The wrapping error gives the reason.
 	ErrMembership = errors.New("membership change rejected")
-	// ErrPositionGone is returned for a position of the state after which some changes are no
-	// longer remembered. Copies made before are then invalid.
+	// ErrPositionGone is returned when the changes after a position are no longer retained. The
+	// subscriber must discard its cached records.
 	ErrPositionGone = errors.New("the changes after this position are no longer available: start " +
 		"again without a position")
-	// ErrOverrun is the ErrPositionGone of a subscriber that has fallen too far behind.
+	// ErrOverrun is returned to a subscriber that has fallen too far behind. It wraps
+	// ErrPositionGone.
 	ErrOverrun = fmt.Errorf("too much has changed since this position: %w", ErrPositionGone)
 	// ErrBackup is returned for a file that isn't a complete, unaltered backup, or that can't be
 	// restored here. The wrapping error gives the reason.
@@ -104,7 +106,7 @@ var (
 type RequestTimeError struct {
 	Err    error
 	Made   Time // the time in the request id
-	Now    Time // the time by most replicas' clocks
+	Now    Time // the current time according to the replicas' clocks
 	Agreed bool // a majority of the clocks agrees
 	Stamp  Time // the time of the newest log entry
 }
@@ -122,14 +124,14 @@ func (e *RequestTimeError) Error() string {
 	times := fmt.Sprintf("the request id was created at %s, but the time is %s according to %s",
 		e.Made, e.Now, clock)
 
-	// If the id's time is near the replicas' time, the caller isn't at fault. The id was compared
-	// with another time, such as a stamp from a clock that was ahead.
+	// If the id's timestamp is close to the replicas' time, the caller's clock isn't the cause. The
+	// id was compared with another time, such as a log timestamp from a fast clock.
 	isNear := (e.Made - e.Now).Abs() <= requestWindow
 	wasAhead := e.Stamp > e.Now+requestWindow/2
 	switch {
 	case isNear && wasAhead && !e.Agreed:
-		// Without a majority of the clocks, this replica's clock may just as well be slow. A slow
-		// clock makes an old id look new, although its outcome is forgotten.
+		// Without agreement among the clocks, this replica's clock may be the slow one. An expired
+		// id would then look recent, although its outcome is no longer known.
 		return times + fmt.Sprintf(". The last log entry has the timestamp %s: either the clock "+
 			"is slow now, or a clock was ahead then. This write may already have been applied: "+
 			"correct the clock if it is slow, or check the record and then use a new id. If a "+

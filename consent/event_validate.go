@@ -15,17 +15,17 @@ const (
 	maxReferenceBytes = 512
 	hashBytes         = 32
 	firstBirthYear    = 1900
-	firstSaleYear     = 1970 // as in records
+	firstSaleYear     = 1970 // records can't store earlier times
 )
 
-// EventError describes an invalid field of an event, with the reason and a remedy. Fields are named
-// as in the proto, as "terms.expires_at".
+// EventError describes an invalid event field and how to fix it. Field is the proto field path,
+// such as "terms.expires_at".
 type EventError struct {
 	Field   string
 	Message string
 }
 
-// Error returns field and message.
+// Error implements the error interface.
 func (e *EventError) Error() string { return e.Field + ": " + e.Message }
 
 // fault returns an *EventError about a field.
@@ -33,9 +33,9 @@ func fault(field, format string, args ...any) error {
 	return &EventError{Field: field, Message: fmt.Sprintf(format, args...)}
 }
 
-// ValidateEvent returns an *EventError if an event can't be written: an unknown kind, missing
-// permissions, details that belong to another kind, a time out of range. It never refuses a
-// blocking event for its time: see Clamped.
+// ValidateEvent returns an *EventError if an event is invalid, for example because of an unknown
+// kind, missing permissions, fields of another kind, or a time out of range. A blocking event is
+// never rejected because of its time (see Clamped).
 func ValidateEvent(e Event) error {
 	if e.Kind < Granted || int(e.Kind) >= len(kinds) {
 		return fault("kind", "unknown event kind %d: see docs/event-reference.md", e.Kind)
@@ -69,7 +69,7 @@ func checkText(field, text string, most int) error {
 	return nil
 }
 
-// checkScope checks that the event has the kinds of names that it needs, and no other kinds.
+// checkScope checks that the scope is valid for the event's kind.
 func checkScope(e *Event) error {
 	rule, scope := e.Kind.scope(), &e.Scope
 
@@ -79,7 +79,8 @@ func checkScope(e *Event) error {
 			"scope.permissions", e.Kind)
 	}
 
-	// Attributes are about the whole person, but a guardian may answer for single permissions.
+	// Attributes apply to the whole person, except that a guardian's decision may be per
+	// permission.
 	if e.Kind == AttributesSet && len(scope.Permissions) > 0 {
 		answer := e.Attributes.GuardianAuthorised
 		if answer == nil || e.Attributes != (Attributes{GuardianAuthorised: answer}) {
@@ -96,7 +97,7 @@ func checkScope(e *Event) error {
 		checkNames(e.Kind, "scope.channels", scope.Channels, rule == scopeAny, ValidName))
 }
 
-// checkNames checks one list of a scope. Unless allowed is set, the list has to be empty.
+// checkNames checks one list of a scope. Unless allowed is set, the list must be empty.
 func checkNames(
 	kind EventKind, field string, names []string, allowed bool, validate func(string) error,
 ) error {
@@ -121,9 +122,9 @@ func checkNames(
 	return nil
 }
 
-// checkEvidence checks the evidence of any event. Evidence is optional, except for a proof, which
-// has nothing else to say. A consent by an invalid method is accepted, because it is folded as a
-// blocking event. A proof by such a method isn't folded that way, so it is refused.
+// checkEvidence validates an event's evidence, which is optional except for EvidenceAdded. An
+// invalid method is accepted in a consent, which is then folded as a blocking event. It is rejected
+// in EvidenceAdded, which has no such handling.
 func checkEvidence(e *Event) error {
 	evidence := &e.Evidence
 	switch hashLength := len(evidence.NoticeHash); {
@@ -188,7 +189,7 @@ func checkObjection(e *Event) error {
 func checkGrantAt(e *Event) error {
 	switch {
 	case e.GrantAt == 0:
-		// Zero means the latest consent in a proof, and is the only value for other kinds.
+		// For EvidenceAdded, zero selects the latest consent. All other kinds require zero.
 		return nil
 	case e.Kind != EvidenceAdded:
 		return fault("grant_at", "%s can't have this field: omit it, or use the kind "+
@@ -206,7 +207,7 @@ func checkGrantAt(e *Event) error {
 func checkAttributes(e *Event) error {
 	a := &e.Attributes
 
-	// The zero Date removes a date, and the empty text removes a country. Neither needs a check.
+	// The zero Date and the empty country clear the attribute, and are always valid.
 	isSet := func(d *Date) bool { return d != nil && *d != (Date{}) }
 
 	switch isEmpty := *a == (Attributes{}); {
@@ -257,7 +258,7 @@ func checkRetraction(e *Event) error {
 		checkText("retraction.author", r.Author, maxSourceBytes))
 }
 
-// isCountry reports whether a text is two capital letters. The code needn't be assigned.
+// isCountry reports whether code is two uppercase letters. It accepts unassigned codes.
 func isCountry(code string) bool {
 	return len(code) == 2 && !slices.ContainsFunc([]byte(code),
 		func(c byte) bool { return c < 'A' || c > 'Z' })
@@ -271,14 +272,14 @@ func isSaleDate(d Date, reported Time) bool {
 	return d.Year >= firstSaleYear && d.isPast(reported)
 }
 
-// isPast reports whether a date exists in the calendar, and isn't after a time. Zero is after every
-// date.
+// isPast reports whether d is a valid calendar date no later than latest. A zero latest means
+// MaxTime.
 func (d Date) isPast(latest Time) bool {
 	// time.Date turns a day that doesn't exist, such as 30 February, into another day.
 	day := time.Date(int(d.Year), time.Month(d.Month), int(d.Day), 0, 0, 0, 0, time.UTC)
 	exists := day.Year() == int(d.Year) && day.Month() == time.Month(d.Month) &&
 		day.Day() == int(d.Day)
 
-	// A day begins up to 14 hours earlier east of Greenwich.
+	// Allow for time zones up to UTC+14.
 	return exists && day.Add(-14*time.Hour).Before(cmp.Or(latest, MaxTime).Std())
 }

@@ -1,7 +1,7 @@
 package consent
 
-// Remedy is a way to change a failed condition. It is never a message that the decision table
-// denies. The values match the proto enum.
+// Remedy is an action that can resolve a failed condition. It never involves sending a message that
+// the decision table denies. The values match the proto enum.
 type Remedy uint8
 
 // The remedies.
@@ -9,17 +9,17 @@ const (
 	RemedyNone Remedy = 0
 	// Nothing may be done: the person opted out, or the law forbids it.
 	RemedyDontContact Remedy = 1
-	RemedyAttachProof Remedy = 2 // of the consent, if there is one (EvidenceAdded)
-	RemedyRecordSale  Remedy = 3 // the attributes of a customer, if true (AttributesSet)
-	// Use an allowed channel, or the person's next visit; never this one.
+	RemedyAttachProof Remedy = 2 // record existing proof of consent (EvidenceAdded)
+	RemedyRecordSale  Remedy = 3 // record the customer attributes, if true (AttributesSet)
+	// Use an allowed channel, or wait for the person's next visit. Never use the denied channel.
 	RemedyUseAnotherChannel  Remedy = 4
-	RemedyRecordConfirmation Remedy = 5 // if it came in time (Confirmed)
+	RemedyRecordConfirmation Remedy = 5 // record a timely confirmation (Confirmed)
 	RemedyMendPolicy         Remedy = 6 // document the interest, name the statute or ground
 	// Record the missing attribute, if true: relationship, contract, guardian, birth date,
 	// business.
 	RemedyRecordFacts Remedy = 7
-	RemedyWait        Remedy = 8 // until NextChange
-	RemedyLift        Remedy = 9 // a restriction, or an undeliverable address, that no longer holds
+	RemedyWait        Remedy = 8 // wait until NextChange
+	RemedyLift        Remedy = 9 // lift a restriction or bounce that no longer applies
 )
 
 var remedyNames = [...]string{
@@ -30,10 +30,9 @@ var remedyNames = [...]string{
 // String returns the remedy's name in the proto, without its prefix.
 func (r Remedy) String() string { return nameOf(remedyNames[:], int(r)) }
 
-// remedy returns the remedy of a failed condition, and the same in words.
+// remedy returns the remedy for a failed condition, and its human-readable advice.
 func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
-	// A rule may have a better remedy for a special case. RemedyNone means that this is no such
-	// case.
+	// rule.advise can override the default remedy. It returns RemedyNone to keep the default.
 	rule := &eval.table.rules[id]
 	remedy, advice := rule.remedy, rule.advice
 	if rule.advise != nil {
@@ -45,8 +44,9 @@ func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
 		return remedy, advice
 	}
 
-	// Asking for consent is itself a contact. So it is no remedy after an opt-out, and must not use
-	// the channel that is denied. Websites and apps send no messages.
+	// Asking for consent is itself a form of contact. It must not be suggested after an opt-out, or
+	// over the denied channel. Web and app channels are exempt from the latter, because they send
+	// no messages.
 	if eval.isOptedOut() {
 		return RemedyDontContact, dontContact
 	}
@@ -56,7 +56,7 @@ func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
 	return remedy, advice + "."
 }
 
-// isOptedOut reports whether any opt-out forbids to ask the person for consent.
+// isOptedOut reports whether any opt-out forbids asking the person for consent.
 func (eval *evaluation) isOptedOut() bool {
 	// The loop below misses these opt-outs: a refusal or an objection in the request, an opt-out
 	// that a later consent has overridden, an opt-out of a permission that may be marketing, and an
@@ -70,8 +70,8 @@ func (eval *evaluation) isOptedOut() bool {
 		return true
 	}
 
-	// The question would be for a consent, so the rules are evaluated for that basis, whichever
-	// basis has failed.
+	// The person would be asked for consent, so evaluate BasisConsent regardless of which basis
+	// failed.
 	for id := range ruleCount {
 		if eval.table.optOuts.has(id) && eval.matches(id, BasisConsent) {
 			return true
@@ -84,11 +84,11 @@ func (eval *evaluation) isOptedOut() bool {
 // confirmed consent to it since. It includes an erasure, and an opt-out of other advertising that
 // rules out a basis of the permission.
 //
-// The reason of a decision doesn't always tell. Anna unsubscribes, and somebody enters her address
-// again. The reason is then UNCONFIRMED.
+// A decision's reason isn't sufficient for this. If Anna unsubscribes and someone enters her
+// address again, the reason is UNCONFIRMED.
 func (r Record) HasOptedOutOf(p *Permission, now Time) bool {
-	// latestDenial leaves out an erasure, and a withdrawal if the permission rests on consent. Both
-	// are opt-outs, so they are added.
+	// Add the opt-outs that latestDenial omits: erasures, and withdrawals if the permission lists
+	// consent.
 	eval := newEvaluation(p, r, Question{}, Instant(now))
 	latest := max(eval.facts.latestDenial(p), eval.facts.mark(MarkWithdrawn),
 		eval.facts.at(factErased))
@@ -102,9 +102,8 @@ func (eval *evaluation) refusesOtherMarketing() bool {
 		eval.refusesAddress(MarkObjectedProcessing) || eval.refusesAddress(MarkObjectedMarketing)
 }
 
-// adviseExplicitConsent returns the remedy for a consent that has to be explicit, and isn't. No
-// consent repairs another basis, so such a basis keeps the rule's own remedy, a change of the
-// policy.
+// adviseExplicitConsent returns the remedy for a consent that must be explicit but isn't. Other
+// bases keep the rule's default remedy, which is to change the policy.
 func adviseExplicitConsent(_ *evaluation, basis Basis) (Remedy, string) {
 	if basis != BasisConsent {
 		return RemedyNone, ""

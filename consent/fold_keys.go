@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// The fold looks times up by key: in the history, and among the times that the store keeps beside
-// the history. This file has all keys, and converts them for the lookup functions of FoldContext.
-// The store keeps hashes of the keys, so their encodings never change.
+// This file defines the keys for looking up originals, both in the history and through the
+// callbacks in FoldContext. The store persists hashes of these keys, so their encodings must never
+// change.
 
 // lookupKey identifies a statement, a flag of a statement, or a shared time.
 type lookupKey struct {
@@ -22,8 +22,8 @@ type lookupKey struct {
 	source string
 }
 
-// encodeKey returns a key for something that no reference identifies. The first byte of its id is
-// invalid in UTF-8, so no caller's reference equals the id.
+// encodeKey builds a synthetic key from numbers and strings. Its id starts with a byte that is
+// invalid in UTF-8, so it can't collide with a caller's reference.
 func encodeKey(kind EventKind, numbers [2]int64, texts ...string) lookupKey {
 	id := append(make([]byte, 0, 128), 0xff)
 	for _, number := range numbers {
@@ -35,7 +35,7 @@ func encodeKey(kind EventKind, numbers [2]int64, texts ...string) lookupKey {
 	return lookupKey{kind: kind, id: string(id)}
 }
 
-// text returns the scope as a part of a key.
+// text serializes the scope for use in a key.
 func (s *Scope) text() string {
 	return strings.Join(s.Permissions, ",") + ";" + strings.Join(s.Purposes, ",") + ";" +
 		strings.Join(s.Channels, ",")
@@ -54,38 +54,37 @@ func (e *Event) evidenceKey() lookupKey {
 // hasEncodedKey reports whether the event's statementKey differs from its evidenceKey.
 func (e *Event) hasEncodedKey() bool { return e.Kind == EvidenceAdded || e.isBareRevocation() }
 
-// statementKey returns the key that the event shares with its replays. The event has to be a result
+// statementKey returns the key that the event shares with its replays. The event must be a result
 // of SplitByPermission.
 func (e *Event) statementKey() lookupKey {
 	switch evidence := &e.Evidence; {
 	case !e.hasEncodedKey():
 		return e.evidenceKey()
 	case e.Kind != EvidenceAdded:
-		// The method is left out, or a nightly revocation would look new with another method.
+		// The method is excluded, so that changing it doesn't make a replayed revocation look new.
 		return encodeKey(e.Kind, [2]int64{int64(e.Objection)}, e.Scope.text(), evidence.Source)
 	case evidence.Reference != "":
 		// One document may prove several consents, so the time of the proven consent is part of the
 		// key.
 		return encodeKey(e.Kind, [2]int64{int64(e.GrantAt)}, e.FormPermission(), evidence.Reference)
 	default:
-		// Without a reference, the other parts of the proof have to tell it from other proofs.
+		// Without a reference, the remaining evidence fields identify the proof.
 		numbers := [2]int64{int64(e.GrantAt), int64(evidence.Method)}
 		return encodeKey(e.Kind, numbers, e.FormPermission(), evidence.Source, evidence.NoticeHash)
 	}
 }
 
-// attributeKey returns the key of one attribute, under the event's reference or under none.
+// attributeKey returns the key of one attribute value. reference is the event's reference, or "".
 func (e *Event) attributeKey(field attributeField, reference string) lookupKey {
 	numbers := [2]int64{int64(field), int64(e.Attributes.value(field))}
 	return encodeKey(e.Kind, numbers, e.Scope.text(), e.Evidence.Source, reference)
 }
 
-// undatedKey returns the key of the flag that says that a removed consent had only the time of its
-// list.
+// undatedKey returns the key that marks a removed consent as undated.
 func (k lookupKey) undatedKey() lookupKey { return k.flagKey("undated") }
 
-// retractedKey returns the key of the flag that says that a retraction names a removed statement.
-// The key has the id of the retracted event, so that the retraction can still be taken back.
+// retractedKey returns the key that marks a removed statement as the target of a retraction. It
+// includes the retracted event's id, so that the retraction can itself be retracted.
 func (k lookupKey) retractedKey(retracted EventID) lookupKey {
 	return k.flagKey(string(retracted[:]))
 }
@@ -95,35 +94,37 @@ func (k lookupKey) flagKey(flag string) lookupKey {
 	return encodeKey(Retracted, numbers, flag, k.permission, k.id, k.source)
 }
 
-// sharedKey returns the key of one of the event's shared times. The event has to be a result of
+// sharedKey returns the key of one of the event's shared times. The event must be a result of
 // SplitByPermission.
 func (e *Event) sharedKey(part sharedPart) lookupKey {
 	numbers := [2]int64{int64(e.OccurredAt), int64(part)}
 	return encodeKey(Linked, numbers, e.Kind.rule().name, e.statementKey().id)
 }
 
-// unlinkKey returns the key of the shared time of an unlink.
+// unlinkKey returns the key of an unlink's SharedTime.
 func unlinkKey(unlinkedAt Time) lookupKey {
 	return encodeKey(Unlinked, [2]int64{int64(unlinkedAt)})
 }
 
-// saleKey returns the key of the day of an erased sale.
+// saleKey returns the key of an erased sale date.
 func saleKey(day Date) lookupKey {
 	return encodeKey(AttributesSet, [2]int64{int64(day.reaches(0, [2]byte{}))}, "erased sale")
 }
 
-// allSalesKey returns the key that says that each sale before an erasure has its saleKey.
+// allSalesKey returns a marker key, which indicates that every sale before the erasure has a
+// saleKey.
 func allSalesKey(erasedAt Time) lookupKey {
 	return encodeKey(Erased, [2]int64{int64(erasedAt)}, "erased sales")
 }
 
-// exported returns a result of encodeKey in the type that the released API has for keys: an Event
-// with nothing but a kind, a reference and a time. Such a value is never folded or stored.
+// exported converts a synthetic key to an Event, the key type of the released API. Only the kind,
+// reference and time are set. The result is never folded or stored.
 func (k lookupKey) exported(at Time) Event {
 	return Event{Kind: k.kind, OccurredAt: at, Evidence: Evidence{Reference: k.id}}
 }
 
-// traceTime returns the time of the trace under a result of encodeKey, or zero: see Event.Traces.
+// traceTime returns the time stored for a removed event under a synthetic key, or zero (see
+// Event.Traces).
 func (c *FoldContext) traceTime(key lookupKey) Time {
 	if c.Erased == nil {
 		return 0
@@ -132,7 +133,7 @@ func (c *FoldContext) traceTime(key lookupKey) Time {
 }
 
 // missingOriginalTime returns the time of an original that the history lacks, or zero. The event
-// has to be a result of SplitByPermission.
+// must be a result of SplitByPermission.
 func (c *FoldContext) missingOriginalTime(part *Event) Time {
 	switch {
 	case c.Erased == nil:
@@ -140,8 +141,8 @@ func (c *FoldContext) missingOriginalTime(part *Event) Time {
 	case part.hasEncodedKey():
 		return c.traceTime(part.statementKey())
 	default:
-		// The lookup gets the whole event. The hashes of early releases cover the method and the
-		// source even beside a reference.
+		// Pass the whole event, because early releases hashed the method and source even if there
+		// was a reference.
 		return c.Erased(part)
 	}
 }
@@ -151,7 +152,7 @@ func (c *FoldContext) missingOriginalTime(part *Event) Time {
 func (c *FoldContext) sharedTimeOr(own Time, key lookupKey) Time {
 	lookup := c.SharedTime
 	if lookup == nil {
-		lookup = c.Erased // as the programs expect that predate SharedTime
+		lookup = c.Erased // fallback for callers that predate SharedTime
 	}
 	if lookup == nil {
 		return own

@@ -2,14 +2,15 @@ package consent
 
 import "slices"
 
-// A history keeps the first and the newest of the links that each login sends. The newest stands
-// for the replay that it has replaced, too: see Event.Replaces. Anna's ids are linked in January,
-// March and June. The link of June is retracted, and an unlink of February arrives late. The ids
-// are still linked since March.
+// Applications resend a link on every login, so a history keeps only the first and the newest copy.
+// The newest stores the time of the copy that it replaced (see Event.Replaces).
+//
+// For example, Anna's ids are linked in January, March and June. The June link is retracted, and a
+// February unlink arrives late. The ids are still linked, as of March.
 
-// replacedLink returns the link that a retracted link has replaced, and whether it applies. The
-// history no longer shows the replaced link, so nobody can retract it by itself. Instead it applies
-// only while the history has an earlier equal link that isn't retracted.
+// replacedLink returns the link that a retracted link had replaced, and whether it applies again.
+// The replaced link is no longer in the history, so it can't be retracted directly. It applies only
+// while the history has an earlier, identical link that isn't retracted.
 func replacedLink(history []Event, retractedBy []int, index int) (replaced Event, applies bool) {
 	link := &history[index]
 	if link.Replaces == 0 || !isRetractedAt(retractedBy, index) {
@@ -29,7 +30,7 @@ func replacedLink(history []Event, retractedBy []int, index int) (replaced Event
 	return replaced, false
 }
 
-// withReplacedLinks returns the history with the replaced links that apply again appended to it.
+// withReplacedLinks appends to the history any replaced links that apply again after a retraction.
 func withReplacedLinks(history []Event) []Event {
 	var retractedBy []int
 	all := slices.Clip(history)
@@ -38,8 +39,7 @@ func withReplacedLinks(history []Event) []Event {
 			continue
 		}
 
-		// Retractions are looked up only once a link has replaced another. Without any retraction,
-		// no replaced link applies again.
+		// Compute the retractions lazily. If there are none, no replaced link can apply.
 		if retractedBy == nil {
 			if retractedBy = Retractions(history); retractedBy == nil {
 				break

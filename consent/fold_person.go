@@ -2,25 +2,25 @@ package consent
 
 import "slices"
 
-// A system may send a statement under several ids of a person. Each night the CRM sends "no
-// objection" under Anna's address. She objects at the desk, and the CRM then begins to send the
-// same under her customer number. That is a replay, although the number's own history can't show
-// it.
+// This file detects replays across linked ids. Every night, the CRM sends "no objection" under
+// Anna's address. She objects at the service desk, and the CRM then starts sending the same event
+// under her customer number. That is a replay, although the customer number's history alone doesn't
+// show it.
 //
-// So the rule of fold_statements.go is also applied to the histories of all ids together. Where
-// that gives an event an earlier time, the store keeps the time under a key of the event, and the
-// fold of the id finds it by FoldContext.SharedTime. Such a time isn't final: it is computed again
-// if a link is taken back, or an opt-out arrives late.
+// The replay rule in fold_statements.go is therefore also applied to the combined histories of all
+// linked ids. If that backdates an event, the store saves the earlier time, and the id's fold looks
+// it up through FoldContext.SharedTime. The time is recomputed when a link is retracted or an
+// opt-out arrives late.
 
-// SharedTime is the time that an event has by the histories of all ids of the person.
+// SharedTime is an event's effective time, computed from the histories of all linked ids.
 type SharedTime struct {
-	// Key is the key under which FoldContext.SharedTime has to return At. It is no event to fold.
+	// Key is the lookup key for which FoldContext.SharedTime must return At. It must not be folded.
 	// Its OccurredAt is the event's own time.
 	Key Event
 	At  Time
 }
 
-// sharedPart says which of an event's times a key stands for.
+// sharedPart selects one of an event's shared times.
 type sharedPart int64
 
 const (
@@ -30,33 +30,33 @@ const (
 	sharedRenewal
 )
 
-// HasSharedTime reports whether other ids of the person may give the event an earlier time. That
-// is the case for a revocation without a reference, and for a proof of "the latest consent".
+// HasSharedTime reports whether linked ids may backdate the event. This applies to revocations
+// without a reference and proofs without GrantAt, if they have no explicit time.
 //
-// A revocation or a consent with a reference is found under other ids by that reference: see
-// record_revocations.go and record_replays.go. A proof that names the time of its consent can't
-// reach a newer consent.
+// Revocations and consents with a reference are matched across ids by that reference instead (see
+// record_revocations.go and record_replays.go). A proof with GrantAt can't attach to a newer
+// consent, so it needs no backdating.
 func (e *Event) HasSharedTime() bool {
-	// A bounce concerns one id, and so does its end.
+	// Bounces and deliveries aren't shared between ids.
 	isRevocation := e.isBareRevocation() && e.Kind != Deliverable
 	isProof := e.Kind == EvidenceAdded && e.GrantAt == 0
 	return e.lacksTime() && (isRevocation || isProof)
 }
 
-// DecidesSharedTimes reports whether SharedTimes needs the events of the kind.
+// DecidesSharedTimes reports whether events of this kind are inputs to SharedTimes.
 func (k EventKind) DecidesSharedTimes() bool {
 	switch {
 	case k.lifts(), k == EvidenceAdded:
-		// These events get the shared times, and are the originals of each other.
+		// These events are the potential replays and originals.
 		return true
 	case k.IsDenial():
-		// A blocking event may make a revocation new, or a proof old.
+		// An intervening blocking event determines whether a revocation or proof is a replay.
 		return true
 	case k == Granted:
-		// A proof is about the consent that had its reference first.
+		// A proof belongs to the first consent with the same reference.
 		return true
 	default:
-		// A retraction may take out any of the events above.
+		// A retraction may cancel any of the above.
 		return k == Retracted
 	}
 }
@@ -73,10 +73,11 @@ func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
 	return c.sharedTimeOr(event.OccurredAt, event.sharedKey(part))
 }
 
-// SharedTimes returns the times of an id's events that HasSharedTime, given the events of the
-// person's other ids. erased is FoldContext.Erased for all ids together.
+// SharedTimes computes the shared times of the events in own (see Event.HasSharedTime). others
+// holds the events of the linked ids, and erased is like FoldContext.Erased, but covers all the
+// ids.
 func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedTime) {
-	// The shared times that are stored must not decide the new times.
+	// Ignore previously stored shared times, which are being recomputed.
 	c := FoldContext{Erased: erased, SharedTime: func(*Event) Time { return 0 }}
 	s := c.statementsOf(slices.Concat(own, others))
 	replays := s.findSourceReplays().revocations
@@ -105,10 +106,10 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 	return times
 }
 
-// timeOfProof returns the shared time of a proof. One form may be the proof for several ids, whose
-// consents are recorded one after the other. So the proof is old only if an opt-out came in
-// between. Other blocking events don't make it old: an invalidation or a bounce concerns one id,
-// and a restriction ends no consent.
+// timeOfProof returns the shared time of a proof. One form may prove the consents of several ids,
+// which are recorded one after another. So the proof is backdated only if there was an opt-out
+// since its original. Other blocking events don't matter: invalidations and bounces affect only one
+// id, and a restriction doesn't cancel consents.
 func (s *statements) timeOfProof(proof *Event) Time {
 	first := s.originalOf(proof).at
 	for i := range s.events {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Two systems rarely agree on more than the reference of a form that a person has sent. So a
-// consent is identified by its permission and its reference, and the pair is called a submission.
-// Sending a submission again adds nothing to it: see foldState.absorbReplay.
+// A form's reference is usually the only detail that two systems agree on. So a consent is
+// identified by its permission and reference, a pair called a submission. Resending a submission
+// never extends it (see foldState.absorbReplay).
 
 // isSubmission reports whether the event is a consent with a reference. It may be invalid.
 func (e *Event) isSubmission() bool { return e.Kind == Granted && e.Evidence.Reference != "" }
@@ -21,9 +21,8 @@ func (e *Event) FormPermission() string {
 	return e.Scope.Permissions[0]
 }
 
-// SplitByPermission returns a copy of the event for each of its permissions, because each
-// permission may have been sent before at another time. An event of a kind that names no
-// permissions stays whole.
+// SplitByPermission returns one copy of the event per permission, because each permission may have
+// a different original. Event kinds that don't require permissions aren't split.
 func (e *Event) SplitByPermission() []Event {
 	if e.Kind.scope() != scopePermissions || len(e.Scope.Permissions) < 2 {
 		return []Event{*e}
@@ -37,8 +36,8 @@ func (e *Event) SplitByPermission() []Event {
 	return parts
 }
 
-// ReplayableParts returns the parts of the event that later events may replay, one for each
-// permission. A proof with a reference stands for the consent that it proves.
+// ReplayableParts returns the parts of the event that later events may replay, one per permission.
+// A proof with a reference is returned as the consent that it proves.
 func (e *Event) ReplayableParts() []Event {
 	// An invalid consent is included, so that it stays invalid if it is replayed as a valid one.
 	if e.IsReplayable() || e.Kind == Granted {
@@ -53,31 +52,30 @@ func (e *Event) ReplayableParts() []Event {
 	return proven.SplitByPermission()
 }
 
-// IsReplayable reports whether the event is known by its evidence: an event with the same evidence
-// and without a time of its own replays it.
+// IsReplayable reports whether replays of the event are detected by its evidence. A later event
+// with the same evidence and no explicit time is then a replay.
 //
-// A blocking event is new each time, because an earlier time could let a consent override it. That
-// includes an invalid consent.
+// Blocking events, including invalid consents, are never replays, because backdating one could let
+// a consent override it.
 func (e *Event) IsReplayable() bool {
 	replays := e.Kind.rule().replays
 	isIdentified := replays == byEvidence || (replays == byReference && e.Evidence.Reference != "")
 	return isIdentified && !e.IsDenial()
 }
 
-// MayBeReplay reports whether the event may be the replay of an earlier event: it
-// IsReplayable, and has no time of its own.
+// MayBeReplay reports whether the event is replayable and has no explicit time.
 func (e *Event) MayBeReplay() bool { return e.lacksTime() && e.IsReplayable() }
 
-// IsReplayOf reports whether the event has the evidence of an original. It then replays the
-// original if it has no time of its own. The event has to be a result of SplitByPermission.
+// IsReplayOf reports whether the event has the same evidence as original, which makes it a replay
+// unless it has an explicit time. The event must be a result of SplitByPermission.
 func (e *Event) IsReplayOf(original *Event) bool {
 	hasSameKey := func(known Event) bool { return known.evidenceKey() == e.evidenceKey() }
 	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
 }
 
-// RestatedKinds returns the kinds of the earlier events that show whether an event without a date
-// is new, or a replay of its source. It is nil if that makes no difference, or if the reference
-// shows it.
+// RestatedKinds returns the kinds of earlier events from the same source that determine whether
+// this event is a replay. It returns nil if replays of the event don't matter, or are detected by
+// reference.
 func (e *Event) RestatedKinds() []EventKind {
 	if e.IsReplayable() {
 		return nil
@@ -85,20 +83,19 @@ func (e *Event) RestatedKinds() []EventKind {
 	return comparedKinds[e.Kind]
 }
 
-// Restates reports whether an earlier event of the same source is about the same thing as this
-// event, whether it says the same or the opposite. That event decides whether this event is a
-// replay.
+// Restates reports whether previous, an earlier event from the same source, repeats or contradicts
+// e. If so, it determines whether e is a replay.
 //
-// The newest rules compare attributes in lastValue, and revocations in overlaps, where the method
-// makes no difference.
+// The fold uses lastValue for attributes and overlaps for revocations instead. Both ignore the
+// method.
 func (e *Event) Restates(previous *Event) bool {
 	sharesName := e.sharesName(previous)
 
 	switch {
 	case e.Kind == AttributesSet:
-		// Attributes with a reference are compared only with the attributes under that reference. A
-		// guardian's answer about other permissions is another attribute, so the scopes have to be
-		// equal.
+		// Attributes with a reference are compared only with events that have the same reference.
+		// The scopes must also match, because a guardian's decision for other permissions is a
+		// separate attribute.
 		reference := e.Evidence.Reference
 		isSameRecord := reference == "" || previous.Evidence.Reference == reference
 		return isSameRecord && reflect.DeepEqual(previous.Scope, e.Scope)
@@ -112,7 +109,7 @@ func (e *Event) Restates(previous *Event) bool {
 	}
 }
 
-// sharesName reports whether one event is about any name in the scope of the other.
+// sharesName reports whether either event covers a name in the other's scope.
 func (e *Event) sharesName(other *Event) bool {
 	return slices.ContainsFunc(e.Scope.probeNames(), other.Covers) ||
 		slices.ContainsFunc(other.Scope.probeNames(), e.Covers)
@@ -128,25 +125,23 @@ func (s *Scope) probeNames() []string {
 	return names
 }
 
-// objectionsMatch reports whether a revocation and a blocking event are about the same kind of
-// objection. An unclear kind matches marketing and processing, but not profiling alone.
+// objectionsMatch reports whether a revocation and a blocking event have matching objection kinds.
+// ObjectionUnclear matches marketing and processing, but not ObjectionProfiling.
 //
-// A revocation for profiling alone doesn't end an unclear objection, which has no mark for
-// profiling. An unclear revocation does end an objection to profiling. But that objection doesn't
-// make a replay of the revocation new, which can only deny.
+// A profiling-only revocation doesn't lift an unclear objection, which sets no profiling mark. An
+// unclear revocation does lift a profiling objection. But if it is resent after such an objection,
+// it is still treated as a replay, which fails closed.
 func objectionsMatch(a, b ObjectionKind) bool {
 	isUnclear := a == ObjectionUnclear || b == ObjectionUnclear
 	isProfiling := a == ObjectionProfiling || b == ObjectionProfiling
 	return a == b || (isUnclear && !isProfiling)
 }
 
-// DependsOnHistory reports whether folding the event onto a record needs the id's history: FoldLate
-// instead of Fold.
+// DependsOnHistory reports whether the event must be folded with FoldLate instead of Fold.
 func (e *Event) DependsOnHistory(r Record) bool {
 	switch {
 	case e.OccurredAt <= r.Newest(), e.Kind == Retracted, e.isUndated():
-		// The event belongs among the earlier events, takes one of them out, or may be from a list
-		// that was imported before.
+		// The event is out of order, retracts an earlier event, or may come from a repeated import.
 		return true
 	case len(r) == 0:
 		// The id has no earlier events that this event could replay or name.
@@ -163,9 +158,8 @@ func (e *Event) DependsOnHistory(r Record) bool {
 		// The record may have the submission as a grant, or a blocking event may have ended it.
 		return r.grantCount() > 0 || !hasNoDenials(r.facts())
 	default:
-		// The reference may name one of the grants. Only a confirmation and a use find their grant
-		// by the reference. A proof finds it by GrantAt, and the remaining kinds are about no
-		// single grant.
+		// Only confirmations and uses look up a grant by reference. Proofs use GrantAt, and other
+		// kinds don't target a specific grant.
 		return (e.Kind == Confirmed || e.Kind == Used) && r.grantCount() > 0
 	}
 }
@@ -176,7 +170,7 @@ type submissionKey struct {
 	reference  string
 }
 
-// grantKey identifies the grants of one permission and instant.
+// grantKey identifies grants by permission and timestamp.
 type grantKey struct {
 	permission NameID
 	at         Time
@@ -184,13 +178,14 @@ type grantKey struct {
 
 func (g grant) key() grantKey { return grantKey{g.permission, g.at} }
 
-// referencedGrant is a grant with the reference of a consent behind it. The reference may be empty.
+// referencedGrant pairs a grant with the reference of one of its consent events. The reference may
+// be empty.
 type referencedGrant struct {
 	grant     grantKey
 	reference string
 }
 
-// submissionState is what a fold remembers of a consent with a reference.
+// submissionState is the per-submission state of a fold.
 type submissionState struct {
 	// at is the time from which the submission applies, or zero if it hasn't applied yet.
 	at Time
@@ -198,16 +193,17 @@ type submissionState struct {
 	validFrom, expiresAt Time
 }
 
-// absorbReplay compares a new grant with the earlier consents of its submission, and reports
-// whether it adds nothing to the permission's list of grants. Such a replay can only narrow the
-// dates of its original in the list. A consent with another time of its own is new, but
-// absorbReplay narrows it to the submission's old dates.
+// absorbReplay reports whether added duplicates an earlier consent, and so must not be appended to
+// list. A duplicate can only narrow the validity period of its original. A resubmission with a
+// different explicit time is a new grant, but inherits the submission's earlier start and end
+// dates.
 func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event *Event) bool {
 	reference := event.Evidence.Reference
 	key := submissionKey{permission: added.permission, reference: reference}
 	original := f.submissions[key]
 
-	// Without a reference and a time, the consent may be any of the person's consents.
+	// A consent without a reference or time could be a replay of any grant, so it inherits the
+	// dates of all of them.
 	if reference == "" && event.MayBeReplay() {
 		for _, known := range list {
 			added.limit(known.validFrom, known.expiresAt)
@@ -215,9 +211,9 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event
 	}
 	added.limit(original.validFrom, original.expiresAt)
 
-	// A replay merges into an original that no blocking event has followed. Otherwise the
-	// submission applies from the time of this grant. A restriction and an objection to profiling
-	// are added to the events of deniedAt, because a later consent may override them too.
+	// Merge a replay into its original only if no blocking event followed the original. Otherwise
+	// the submission applies from this grant's time. Restrictions and profiling objections are
+	// checked in addition to deniedAt, because a later consent may override them too.
 	blockedAt := max(f.deniedAt(added.permission), f.record.RestrictedAt(),
 		f.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling, added.permission))
 	hasNoNewTime := event.MayBeReplay() || added.at == original.at
@@ -235,7 +231,7 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event
 		f.grantReferences[referencedGrant{added.key(), reference}] = true
 	}
 
-	// A grant of the same instant that has everything absorbs the new grant, too.
+	// Also merge into a grant that has the same timestamp and is at least as strong.
 	for i := range list {
 		if list[i].at == appliesFrom && (isReplay || list[i].replaces(*added)) {
 			list[i].limit(added.validFrom, added.expiresAt)
@@ -246,15 +242,15 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event
 	return isReplay
 }
 
-// namedSubmission reports whether the reference of a confirmation or a use names a submission, and
-// returns the time from which that submission applies.
+// namedSubmission looks up the submission that a confirmation or use refers to. It returns the time
+// from which that submission applies, and whether it was found.
 func (f *foldState) namedSubmission(id NameID, event *Event) (at Time, named bool) {
 	if event.Evidence.Reference == "" || f.submissions == nil {
 		return 0, false
 	}
 	known, named := f.submissions[submissionKey{id, event.Evidence.Reference}]
 
-	// An erased submission is still named, or its confirmation would confirm all newer consents.
+	// Match erased submissions too. Otherwise their confirmations would confirm all newer consents.
 	if !named && f.c.Erased != nil {
 		_, permission := f.c.Names.Name(id)
 		scope := Scope{Permissions: []string{permission}}
@@ -263,21 +259,20 @@ func (f *foldState) namedSubmission(id NameID, event *Event) (at Time, named boo
 	return known.at, named
 }
 
-// isNamedBy reports whether a use names the submission of a grant, given the time from
-// namedSubmission. Two systems may have sent one submission with different times, and the use then
-// names both grants.
+// isNamedBy reports whether a use refers to g. submittedAt comes from namedSubmission. If two
+// systems sent the same submission with different times, the use refers to both grants.
 func (f *foldState) isNamedBy(g grant, use *Event, submittedAt Time) bool {
 	hasReference := f.grantReferences[referencedGrant{g.key(), use.Evidence.Reference}]
 	return g.at == submittedAt || hasReference
 }
 
-// matchesAtAnyTime reports whether the event is from a list, and is an exact replay of an equal
-// event from any other list. Attributes never are, because they can change, and change back.
+// matchesAtAnyTime reports whether the event is undated, and so duplicates an identical event from
+// any other import. Attributes are excluded, because they can change and change back.
 func (e *Event) matchesAtAnyTime() bool { return e.Undated && e.Kind != AttributesSet }
 
-// IndexOfOriginal returns the index of the event in the history of which a new event is an exact
-// replay, or -1. The ledger needn't keep an exact replay. An event without a time of its own equals
-// an event that differs only in OccurredAt, Undated and Stamped.
+// IndexOfOriginal returns the index in history of the event that event exactly replays, or -1.
+// Exact replays needn't be stored. If event has no explicit time, the comparison ignores
+// OccurredAt, Undated and Stamped.
 func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 	// A revocation without time and reference is an exact replay if it equals its source's latest
 	// event. The loop below can't tell that, because the source may have blocked something in
@@ -304,12 +299,10 @@ func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 		old := history[i].withoutNotes()
 		switch {
 		case mayBeReplay && old.OccurredAt <= event.OccurredAt:
-			// A new event from before the old event isn't matched here, because it may be the
-			// original.
+			// An event older than the stored one doesn't match, because it may be the original.
 			old.OccurredAt, old.Undated = event.OccurredAt, event.Undated
 		case anyTime && old.Undated:
-			// Both events have only the times of their lists. An old event with a time of its own
-			// isn't matched here: see matchesAtAnyTime.
+			// Both events are undated, so their times are irrelevant (see matchesAtAnyTime).
 			old.OccurredAt = event.OccurredAt
 		case old.OccurredAt != event.OccurredAt:
 			continue
@@ -323,9 +316,8 @@ func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 	return -1
 }
 
-// exactReplayEffect returns the effect of an event that the history has already, at an index. It is
-// Superseded if the original no longer applies, so that the caller learns that nothing is allowed
-// again.
+// exactReplayEffect returns the effect of an exact replay of history[index]. It returns Superseded
+// if the original no longer applies, to tell the caller that the replay didn't restore it.
 func (c *FoldContext) exactReplayEffect(r Record, history []Event, index int) Effect {
 	original := &history[index]
 	hasNoGrant := func(permission string) bool {

@@ -2,12 +2,12 @@ package consent
 
 import "slices"
 
-// Retractions returns, for each event of a history, the index of the retraction that takes it out,
-// or -1. It returns nil for a history without retractions.
+// Retractions returns, for each event in history, the index of the retraction that cancels it, or
+// -1. It returns nil if there are no retractions.
 //
-// A retraction has no effect if another effective retraction names it, so finding out is recursive.
-// The recursion ends because events are named by hashes of their contents: no two retractions can
-// name each other. Revisions can't name events, because a restore changes revisions.
+// A retraction can itself be retracted, so resolution is recursive. Cycles are impossible, because
+// retractions identify their targets by content hash. Revisions aren't used as identifiers, because
+// a restore changes them.
 func Retractions(history []Event) (retractedBy []int) {
 	if !hasRetraction(history) {
 		return nil
@@ -26,7 +26,7 @@ func Retractions(history []Event) (retractedBy []int) {
 		}
 	}
 
-	// An event is taken out by the first of its retractions that isn't retracted itself.
+	// An event is canceled by the first of its retractions that isn't itself retracted.
 	var resolve func(event int) int
 	resolve = func(event int) int {
 		if retractedBy[event] == unresolved {
@@ -69,8 +69,8 @@ func isEffective(events []Event, retractedBy []int, index int) bool {
 }
 
 // idleRetractionEffect returns the effect of a retraction that changes no decision. It is
-// Superseded if the retraction takes an event out of the history: that event had no effect, or
-// other events record the same. It is Unchanged if the event is unknown or was retracted before.
+// Superseded if the target is newly retracted, but was ineffective or redundant. It is Unchanged if
+// the target is unknown or was already retracted.
 func idleRetractionEffect(history []Event, target EventID) Effect {
 	retractedBy := Retractions(history)
 	for i := range history {

@@ -2,19 +2,20 @@ package consent
 
 import "slices"
 
-// A revocation without time and reference is new only for what its source has blocked since it last
-// sent that revocation. Each night the CRM sends "no objection to anything". Anna objects to
-// profiling at the desk, and leaves the newsletter in the CRM. The next night's revocation is then
-// new for the newsletter, and old for the profiling.
+// A resent revocation without a time or reference is a replay, except for opt-outs that the same
+// source recorded since it last sent the revocation. For example, the CRM sends "no objection to
+// anything" every night. Anna objects to profiling at the service desk, and unsubscribes from the
+// newsletter in the CRM. The next night's revocation lifts the newsletter opt-out, but not the
+// objection.
 
-// revocationReplay says which earlier revocations a revocation without time and reference replays.
+// revocationReplay is the result of replay detection for a revocation without a time or reference.
 type revocationReplay struct {
-	// original is the first of the revocations that the source has replayed since.
+	// original is the first revocation in the chain of replays.
 	original original
-	// last is the index of the source's latest event about the same thing if that is a revocation,
-	// or -1.
+	// last is the index of the source's latest overlapping event, or -1 if that isn't a revocation.
 	last int
-	// isContradicted is set if that latest event blocks all that the revocation names.
+	// isContradicted is set if the source's latest overlapping event blocks the revocation's entire
+	// scope.
 	isContradicted bool
 	// renewals are the parts of the revocation that its source has blocked since the original.
 	renewals []renewal
@@ -34,8 +35,8 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 	related := s.relatedTo(revocation)
 	found := &revocationReplay{original: s.own(index), last: -1}
 
-	// The source's latest event shows whether the revocation may be an exact replay of that event,
-	// or follows a blocking event for all that it names.
+	// Check whether the source's latest event is a revocation, which this one may exactly replay,
+	// or a blocking event that covers the entire scope.
 	if len(related) > 0 {
 		last := &s.events[related[0]]
 		if last.Kind == revocation.Kind {
@@ -62,8 +63,8 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		isReplay = true
 	}
 
-	// It may also replay a revocation that is gone, unless the history has a later event about all
-	// of it.
+	// The original may also have been removed from the history. Use its stored time, unless the
+	// history already determines the original.
 	removed := s.removed(key, s.c.traceTime(key))
 	isEarlier := removed.at != 0 && removed.at <= found.original.at
 	if isEarlier && !s.isSettledSince(revocation, related, removed.at) {
@@ -71,7 +72,7 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		isReplay = true
 	}
 
-	// Another id of the person may have had it earlier: see fold_person.go.
+	// The original may be under a linked id (see fold_person.go).
 	if shared := s.c.sharedTime(revocation, sharedOriginal); shared < found.original.at {
 		found.original.at = shared
 		isReplay = true
@@ -84,16 +85,14 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 	return found
 }
 
-// relatedTo returns the indexes of the source's revocations and blocking events that are about the
-// same thing as a revocation, the newest first. The list ends with the first that includes all of
-// it.
+// relatedTo returns the indexes of the same source's revocations and blocking events that overlap
+// revocation, newest first. It stops at the first one that covers the entire scope.
 func (s *sources) relatedTo(revocation *Event) (related []int) {
 	for _, i := range slices.Backward(s.revocations[revocation.Evidence.Source]) {
 		previous := &s.events[i]
 
-		// A blocking event that arrived after the revocation doesn't make the revocation new. Its
-		// source sent the revocation without knowing of it. An earlier revocation is an original
-		// whenever it has arrived.
+		// Skip a blocking event that was recorded after the revocation, because the source can't
+		// have meant to lift it. An earlier revocation is an original regardless of arrival order.
 		cameLate := previous.Kind != revocation.Kind &&
 			previous.Recorded.isLaterThan(revocation.Recorded)
 		if cameLate || !revocation.overlaps(previous) {
@@ -108,7 +107,7 @@ func (s *sources) relatedTo(revocation *Event) (related []int) {
 	return related
 }
 
-// originalOfRevocation returns the original of a revocation that the sources have noted.
+// originalOfRevocation returns the original of a revocation that has already been processed.
 func (s *sources) originalOfRevocation(index int) original {
 	first := s.own(index)
 	if chain := s.found.revocations[index]; chain != nil {
@@ -118,10 +117,10 @@ func (s *sources) originalOfRevocation(index int) original {
 	return first
 }
 
-// isSettledSince reports whether the history alone decides the original of a revocation, whether or
-// not a removed revocation was sent at a time. The oldest related event has to be about the whole
-// revocation. If it is a blocking event since that time, it has made the revocation new. If it is
-// another revocation, its original applies.
+// isSettledSince reports whether the history determines a revocation's original, regardless of a
+// removed revocation at the given time. The oldest related event must cover the entire scope. It
+// must also be either a revocation, whose original then applies, or a blocking event at or after
+// that time, which makes the revocation new.
 func (s *sources) isSettledSince(revocation *Event, related []int, at Time) bool {
 	if len(related) == 0 {
 		return false
@@ -132,8 +131,9 @@ func (s *sources) isSettledSince(revocation *Event, related []int, at Time) bool
 		(oldest.Kind == revocation.Kind || oldest.OccurredAt >= at)
 }
 
-// renewals returns the parts of a revocation that its source has blocked since a time, given the
-// result of relatedTo. Each part applies from the first revocation after its blocking event.
+// renewals returns the parts of a replayed revocation that are new, because its source has blocked
+// them since the given time. related is the result of relatedTo. Each part applies from the first
+// revocation after its blocking event.
 func (s *sources) renewals(revocation *Event, related []int, since Time) (renewals []renewal) {
 	var laterRevocations []*Event
 	for _, i := range related {
@@ -149,8 +149,8 @@ func (s *sources) renewals(revocation *Event, related []int, since Time) (renewa
 
 		part := renewal{at: revocation.OccurredAt, objection: revocation.Objection}
 
-		// The list has the newest revocation first, so the last match is the first revocation after
-		// the blocking event. Another id of the person may have had that revocation earlier still.
+		// laterRevocations is sorted newest first, so the last match is the first revocation after
+		// the blocking event. A linked id may have an even earlier one.
 		for _, later := range laterRevocations {
 			if later.overlaps(event) {
 				part.at = later.OccurredAt
@@ -158,9 +158,8 @@ func (s *sources) renewals(revocation *Event, related []int, since Time) (renewa
 		}
 		part.at = min(part.at, s.c.sharedTime(revocation, sharedRenewal))
 
-		// The revocation is new only for the kind of objection that the source has recorded. Other
-		// revocations have no such kind. A withdrawal, a refusal or an unclear objection is about
-		// all kinds, and narrows nothing.
+		// Limit the renewal to the objection kind that the source recorded. Withdrawals, refusals
+		// and unclear objections cover all kinds, so they don't narrow it.
 		if revocation.Kind == ObjectionLifted && event.Objection != ObjectionUnclear {
 			part.objection = event.Objection
 		}
@@ -173,8 +172,8 @@ func (s *sources) renewals(revocation *Event, related []int, since Time) (renewa
 	return renewals
 }
 
-// overlaps reports whether a revocation and another revocation or blocking event are about the same
-// thing, at least in part. The method makes no difference.
+// overlaps reports whether the revocation e and another revocation or blocking event overlap in
+// kind and scope. The method is ignored.
 func (e *Event) overlaps(other *Event) bool {
 	if !slices.Contains(e.RestatedKinds(), other.Kind) || !e.sharesName(other) {
 		return false
@@ -188,10 +187,9 @@ func (e *Event) overlaps(other *Event) bool {
 	return isUnclear || e.Objection == other.Objection
 }
 
-// includes reports whether an event that overlaps a revocation is about all that the revocation
-// names.
+// includes reports whether e, which must overlap revocation, covers it completely.
 func (e *Event) includes(revocation *Event) bool {
-	// An event about one kind of objection leaves out a part of a revocation of all kinds.
+	// An event for one objection kind covers only part of a revocation of all kinds.
 	isOtherKind := revocation.Kind == ObjectionLifted && e.Objection != ObjectionUnclear &&
 		e.Objection != revocation.Objection
 
@@ -199,7 +197,7 @@ func (e *Event) includes(revocation *Event) bool {
 	case isOtherKind:
 		return false
 	case revocation.Scope.IsEmpty():
-		// The revocation is about everything, which no list of names includes.
+		// Only a global event covers a global revocation.
 		return e.Scope.IsEmpty()
 	default:
 		covered := revocation.Scope.coveredBy(e)
@@ -207,8 +205,8 @@ func (e *Event) includes(revocation *Event) bool {
 	}
 }
 
-// commonScope returns the names that both events are about, and whether there are any. A purpose in
-// one event and a channel in the other have no common name.
+// commonScope returns the intersection of two events' scopes, and whether they intersect. A purpose
+// in one and a channel in the other aren't considered to intersect.
 func commonScope(a, b *Event) (common Scope, isNamed bool) {
 	if a.Scope.IsEmpty() && b.Scope.IsEmpty() {
 		return common, true
@@ -223,7 +221,7 @@ func commonScope(a, b *Event) (common Scope, isNamed bool) {
 	return common, !common.IsEmpty()
 }
 
-// coveredBy returns the names of the scope that an event is about as a whole.
+// coveredBy returns the names in the scope that event covers completely.
 func (s *Scope) coveredBy(event *Event) Scope {
 	filter := func(names []string, prefix string) []string {
 		isUncovered := func(name string) bool { return !event.Covers(prefix + name) }

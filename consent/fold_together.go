@@ -8,35 +8,35 @@ import (
 // LateOutcome is the result of FoldTogether for one event.
 type LateOutcome struct {
 	Effect Effect
-	// Keep is set if the ledger needs the event: it is no exact replay, and no erasure covers it.
+	// Keep is set if the event must be stored: it isn't an exact replay, and no erasure covers it.
 	Keep bool
-	// ReplayOf is the index of the event of which this event is an exact replay, or -1. The index
-	// is into the history, followed by the new events.
+	// ReplayOf is the index of the original if the event is an exact replay, and -1 otherwise. It
+	// indexes the history followed by the new events.
 	ReplayOf int
 }
 
-// FoldsTogether reports whether FoldTogether takes the event. An erasure and a retraction change
-// which other events apply. A revocation without time and reference is an exact replay only by the
-// order of its source's events.
+// FoldsTogether reports whether the event can be passed to FoldTogether. Erasures and retractions
+// can't, because they change which other events apply. Neither can revocations without a time or
+// reference, whose replay detection depends on event order.
 func (e *Event) FoldsTogether() bool {
 	removesEvents := e.Kind == Erased || e.Kind == Retracted
 	dependsOnOrder := e.isBareRevocation() && e.lacksTime()
 	return !removesEvents && !dependsOnOrder
 }
 
-// FoldTogether is FoldLate for several events, and folds the history only once. Each event has to
-// be one that FoldsTogether. The record doesn't depend on their order, unless they have equal
-// times.
+// FoldTogether is like FoldLate for a batch of events, but folds the history only once.
+// FoldsTogether must be true for every event. The order of events affects the record only if their
+// times are equal.
 //
-// An event that follows the history and the events before it has the effect that it would have
-// alone. Any other event is Applied only if the new record still shows it.
+// An in-order event has the same effect as if it were folded alone. An out-of-order event is
+// Applied only if the final record still reflects it.
 func FoldTogether(
 	r Record, history, events []Event, c FoldContext,
 ) (next Record, outcomes []LateOutcome) {
 	all := slices.Concat(history, events)
 	outcomes = c.findExactReplays(all, len(history))
 
-	// The fold gets the history and the events that are no exact replays.
+	// Fold the history and the new events, except for exact replays.
 	folded := slices.Clip(history)
 	for i := range events {
 		if outcomes[i].Keep {
@@ -65,11 +65,11 @@ func FoldTogether(
 	return next, outcomes
 }
 
-// findExactReplays returns an outcome for each event from an index on, which only says whether the
-// event is an exact replay.
+// findExactReplays returns an outcome for each event in all[from:], with only Keep and ReplayOf
+// set.
 func (c *FoldContext) findExactReplays(all []Event, from int) []LateOutcome {
-	// An exact replay has the content of its original, so an event is compared only with the events
-	// of that content. Most replays also need the same time.
+	// Index events by content hash, so that each is compared only with likely originals. Most
+	// replays must also match on time.
 	type timedContent struct {
 		content EventID
 		at      Time
@@ -77,7 +77,7 @@ func (c *FoldContext) findExactReplays(all []Event, from int) []LateOutcome {
 	byContent := map[EventID][]int{}
 	byTime := map[timedContent][]int{}
 
-	// Hashing is left out for the events of the history that no new event can equal.
+	// Skip hashing history events whose kind and reference match no new event.
 	type evidence struct {
 		kind      EventKind
 		reference string
@@ -118,8 +118,8 @@ func (c *FoldContext) findExactReplays(all []Event, from int) []LateOutcome {
 	return outcomes
 }
 
-// setEffects sets the effects of the events that were folded, given their effects at their own
-// times, and the records before and after them all.
+// setEffects sets the effect of each folded event, based on its outcome during the fold and on the
+// records before and after the batch.
 func setEffects(
 	outcomes []LateOutcome, events []Event, watched []watchedEvent, before, after Record,
 	names *Names,
@@ -156,7 +156,8 @@ func (r Record) shows(event *Event, names *Names) bool {
 		return r.attributes().with(event.Attributes) == r.attributes()
 	}
 
-	// A proof has no time in the record. It shows in the grant that it names, or in the latest.
+	// The record doesn't store a proof's time, so look for a grant that it could have been attached
+	// to.
 	for i := range r.grantCount() {
 		g := r.grant(i)
 		isProven := event.Kind == EvidenceAdded && g.at == cmp.Or(event.GrantAt, g.at) &&
@@ -166,8 +167,8 @@ func (r Record) shows(event *Event, names *Names) bool {
 		}
 	}
 
-	// The times of submissions and revocations stay in the record when their events no longer
-	// apply.
+	// Ignore submission and revocation times, which remain in the record after their events stop
+	// applying.
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
 		return Time(at) == event.OccurredAt && (kind != factSubject || id < lastSubmissionFacts)

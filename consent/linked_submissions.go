@@ -2,10 +2,9 @@ package consent
 
 import "slices"
 
-// A record has only short hashes of its newest references: see record_submissions.go. That has to
-// do for the aliases of a check, which reads no disk. Linked ids are merged by a replica, which
-// has their histories. So this file answers the same questions exactly, from the references
-// themselves:
+// A record stores only short hashes of its newest references (see record_submissions.go). Aliases
+// must rely on those, because checks don't read from disk. Linked ids are merged by a replica that
+// has their histories, so this file uses the full references to determine:
 //
 //   - Which of an id's consents are replays of a submission that another id had earlier?
 //   - Which of them were used under another id?
@@ -13,31 +12,30 @@ import "slices"
 // Only the consents in the record are looked up, so the number of lookups doesn't depend on the
 // length of a history.
 
-// LinkedID is one id of a person, as the merge of linked ids needs it.
+// LinkedID is one id's input to the merge of linked ids.
 type LinkedID struct {
 	// Record is the id's own record. For a former link, it is the result of FoldShared.
 	Record Record
-	// History has the events behind the record.
+	// History provides the events that Record was folded from.
 	History LinkedHistory
 }
 
 // LinkedHistory finds events in the history of one id. Its results include retracted events, and
 // must not be modified.
 type LinkedHistory interface {
-	// EventsAt returns the events of one instant.
+	// EventsAt returns the events with the given timestamp.
 	EventsAt(at Time) []*Event
 	// EventsOfKind returns the events of one kind.
 	EventsOfKind(kind EventKind) []*Event
-	// EventsWith returns the events that have one of some sorted references. Only consents, proofs
-	// and uses are needed.
+	// EventsWith returns the events with any of the given references, which must be sorted. Only
+	// consents, proofs and uses are required.
 	EventsWith(references []string) []*Event
 	// Erased is FoldContext.Erased.
 	Erased(event *Event) Time
 }
 
-// Served returns the record that is served for the id, given the ids that it is linked with. It is
-// Record.LinkedWith, but finds replays in the histories. So neither the number of other submissions
-// nor an equal hash changes a decision.
+// Served returns the merged record that checks of the id read. It is like Record.LinkedWith, but
+// detects replays from the histories, so hash evictions and collisions can't affect decisions.
 func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 	r := slices.Clone(id.Record)
 	own := newOwnSubmissions(id, t.Names)
@@ -47,18 +45,18 @@ func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 		records[i] = other.Record
 	}
 
-	// The submissions come last, because they may push the id's own submissions out of the record.
+	// Add the other ids' submission hashes last, because they may evict the id's own.
 	r = r.withSubmissionsOf(records...)
 	if len(r.submissionTimes()) < maxSubmissions {
-		return r // no submission is forgotten
+		return r // nothing was evicted
 	}
 	return r.withLastSubmissionsOf(append(records, id.Record), t)
 }
 
-// IsAffectedBy reports whether a change of another id may change a decision of this id, given its
-// served record so far. before is the other id's record before the change, or nil for a new link.
-// Apart from that link, the change may only have added consents that follow this id's events, or
-// events that the record shows.
+// IsAffectedBy reports whether a change to a linked id may change this id's decisions. served is
+// this id's current merged record. before is the other id's record before the change, or nil for a
+// new link. Apart from that link, the change must only have added consents newer than this id's
+// events, or events that are visible in the record.
 //
 // Anna accepts a banner under her customer number. That affects none of her other ids, so their
 // served records needn't be merged again: see Record.WithNewSubmissionsOf.
@@ -68,7 +66,8 @@ func (id LinkedID) IsAffectedBy(served, before Record, other LinkedID, t *Tenant
 		return true
 	}
 
-	// A later consent matters only to the replays that the id has already, and to uses.
+	// A newer consent under the other id matters only if this id already has replays, or if there
+	// are uses.
 	hasUses := len(before.factsOf(factLastUsed)) > 0 || len(after.factsOf(factLastUsed)) > 0
 	if len(before) > 0 && !hasUses && served.hasSameGrants(id.Record) {
 		return false
@@ -85,8 +84,8 @@ func (id LinkedID) IsAffectedBy(served, before Record, other LinkedID, t *Tenant
 	return false
 }
 
-// WithNewSubmissionsOf returns a served record with the hashes of the submissions that a linked id
-// has got between two of its records. It returns r itself if there are none.
+// WithNewSubmissionsOf returns a served record with the submission hashes that a linked id gained
+// between before and after. It returns r itself if there are none.
 func (r Record) WithNewSubmissionsOf(before, after Record) Record {
 	return r.withSubmissionsOf(after.submissionsSince(before))
 }
@@ -98,8 +97,9 @@ func (r Record) hasSameGrants(other Record) bool {
 		slices.Equal(r.factsOf(factUndated), other.factsOf(factUndated))
 }
 
-// blocksLike reports whether two records give another id the same blocking events, revocations and
-// limits. An invalidation isn't shared, but ends the replays of a consent.
+// blocksLike reports whether two records contribute the same blocking events, revocations and
+// restrictive attributes to a merge. Invalidations aren't shared, but are compared because they
+// invalidate replays.
 func (r Record) blocksLike(other Record, t *Tenant) bool {
 	const invalidations = factKind(MarkInvalidated)
 	return slices.Equal(r.sharedDenials(nil, t), other.sharedDenials(nil, t)) &&
@@ -109,8 +109,7 @@ func (r Record) blocksLike(other Record, t *Tenant) bool {
 		r.subjectTime(firstReplacedOptOut) == other.subjectTime(firstReplacedOptOut)
 }
 
-// submissionsSince returns a record with nothing but the times of the submissions that an earlier
-// record of the id lacks.
+// submissionsSince returns a record that contains only the submission times added since before.
 func (r Record) submissionsSince(before Record) Record {
 	added := newFoldState(nil, maxGrants, r.ownContext())
 	for i := range r.grantCount() {
@@ -142,25 +141,24 @@ func (r Record) hasGrant(g grant) bool {
 	return false
 }
 
-// consentEvent is an event behind a grant: a consent, as its part for the grant's permission.
+// consentEvent is a consent event that produced a grant, narrowed to the grant's permission.
 type consentEvent = *Event
 
-// ownSubmissions finds the events behind the grants of the id that others are merged into.
+// ownSubmissions maps the grants of the merge's target id to the events that produced them.
 type ownSubmissions struct {
 	LinkedID
 	names *Names
 
 	byGrant    map[grantKey][]consentEvent
-	references []string // of all grants; nil until the first lookup needs them
+	references []string // references of all grants, computed lazily
 }
 
 func newOwnSubmissions(id LinkedID, names *Names) *ownSubmissions {
 	return &ownSubmissions{LinkedID: id, names: names}
 }
 
-// of returns the submissions behind a grant. There are several only if the id got several
-// submissions for one permission at the same instant, and the grant doesn't show which of them it
-// is.
+// of returns the consent events that produced g. It returns several only if they have the same
+// permission and timestamp, and the grant's hash doesn't distinguish them.
 func (o *ownSubmissions) of(g grant) []consentEvent {
 	consents := o.at(g.key())
 	if len(consents) < 2 || g.confirmedAt != 0 {
@@ -171,8 +169,7 @@ func (o *ownSubmissions) of(g grant) []consentEvent {
 	})
 }
 
-// at returns the submissions that apply to a permission from a time. It reads the history once for
-// each.
+// at returns the consent events with the given permission and effective time. Results are cached.
 func (o *ownSubmissions) at(key grantKey) []consentEvent {
 	if consents, found := o.byGrant[key]; found {
 		return consents
@@ -205,7 +202,7 @@ func (o *ownSubmissions) at(key grantKey) []consentEvent {
 	return consents
 }
 
-// move notes that a merge gives a grant an earlier time.
+// move updates the cache when the merge backdates g.
 func (o *ownSubmissions) move(g grant, to Time) {
 	if to != g.at {
 		key := grantKey{g.permission, to}
@@ -232,19 +229,19 @@ func (o *ownSubmissions) allReferences() []string {
 	return o.references
 }
 
-// submits reports whether the event is a consent to a permission, or a proof that stands for one:
-// see ReplayableParts.
+// submits reports whether the event is a consent to permission, or a proof with a reference for it
+// (see ReplayableParts).
 func (e *Event) submits(permission string) bool {
 	isProof := e.Kind == EvidenceAdded && e.Evidence.Reference != ""
 	return (e.Kind == Granted || isProof) && slices.Contains(e.Scope.Permissions, permission)
 }
 
-// asConsent returns the consent to one permission that the event submits.
+// asConsent returns a copy of the event as a consent to a single permission.
 func (e *Event) asConsent(permission string) consentEvent {
 	part := *e
 	part.Scope = Scope{Permissions: []string{permission}}
 
-	// A proof is the origin of a grant only for a consent without a time of its own.
+	// A grant has a proof's timestamp only if its consent had no explicit time.
 	if e.Kind == EvidenceAdded {
 		part.Kind = Granted
 		part.Stamped = true
@@ -259,18 +256,20 @@ type submissionMatcher struct {
 	// hasSubmissions is false if the other id has never had an event with a submission.
 	hasSubmissions bool
 
-	// theirs has the other id's events with the references of own, once isRead is set.
+	// theirs holds the other id's events that share a reference with own. It is valid once isRead
+	// is set.
 	theirs map[string][]*Event
 	isRead bool
 }
 
 func newSubmissionMatcher(own *ownSubmissions, other LinkedID) *submissionMatcher {
-	// A record forgets a submission only for a newer one.
+	// Submissions are evicted only by newer ones, so a record with none never had any.
 	hasSubmissions := other.Record.grantCount() > 0 || len(other.Record.submissionTimes()) > 0
 	return &submissionMatcher{own: own, other: other.History, hasSubmissions: hasSubmissions}
 }
 
-// of returns the submissions behind a grant that the other id may have too.
+// of returns the consent events that produced g, or nil if the other id has no submissions to
+// match.
 func (m *submissionMatcher) of(g grant) []consentEvent {
 	if !m.hasSubmissions {
 		return nil
@@ -304,7 +303,7 @@ func (m *submissionMatcher) isKnown(c consentEvent) bool {
 	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.Erased(c) != 0)
 }
 
-// originalOf is Record.originalIn for a grant.
+// originalOf is the history-based version of Record.originalIn.
 func (m *submissionMatcher) originalOf(g grant, other Record) (found otherOriginal) {
 	for _, c := range m.of(g) {
 		if !c.MayBeReplay() || !m.isKnown(c) {
@@ -314,9 +313,9 @@ func (m *submissionMatcher) originalOf(g grant, other Record) (found otherOrigin
 		at, index := m.findOriginal(c, g, other)
 		isUndated := wasUndated(c, at, m.eventsOf(c), m.other)
 
-		// If both ids have the submission at the same time, there is nothing to backdate. But the
-		// store may have given the replay the time of a removed original, without noting that it
-		// was undated.
+		// If both ids have the submission at the same time, there is nothing to backdate. The
+		// undated flag may still need copying, because the store may have backdated the replay to a
+		// removed original without it.
 		if at == g.at && (!isUndated || m.isUndatedHere(c, at)) {
 			continue
 		}
@@ -333,20 +332,20 @@ func (m *submissionMatcher) isUndatedHere(c consentEvent, at Time) bool {
 	return wasUndated(c, at, history.EventsWith([]string{c.Evidence.Reference}), history)
 }
 
-// wasUndated reports whether a list had a submission without a date, at a time or earlier. events
-// are the events of a history that have the submission's reference.
+// wasUndated reports whether the submission was imported without a date at or before the given
+// time. events are the history's events with the submission's reference.
 func wasUndated(c consentEvent, at Time, events []*Event, history LinkedHistory) bool {
 	isFromList := func(e *Event) bool { return e.UndatedFormHash() != 0 && e.OccurredAt <= at }
 	if slices.ContainsFunc(events, isFromList) {
 		return true
 	}
 
-	// The replay of a consent string is a string too, and so is undated by itself.
+	// Consent strings needn't inherit the flag, because their replays are undated themselves.
 	listedAt := history.Erased(new(c.evidenceKey().undatedKey().exported(0)))
 	return listedAt != 0 && listedAt <= at && !c.isFromString()
 }
 
-// findOriginal is Record.findOriginal for the submission behind a grant.
+// findOriginal is the history-based version of Record.findOriginal.
 func (m *submissionMatcher) findOriginal(
 	c consentEvent, g grant, other Record,
 ) (at Time, index int) {
@@ -359,7 +358,8 @@ func (m *submissionMatcher) findOriginal(
 		return at, index
 	}
 
-	// The submission may have been about other permissions, or its grant is gone.
+	// No grant matches. The submission may have covered other permissions, or its grant was
+	// removed.
 	at = m.other.Erased(c)
 	for _, event := range m.eventsOf(c) {
 		if event.Kind == Granted || event.Kind == EvidenceAdded {
@@ -374,9 +374,9 @@ func (m *submissionMatcher) findOriginal(
 	return at, -1
 }
 
-// isBehind reports whether a grant of the other id comes from a submission.
+// isBehind reports whether the other id's grant was produced by the same submission as c.
 func (m *submissionMatcher) isBehind(c consentEvent, theirs grant) bool {
-	// The hash can only rule a grant out: another submission of the same instant is behind it then.
+	// A different hash rules the grant out. An equal hash must be verified against the history.
 	if theirs.confirmedAt == 0 && theirs.hash&hashMask != hashOfText(c.Evidence.Reference) {
 		return false
 	}
@@ -400,7 +400,7 @@ func (o *ownSubmissions) isUnidentified(g grant) bool {
 	return len(consents) > 0 && !slices.ContainsFunc(consents, isIdentified)
 }
 
-// isUsed is Record.isUsedUnder for the grant at an index of a record.
+// isUsed is the history-based version of Record.isUsedUnder.
 func (m *submissionMatcher) isUsed(r, other Record, index int) bool {
 	g := r.grant(index)
 	if other.mayBeUsedWithoutConsent(g) && !m.isLastUseNamed(g, other) {
@@ -424,8 +424,8 @@ func (m *submissionMatcher) isLastUseNamed(g grant, other Record) bool {
 	})
 }
 
-// hasUseNaming reports whether a use under the other id names a submission, and has no grant there
-// that it could have ended.
+// hasUseNaming reports whether the other id has a use with c's reference, but no grant that the use
+// could have consumed.
 func (m *submissionMatcher) hasUseNaming(c consentEvent, g grant, other Record) bool {
 	events := m.eventsOf(c)
 	isSubmitted := func(permission string) bool {
@@ -454,14 +454,14 @@ func (m *submissionMatcher) isRetracted(event *Event) bool {
 	return isRetractedAt(Retractions(history), 0)
 }
 
-// hasUsedOriginal is Record.hasUsedOriginal for the submission behind a grant.
+// hasUsedOriginal is the history-based version of Record.hasUsedOriginal.
 func (m *submissionMatcher) hasUsedOriginal(c consentEvent, g grant, other Record) bool {
 	at, index := m.findOriginal(c, g, other)
 	isOriginal := at == g.at || (at != 0 && c.MayBeReplay())
 	return isOriginal && other.isOriginalUsed(g.permission, at, index)
 }
 
-// hasUsedReplay is Record.isReplayUsedUnder for the submission behind the grant at an index.
+// hasUsedReplay is the history-based version of Record.isReplayUsedUnder.
 func (m *submissionMatcher) hasUsedReplay(c consentEvent, r, other Record, index int) bool {
 	g := r.grant(index)
 	_, ownEnd := r.grantsOf(g.permission)

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/spelling"
 )
 
-// ErrTooManyNames is returned when a tenant has no numbers left for new names.
+// ErrTooManyNames is returned when a tenant has run out of NameIDs.
 var ErrTooManyNames = errors.New("the tenant has reached its limit of permission, purpose and " +
 	"channel names: use existing names, or move its people to another tenant with 'consentd " +
 	"subject export' and 'consentd import --tenant NEW'")
@@ -18,16 +18,16 @@ var ErrTooManyNames = errors.New("the tenant has reached its limit of permission
 const (
 	maxNameID    = 1<<16 - 1
 	maxNameBytes = 64  // the longest name of a purpose or a channel
-	chunkNames   = 256 // the names in a full chunk of Names
-	maxRun       = 512 // the most numbers in a run of Names
+	chunkNames   = 256 // capacity of each slice in Names.chunks
+	maxRun       = 512 // maximum length of each slice in Names.runs
 )
 
-// NameID is the number of a permission's, a purpose's or a channel's name in the records of one
-// tenant. Zero means none.
+// NameID is the interned id of a permission, purpose or channel name within a tenant. Zero means
+// none.
 type NameID uint16
 
-// NameKind is the kind of a name. Names of different kinds are distinct: the purpose crm_storage
-// and the permission crm_storage have two numbers.
+// NameKind is the namespace of a name. For example, the purpose crm_storage and the permission
+// crm_storage have different NameIDs.
 type NameKind uint8
 
 // The kinds of names.
@@ -37,16 +37,16 @@ const (
 	ChannelName    NameKind = 3
 )
 
-// Names assigns numbers to the names in a tenant's events and policies, in the order of first use.
-// A number never changes its meaning. Names are immutable: adding one returns a new value, which
-// shares most of its memory with the old one. The nil *Names is empty.
+// Names interns the names in a tenant's events and policies, assigning NameIDs in order of first
+// use. A NameID is never reassigned. Names is immutable: adding a name returns a new value that
+// shares most of its memory with the old one. A nil *Names is empty.
 type Names struct {
 	count int
-	// chunks has the names in the order of their numbers. All chunks but the last are full, so
-	// adding a name copies only the last chunk.
+	// chunks holds the names in NameID order. All chunks but the last are full, so adding a name
+	// copies only the last one.
 	chunks [][]name
-	// runs has the numbers, sorted by kind and text. They are split into runs, so adding a name
-	// copies only one run.
+	// runs holds the NameIDs sorted by kind and text. It is split into runs, so that adding a name
+	// copies only one.
 	runs [][]NameID
 }
 
@@ -64,7 +64,7 @@ func SplitPermission(permission string) (purpose, channel string) {
 }
 
 // ValidName returns an error if text can't be the name of a purpose or a channel. Names are 1 to 64
-// characters long, of lower-case ASCII letters, digits, underscores, hyphens and dots.
+// characters long, of lowercase ASCII letters, digits, underscores, hyphens and dots.
 func ValidName(text string) error {
 	isInvalid := func(c rune) bool {
 		isLetter := c >= 'a' && c <= 'z'
@@ -99,7 +99,7 @@ func ValidPermission(text string) error {
 	return ValidName(channel)
 }
 
-// ID returns a name's number, or zero.
+// ID returns the NameID of a name, or zero if it isn't interned.
 func (n *Names) ID(kind NameKind, text string) NameID {
 	if n.Len() == 0 {
 		return 0
@@ -110,7 +110,7 @@ func (n *Names) ID(kind NameKind, text string) NameID {
 	return 0
 }
 
-// search returns the run and the index in it at which a name is or belongs. There has to be a run.
+// search returns the position of a name in runs, or its insertion point. runs must not be empty.
 func (n *Names) search(kind NameKind, text string) (run, at int, found bool) {
 	compare := func(id NameID, text string) int {
 		have := n.at(id)
@@ -126,7 +126,7 @@ func (n *Names) search(kind NameKind, text string) (run, at int, found bool) {
 	return run, at, found
 }
 
-// at returns the name with a number, or an empty name if the number isn't assigned.
+// at returns the name for id, or an empty name if id is unassigned.
 func (n *Names) at(id NameID) *name {
 	i := int(id) - 1
 	if i < 0 || i >= n.Len() {
@@ -135,13 +135,13 @@ func (n *Names) at(id NameID) *name {
 	return &n.chunks[i/chunkNames][i%chunkNames]
 }
 
-// Name returns the name with a number, or an empty name if the number isn't assigned.
+// Name returns the kind and text for id, or zero values if id is unassigned.
 func (n *Names) Name(id NameID) (NameKind, string) {
 	have := n.at(id)
 	return have.kind, have.text
 }
 
-// Len returns how many numbers are assigned: 1 to Len.
+// Len returns the number of names. Valid NameIDs range from 1 to Len.
 func (n *Names) Len() int {
 	if n == nil {
 		return 0
@@ -149,7 +149,8 @@ func (n *Names) Len() int {
 	return n.count
 }
 
-// HasOwnChannels reports whether there is a channel whose kind a policy has to declare.
+// HasOwnChannels reports whether there are any custom channel names, whose kinds a policy must
+// declare.
 func (n *Names) HasOwnChannels() bool {
 	for id := 1; id <= n.Len(); id++ {
 		kind, text := n.Name(NameID(id))
@@ -160,23 +161,22 @@ func (n *Names) HasOwnChannels() bool {
 	return false
 }
 
-// Parts returns the numbers of a permission's purpose and channel. The channel's is zero if it has
+// Parts returns the NameIDs of a permission's purpose and channel. channel is zero if there is
 // none.
 func (n *Names) Parts(permission NameID) (purpose, channel NameID) {
 	have := n.at(permission)
 	return have.purpose, have.channel
 }
 
-// Add returns names with one more, unless it exists already. Adding a permission also adds its
-// purpose and its channel. If there aren't enough numbers left, it returns the old names and
-// ErrTooManyNames.
+// Add returns a Names that includes the given name. Adding a permission also adds its purpose and
+// channel. If the NameIDs run out, Add returns n and ErrTooManyNames.
 func (n *Names) Add(kind NameKind, text string) (*Names, error) {
 	adder := nameAdder{from: n, to: n}
 	adder.add(kind, text)
 	return adder.result()
 }
 
-// AddScope returns the names with all names of a scope added, or the old names and ErrTooManyNames.
+// AddScope is like Add for all names in a scope.
 func (n *Names) AddScope(s Scope) (*Names, error) {
 	adder := nameAdder{from: n, to: n}
 	for _, text := range s.Permissions {
@@ -191,10 +191,10 @@ func (n *Names) AddScope(s Scope) (*Names, error) {
 	return adder.result()
 }
 
-// nameAdder adds names to a copy that isn't shared yet. It makes the copy for the first new name.
+// nameAdder adds names with copy-on-write: it clones the Names when the first new name is added.
 type nameAdder struct {
 	from, to *Names
-	full     bool // a name got no number, so the copy is discarded
+	full     bool // the NameIDs ran out, so the copy is discarded
 }
 
 func (a *nameAdder) result() (*Names, error) {
@@ -204,7 +204,7 @@ func (a *nameAdder) result() (*Names, error) {
 	return a.to, nil
 }
 
-// add returns a name's number, and assigns a number to a new name. It returns zero if none is left.
+// add interns a name and returns its NameID, or zero if none is left.
 func (a *nameAdder) add(kind NameKind, text string) NameID {
 	if id := a.to.ID(kind, text); id != 0 || a.full {
 		return id
@@ -275,5 +275,5 @@ func (n *Names) clone() *Names {
 	return grown
 }
 
-// Nearest returns the name that a misspelt one most likely stands for, or "" if none is similar.
+// Nearest returns the closest match in names for a misspelled name, or "" if none is similar.
 func Nearest(name string, names []string) string { return spelling.Nearest(name, names) }

@@ -15,22 +15,22 @@ import (
 //   - Former has the undeclared permissions of the same purpose, with their channels. For a
 //     permission with a channel, these channels have to be of the same kind.
 //
-// A channel that no version of the policy has declared belongs to every kind. Its kind is unknown,
-// and an opt-out of it must not get lost.
+// A channel that was never declared has an unknown kind. It matches every kind, so that its
+// opt-outs aren't lost.
 //
-// A former permission was renamed if a version has declared it, and none beside its successor. Only
-// then do its opt-outs end a proven consent to the successor. Two channels that have existed side
-// by side are two things, of which a person may want one. A permission without a channel is an
-// exception: it stands for its whole purpose, so the opt-outs of all former names end its consent.
+// A former permission is considered renamed if some policy version declared it, but never together
+// with its successor. Only then do its opt-outs cancel a proven consent to the successor. Channels
+// that coexisted are distinct, and a person may want just one of them. The exception is a
+// permission without a channel. It covers its whole purpose, so opt-outs of all former names cancel
+// its consent.
 
-// WithNames returns the policy with its lists SameAddress and Former updated to a tenant's names.
-// known are the names to which the policy was bound or updated before. If the new names make no
-// difference, it returns the policy itself.
+// WithNames returns the policy with its SameAddress and Former lists updated for the names in n.
+// known is the set of names that the lists already reflect. If the new names make no difference, it
+// returns p itself.
 func (p *Policy) WithNames(known, n *Names) *Policy {
 	lists := newNameLists(p, n)
 
-	// The lists are built anew from all names. The policy has the known names in its lists already,
-	// so only a new name can make a difference.
+	// Rebuild the lists from all names. Only names that aren't in known can change them.
 	differs := false
 	for number := 1; number <= n.Len(); number++ {
 		id := NameID(number)
@@ -53,11 +53,11 @@ type nameLists struct {
 	channelKinds map[string]uint16
 	byPurpose    map[NameID][]*Permission
 
-	// sameAddress has a list for each kind of channel over which a permission needs it.
+	// sameAddress holds a list for each channel kind that needs one.
 	sameAddress map[Kind][]ScopeID
-	// former has the lists by the number of the permission.
+	// former holds the Former list of each permission.
 	former map[NameID][]ScopeID
-	// successors has the new names of each renamed permission, and its former channel.
+	// successors holds the new names of each renamed permission, and its former channel.
 	successors map[NameID][]ScopeID
 }
 
@@ -88,19 +88,20 @@ func (l *nameLists) mayBeOfKind(channel NameID, kind Kind) bool {
 	return !isDeclared || kinds>>kind&1 != 0
 }
 
-// addToFormer adds a name to the lists of the permissions that may have had it. It reports whether
-// there are any.
+// addToFormer adds id to the Former list of each permission that may have replaced it, and reports
+// whether there were any.
 func (l *nameLists) addToFormer(id NameID) (added bool) {
-	// A former name is a permission with a channel that the policy no longer declares. An opt-out
-	// of a permission without a channel needs no list: its mark is over the whole purpose.
+	// A former name is a permission that has a channel and is no longer declared. Permissions
+	// without a channel are skipped, because their opt-outs already cover the whole purpose.
 	name := l.names.at(id)
 	if name.channel == 0 || l.policy.Permission(name.text) != nil {
 		return false
 	}
 
 	for _, current := range l.byPurpose[name.purpose] {
-		// An opt-out of letters says nothing about e-mail. A permission without a channel stands
-		// for its whole purpose, so it gets the former names of every kind.
+		// The channel kinds must match: an opt-out of postal mail doesn't apply to email. A
+		// permission without a channel covers its whole purpose, so it inherits former names of
+		// every kind.
 		if current.ChannelID != 0 && !l.mayBeOfKind(name.channel, current.Kind) {
 			continue
 		}
@@ -108,8 +109,8 @@ func (l *nameLists) addToFormer(id NameID) (added bool) {
 		l.former[current.ID] = append(l.former[current.ID], ScopeID{id, name.purpose}, channel)
 		added = true
 
-		// The name was renamed if a version has declared it, but none beside the current name. A
-		// declared permission is paired with itself: see pairsOfPermissions.
+		// The permission was renamed if some version declared it, but never together with the
+		// current one. Every declared permission is paired with itself (see pairsOfPermissions).
 		together := l.policy.declaredTogether
 		wasDeclared := together[[2]string{name.text, name.text}]
 		if wasDeclared && !together[[2]string{name.text, current.Name}] {
@@ -119,15 +120,15 @@ func (l *nameLists) addToFormer(id NameID) (added bool) {
 	return added
 }
 
-// addToSameAddress adds a channel, or a permission of direct marketing with its purpose, to the
-// list of each kind that the channel may have. It reports whether there are any such lists.
+// addToSameAddress adds a channel, or a direct marketing permission and its purpose, to the
+// SameAddress list of each matching channel kind. It reports whether there were any.
 func (l *nameLists) addToSameAddress(id NameID) (added bool) {
 	var channel NameID
 	var scopes []ScopeID
 	switch name := l.names.at(id); {
 	case name.channel != 0:
-		// Anna turns off her delivery notices. She hasn't refused advertising to her address. An
-		// undeclared permission may have been marketing, so it is listed.
+		// Opting out of non-marketing messages, such as delivery notices, doesn't affect
+		// advertising. Undeclared permissions are included, because they may have been marketing.
 		if declared := l.policy.Permission(name.text); declared != nil && !declared.isMarketing() {
 			return false
 		}
@@ -137,7 +138,7 @@ func (l *nameLists) addToSameAddress(id NameID) (added bool) {
 		channel = id
 		scopes = []ScopeID{{id, id}}
 	default:
-		// A purpose, or a permission without a channel, reaches no address by itself.
+		// Purposes and permissions without a channel have no address.
 		return false
 	}
 
@@ -150,8 +151,8 @@ func (l *nameLists) addToSameAddress(id NameID) (added bool) {
 	return added
 }
 
-// result returns all lists, in the form of Policy.SameAddress. A channel and a permission never
-// have the same number, so one map holds all kinds of lists.
+// result returns all lists in the format of Policy.SameAddress. Channels and permissions never
+// share a NameID, so one map can hold them all.
 func (l *nameLists) result() map[NameID][]ScopeID {
 	lists := maps.Clone(l.former)
 	maps.Copy(lists, l.successors)
@@ -168,8 +169,9 @@ func (l *nameLists) result() map[NameID][]ScopeID {
 	return lists
 }
 
-// Replacing returns the policy as the successor of an older version, which may be nil. An opt-out
-// of a channel then still applies to the kind that the channel had, whatever its name means now.
+// Replacing returns a copy of the policy that inherits the channel history of older, which may be
+// nil. An opt-out of a channel then still applies to the channel's former kind, even if the name
+// was redefined.
 func (p *Policy) Replacing(older *Policy) *Policy {
 	if older == nil {
 		return p
@@ -186,8 +188,8 @@ func (p *Policy) Replacing(older *Policy) *Policy {
 	return &successor
 }
 
-// pairsOfPermissions returns the pairs of one purpose's permissions that this version or an earlier
-// one has declared together. Each permission is also paired with itself.
+// pairsOfPermissions returns the pairs of permissions with the same purpose that coexist in this or
+// an earlier version. Each permission is also paired with itself.
 func (p *Policy) pairsOfPermissions() map[[2]string]bool {
 	byPurpose := map[string][]string{}
 	for i := range p.Permissions {
@@ -208,8 +210,8 @@ func (p *Policy) pairsOfPermissions() map[[2]string]bool {
 	return pairs
 }
 
-// channelKinds returns the set of 1 << Kind that each channel has or had. The name of a standard
-// channel fixes its kind. Any other channel is known only if a permission uses or used it.
+// channelKinds returns a bitmask of each channel's current and former kinds. Built-in channels have
+// a fixed kind. Custom channels are included only if a permission has used them.
 func (p *Policy) channelKinds() map[string]uint16 {
 	kinds := map[string]uint16{}
 	maps.Copy(kinds, p.formerKinds)
@@ -222,9 +224,9 @@ func (p *Policy) channelKinds() map[string]uint16 {
 	return kinds
 }
 
-// SameAddress returns the lists of other names of all permissions, for another process. The lists
-// SameAddress are under the number of their channel, and the lists Former under the number of their
-// permission. The number of a renamed permission has its successors, and its former channel.
+// SameAddress exports the related-name lists of all permissions, for use by another process.
+// SameAddress lists are keyed by channel, and Former lists by permission. A renamed permission maps
+// to its successors and its former channel.
 func (p *Policy) SameAddress() map[NameID][]ScopeID {
 	lists := map[NameID][]ScopeID{}
 	maps.Copy(lists, p.successors)
@@ -240,8 +242,7 @@ func (p *Policy) SameAddress() map[NameID][]ScopeID {
 	return lists
 }
 
-// WithSameAddress returns a copy of a bound policy with the result of SameAddress, from this
-// process or another.
+// WithSameAddress returns a copy of a bound policy that uses the lists returned by SameAddress.
 func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	updated := *p
 	updated.Permissions = slices.Clone(p.Permissions)
@@ -249,7 +250,7 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	for i := range updated.Permissions {
 		permission := &updated.Permissions[i]
 		if permission.needsSameAddress() {
-			// The list is under the channel, which other permissions may use without needing it.
+			// The list is keyed by channel, but not every permission on that channel needs it.
 			permission.SameAddress = lists[permission.ChannelID]
 		}
 		permission.Former = lists[permission.ID]
@@ -259,14 +260,14 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	return &updated
 }
 
-// findRenamed sets a permission's list Renamed, given its list Former and the result of
-// SameAddress. Renamed is the part of Former that the permission has replaced, as when a policy
-// renames the channel "mail" to "email". The rest of Former was only removed from the policy.
+// findRenamed sets permission.Renamed to the subset of Former that the permission replaced, as when
+// the channel "mail" is renamed to "email". The other former names were simply removed. lists is
+// the result of SameAddress.
 func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID) {
 	isChannel := func(s ScopeID) bool { return s.ID == s.PurposeID }
 
-	// The list under a former permission has its successors, and its former channel. The list under
-	// a channel is a SameAddress list, which says nothing about a renaming.
+	// A former permission maps to its successors and its former channel. Skip channels, which map
+	// to SameAddress lists instead.
 	var renamed []ScopeID
 	for _, former := range permission.Former {
 		successors := lists[former.ID]
@@ -278,7 +279,7 @@ func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID)
 		}
 	}
 
-	// Filtering Former keeps the list sorted, and without names that Former lacks.
+	// Build Renamed by filtering Former, so that it is a sorted subset.
 	isOther := func(s ScopeID) bool { return !slices.Contains(renamed, s) }
 	permission.Renamed = nil
 	if renamed != nil {
@@ -293,8 +294,8 @@ func (p *Permission) needsSameAddress() bool {
 	return p.isMarketing() && p.ChannelID != 0 && slices.ContainsFunc(p.Bases, advertises)
 }
 
-// isMarketing reports whether the permission is direct marketing, or may be. If the policy doesn't
-// say, the bases decide: order mails that rest only on a contract can't be marketing.
+// isMarketing reports whether the permission is or may be direct marketing. If direct_marketing is
+// unset, this is inferred from the bases: order emails based only on a contract can't be marketing.
 func (p *Permission) isMarketing() bool {
 	return p.DirectMarketing || (p.MayBeMarketing && p.carriesMarketing())
 }

@@ -9,17 +9,17 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The purposes of the IAB's framework. Sets have bit 1 for purpose 1, and so on.
+// TCF limits and purpose sets. In a set, bit n represents purpose n.
 const (
 	iabPurposeCount = vendorlines.LastPurpose
 	maxVendor       = vendorlines.LastVendor
 
 	storeOnDevice uint32 = 1 << 1
-	// needConsent are the purposes that can't rest on legitimate interest since TCF 2.2.
+	// needConsent is the set of purposes for which TCF 2.2 disallows legitimate interest.
 	needConsent = storeOnDevice | 1<<3 | 1<<4 | 1<<5 | 1<<6
 )
 
-// purposesText returns the purposes of a set, as "purposes 3, 4".
+// purposesText formats a set of purposes, such as "purposes 3, 4".
 func purposesText(set uint32) string {
 	var numbers []string
 	for purpose := 1; purpose <= iabPurposeCount; purpose++ {
@@ -33,7 +33,7 @@ func purposesText(set uint32) string {
 	return "purposes " + join(numbers)
 }
 
-// iabPurposes reads a list of the IAB's purposes as a set.
+// iabPurposes parses a list of TCF purposes into a bitmask.
 func (p *policyParser) iabPurposes(n node) (set uint32, ok bool) {
 	if n.Kind != yaml.SequenceNode {
 		p.Add(n, "expected a list of TCF purposes, found %s: use numbers, such as [1, 3, 4]",
@@ -54,11 +54,10 @@ func (p *policyParser) iabPurposes(n node) (set uint32, ok bool) {
 	return set, ok
 }
 
-// registration reads the tenant's registration in the framework. It reports whether it could be
-// read, and has no contradictions.
+// registration parses the tenant's TCF registration, and reports whether it is valid.
 func (p *policyParser) registration(n node) bool {
 	tcf := &p.policy.TCF
-	lists := map[string]node{} // the keys of the lists of purposes that are set
+	lists := map[string]node{} // the purpose lists that the document sets
 	known := keys{
 		"consent":  into(&tcf.Consent, p.iabPurposes),
 		"interest": into(&tcf.Interest, p.iabPurposes),
@@ -67,7 +66,7 @@ func (p *policyParser) registration(n node) bool {
 	known["publisher"] = into(&tcf.Publisher, p.Boolean)
 	known["vendor"] = integer(p, &tcf.Vendor, 1, maxVendor)
 
-	// A fault in another vendor's entry doesn't make the own registration unreadable.
+	// An error in another vendor's entry doesn't invalidate the tenant's registration.
 	var vendorsKey node
 	p.addKeysSince(EighthRules, known, keys{"vendors": func(key, value node) bool {
 		vendorsKey = key
@@ -108,7 +107,7 @@ func (p *policyParser) registration(n node) bool {
 func (p *policyParser) checkRegisteredBases(tcf *TCF, lists map[string]node) {
 	registered := tcf.Consent | tcf.Interest
 
-	// Each wrong purpose gets only one fault for each list.
+	// Report each invalid purpose at most once per list.
 	refuse := func(key string, wrong uint32, format string) {
 		if wrong != 0 {
 			p.Add(lists[key], format, purposesText(wrong))
@@ -124,18 +123,18 @@ func (p *policyParser) checkRegisteredBases(tcf *TCF, lists map[string]node) {
 		"only consent is allowed for %s: remove it here")
 }
 
-// The meanings of Global Privacy Control.
+// The values of the gpc key.
 const gpcObjection, gpcIgnore = "objection", "ignore"
 
-// checkSignals refuses a permission that can't follow the signals of a request.
+// checkSignals rejects tcf and gpc settings that the permission can't honor.
 func (p *policyParser) checkSignals(d *draft) {
 	if unobjectable := d.unobjectableBases(); d.HonoursGPC && unobjectable != "" {
 		p.Add(d.at("gpc"), "%s is based on %s, which people can't object to: remove that basis, "+
 			"or set gpc: ignore", d.Name, unobjectable)
 	}
 
-	// The remaining checks are for permissions that use consent strings. A registration that
-	// couldn't be read has its own fault, and would cause false conflicts.
+	// The remaining checks apply to permissions that use consent strings. Skip them if the
+	// registration is invalid, to avoid follow-on errors.
 	if d.TCF == 0 || p.tcfInvalid {
 		return
 	}
@@ -146,7 +145,7 @@ func (p *policyParser) checkSignals(d *draft) {
 	}
 }
 
-// unobjectableBases names the permission's bases that no opt-out rules out, or returns "".
+// unobjectableBases formats the permission's bases that people can't opt out of, or returns "".
 func (d *draft) unobjectableBases() string {
 	var names []string
 	for _, basis := range d.Bases {
@@ -157,7 +156,8 @@ func (d *draft) unobjectableBases() string {
 	return strings.Join(names, " and ")
 }
 
-// basisConflicts returns why the purposes and the bases of a permission don't fit the registration.
+// basisConflicts describes the conflicts between a permission's purposes and bases and the
+// registration.
 func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 	isVendor := t.Vendor != 0
 	if *t == (TCF{}) {
@@ -165,7 +165,7 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 			"or publisher")
 	}
 
-	// A publisher registers no purposes, so it can't lack any.
+	// Only vendors register purposes.
 	if missing := d.TCF &^ (t.Consent | t.Interest); isVendor && missing != 0 {
 		reasons = append(reasons, "vendor "+strconv.Itoa(t.Vendor)+" isn't registered for "+
 			purposesText(missing)+": remove it, or add it to the top-level tcf key")
@@ -177,13 +177,13 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 		reasons = append(reasons, "they only apply to consent and legitimate_interest: list "+
 			"one of these bases, or remove tcf")
 	} else if unobjectable := d.unobjectableBases(); unobjectable != "" {
-		// An ALLOW on such a basis would outlast an opt-out in the string.
+		// Such a basis would still allow after an opt-out in the consent string.
 		reasons = append(reasons, "an opt-out in a consent string has no effect on "+unobjectable+
 			": remove that basis or the tcf key")
 	}
 
-	// A vendor has registered which purposes need consent. A publisher may ask for consent to any
-	// purpose, and has to where the framework demands it.
+	// For a vendor, the registration defines which purposes need consent. A publisher may ask for
+	// consent to any purpose, and must do so where the TCF requires it.
 	needingConsent := d.TCF & t.Consent
 	if t.Publisher {
 		needingConsent = d.TCF & needConsent
@@ -193,14 +193,15 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 			": list legitimate_interest instead of consent, or use another TCF purpose")
 	}
 	if hasInterest && needingConsent != 0 {
-		// Without a string, the interest would allow a purpose to which nobody has agreed.
+		// A check without a consent string would fall back to legitimate interest for a purpose
+		// that requires consent.
 		reasons = append(reasons, "legitimate_interest isn't allowed for "+
 			purposesText(needingConsent)+": remove one of the two")
 	}
 	return reasons
 }
 
-// settingsAgainstStrings returns why a permission needs more than a consent string can give.
+// settingsAgainstStrings describes the permission's requirements that a consent string can't meet.
 func (d *draft) settingsAgainstStrings() (reasons []string) {
 	// Sec. 25 TDDDG.
 	if d.NeedsDeviceConsent() && d.TCF&storeOnDevice == 0 {
@@ -213,9 +214,9 @@ func (d *draft) settingsAgainstStrings() (reasons []string) {
 			"separate consent: remove tcf from this channel")
 	}
 
-	// The answer to a dialog is neither confirmed nor explicit. Only a consent has to be so.
-	// Without that basis, the string is read for legitimate interest, which checkBases has checked
-	// against these settings.
+	// Consent from a CMP is neither confirmed nor explicit. That matters only if the permission
+	// lists consent. Otherwise the string is used for legitimate interest, which checkBases has
+	// already validated.
 	var key, demand string
 	switch {
 	case d.DoubleOptIn:

@@ -10,8 +10,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// parseAbridged parses a document whose vendors mostly bypass YAML: see package vendorlines. It
-// returns false unless the result is that of parsing the whole document, and has no faults.
+// parseAbridged is a fast path that parses most vendor entries without the YAML parser (see package
+// vendorlines). It returns false if there are errors, or if the result could differ from a full
+// parse.
 func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 	if len(document) > maxPolicyBytes {
 		return nil, false
@@ -21,7 +22,8 @@ func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 		return nil, false
 	}
 
-	// Older rules must report the versions as unknown keys, so they have to see every line.
+	// Older rules must reject since and flexible_since as unknown keys, which requires a full
+	// parse.
 	for _, entries := range omitted {
 		if rules < NinthRules && slices.ContainsFunc(entries, vendorlines.HasVersions) {
 			return nil, false
@@ -32,11 +34,11 @@ func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 	p.omittedVendors = omitted
 	p.parse(abridged)
 
-	// Lines that tcf.vendors hasn't claimed only looked like its entries.
+	// Leftover lines looked like vendor entries, but weren't under tcf.vendors.
 	return p, len(p.Faults) == 0 && len(p.omittedVendors) == 0
 }
 
-// vendors reads tcf.vendors: the registrations of the vendors that a check may name, by their ids.
+// vendors parses tcf.vendors, which maps vendor ids to their registrations.
 func (p *policyParser) vendors(n node) {
 	if n.IsNull() {
 		p.policy.Vendors = tcf.NewRegistry(nil)
@@ -59,8 +61,8 @@ func (p *policyParser) vendors(n node) {
 	})
 	p.policy.Vendors = tcf.NewRegistry(all)
 
-	// Mapping reports duplicates with their lines, but it hasn't seen the omitted entries. This
-	// fault makes ParsePolicyBy parse the whole document.
+	// Mapping can't detect duplicates among the omitted entries. This error makes ParsePolicyBy
+	// fall back to a full parse, which reports them with line numbers.
 	if p.omittedVendors != nil && hasDuplicateVendor(all) {
 		p.Add(n, "a vendor is listed twice")
 	}
@@ -90,7 +92,7 @@ func (p *policyParser) vendorID(key node) int {
 	return id
 }
 
-// vendorEntry reads the registration of a vendor. Unlike the policy's own, it may have no purposes:
+// vendorEntry parses a vendor's registration. Unlike the tenant's, it may list no purposes, because
 // some vendors register only special purposes.
 func (p *policyParser) vendorEntry(n node) (entry tcf.Registration) {
 	var lists TCF
@@ -151,8 +153,8 @@ func (p *policyParser) deletionDate(n node) (time.Time, bool) {
 	return date, ok
 }
 
-// compareOwnEntry warns if tcf.vendors has another registration of the policy's own vendor than the
-// keys beside vendor. These keys decide, because the permissions are validated against them.
+// compareOwnEntry warns if the tenant's entry in tcf.vendors conflicts with its top-level
+// registration. The top-level registration wins, because permissions are validated against it.
 func (p *policyParser) compareOwnEntry(vendorsKey node) {
 	if p.policy.Vendors == nil {
 		return

@@ -13,7 +13,7 @@ const (
 	ReasonLegitimateInterest Reason = 3 // a documented legitimate interest
 	ReasonPresumedConsent    Reason = 4 // presumed consent of a business, by phone
 	ReasonContract           Reason = 5 // necessary for a contract that is active
-	ReasonLegalObligation    Reason = 6 // a statute that the policy names demands it
+	ReasonLegalObligation    Reason = 6 // a statute that the policy names requires it
 	ReasonVitalInterest      Reason = 7 // a vital interest
 	ReasonPublicTask         Reason = 8 // a public task
 )
@@ -30,9 +30,9 @@ const (
 	ReasonWithdrawn                  Reason = 27 // consent was withdrawn
 	ReasonRefused                    Reason = 28 // consent was asked for and refused
 	ReasonObjected                   Reason = 29 // objected to this processing
-	ReasonAutomatedDecision          Reason = 30 // a significant decision on another basis
+	ReasonAutomatedDecision          Reason = 30 // an automated decision lacks a valid basis
 	ReasonTerminalConsentRequired    Reason = 31 // access to a device needs consent
-	ReasonMinorNoGuardian            Reason = 32 // too young, and no guardian authorised it
+	ReasonMinorNoGuardian            Reason = 32 // too young, and no guardian authorized it
 	ReasonChannelConsentRequired     Reason = 33 // marketing over this channel needs consent
 	ReasonNoConsent                  Reason = 34 // consent was never asked for
 	ReasonPending                    Reason = 35 // consent was asked for, without an answer
@@ -40,10 +40,10 @@ const (
 	ReasonUnproven                   Reason = 37 // nothing proves the consent
 	ReasonUnconfirmed                Reason = 38 // the double opt-in wasn't confirmed
 	ReasonNotYetValid                Reason = 39 // the consent becomes valid later
-	ReasonExpired                    Reason = 40 // expired, by the policy or its own term
+	ReasonExpired                    Reason = 40 // expired by policy or by its end date
 	ReasonDormant                    Reason = 41 // the consent wasn't used for too long
-	ReasonNoticeOutdated             Reason = 42 // given under a notice that no longer informs
-	ReasonExistingCustomerConditions Reason = 43 // not all conditions of Sec. 7(3) UWG
+	ReasonNoticeOutdated             Reason = 42 // given under an outdated notice
+	ReasonExistingCustomerConditions Reason = 43 // a condition of Sec. 7(3) UWG isn't met
 	ReasonInterestUndocumented       Reason = 44 // no assessment or notice for an interest
 	ReasonNoRelationship             Reason = 45 // the relationship isn't recorded
 	ReasonNoContract                 Reason = 46 // no active contract needs this
@@ -72,11 +72,11 @@ func (r Reason) String() string {
 	return "UNSPECIFIED"
 }
 
-// LogValue returns the reason's name. Handlers of JSON would log a number.
+// LogValue implements slog.LogValuer, so that JSON handlers log the name instead of a number.
 func (r Reason) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
-// lastAllowing is the highest number of a reason that allows, also in later versions: older callers
-// go by the number.
+// lastAllowing is the end of the range reserved for ALLOW reasons. It must never change, because
+// older callers classify unknown reasons by number.
 const lastAllowing Reason = 19
 
 // Allows reports whether the reason belongs to an ALLOW. Such reasons are numbered 1 to 19.

@@ -1,11 +1,11 @@
 package consent
 
-// Sentences say to people why a permission is allowed or denied. Each sentence is true wherever its
-// reason is given, so it says no more than the reason does.
+// Sentences explain a reason in plain language. Each sentence must be true for every decision with
+// that reason.
 type Sentences struct {
 	Person, Staff LocalizedText
-	// Report is the sentence for an authority. It continues "Yes:" or "No:", and is true of now and
-	// of a past time. %s stands for the time of the consent or the opt-out.
+	// Report is the wording for a supervisory authority. It follows "Yes:" or "No:", and fits both
+	// current and past decisions. %s is a placeholder for the time of the consent or opt-out.
 	Report LocalizedText
 	// Ruling is the former name of Report. Reason.Sentences sets both.
 	//
@@ -13,26 +13,26 @@ type Sentences struct {
 	Ruling LocalizedText
 }
 
-// LocalizedText is one text, in English and in German.
+// LocalizedText holds the English and German versions of a string.
 type LocalizedText [2]string
 
-// Sentences returns the sentences about a reason. They are empty for a reason of a later version.
+// Sentences returns the explanations of a reason. They are empty for an unknown reason.
 func (r Reason) Sentences() Sentences {
 	sentences := ruleSentences[r.explainingRule()].says
 	sentences.Ruling = sentences.Report
 	return sentences
 }
 
-// Source returns the legal source of a reason, as in docs/decisions.md. If several rules have the
-// reason, it is the source of the rule with the sentences.
+// Source returns the legal source of a reason, as listed in docs/decisions.md. If several rules
+// share the reason, it uses the one that defines the Sentences.
 func (r Reason) Source() string { return decisions.rules[r.explainingRule()].source }
 
-// Events returns the kinds of events that the sentences about a reason are about, the best first.
-// Other events of the same answer may have ruled out another basis. If there are no kinds, the
-// sentences are about attributes of the person or about the policy.
+// Events returns the event kinds that the reason's Sentences refer to, most relevant first. Other
+// events may have contributed to the decision by ruling out another basis. The result is empty if
+// the reason depends on attributes or on the policy.
 func (r Reason) Events() []EventKind { return ruleSentences[r.explainingRule()].about }
 
-// explainingRule returns the rule that has the sentences about a reason, or ruleNone.
+// explainingRule returns the rule that defines the reason's Sentences, or ruleNone.
 func (r Reason) explainingRule() ruleID {
 	for id := range ruleCount {
 		if decisions.reasons[id] == r && ruleSentences[id].says != (Sentences{}) {
@@ -42,7 +42,8 @@ func (r Reason) explainingRule() ruleID {
 	return ruleNone
 }
 
-// ruleSentences has the sentences of each reason, under one of the rules that give the reason.
+// ruleSentences defines the explanations of each reason, indexed by one of the rules with that
+// reason.
 var ruleSentences = [ruleCount]struct {
 	about []EventKind
 	says  Sentences

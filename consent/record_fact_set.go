@@ -1,7 +1,7 @@
 package consent
 
-// maxScannedFacts is the maximum number of facts that are read one by one. Larger records, which
-// are rare, are searched instead.
+// maxScannedFacts is the maximum number of facts for a linear scan. Larger records use binary
+// search.
 const maxScannedFacts = 32
 
 // factSet holds a record's facts about one permission, by kind. Each entry is the latest value that
@@ -24,23 +24,22 @@ func (s *factSet) read(r Record, all []uint64, p *Permission) traits {
 		switch {
 		case !kind.covers(id, p):
 		case kind == factAuthorised:
-			// A guardian's answer about this permission takes precedence over an answer about all.
-			// It is sorted later, so it overwrites that answer.
+			// A guardian's per-permission decision takes precedence over the global one. It sorts
+			// later, so it overwrites that value.
 			s[kind] = value
 		default:
 			s[kind] = max(s[kind], value)
 		}
 	}
 
-	// Only few records have one of the times that readSubject reads. guardianRefused has the lowest
-	// of their numbers.
+	// Most records can skip readSubject. guardianRefused is the lowest id that it reads.
 	if last >= factKey(factSubject, guardianRefused) {
 		s.readSubject(r, p)
 	}
 	return s.traits(facts, last)
 }
 
-// search is read for large records: it searches for each kind.
+// search is the variant of read for large records. It does a binary search for each fact kind.
 func (s *factSet) search(r Record, p *Permission) {
 	for kind := range factKinds {
 		switch {
@@ -62,15 +61,15 @@ func (s *factSet) search(r Record, p *Permission) {
 
 // readSubject reads the times under factSubject that decisions use.
 func (s *factSet) readSubject(r Record, p *Permission) {
-	// The erasure of another id of the person acts as a withdrawal from everything. A permission
-	// that is exempt from erasure continues, as it would after an erasure of this id.
+	// Another id's erasure acts as a global withdrawal. Erasure-exempt permissions are unaffected,
+	// as they would be if this id were erased.
 	if at := uint64(r.subjectTime(otherErased)); at != 0 && !p.isExemptFromErasure() {
 		s[MarkWithdrawn] = max(s[MarkWithdrawn], at)
 	}
 
-	// Scanning may have left other values in these two entries. The entry of factSubject gets the
-	// time of a guardian's refusal, if that refusal is about all permissions or about this one. The
-	// time alone doesn't show that, because it stays in the record after an authorisation.
+	// Reset these two slots, which the scan may have filled with unrelated values. The factSubject
+	// slot holds the time of a guardian's refusal that covers this permission. The refusal itself
+	// must be checked, because its time remains in the record after an authorization.
 	s[factSubject], s[factUndated] = 0, 0
 	if s.attributes().isFalse(answerGuardian) || s.at(factAuthorised) == notAuthorised {
 		s[factSubject] = uint64(r.subjectTime(guardianRefused))
@@ -97,26 +96,25 @@ func (s *factSet) readFormer(r Record, p *Permission) {
 
 // formerNames returns the former names whose opt-outs apply to a permission.
 func (r Record) formerNames(p *Permission) []ScopeID {
-	// The opt-out of a former channel ends a proven consent only if that channel never existed
-	// beside this one. Otherwise dropping one of two apps would end the consents to the other.
-	// All former names apply in three cases:
+	// An opt-out of a former channel cancels a proven consent only if the two channels never
+	// coexisted. Otherwise removing one of two apps would cancel the consents to the other. All
+	// former names apply in three cases:
 	//
-	//   - Without a proven consent, nothing shows that the person wants this channel.
-	//   - A permission without a channel stands for its whole purpose, so the opt-out of any former
-	//     channel ends its consent: withdrawing tips/web ends an older consent to tips.
-	//   - If the permission doesn't rest on consent, there is no consent to protect. The opt-out is
-	//     an objection to the other bases, which only a later consent overrides.
+	//   - There is no proven consent, so nothing shows that the person wants this channel.
+	//   - The permission has no channel, and so covers its whole purpose. For example, withdrawing
+	//     tips/web cancels an older consent to tips.
+	//   - The permission doesn't list consent, so there is no consent to protect. The opt-out acts
+	//     as an objection to the other bases, which only a later consent overrides.
 	if p.ChannelID != 0 && p.HasBasis(BasisConsent) && r.firstProven(p.ID) != 0 {
 		return p.Renamed
 	}
 	return p.Former
 }
 
-// outlastsRevocation reports whether a lifted opt-out of a former name still applies to the basis
-// consent, as it would under the permission's own name. For other bases, see unliftedOptOut.
+// outlastsRevocation reports whether a lifted opt-out of a former name still denies BasisConsent,
+// as it would under the current name. For other bases, see unliftedOptOut.
 func (r Record) outlastsRevocation(p *Permission, kind MarkKind, name NameID, at Time) bool {
-	// No revocation takes back the answer to a question for consent. An objection is no such
-	// answer.
+	// A revocation fully lifts an objection, but never restores a withdrawn or refused consent.
 	isAnswer := kind == MarkWithdrawn || kind == MarkRefused
 	if !isAnswer || !p.HasBasis(BasisConsent) {
 		return false
@@ -125,7 +123,8 @@ func (r Record) outlastsRevocation(p *Permission, kind MarkKind, name NameID, at
 		return true
 	}
 
-	// The answer may have been about another channel. Only the consents that it ended stay ended.
+	// The opt-out may have been for a different channel, so it applies only if there is an earlier
+	// consent that it canceled.
 	first, end := r.grantsOf(p.ID)
 	return first < end && r.grant(first).at <= at
 }
@@ -140,8 +139,8 @@ func (r Record) firstProven(permission NameID) Time {
 	return 0
 }
 
-// covers reports whether a fact of the kind under a name applies to a permission. Zero stands for
-// everything. Only marks can be under a purpose or a channel.
+// covers reports whether a fact with this kind and id applies to p. NameID 0 matches every
+// permission. Only marks can be scoped to a purpose or channel.
 func (k factKind) covers(id NameID, p *Permission) bool {
 	return id == 0 || id == p.ID || (k.isMark() && (id == p.PurposeID || id == p.ChannelID))
 }
@@ -160,7 +159,7 @@ func (s *factSet) isSaleErased() bool {
 	return erasedAt != 0 && s.at(factLastSale) <= erasedAt
 }
 
-// needsGuardian reports whether a consent lacks a guardian's authorisation: the person was under
+// needsGuardian reports whether a consent lacks a guardian's authorization: the person was under
 // the age of consent when they gave it, or their guardian has refused. Art. 8 GDPR.
 func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	attrs := s.attributes()
@@ -170,30 +169,31 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 
 	switch {
 	case born == (Date{}) && refusedAt == 0:
-		// Without a birth date, a person is taken for an adult.
+		// Without a birth date, a person is assumed to be an adult.
 		return false
 	case givenAt <= authorisedUntil:
-		// An authorisation applies to the consents up to its time, and not to later ones.
+		// An authorization applies to the consents up to its time, and not to later ones.
 		return false
 	case authorisedUntil == 0 && attrs.isTrue(answerGuardian):
-		// Under the first release's rules, an authorisation has no time. It applies to all.
+		// An authorization written by the first release has no time, and covers all consents.
 		return false
 	case born != (Date{}) && givenAt < r.consentsFrom(p, born, givenAt):
-		// The age at the time of the consent decides. Growing up doesn't make it valid.
+		// The person was under age when they consented. The consent doesn't become valid as they
+		// get older.
 		return true
 	case refusedAt == 0:
 		// The person was old enough, and no guardian has refused.
 		return false
 	default:
-		// From the age of consent on, a child's own consent is enough. But a refusal for an adult
-		// doesn't end, even if the birth date of another id says that the person was a child then.
+		// A refusal for a child lapses at the age of consent. A refusal for an adult is permanent,
+		// even if another id's birth date implies that the person was a child at the time.
 		return attrs.isAdult(refusedAt) || r.fact(factSubject, bornElsewhere)&endlessRefusal != 0
 	}
 }
 
-// isAdult reports whether the person was of age at a time. A person without a birth date is taken
-// for an adult. Callers pass the time of a guardian's refusal, which is zero without one. For the
-// zero time it returns false.
+// isAdult reports whether the person was at least 18 at the given time, or has no birth date. It
+// returns false if at is zero, so callers can pass the time of a guardian's refusal without
+// checking that there is one.
 func (a attributes) isAdult(at Time) bool {
 	born := a.birthDate()
 	return at != 0 && (born == (Date{}) || at >= born.reaches(adultAge, [2]byte{}))

@@ -2,20 +2,19 @@ package consent
 
 import "iter"
 
-// Footprint is everything by which a record of plain consents and their opt-outs can affect an
-// answer, under its own id or as an alias. Retention uses it to decide whether a record may be
-// deleted.
+// Footprint summarizes how a record with only simple consents and opt-outs can affect decisions,
+// directly or as an alias. Retention uses it to determine whether the record can be deleted.
 type Footprint struct {
 	Newest Time // the time of the latest event
-	// StringsEnd is the end of the last TC string that a consent comes from, or zero.
+	// StringsEnd is the latest expiry of a consent from a TC string, or zero.
 	StringsEnd Time
 
-	// Consents has the permissions with a consent or a request.
+	// Consents holds the permissions with a consent or a request.
 	Consents []NameID
-	// OptOuts has the permissions and purposes with a refusal or a withdrawal. A recorded use is
-	// listed too, because it ends a consent to a single use.
+	// OptOuts lists the permissions and purposes with a refusal or withdrawal. It also includes
+	// used permissions, because a use consumes a single-use consent.
 	OptOuts []NameID
-	// Forms has the hashes of the consents' references, as Event.FormHash returns them.
+	// Forms holds the hashes of the consents' references, as Event.FormHash returns them.
 	Forms []uint16
 }
 
@@ -48,23 +47,23 @@ func (r Record) Footprint(t *Tenant, f *Footprint) (isComplete bool) {
 		}
 	}
 
-	// An undo or a restore may leave a record that has only hashes, of unknown permissions.
+	// An undo or restore may leave only hashes, whose permissions are unknown.
 	return len(f.Consents)+len(f.OptOuts) > 0
 }
 
-// addFact adds a fact, and reports whether a footprint can describe it. The cases list the facts
-// that it can, so a new kind of fact keeps its record.
+// addFact adds a fact, and reports whether a Footprint can represent it. The cases are an
+// allowlist, so a new fact kind prevents deletion by default.
 func (f *Footprint) addFact(word uint64, names *Names) bool {
 	kind, id, value := factOf(word)
 	switch {
 	case kind == factKind(MarkWithdrawn), kind == factKind(MarkRefused):
-		// An opt-out of a channel or of everything also applies to purposes that don't exist yet.
+		// A channel-wide or global opt-out also applies to future purposes.
 		if id == 0 || names.at(id).kind == ChannelName {
 			return false
 		}
 		f.OptOuts = append(f.OptOuts, id)
 	case kind == factLastUsed:
-		// Under a channel, it is the click in a confirmation mail, which denies nothing.
+		// For a channel, this fact records a confirmation click, which can't deny anything.
 		if names.at(id).kind != ChannelName {
 			f.OptOuts = append(f.OptOuts, id)
 		}
@@ -87,18 +86,18 @@ func (f *Footprint) addForm(hash referenceHash) {
 	}
 }
 
-// UntimedConsent is a recorded consent that came without a time of its own. It may be a replay, so
+// UntimedConsent is a recorded consent that came without an explicit time. It may be a replay, so
 // the record of an alias can invalidate it, or give it an earlier time.
 type UntimedConsent struct {
 	Permission *Permission // nil if the policy doesn't declare it
-	At         Time        // the time of its arrival, or of its list
+	At         Time        // when it arrived, or the time of the imported list
 	Form       uint16      // the hash of its reference, or zero
 	// YieldsToOptOuts means that even an earlier opt-out under an alias invalidates it.
 	YieldsToOptOuts bool
 }
 
-// UntimedConsents returns the record's consents without a time of their own, given a bound policy.
-// The consents of TC strings are left out, because they end by the string's date.
+// UntimedConsents yields the record's consents that have no explicit time. p must be bound. TC
+// string consents are excluded, because their expiry is fixed by the string's date.
 func (r Record) UntimedConsents(p *Policy) iter.Seq[UntimedConsent] {
 	return func(yield func(UntimedConsent) bool) {
 		for i := range r.grantCount() {
@@ -133,7 +132,7 @@ func (r Record) limitsOfGrant(i int) (validFrom, expiresAt Time) {
 	return r.limits(permission, i-first)
 }
 
-// isStringGrant reports whether Decide takes the grant at an index for the consent in a TC string.
+// isStringGrant reports whether Decide treats grant i as a consent from a TC string.
 func (r Record) isStringGrant(i int, p *Policy) bool {
 	g := r.grant(i)
 	validFrom, expiresAt := r.limitsOfGrant(i)

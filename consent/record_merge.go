@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Merge combines two records of one person, as of two spellings of one address. It keeps all
-// blocking events, and the consents that are later than the blocking events of both records. Of an
-// attribute that both records have, it keeps the value in r. The names are the tenant's.
+// Merge combines two records of one person, such as those for two spellings of an address. It keeps
+// all blocking events, and the consents that are newer than the blocking events of both records. If
+// both set an attribute, r wins. names must be the tenant's.
 func (r Record) Merge(other Record, names *Names) Record {
 	switch {
 	case len(other) == 0:
@@ -31,7 +31,7 @@ func (r Record) Merge(other Record, names *Names) Record {
 			permissions[from.grant(i).permission] = true
 		}
 
-		// The merged attributes are as old as the older of the two sets.
+		// The merged attributes get the earlier of the two firstDescribed times.
 		if from.attributes() != 0 {
 			describedAt = min(describedAt, from.subjectTime(firstDescribed))
 		}
@@ -51,9 +51,9 @@ func (r Record) Merge(other Record, names *Names) Record {
 	return f.record
 }
 
-// mergeFact adds a fact of one of the records in Merge.
+// mergeFact merges one fact from either input of Merge.
 func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
-	// These facts describe the grants of one record. mergeGrants sets dates and notes anew.
+	// These facts are specific to one record's grants. mergeGrants rebuilds the dates and notes.
 	if kind.isTerm() || kind == factEvicted || kind == factUndated {
 		return
 	}
@@ -69,7 +69,8 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 		// The earlier time is the stricter one. A guardian's refusal is the lowest value.
 		value = min(known, value)
 	case kind == factSubject && id >= revocationFacts && id < residenceFacts:
-		// These are first times. A later time would make a replay look newer than an opt-out.
+		// These facts store the times of originals. A later time could make a replay look newer
+		// than an opt-out.
 		value = min(known, value)
 	default:
 		// The other facts are mostly the latest time of a kind of event, as marks are.
@@ -78,9 +79,9 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 	f.set(kind, id, value)
 }
 
-// mergeGrants keeps the grants of a permission that no blocking event in either record ends. An
-// objection or a suppression removes no dated grant, because Decide compares their times. An
-// undated grant may be older than any blocking event, so they remove it too, as in addGrant.
+// mergeGrants keeps the permission's grants that aren't canceled by a blocking event in either
+// record. Objections and suppressions don't remove dated grants, because Decide compares their
+// times. They do remove undated grants, which may predate them (see addGrant).
 func (f *foldState) mergeGrants(id NameID, records ...Record) {
 	endedAt := max(f.refusedAt(id), f.record.ErasedAt())
 	isBlocked := f.deniedAt(id) != 0
@@ -106,15 +107,15 @@ func (f *foldState) mergeGrants(id NameID, records ...Record) {
 		list = f.evictWeakest(list, id)
 	}
 
-	// A proven consent answers a request: see hasAnswered.
+	// A proven consent resolves a pending request (see hasAnswered).
 	if slices.ContainsFunc(list, limitedGrant.proven) {
 		f.drop(factRequested, id)
 	}
 	f.setGrants(id, list)
 }
 
-// compareGrantTimes orders grants by time. At one instant an undated grant comes first, so that a
-// dated grant can replace it in prune.
+// compareGrantTimes orders grants by time. On a tie, an undated grant sorts first, so that prune
+// can replace it with a dated one.
 func compareGrantTimes(a, b limitedGrant) int {
 	switch {
 	case a.at != b.at || a.undated == b.undated:
@@ -126,9 +127,9 @@ func compareGrantTimes(a, b limitedGrant) int {
 	}
 }
 
-// limitByFirst narrows a grant to the dates of the grants before it that have the same instant. A
-// consent that was replayed has the instant of its original. So a system that sends "for a year
-// from today" each night doesn't keep the consent from ending.
+// limitByFirst narrows g to the dates of preceding grants with the same timestamp. A replay has its
+// original's timestamp, so a nightly "valid for a year from today" can't extend the consent
+// indefinitely.
 func (g *limitedGrant) limitByFirst(list []limitedGrant) {
 	for _, first := range list {
 		if first.at == g.at {

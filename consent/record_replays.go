@@ -5,26 +5,26 @@ import (
 	"slices"
 )
 
-// A consent may be replayed under another id: it has no time of its own, and another id of the
-// person had its reference earlier. A merge gives it the time of that original. The merge of linked
-// ids finds the original in the histories, with a submissionMatcher. Without one, it has only the
-// hashes in the records: see record_submissions.go.
+// This file backdates consents that are replayed across ids. Such a consent has no explicit time,
+// and has a reference that another of the person's ids had earlier. For linked ids, a
+// submissionMatcher finds the original in the histories. Otherwise the merge uses the hashes in the
+// records (see record_submissions.go).
 
-// otherOriginal is what another id knows about the submission that a grant replays.
+// otherOriginal describes a replayed grant's original under another id.
 type otherOriginal struct {
-	// at is the time from which the replay applies. It is zero if the grant is no replay.
+	// at is the original's time, or zero if the grant isn't a replay.
 	at Time
-	// index is the index of the original among the other id's grants, or -1 if it is no grant.
+	// index is the original's index in the other id's grants, or -1 if it has no grant there.
 	index int
-	// isUndated is set if a list had the submission without a date.
+	// isUndated is set if the submission was imported without a date.
 	isUndated bool
 }
 
-// findOriginal finds the original of a replay that arrived at a time under another id. It returns
-// the time from which the replay applies, or zero if the record has no original.
+// findOriginal searches r for the original of a consent that arrived under another id. It returns
+// the original's time, or zero if there is none.
 //
-// The original is the latest grant of the submission until then, and index is its index. If the
-// permission has no such grant, the time is the first time of the submission, and index is -1.
+// The original is the submission's latest grant at or before arrived, and index is its index. If
+// there is no such grant, at is the submission's earliest known time, and index is -1.
 func (r Record) findOriginal(
 	permission NameID, hash referenceHash, arrived Time,
 ) (at Time, index int) {
@@ -53,8 +53,8 @@ func (r Record) findOriginal(
 	return at, -1
 }
 
-// isOfSubmission reports whether a grant belongs to the submission with a hash. A confirmed grant
-// may have the hash of any fact with its time: see referenceHashOf.
+// isOfSubmission reports whether g matches a reference hash. A confirmed grant doesn't store its
+// hash, so it matches any submission fact with the same timestamp (see referenceHashOf).
 func (r Record) isOfSubmission(g grant, hash referenceHash) bool {
 	if g.confirmedAt == 0 {
 		return g.hash.isSameSubmission(hash)
@@ -68,7 +68,7 @@ func (r Record) isOfSubmission(g grant, hash referenceHash) bool {
 	return false
 }
 
-// originalIn returns the original of the grant at an index under another id. matcher may be nil.
+// originalIn looks up the original of grant i in another id's record. matcher may be nil.
 func (r Record) originalIn(other Record, i int, matcher *submissionMatcher) otherOriginal {
 	g := r.grant(i)
 	if matcher != nil {
@@ -88,8 +88,9 @@ func (r Record) originalIn(other Record, i int, matcher *submissionMatcher) othe
 	}
 	isUndated := other.wasUndated(hash, at)
 
-	// If both ids have the submission at the same time, there is nothing to backdate. But the store
-	// may have given the replay the time of a removed original, without noting that it was undated.
+	// If both ids have the submission at the same time, there is nothing to backdate. The undated
+	// flag may still need copying, because the store may have backdated the replay to a removed
+	// original without it.
 	if at == g.at && (!isUndated || r.wasUndated(hash, at)) {
 		return otherOriginal{}
 	}
@@ -124,10 +125,10 @@ func (r Record) termFacts() []uint64 {
 	return r.factsFrom(factKey(factValidFrom, 0), factKey(factAttributes, 0))
 }
 
-// backdateReplays gives the replays of the other id's submissions the time, the confirmation and
-// the dates that they have there.
+// backdateReplays updates replays of the other id's submissions with their originals' timestamps,
+// confirmation times and validity periods.
 func (m *denialMerger) backdateReplays(other Record) {
-	// The loop runs backwards, so that a removal doesn't move the grants that are still to come.
+	// Iterate backwards, so that removals don't shift unvisited grants.
 	for end := m.record.grantCount(); end > 0; {
 		id := m.record.grant(end - 1).permission
 		first, _ := m.record.grantsOf(id)
@@ -142,8 +143,8 @@ func (m *denialMerger) backdateReplays(other Record) {
 	}
 }
 
-// backdatePlainReplay is the short way for most people: the grant at the index is its permission's
-// only grant, and neither record has a fact. So there are no dates, and the original is a grant.
+// backdatePlainReplay is the fast path for when grant i is its permission's only grant, and neither
+// record has facts. There are then no start or end dates, and any original is a grant.
 func (m *denialMerger) backdatePlainReplay(i int, other Record) {
 	first := m.record.originalIn(other, i, nil)
 	if first.at == 0 {
@@ -180,9 +181,9 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 		}
 		backdated := m.backdate(g, found, other, fromOriginal)
 
-		// The dates of the first consent may rule out other bases. So a replay that becomes the
-		// first takes the dates of all consents. A replay at position 0 was the first already, and
-		// replaces no other grant in that role.
+		// The first grant's dates can rule out other bases. So a replay that moves into first
+		// position inherits the dates of all the grants. That is unnecessary if it was already
+		// first.
 		passesReplays := limitOvertaken(replays, g, backdated.at)
 		passesRest := limitOvertaken(rest, g, backdated.at)
 		if i > 0 && passesReplays && passesRest {
@@ -204,9 +205,9 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 	m.setGrants(id, joinEqualGrants(list))
 }
 
-// limitOvertaken narrows the grants that a replay moves in front of, when it gets an earlier time.
-// The replay has limited them as the later consent, and they stay limited. limitOvertaken reports
-// whether the replay moves in front of all grants in the list.
+// limitOvertaken applies a replay's dates to the grants that it will precede once it is backdated.
+// The replay restricted them while it was the later consent, and reordering must not lift that. It
+// reports whether the replay will precede the whole list.
 func limitOvertaken(list []limitedGrant, replay limitedGrant, at Time) (overtakesAll bool) {
 	overtakesAll = true
 	for i := range list {
@@ -220,8 +221,8 @@ func limitOvertaken(list []limitedGrant, replay limitedGrant, at Time) (overtake
 	return overtakesAll
 }
 
-// joinEqualGrants joins neighbours that differ at most in the hash of their reference, as a
-// submission and its backdated replay do. A valid record has no such pair.
+// joinEqualGrants merges adjacent grants that are equal except for their reference hash, such as an
+// original and its backdated replay. A valid record has no such pairs.
 func joinEqualGrants(list []limitedGrant) []limitedGrant {
 	for i := len(list) - 1; i > 0; i-- {
 		kept, next := &list[i-1], list[i]
@@ -238,8 +239,9 @@ func joinEqualGrants(list []limitedGrant) []limitedGrant {
 	return list
 }
 
-// backdate returns a replay as of the time of its original. fromOriginal has the other id's grants
-// of the permission from the original on. It is empty if the original is no longer a grant there.
+// backdate returns replay moved to the time of its original. fromOriginal holds the other id's
+// grants for the permission, starting with the original. It is empty if the original's grant was
+// removed.
 func (m *denialMerger) backdate(
 	replay limitedGrant, found otherOriginal, other Record, fromOriginal []limitedGrant,
 ) limitedGrant {
@@ -248,30 +250,30 @@ func (m *denialMerger) backdate(
 	arrived := replay.at
 	at := found.at
 
-	// Ids don't share invalidations, but the replay of an invalid consent is invalid too. An
-	// invalid submission that left other consents in force has a mark without a time: see
-	// invalidate. So any submission that is no longer a grant may be the invalid one.
+	// Invalidations aren't shared, but the replay of an invalid consent is invalid too. If other
+	// consents survived the invalidation, its mark is at MinTime (see invalidate). So any
+	// submission that has lost its grant may be the invalid one.
 	invalidatedAt := other.mark(MarkInvalidated, id, purpose, channel)
 	isInvalid := at <= invalidatedAt || (invalidatedAt != 0 && len(fromOriginal) == 0)
 
-	// A lifted objection takes back the dates of earlier consents, but not dates that were sent
-	// after it. So a replay with dates stays after the revocation, unless an opt-out ends its
-	// original. The later time could then move the replay past that opt-out. The replay never gets
-	// a time after its arrival.
+	// A revocation lifts the start and end dates of earlier consents only. To preserve the replay's
+	// dates, backdate it no further than just after the revocation, capped at its arrival time.
+	// Skip this if an opt-out cancels the original, because the later time could move the replay
+	// past that opt-out.
 	liftedAt := m.record.lastLifted(MarkWithdrawn, ScopeID{id, purpose})
 	hasDates := replay.validFrom != 0 || replay.expiresAt != 0
 	if hasDates && liftedAt > at && m.endedAt(id) < at {
 		at = min(arrived, liftedAt+1)
 	}
 
-	// A guardian's authorisation of all from before the replay arrived doesn't apply to it, because
-	// the guardian can't be shown to have known the replay. If the earlier time would bring the
-	// replay under that authorisation, the authorisation ends just before it, as in authoriseAll.
+	// A global guardian authorization doesn't cover a replay that arrived after it, because the
+	// guardian may not have known about the consent. If backdating would bring the replay under the
+	// authorization, move the cutoff to just before it, as authoriseAll does.
 	if until := Time(m.record.fact(factAuthorised, 0)); at <= until && until < arrived {
 		m.set(factAuthorised, 0, uint64(max(at-1, MinTime)))
 	}
 
-	// The hash of a confirmed grant is found by the grant's time, so its fact moves along.
+	// A confirmed grant's hash is looked up by timestamp, so backdate its submission fact too.
 	if replay.confirmedAt != 0 {
 		m.rememberSubmission(m.record.referenceHashOf(replay.grant), at)
 	}
@@ -290,9 +292,8 @@ func (m *denialMerger) backdate(
 		replay.flags &^= grantOverridesRestriction
 	}
 
-	// The time of a list doesn't show that the consent is newer than a blocking event before it.
-	// The flag lets dropUndated apply the blocking events of other ids. Without room for the flag,
-	// the replay is invalid.
+	// An undated original may predate earlier blocking events. Flag the replay, so that dropUndated
+	// applies the other ids' blocking events to it. If the flag doesn't fit, invalidate the replay.
 	if found.isUndated {
 		replay.undated = m.fits(1)
 		isInvalid = isInvalid || !replay.undated || m.followsDenial(replay.grant)
@@ -312,8 +313,8 @@ func (m *denialMerger) followsDenial(g grant) bool {
 	return (endedAt != 0 && endedAt < g.at) || m.isDeniedBefore(g, m.record.facts(), firstReplaced)
 }
 
-// limitToOriginal gives a backdated replay no newer notice and no wider dates than its original
-// has, and the time of the original's confirmation. The original is the first grant in the list.
+// limitToOriginal caps a replay's notice version and validity period at those of its original,
+// fromOriginal[0]. If both are confirmed, it also copies the confirmation time.
 func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 	original := &fromOriginal[0]
 	g.notice = min(g.notice, original.notice)
@@ -324,8 +325,8 @@ func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 		g.confirmedAt = max(g.at, original.confirmedAt)
 	}
 
-	// The later consents define how long the original lasts, too. An unconfirmed consent doesn't
-	// limit a confirmed original: see limitEarlier.
+	// Later consents also restrict the original, except that an unconfirmed consent doesn't
+	// restrict a confirmed one (see limitEarlier).
 	for _, later := range fromOriginal {
 		if later.confirmedAt != 0 || original.confirmedAt == 0 {
 			g.limit(later.validFrom, later.expiresAt)
@@ -343,8 +344,8 @@ func (m *denialMerger) dropInvalidReplays() {
 	})
 }
 
-// moveUses counts the uses again after some grants got earlier times. The uses keep their times, so
-// the uses after an old grant go to the last grant in the list that isn't later than that grant.
+// moveUses redistributes the use counts after backdating. Uses aren't backdated, so each count goes
+// to the last grant in list at or before the time of the grant that held it.
 func moveUses(list, before []limitedGrant) {
 	for i := range list {
 		list[i].uses = 0

@@ -5,37 +5,39 @@ import (
 	"slices"
 )
 
-// A residence is a country that applied to a person until a time, or until MaxTime if it still
-// does. A consent is judged by the law of its day. Anna consents at 14 in a country with a limit of
-// 16, and then moves to a country with a limit of 13. Her consent still needs a guardian.
+// A residence is a country and the time until which the person lived there, or MaxTime if they
+// still do. A consent is evaluated under the law that applied when it was given. If Anna consents
+// at 14 where the age of consent is 16, and then moves to a country where it is 13, her consent
+// still needs a guardian's authorization.
 //
-// In a record, a residence is a fact under factSubject, with the time as its value. Its number has
-// these bits:
+// A residence is stored as a factSubject entry whose value is the end time. Its id has this bit
+// layout:
 //
 //	residenceFacts 1 | fromOther 1 | position 4 | country 10
 //
-// fromOther says that the residence comes from another id of the person. The position tells several
-// residences in one country apart. The lists that functions pass around have neither of the two,
-// and are sorted by time. An id's current country isn't a residence, but an attribute.
+// fromOther marks a residence from another of the person's ids. position distinguishes multiple
+// residences in the same country. Intermediate lists omit both fields, and are sorted by time. An
+// id's current country is stored as an attribute instead.
 const (
 	residenceFacts    NameID = 1 << 15
 	fromOther         NameID = 1 << 14
 	positionShift            = 2 * letterBits
 	residencePosition NameID = 1 << positionShift
 
-	// A record keeps up to maxResidences residences with up to maxMoves different ends, once for
-	// the id itself and once for the other ids. Beyond that, the oldest are merged.
+	// A record keeps up to maxResidences residences with up to maxMoves distinct end times. The
+	// limits apply separately to the id's own residences and to merged ones. Beyond them, the
+	// oldest periods are combined.
 	maxResidences = 64
 	maxMoves      = int(fromOther / residencePosition)
 )
 
-// newResidence returns the word of a residence.
+// newResidence encodes a residence as a fact.
 func newResidence(until Time, country [2]byte) uint64 {
 	code := NameID(attributes(0).withCountry(string(country[:])) >> countryShift)
 	return factKey(factSubject, residenceFacts|code) | uint64(until)
 }
 
-// residenceOf returns the parts of a residence's word.
+// residenceOf decodes a residence fact.
 func residenceOf(word uint64) (until Time, country [2]byte) {
 	_, id, at := factOf(word)
 	code := attributes(id & (residencePosition - 1))
@@ -51,8 +53,8 @@ func (r Record) residenceWords(origin NameID) []uint64 {
 	return r.factsFrom(factKey(factSubject, first), factKey(factSubject, first+(fromOther-1)))
 }
 
-// eachCountry calls visit with each country that applies to the person at a time. This id's own
-// country comes first, and is zero if none was ever known.
+// eachCountry calls visit with each country that applies to the person at the given time. This id's
+// own country comes first, and is zero if none was ever known.
 func (r Record) eachCountry(at Time, visit func(country [2]byte)) {
 	if !visitResidences(r.residenceWords(0), at, visit) {
 		visit(r.Country())
@@ -60,11 +62,11 @@ func (r Record) eachCountry(at Time, visit func(country [2]byte)) {
 	visitResidences(r.residenceWords(fromOther), at, visit)
 }
 
-// visitResidences calls visit with the countries that apply at a time, and reports whether there
-// are any. A residence has no start, so the residences that end next apply.
+// visitResidences calls visit for each country that applies at the given time, and reports whether
+// there were any. Start times aren't stored, so these are the residences with the next end time.
 func visitResidences(words []uint64, at Time, visit func(country [2]byte)) (found bool) {
-	// A residence until MaxTime still applies, also if the caller asks for MaxTime to get today's
-	// countries.
+	// A residence that ends at MaxTime is current. It also matches at == MaxTime, which callers
+	// pass to get the current countries.
 	nextEnd := MaxTime + 1
 	for _, word := range words {
 		if until := residenceEnd(word); until > at || until == MaxTime {
@@ -81,8 +83,8 @@ func visitResidences(words []uint64, at Time, visit func(country [2]byte)) (foun
 	return found
 }
 
-// hasMoved reports whether the person moved between two times, by the countries of this id. A
-// consent may be valid in one country alone.
+// hasMoved reports whether this id's country changed in (since, until]. A consent may be valid in
+// only one of the countries.
 func (r Record) hasMoved(since, until Time) bool {
 	return slices.ContainsFunc(r.residenceWords(0), func(word uint64) bool {
 		movedAt := residenceEnd(word)
@@ -99,14 +101,13 @@ func (r Record) residences() []uint64 {
 	return uniteResidences(own, r.residenceWords(fromOther))
 }
 
-// uniteResidences returns a list in which the countries of both lists apply at each time. A
-// residence is split wherever the other list has a move.
+// uniteResidences returns the union of two residence timelines. A residence is split wherever the
+// other timeline has a move.
 func uniteResidences(a, b []uint64) (united []uint64) {
 	for _, word := range slices.Concat(a, b) {
 		until := residenceEnd(word)
 		for _, list := range [...][]uint64{a, b} {
-			// A residence no longer applies at its end, so the lists are asked for the instant
-			// before.
+			// End times are exclusive, so query the preceding instant.
 			visitResidences(list, until-1, func(country [2]byte) {
 				united = append(united, newResidence(until, country))
 			})
@@ -127,7 +128,7 @@ func sortResidences(list []uint64) []uint64 {
 func (f *foldState) setResidences(origin NameID, list []uint64) {
 	list = fitResidences(sortResidences(list))
 
-	// Each fact needs a number of its own, so the residences in one country are counted.
+	// Fact ids must be unique, so number the residences within each country.
 	positions := map[[2]byte]NameID{}
 	for i, word := range list {
 		_, country := residenceOf(word)
@@ -148,8 +149,8 @@ func (f *foldState) setResidences(origin NameID, list []uint64) {
 	f.addEffect(Applied)
 }
 
-// fitResidences shortens a sorted list until it fits into a record. It merges the two oldest
-// periods, so that a consent of that time is judged by the strictest of their countries.
+// fitResidences shrinks a sorted list to the record's limits by repeatedly merging the two oldest
+// periods. Consents in a merged period are subject to the strictest of its countries.
 func fitResidences(list []uint64) []uint64 {
 	for len(list) > 0 {
 		periods, secondStart := countPeriods(list)
@@ -165,15 +166,15 @@ func fitResidences(list []uint64) []uint64 {
 		list = sortResidences(list)
 	}
 
-	// Too many countries apply at once. ZZ is the code of no country, and stands for them all.
+	// Too many countries apply at once, so replace them with the unassigned code ZZ.
 	if len(list) > maxResidences {
 		return []uint64{newResidence(residenceEnd(list[0]), [2]byte{'Z', 'Z'})}
 	}
 	return list
 }
 
-// countPeriods returns the number of different ends in a sorted list of residences, which isn't
-// empty. secondStart is the index of the first residence with the second end, or zero.
+// countPeriods returns the number of distinct end times in a sorted, non-empty list of residences.
+// secondStart is the index at which the second period starts, or zero.
 func countPeriods(list []uint64) (periods, secondStart int) {
 	periods = 1
 	for i := 1; i < len(list); i++ {
@@ -185,12 +186,12 @@ func countPeriods(list []uint64) (periods, secondStart int) {
 	return periods, secondStart
 }
 
-// move keeps the country that the person leaves, for the consents until then. A country that is
-// cleared goes on applying until another is recorded, so that clearing it allows nothing.
+// move saves the previous country as a residence, because it still governs earlier consents. A
+// cleared country keeps applying until another is recorded, so clearing it can't allow anything.
 func (f *foldState) move(from, to [2]byte, at Time) {
 	words := slices.Clone(f.record.residenceWords(0))
 
-	// The country that is left has no end at first. The loop ends it if there is a new country.
+	// Add the previous country as open-ended. The loop below ends it if there is a new country.
 	if from != [2]byte{} && from != to {
 		words = append(words, newResidence(MaxTime, from))
 	}
@@ -210,8 +211,8 @@ func (f *foldState) move(from, to [2]byte, at Time) {
 	f.setResidences(0, list)
 }
 
-// eachHome calls visit with each country whose age of consent applies at a time. Zero stands for an
-// unknown country, for which the policy's default applies.
+// eachHome calls visit with each country whose age of consent applies at the given time. Zero
+// represents an unknown country, for which the policy's default applies.
 func (r Record) eachHome(at Time, visit func(country [2]byte)) {
 	lacksOwnCountry := false
 	hasAnyCountry := false
@@ -227,10 +228,9 @@ func (r Record) eachHome(at Time, visit func(country [2]byte)) {
 		return
 	}
 
-	// The default applies to each id with a birth date and no country. A link to an id with a
-	// country must not lower that age. This id is such an id, unless its birth date is borrowed. A
-	// borrowed date from an id without a country has bornAnywhere. If no id has a country, the
-	// default is the only age that there is.
+	// The default age applies if any id has a birth date but no country, because a link must not
+	// lower the age of consent. That id is this one unless the birth date was borrowed, in which
+	// case bornAnywhere indicates it. The default also applies if no id has a country.
 	defaultApplies := !hasAnyCountry || !r.isBornElsewhere() ||
 		r.fact(factSubject, bornElsewhere)&bornAnywhere != 0
 	if defaultApplies {
@@ -238,10 +238,9 @@ func (r Record) eachHome(at Time, visit func(country [2]byte)) {
 	}
 }
 
-// consentsFrom returns the time from which a person may consent alone, by the highest age that
-// applies at the time of the consent.
+// consentsFrom returns when the person reaches the highest age of consent that applied at givenAt.
 func (r Record) consentsFrom(p *Permission, born Date, givenAt Time) (from Time) {
-	// A birth date that was cleared limits only the consents until then.
+	// A cleared birth date applies only to consents given before it was cleared.
 	if clearedAt := r.subjectTime(birthCleared); clearedAt != 0 && givenAt > clearedAt {
 		return 0
 	}

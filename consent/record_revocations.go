@@ -5,29 +5,30 @@ import (
 	"slices"
 )
 
-// A revocation is an event that ends a blocking event. It applies to the opt-outs of the id that
-// has it, wherever these are shared. It also applies to older opt-outs that its own id gets from
-// other ids. This file keeps both true when records are merged.
+// A revocation is an event that lifts a blocking event. It lifts its own id's opt-outs, including
+// the copies shared with other ids. It also lifts older opt-outs that its id inherits from other
+// ids. This file preserves both properties when records are merged.
 
-// A record has the first times of revocations, as it has the times of submissions. The number of
-// such a fact under factSubject has a hash of kind and reference, or else of kind and source.
+// A record stores the earliest time of each revocation as a factSubject entry. The entry's id
+// contains a hash of the event kind and the reference, or the source if there is no reference.
 const (
-	// revocationFacts is the first of these numbers. The range ends at submissionFacts.
+	// revocationFacts is the start of the id range for revocations, which ends at submissionFacts.
 	revocationFacts = submissionFacts >> 1
-	// revocationLacksTime is the bit of a revocation without a time of its own. The hash is below
-	// it.
+	// revocationLacksTime flags a revocation without an explicit time. The lower bits hold the
+	// hash.
 	revocationLacksTime = revocationFacts >> 1
-	// groundsHashes is the first hash of overriding grounds. The hashes of other revocations are
-	// below it, so that an erasure can tell them apart.
+	// groundsHashes is the start of the hash range for overriding grounds. They have a separate
+	// range so that an erasure can remove them, and keep other revocations.
 	groundsHashes = revocationLacksTime / 4 * 3
-	// sourceHashes is the number of hashes of sources, on either side of groundsHashes. They are
-	// for the events without a reference.
+	// sourceHashes is the size of the two hash ranges for events without a reference, which lie on
+	// either side of groundsHashes.
 	sourceHashes = 128
-	// maxRevocations is the number of such facts in a record. Beyond it, the oldest are forgotten.
+	// maxRevocations is the maximum number of revocation times in a record. The oldest is evicted
+	// first.
 	maxRevocations = 16
 )
 
-// revocations returns the facts with the first times of revocations.
+// revocations returns the facts that store the earliest time of each revocation.
 func (r Record) revocations() []uint64 {
 	return r.factsFrom(factKey(factSubject, revocationFacts), factKey(factSubject, submissionFacts))
 }
@@ -47,14 +48,14 @@ func isRevocation(kind factKind, id NameID) bool {
 		return id == lastUnsuppressed || id == lastUnrestricted
 	}
 
-	// Overriding grounds act as a revocation, because they override earlier opt-outs: see
-	// evaluation.applies. The end of a bounce is left out, because a bounce concerns one id.
+	// Overriding grounds act as a revocation, because they override earlier opt-outs (see
+	// evaluation.applies). Deliverable is excluded, because bounces aren't shared.
 	return factEvents[kind] == ObjectionLifted || factEvents[kind] == GroundsRecorded
 }
 
-// keepRevocation makes sure that the record knows the first time of a revocation, retracted or not.
+// keepRevocation stores the earliest time of a revocation, even if it is retracted.
 func (f *foldState) keepRevocation(event *Event) {
-	// A bounce concerns one id, and so does its end.
+	// Bounces and deliveries aren't shared between ids.
 	isShared := event.Kind.lifts() && event.Kind != Deliverable
 	if !isShared {
 		return
@@ -64,8 +65,8 @@ func (f *foldState) keepRevocation(event *Event) {
 	text := cmp.Or(event.Evidence.Reference, event.Evidence.Source)
 	hash := NameID(hashOfText(text)) + NameID(event.Kind)
 
-	// The range of the number shows whether the revocation had a reference. A revocation without
-	// one is taken for a replay only beside an opt-out: see withBareRevocationDated.
+	// The id range encodes whether the revocation had a reference. One without a reference is
+	// treated as a replay only if there is an intervening opt-out (see withBareRevocationDated).
 	id := revocationFacts
 	switch hasReference := event.Evidence.Reference != ""; {
 	case event.Kind == GroundsRecorded && hasReference:
@@ -85,19 +86,19 @@ func (f *foldState) keepRevocation(event *Event) {
 	f.rememberRevocation(id, event.OccurredAt)
 }
 
-// isOfBareRevocation reports whether a number is that of a revocation without a reference.
+// isOfBareRevocation reports whether a fact id belongs to a revocation without a reference.
 func isOfBareRevocation(id NameID) bool {
 	hash := id % revocationLacksTime
 	return hash >= groundsHashes-sourceHashes && hash < groundsHashes+sourceHashes
 }
 
-// isOfGrounds reports whether a fact is the mark of overriding grounds, or their first time.
+// isOfGrounds reports whether a fact is the mark or the revocation time of a GroundsRecorded event.
 func isOfGrounds(kind factKind, id NameID) bool {
 	isFirstTime := kind == factSubject && id >= revocationFacts && id < submissionFacts
 	return kind == factKind(MarkGrounds) || (isFirstTime && id%revocationLacksTime >= groundsHashes)
 }
 
-// rememberRevocation keeps the first time of a revocation under its number.
+// rememberRevocation stores a revocation's time under id, unless an earlier time is already stored.
 func (f *foldState) rememberRevocation(id NameID, at Time) {
 	f.set(factSubject, id, uint64(earlier(f.record.subjectTime(id), at)))
 
@@ -106,10 +107,9 @@ func (f *foldState) rememberRevocation(id NameID, at Time) {
 	}
 }
 
-// withRevocationsDatedBy returns the record with the replays of another id's revocations at their
-// first time, so that a replay lifts no opt-out that came in between. For linked ids, the store
-// does that from the histories. This method is for the aliases of a check. Revocations without a
-// reference are left to WithFurtherIDs.
+// withRevocationsDatedBy backdates revocations whose original is in other, so that a replay can't
+// lift an intervening opt-out. It is used for aliases. For linked ids, the store does the same from
+// the histories. WithFurtherIDs handles revocations without a reference.
 func (r Record) withRevocationsDatedBy(other Record) Record {
 	for _, word := range r.revocations() {
 		_, id, arrived := factOf(word)
@@ -121,8 +121,8 @@ func (r Record) withRevocationsDatedBy(other Record) Record {
 	return r
 }
 
-// WithFurtherIDs is WithDenialsOf for the aliases that a check names, which needn't be linked. It
-// also dates this id's revocations without a reference, as the store does for linked ids.
+// WithFurtherIDs applies WithDenialsOf for each alias of a check. The aliases needn't be linked. It
+// also backdates this id's revocations without a reference, as the store does for linked ids.
 //
 // Each night the CRM sends "no objection" under Anna's address. She objects, and the CRM begins to
 // send the same under her customer number. That must not lift the objection.
@@ -142,12 +142,12 @@ func (r Record) WithFurtherIDs(others []Record, t *Tenant) Record {
 	return r
 }
 
-// withBareRevocationDated gives a revocation without a reference the time at which its source first
-// sent that kind of revocation under another id.
+// withBareRevocationDated backdates a revocation without a reference to when its source first sent
+// that kind of revocation under another id.
 //
-// A record doesn't show the source of an opt-out, which may make a revocation new. So the
-// revocation is taken for a replay only while another id has an opt-out from in between. Otherwise
-// nobody could opt out under a cookie, and take that back.
+// An opt-out from the same source would make the revocation new, but records don't store the
+// sources of opt-outs. So the revocation is treated as a replay only if another id has an
+// intervening opt-out. Otherwise an opt-out under a cookie id could never be revoked.
 func (r Record) withBareRevocationDated(
 	id NameID, arrived Time, others []Record, t *Tenant,
 ) Record {
@@ -163,10 +163,11 @@ func (r Record) withBareRevocationDated(
 	return r.withRevocationMoved(arrived, first)
 }
 
-// originalOfRevocation returns the first time of a revocation that another id got later, or zero.
+// originalOfRevocation returns the time of r's original of a revocation that arrived later under
+// another id, or zero.
 func (r Record) originalOfRevocation(id NameID, arrived Time) Time {
-	// The original may have had a time of its own, or not. But only a revocation without such a
-	// time can be a replay: any other revocation applies from the time that it states.
+	// The original may or may not have an explicit time, so check both ids. Only a revocation
+	// without an explicit time can be a replay.
 	first := earlier(r.subjectTime(id), r.subjectTime(id&^revocationLacksTime))
 	if id&revocationLacksTime == 0 || first >= arrived {
 		return 0
@@ -174,8 +175,8 @@ func (r Record) originalOfRevocation(id NameID, arrived Time) Time {
 	return first
 }
 
-// withRevocationMoved returns a copy of the record in which a revocation has another time. The
-// marks that the revocation has set are known only by their time.
+// withRevocationMoved returns a copy of the record with a revocation's time changed. The
+// revocation's marks are identified by their timestamp.
 func (r Record) withRevocationMoved(from, to Time) Record {
 	r = slices.Clone(r)
 	facts := r.facts()
@@ -187,8 +188,8 @@ func (r Record) withRevocationMoved(from, to Time) Record {
 	return r
 }
 
-// isBlockedBetween reports whether the record has a blocking event from between two times that
-// applies to other ids, and isn't lifted.
+// isBlockedBetween reports whether the record has a shared, unlifted blocking event in [from,
+// until).
 func (r Record) isBlockedBetween(from, until Time, t *Tenant) bool {
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, value := factOf(word)
@@ -200,15 +201,14 @@ func (r Record) isBlockedBetween(from, until Time, t *Tenant) bool {
 		case factEvents[kind] == Withdrawn, factEvents[kind] == Refused:
 			return r.isOpenWithdrawal(MarkKind(kind), id, at, t)
 		default:
-			// A lifted suppression or restriction has left the record.
+			// Lifting a suppression or restriction deletes its fact, so this one is in force.
 			return true
 		}
 	})
 }
 
-// isOpenWithdrawal reports whether a withdrawal or refusal over a name isn't lifted. Only a
-// revocation under a name lifts it: see lastLifted. So an opt-out from everything is taken as open,
-// whatever was lifted since.
+// isOpenWithdrawal reports whether a withdrawal or refusal is still in force. Only a scoped
+// revocation can lift one (see lastLifted), so a global opt-out is always treated as in force.
 func (r Record) isOpenWithdrawal(kind MarkKind, id NameID, at Time, t *Tenant) bool {
 	if id == 0 {
 		return true
@@ -217,8 +217,8 @@ func (r Record) isOpenWithdrawal(kind MarkKind, id NameID, at Time, t *Tenant) b
 	return r.lastLifted(kind, ScopeID{id, cmp.Or(purpose, id)}) <= at
 }
 
-// hasOpenOptOut reports whether a revocation at a time could take back something that the record
-// still has: an opt-out, or the dates of a consent.
+// hasOpenOptOut reports whether the record has an opt-out, or a consent's start or end date, that a
+// revocation at the given time could lift.
 func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 	if r.hasOpenObjection(before, t) {
 		return true
@@ -228,24 +228,24 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 		kind, id, at := factOf(word)
 		switch event := factEvents[kind]; {
 		case kind.isTerm(), kind == factEnded:
-			// The value is a start or an end, and doesn't say when the person set it.
+			// The record doesn't store when the date was set, so assume that it could be lifted.
 			return true
 		case Time(at) >= before:
-			// A revocation takes back only the opt-outs before it.
+			// A revocation lifts only earlier opt-outs.
 			return false
 		case event == Withdrawn, event == Refused:
 			return r.isOpenWithdrawal(MarkKind(kind), id, Time(at), t)
 		default:
-			// An erasure is a withdrawal from everything for the person's other ids. The remaining
-			// blocking events don't matter: only revocations of objections are borrowed, and they
-			// lift no suppression, restriction, invalidation or bounce.
+			// An erasure acts as a global withdrawal for other ids. The remaining blocking events
+			// are irrelevant, because merges copy only ObjectionLifted marks, which don't lift
+			// suppressions, restrictions, invalidations or bounces.
 			return event == Erased || (kind == factSubject && id == otherErased)
 		}
 	})
 }
 
-// hasOpenObjection reports whether the record has an objection from before a time that isn't lifted
-// as a whole. Other ids get all of that objection, whether or not there is a withdrawal too.
+// hasOpenObjection reports whether the record has an objection before the given time that isn't
+// fully lifted. Other ids inherit such an objection in full.
 func (r Record) hasOpenObjection(before Time, t *Tenant) bool {
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
@@ -254,9 +254,9 @@ func (r Record) hasOpenObjection(before Time, t *Tenant) bool {
 	})
 }
 
-// returnRevocations removes the revocations that may have come from other ids. The record has only
-// the time of the first such revocation, so the id's own later revocations go too. That can only
-// deny.
+// returnRevocations removes revocations that may have been copied from other ids. The record stores
+// only the time of the first copy, so the id's own later revocations are removed too, which fails
+// closed.
 func (f *foldState) returnRevocations() {
 	first := f.record.subjectTime(firstBorrowed)
 	if first == 0 {
@@ -270,21 +270,21 @@ func (f *foldState) returnRevocations() {
 	})
 }
 
-// borrowRevocations adds the revocations of an id whose withdrawals or refusals were added. Anna
-// unsubscribes under her address, and takes that back. Her consents have ended under all ids, but
-// mail to existing customers is allowed again. own is this id's record before the merge.
+// borrowRevocations copies the revocations of the other id's withdrawals and refusals. Anna
+// unsubscribes under her address, and later revokes that. Her consents stay canceled under all ids,
+// but existing-customer email is allowed again. own is this id's record before the merge.
 func (m *denialMerger) borrowRevocations(own, other Record) {
-	// Withdrawals and refusals are the first two kinds of fact. Only they need a borrowed
-	// revocation, because sharedDenials leaves out a lifted objection. An erasure is a withdrawal
-	// here, too, and a borrowed revocation must not lift it.
+	// Withdrawals and refusals are the first two fact kinds. Only they need their revocations
+	// copied, because sharedDenials omits lifted objections. An erasure is also merged as a
+	// withdrawal, which a copied revocation must not lift.
 	withdrawals := other.factsFrom(0, factKey(factKind(MarkInvalidated), 0))
 	isErased := other.ErasedAt() != 0 || other.subjectTime(otherErased) != 0
 	if len(withdrawals) == 0 || isErased {
 		return
 	}
 
-	// Only a revocation under a name can lift a withdrawal: see lastLifted. A full record borrows
-	// none, which can only deny.
+	// Only a scoped revocation can lift a withdrawal (see lastLifted). If the record is full,
+	// nothing is copied, which fails closed.
 	for _, word := range other.facts() {
 		kind, id, at := factOf(word)
 		isScopedRevocation := factEvents[kind] == ObjectionLifted && id != 0
@@ -292,8 +292,8 @@ func (m *denialMerger) borrowRevocations(own, other Record) {
 			continue
 		}
 
-		// A revocation is left out if it would lift anything else: an opt-out of this id, or a part
-		// of an objection that this id gets as a whole.
+		// Skip a revocation that could also lift one of this id's opt-outs, or part of an objection
+		// that this id inherits in full.
 		liftedAt := Time(at)
 		if own.hasOpenOptOut(liftedAt, m.t) || other.hasOpenObjection(liftedAt, m.t) {
 			continue

@@ -10,17 +10,16 @@ var errRecord = errors.New("invalid record")
 // ErrUnknownFormat is returned for a record or an event in a format that this version can't read.
 var ErrUnknownFormat = errors.New("another version of consentd wrote it")
 
-// Validate returns an error if the words aren't a record, as after corruption. All methods can read
-// a record that passes.
+// Validate returns an error if the record is malformed or corrupt. A valid record is safe to use
+// with all methods.
 func (r Record) Validate() error {
-	// No version writes the format zero. It means a missing or damaged header, which is refused
-	// below.
+	// Format 0 is never written. It indicates a missing or corrupt header, which is rejected below.
 	if format := r.headerFormat(); format > newestFormat || (format != 0 && format < firstFormat) {
 		return fmt.Errorf("%w: unsupported format %d (supported: %d to %d): %w",
 			errRecord, format, firstFormat, newestFormat, ErrUnknownFormat)
 	}
 
-	// The header comes first, because it says where the facts begin.
+	// Validate the header first, because it determines where the facts start.
 	if !r.hasValidHeader() || !r.hasValidFacts() || !r.hasValidGrants() {
 		return errRecord
 	}
@@ -43,7 +42,7 @@ func (r Record) hasValidHeader() bool {
 func (r Record) hasValidFacts() bool {
 	var previous uint64
 	for _, word := range r.facts() {
-		// With the highest value filled in, only kind and name are compared.
+		// Setting all value bits limits the comparison to kind and name.
 		if previous != 0 && word <= previous|uint64(MaxTime) {
 			return false
 		}
@@ -55,10 +54,10 @@ func (r Record) hasValidFacts() bool {
 	return true
 }
 
-// hasValidGrants reports whether the consents are sorted, and folding can have written each.
+// hasValidGrants reports whether the grants are sorted and well formed.
 func (r Record) hasValidGrants() bool {
 	var previous limitedGrant
-	position := 0 // among the consents to one permission
+	position := 0 // index within the permission's grants
 	for i := range r.grantCount() {
 		consent := limitedGrant{grant: r.grant(i)}
 		if consent.permission == previous.permission {
@@ -76,7 +75,7 @@ func (r Record) hasValidGrants() bool {
 		case consent.at > r.Newest(), consent.confirmedAt > r.Newest()+roundingError:
 			return false
 		case first != r[at], second != r[at+1]:
-			// A consent has only one encoding.
+			// The encoding must be canonical.
 			return false
 		case consent.permission < previous.permission, position >= maxGrants:
 			return false
@@ -88,10 +87,10 @@ func (r Record) hasValidGrants() bool {
 	return true
 }
 
-// mayFollow reports whether two consents to one permission can be neighbours in the record.
+// mayFollow reports whether two grants of one permission can be adjacent in a valid record.
 //
-// The later consent may have everything that the earlier has. Folding may have kept both because of
-// a fact that is gone by now, such as a guardian's authorisation.
+// A redundant earlier grant is accepted. The fold may have kept it because of a fact that has since
+// been removed, such as a guardian's authorization.
 func (r Record) mayFollow(previous, next limitedGrant) bool {
 	// Two consents have to differ in more than the hash of their reference.
 	previous.hash = next.hash
@@ -99,19 +98,18 @@ func (r Record) mayFollow(previous, next limitedGrant) bool {
 		return false
 	}
 
-	// Before the fifth rules, folding applied the dates of each consent to all earlier consents.
+	// Before FifthRules, folding applied the dates of each consent to all earlier consents.
 	return r.FoldedBy() >= FifthRules || previous.within(next)
 }
 
-// validFact reports whether a fact is under a name that its kind can have, with a value that
-// folding can have set.
+// validFact reports whether a fact's id and value are valid for its kind.
 func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	first, end := r.grantsOf(id)
 	switch {
 	case kind >= factKinds, kind.perPermission() && id == 0:
 		return false
 	case kind.isTerm():
-		// A start or an end needs its consent.
+		// A start or end date must belong to an existing grant.
 		position := int(kind-factValidFrom) % maxGrants
 		return position < end-first
 	}
@@ -119,18 +117,18 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	isPast := value <= uint64(r.Newest())
 	switch kind {
 	case factSuppressed, factRestricted, factErased, factLastSale:
-		// These facts are about the whole person, so they have no name.
+		// These facts are always global.
 		return id == 0 && isPast
 	case factAttributes:
 		return id == 0 && attributes(value).valid()
 	case factEvicted:
-		// A consent is only evicted in favour of other consents to its permission.
+		// A consent is only evicted in favor of other consents to its permission.
 		return first < end && isPast
 	case factEnded:
-		// The end may be in the future, and its consent is gone.
+		// The end date may be in the future, and has no corresponding grant.
 		return true
 	case factUndated:
-		// Only the consents that exist have notes.
+		// Only existing grants may have notes.
 		var possible grantNotes
 		for position := range end - first {
 			possible |= grantNote{true, true, true, 1<<usesBits - 1}.bits(position)
@@ -139,15 +137,15 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	case factSubject:
 		return validSubjectFact(id, isPast)
 	case factAuthorised:
-		// An authorisation of one permission has no end.
+		// An explicit per-permission authorization is stored as MaxTime.
 		return isPast || (id != 0 && Time(value) == MaxTime)
 	default:
 		return isPast
 	}
 }
 
-// validSubjectFact is validFact for a number under factSubject. isPast says whether the fact's time
-// is no later than the record's newest event.
+// validSubjectFact validates a factSubject entry. isPast reports whether its time is at or before
+// the record's newest event.
 func validSubjectFact(id NameID, isPast bool) bool {
 	switch {
 	case id >= residenceFacts:
@@ -155,14 +153,14 @@ func validSubjectFact(id NameID, isPast bool) bool {
 		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
 	case id >= lastSubmissionFacts:
-		// The times of revocations and references may be those of events that are gone.
+		// Revocation and submission times may come from removed events, so any time is valid.
 		return true
 	default:
 		return id != 0 && id < subjectTimes && isPast
 	}
 }
 
-// valid reports whether an event can have set the attributes.
+// valid reports whether the packed attributes are well formed.
 func (a attributes) valid() bool {
 	for of := answerGuardian; of <= answerBusiness; of += answerBits {
 		if a>>of&answerMask == answerYes|answerNo {

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 )
 
-// ErrRevision is returned for a text that isn't a revision from consentd.
+// ErrRevision is returned for a malformed revision token.
 var ErrRevision = errors.New("not a valid revision: copy it unchanged from a response")
 
 // Revision is a position of the replicated state: a Raft index, and the epoch of the cluster that
@@ -38,7 +38,7 @@ func (r Revision) String() string {
 	return base64.RawURLEncoding.EncodeToString(raw[:])
 }
 
-// LogValue returns the token. Handlers of JSON would log two numbers.
+// LogValue implements slog.LogValuer, so that JSON handlers log the token instead of two numbers.
 func (r Revision) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
 // ParseRevision returns the revision of a token, the zero Revision for an empty token, or

@@ -2,13 +2,13 @@ package consent
 
 import "slices"
 
-// scopeRule defines the names that the scope of an event may and must have.
+// scopeRule defines which scopes are valid for an event kind.
 type scopeRule uint8
 
 const (
-	scopeAny         scopeRule = iota // permissions, purposes and channels, or nothing for all
+	scopeAny         scopeRule = iota // any names, or empty for all permissions
 	scopePermissions                  // at least one permission, and nothing else
-	scopeSubject                      // nothing: the event covers the whole subject
+	scopeSubject                      // must be empty: the event covers the whole subject
 )
 
 func (k EventKind) scope() scopeRule { return k.rule().scope }
@@ -16,13 +16,13 @@ func (k EventKind) scope() scopeRule { return k.rule().scope }
 // IsEmpty reports whether the scope has no names, and so applies to everything.
 func (s *Scope) IsEmpty() bool { return len(s.Permissions)+len(s.Purposes)+len(s.Channels) == 0 }
 
-// SetScope sets the scope of an event to what its sender listed, and returns an *EventError for a
-// scope that the event can't have. sent is nil if the event came without a scope. It then applies
-// to everything, as if everything were true.
+// SetScope sets the event's scope from a request, and returns an *EventError if the scope is
+// invalid for the event. A nil sent means that the request had no scope, and the event then applies
+// to all permissions.
 //
-// An event that allows something has to say what. So it can't have a list without names, such as
-// the boxes that nobody ticked, nor names beside everything. A blocking event with such a scope
-// applies to everything.
+// An event that may allow something needs an unambiguous scope. It is rejected if sent is empty, as
+// from a form with no boxes ticked, or if it has both names and the everything flag. In both cases,
+// a blocking event applies to all permissions instead.
 func (e *Event) SetScope(sent *Scope, everything bool) error {
 	const field = "scope.everything"
 	hasNames := sent != nil && !sent.IsEmpty()
@@ -51,13 +51,13 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 func (e *Event) opensScope() bool {
 	switch {
 	case e.Kind == Retracted:
-		// A retraction is about the event that it names.
+		// A retraction applies to its target event, not to a scope.
 		return false
 	case e.Kind.scope() == scopePermissions:
-		// ValidateEvent refuses these kinds without a permission.
+		// ValidateEvent rejects these kinds without a permission.
 		return false
 	case e.Kind == AttributesSet:
-		// Of the attributes, only a guardian's answer has a scope, and a refusal allows nothing.
+		// Guardian decisions are the only scoped attribute, and a refusal can't allow anything.
 		authorised := e.Attributes.GuardianAuthorised
 		return authorised != nil && *authorised
 	default:
@@ -65,11 +65,11 @@ func (e *Event) opensScope() bool {
 	}
 }
 
-// CoversPurpose reports whether a permission without a channel in the event's scope stands for the
-// whole purpose. It does in blocking events, and in the events that lift them.
+// CoversPurpose reports whether a permission without a channel in the event's scope covers all
+// channels of that purpose. This is true for blocking events and their revocations.
 func (e Event) CoversPurpose() bool { return e.IsDenial() || e.Kind.rule().endsDenial }
 
-// Covers reports whether the event is about a permission.
+// Covers reports whether the event's scope includes a permission.
 func (e *Event) Covers(permission string) bool {
 	scope := &e.Scope
 	purpose, channel := SplitPermission(permission)
@@ -86,8 +86,7 @@ func (e *Event) Covers(permission string) bool {
 	}
 }
 
-// eachCovered calls visit with the permission and the time of each consent that a blocking event is
-// about.
+// eachCovered calls visit for each grant in the scope of a blocking event.
 func (r Record) eachCovered(denial *Event, n *Names, visit func(permission string, at Time)) {
 	for i := range r.grantCount() {
 		consent := r.grant(i)
@@ -106,8 +105,8 @@ type LaterConsent struct {
 // LaterConsents returns the consents in the record that override an opt-out, because they were
 // given later. It returns the latest for each permission.
 func (r Record) LaterConsents(denial Event, n *Names) (later []LaterConsent) {
-	// An invalidation ends the consents up to its time, as an opt-out does. Being later isn't
-	// enough to override a restriction or a bounce, and an invalid consent withdraws nothing.
+	// Only opt-outs and invalidations qualify. A newer consent alone doesn't override a restriction
+	// or bounce, and an invalid consent doesn't withdraw anything.
 	if !denial.isOptOut() && denial.Kind != Invalidated {
 		return nil
 	}

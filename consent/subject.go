@@ -13,38 +13,38 @@ const MaxSubjectBytes = subjectid.MaxBytes
 const UnusableID = subjectid.Unusable
 
 // NormalizeSubject returns the canonical form of a subject's id, or false if the id can't be used:
-// ids are 1 to 256 bytes of UTF-8. Unless keepCase is set, it trims and lower-cases an id that is
-// an e-mail address, so that Anna@X.de and anna@x.de are one subject, and so are the spellings of
-// an internationalised address. Any other id stays as it is. It doesn't allocate for a plain id.
+// ids are 1 to 256 bytes of UTF-8. Unless keepCase is set, it trims and lowercases an id that is an
+// email address, so that Anna@X.de and anna@x.de are one subject, and so are the spellings of an
+// internationalized address. Any other id is unchanged. It doesn't allocate for a plain id.
 func NormalizeSubject(id string, keepCase bool) (form string, usable bool) {
 	return subjectid.Normalize(id, keepCase)
 }
 
-// CheckableSubject is NormalizeSubject for checks. It also refuses ids under which no single
-// person's opt-outs can be found, such as undefined, user-null, and text around an address. fault
-// says what is wrong and what to do, and is empty for a usable id. Writes accept all of these ids,
-// so that no opt-out is lost.
+// CheckableSubject is a stricter NormalizeSubject for checks. It also rejects ids that don't
+// identify a single person's record, such as "undefined", "user-null", or an address with
+// surrounding text. fault describes the problem and its fix, and is empty for a valid id. Writes
+// accept all of these ids, so that no opt-out is lost.
 func CheckableSubject(id string, keepCase bool) (form, fault string) {
 	return subjectid.Checkable(id, keepCase)
 }
 
-// RestoreSubject returns an id as it was before a tool changed it: 16 for 16.0, and for 16 with a
-// line end. Any other id stays as it is.
+// RestoreSubject undoes common mangling of an id by other tools. For example, it returns "16" for
+// "16.0" and "16\n". Other ids are returned unchanged.
 func RestoreSubject(id string) string {
 	restored, _ := subjectid.Restore(id)
 	return restored
 }
 
-// AddressesIn returns the e-mail addresses in an id that has other text around them, as in
-// "Bo Li <bo@example.com>" and mailto:bo@example.com, and the decoded id for bo%40example.com, all
-// in canonical form. For any other id it returns nil without allocating.
+// AddressesIn returns the normalized email addresses embedded in an id, such as "Bo Li
+// <bo@example.com>", "mailto:bo@example.com" or "bo%40example.com". For other ids, it returns nil
+// without allocating.
 func AddressesIn(id string, keepCase bool) []string { return subjectid.AddressesIn(id, keepCase) }
 
 // Pseudonym identifies a subject of a tenant inside a replica. It is 128 bits of a keyed hash, and
 // so uniformly distributed.
 type Pseudonym [2]uint64
 
-// String returns the text that stands for the subject in logs and replies.
+// String returns the pseudonym in hex, as shown in logs and responses.
 func (p Pseudonym) String() string { return fmt.Sprintf("%016x%016x", p[0], p[1]) }
 
 // Buckets is the number of buckets that subjects are divided into. Cache subscribers are notified

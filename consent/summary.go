@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// A record keeps no evidence, so it can't show that an event is a replay. The history can, but a
-// long history is slow to read. A summary takes its place: it maps each reference to a few flags
-// and times. This file builds summaries, and summary_fold.go folds events with them.
+// Records don't store evidence, so replay detection needs the history, which can be slow to read. A
+// summary replaces it by mapping each reference to a few flags and times. This file builds
+// summaries, and summary_fold.go folds events with them.
 //
-// A summary has several kinds of entry. The key decides the kind, and each kind has its own set of
-// flags below. The sets share their bits, because the released SummaryFlags has only eight. The
-// entries of sources are in summary_sources.go.
+// There are several kinds of entries, distinguished by their keys. Each kind has its own flags,
+// defined below. The flag sets overlap, because the released SummaryFlags type has only eight bits.
+// Per-source entries are defined in summary_sources.go.
 
 // SummaryKey identifies an entry of a summary. Callers only compare, hash and store keys.
 type SummaryKey struct {
@@ -28,19 +28,19 @@ type SummaryEntry struct {
 	ValidFrom, ExpiresAt Time
 }
 
-// SummaryFlags say which events an entry has seen.
+// SummaryFlags describe the events that contributed to an entry.
 type SummaryFlags uint8
 
-// has reports whether the entry has any of some flags.
+// has reports whether any of the given flags is set.
 func (s SummaryEntry) has(flags SummaryFlags) bool { return s.Flags&flags != 0 }
 
-// The flags of the entry for the whole history. Its At is the time of the newest event that
-// dependsOnConsents.
+// Flags of the history-wide entry. Its At is the time of the newest event for which
+// dependsOnConsents is true.
 const (
 	historyHasConsent    SummaryFlags = 1 << 0
 	historyHasRetraction SummaryFlags = 1 << 2
-	// historyIsNotPlain means that the history has more than consents without start and end dates,
-	// uses and blocking events.
+	// historyIsNotPlain is set if the history contains anything other than uses, blocking events,
+	// and consents without start or end dates.
 	historyIsNotPlain         SummaryFlags = 1 << 6
 	historyHasSeveralConsents SummaryFlags = 1 << 7
 )
@@ -49,23 +49,24 @@ const (
 // ValidFrom and ExpiresAt are the narrowest dates that the submission was sent with.
 const (
 	submissionHasConsent SummaryFlags = 1 << 0
-	// submissionHasUnclearTime means that At isn't enough to date a replay. The consent was
-	// undated, or was replayed with a time of its own.
+	// submissionHasUnclearTime is set if At is insufficient for backdating a replay, because the
+	// consent was undated or was resent with an explicit time.
 	submissionHasUnclearTime SummaryFlags = 1 << 1
-	submissionHasRetraction  SummaryFlags = 1 << 2 // an event that names it was retracted
+	submissionHasRetraction  SummaryFlags = 1 << 2 // an event with this reference was retracted
 	submissionIsConfirmed    SummaryFlags = 1 << 3
-	submissionIsNamed        SummaryFlags = 1 << 4 // by a confirmation, a proof or a use
+	submissionIsNamed        SummaryFlags = 1 << 4 // a confirmation, proof or use refers to it
 	submissionIsInvalid      SummaryFlags = 1 << 5 // it was sent as an invalid consent
 )
 
 // The flags of the entry for other evidence: a consent without a reference, a revocation with a
-// reference, or a guardian's authorisation. The entry has no times.
+// reference, or a guardian's authorization. The entry has no times.
 const (
 	evidenceIsSeen      SummaryFlags = 1 << 0
 	evidenceIsRetracted SummaryFlags = 1 << 2 // the original was retracted
 )
 
-// The flags of the entry for the content of an event. Its At is the time of the original.
+// Flags of a content entry, which is keyed by an event's content hash. Its At is the time of the
+// original.
 const (
 	contentIsSeen      SummaryFlags = 1 << 0
 	contentHasUndated  SummaryFlags = 1 << 1 // an undated event had this content
@@ -75,13 +76,13 @@ const (
 // historyKey returns the key of the entry for the whole history.
 func historyKey() SummaryKey { return SummaryKey{} }
 
-// lastNonLinkKey returns the key whose entry has the time of the newest event that is no link.
+// lastNonLinkKey returns the key of the entry that stores the time of the newest non-link event.
 func lastNonLinkKey() SummaryKey { return SummaryKey{Kind: ofSource | Linked} }
 
-// namesSubmission reports whether the key is the key of a submission.
+// namesSubmission reports whether the key identifies a submission.
 func (k *SummaryKey) namesSubmission() bool { return k.Kind == Granted && k.Reference != "" }
 
-// namesAuthorisation reports whether the key is the key of a guardian's authorisation.
+// namesAuthorisation reports whether the key identifies a guardian's authorization.
 func (k *SummaryKey) namesAuthorisation() bool { return k.Kind == AttributesSet }
 
 // Summarize returns the summary of a history, and its record.
@@ -110,13 +111,13 @@ func (e *Event) SummaryKeys() []SummaryKey {
 	return slices.Concat(keys, e.sourceKeys(), e.dependentKeys(), []SummaryKey{lastNonLinkKey()})
 }
 
-// entryKeys are the keys of an event's evidence and content. They are computed once for each event,
-// because the content key takes a hash.
+// entryKeys holds an event's evidence and content keys. They are computed once per event, because
+// the content key requires hashing.
 type entryKeys struct {
 	named []SummaryKey // see namedKeys
 
-	// content has the hash of the whole event without its time. Only an event that may be an exact
-	// replay at another time has this key: see FoldContext.IndexOfOriginal.
+	// content holds the hash of the whole event without its time. Only an event that may be an
+	// exact replay at another time has this key: see FoldContext.IndexOfOriginal.
 	content    SummaryKey
 	hasContent bool
 }
@@ -130,13 +131,13 @@ func (e *Event) entryKeys() entryKeys {
 }
 
 // namedKeys returns the keys of the submissions that the event names, in the order of its
-// permissions. For a revocation or a guardian's authorisation, it returns the key of the reference.
+// permissions. For a revocation or a guardian's authorization, it returns the key of the reference.
 func (e *Event) namedKeys() (keys []SummaryKey) {
 	reference := e.Evidence.Reference
 	switch {
 	case e.Kind == Granted, e.isAboutConsent() && reference != "":
-		// A consent without a reference is known by its method and source: see evidenceKey. A
-		// confirmation, a proof or a use names a submission only by its reference.
+		// A consent without a reference is identified by its method and source (see evidenceKey).
+		// Confirmations, proofs and uses match a submission only by reference.
 		for _, name := range e.Scope.Permissions {
 			key := SummaryKey{Kind: Granted, Reference: reference, Permission: name}
 			if reference == "" {
@@ -155,17 +156,17 @@ func (e *Event) isAboutConsent() bool {
 	return e.Kind == Granted || e.Kind == Confirmed || e.Kind == EvidenceAdded || e.Kind == Used
 }
 
-// dependsOnConsents reports whether the event's effect depends on the consents that are left at its
-// time. A blocking event that is older, and arrives later, may change that effect.
+// dependsOnConsents reports whether the event's effect depends on which grants exist at its time.
+// An older blocking event that arrives late may change that effect.
 func (e *Event) dependsOnConsents() bool {
 	switch e.Kind {
 	case Used:
-		// A use that names a submission may be Superseded once that grant is gone, and then doesn't
-		// set factLastUsed. A use without a reference sets it whatever grants are left.
+		// A use with a reference may be Superseded if its grant was removed, and then doesn't set
+		// factLastUsed. A use without a reference always sets it.
 		return e.Evidence.Reference != ""
 	case AttributesSet:
-		// A guardian's authorisation makes exceptions for some of the grants that it finds: see
-		// lateConsents. No other attribute is compared with the grants.
+		// A guardian's authorization is the only attribute that inspects the grants (see
+		// lateConsents).
 		return e.Attributes.isGuardianAuthorisation()
 	default:
 		// A consent, a confirmation and a proof change the list of grants. A request has no effect
@@ -174,8 +175,8 @@ func (e *Event) dependsOnConsents() bool {
 	}
 }
 
-// updateSummary adds an event to a summary. The state has folded the event already, so it has the
-// times and dates of the event's submissions.
+// updateSummary adds an event to a summary. f must already have folded the event, so that its
+// submission state is current.
 func (f *foldState) updateSummary(
 	event *Event, keys entryKeys, summary map[SummaryKey]SummaryEntry, isRetracted bool,
 ) {
@@ -195,8 +196,7 @@ func (f *foldState) updateSummary(
 		case key.namesSubmission():
 			entry = f.nextSubmissionEntry(event, &key, entry, isRetracted)
 		case key.namesAuthorisation():
-			// The fold knows the reference of a guardian's authorisation unless it was retracted.
-			// A retracted authorisation was never given.
+			// f.references excludes retracted authorizations, which are treated as never given.
 			if f.references[key.Reference] {
 				entry.Flags = evidenceIsSeen
 			}
@@ -215,8 +215,8 @@ func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 		entry.Flags |= historyHasRetraction
 	}
 
-	// A late use can be folded onto the record after later consents only if the history has nothing
-	// but these plain events: see orderOfUseMatters.
+	// An out-of-order use can be folded after newer consents only if the history consists of these
+	// simple events (see orderOfUseMatters).
 	isPlainKind := event.Kind == Granted || event.Kind == Used || event.IsDenial()
 	if event.Terms.isLimited() || !isPlainKind {
 		entry.Flags |= historyIsNotPlain
@@ -235,9 +235,9 @@ func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 	return entry
 }
 
-// nextContentEntry returns the entry for an event's content after that event.
+// nextContentEntry returns the content entry updated for event.
 func nextContentEntry(event *Event, entry SummaryEntry, isRetracted bool) SummaryEntry {
-	// A replay is retracted if its original is, so only the first event decides that.
+	// A replay inherits its original's retracted status, so only the first event sets the flag.
 	if isRetracted && !entry.has(contentIsSeen) {
 		entry.Flags |= contentIsRetracted
 	}
@@ -250,12 +250,12 @@ func nextContentEntry(event *Event, entry SummaryEntry, isRetracted bool) Summar
 	return entry
 }
 
-// nextSubmissionEntry returns the entry of a submission after one more event that names it.
+// nextSubmissionEntry returns a submission's entry updated for an event that refers to it.
 func (f *foldState) nextSubmissionEntry(
 	event *Event, key *SummaryKey, entry SummaryEntry, isRetracted bool,
 ) SummaryEntry {
-	// A submission that comes again with a time of its own applies from that time, but its replays
-	// apply from the first time. One entry can't hold both times.
+	// A submission that is resent with an explicit time applies from that time, but its replays are
+	// backdated to the earliest time. One entry can't hold both.
 	if entry.has(submissionHasConsent) && event.Kind == Granted && !event.MayBeReplay() {
 		entry.Flags |= submissionHasUnclearTime
 	}
@@ -266,8 +266,8 @@ func (f *foldState) nextSubmissionEntry(
 	}
 	entry.Flags |= event.submissionFlags()
 
-	// The entry takes the submission's time and dates from the fold. A fold without submissions
-	// hasn't changed them: see FoldWithSummary.
+	// Copy the submission's time and dates from the fold. If f.submissions is nil, they haven't
+	// changed (see FoldWithSummary).
 	if entry.has(submissionHasConsent) && f.submissions != nil {
 		id := f.c.Names.ID(PermissionName, key.Permission)
 		folded := f.submissions[submissionKey{id, key.Reference}]
@@ -276,7 +276,7 @@ func (f *foldState) nextSubmissionEntry(
 	return entry
 }
 
-// submissionFlags returns the flags that the event adds to the entry of a submission that it names.
+// submissionFlags returns the flags that the event sets on its submission's entry.
 func (e *Event) submissionFlags() SummaryFlags {
 	switch {
 	case e.Kind == Confirmed:

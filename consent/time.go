@@ -19,7 +19,7 @@ func TimeOf(t time.Time) Time {
 	return Time(t.UnixMilli())
 }
 
-// Std returns t as a time of the standard library in UTC, and the zero time for zero.
+// Std converts t to a time.Time in UTC. Zero maps to the zero time.Time.
 func (t Time) Std() time.Time {
 	if t == 0 {
 		return time.Time{}
@@ -38,41 +38,40 @@ func (t Time) String() string {
 	return t.Std().Format("2006-01-02T15:04:05.999Z07:00")
 }
 
-// Interval is the range of times that it may be now, by all clocks that may be right. A decision
-// uses the end that denies: a period has ended if Latest is past its end, and has begun if Earliest
-// is past its beginning. Latest is never before Earliest.
+// Interval bounds the current time, given the uncertainty between clocks. Decisions use the bound
+// that fails closed: end times are compared with Latest, and start times with Earliest. Latest is
+// never before Earliest.
 type Interval struct{ Earliest, Latest Time }
 
-// Instant returns the interval of a clock that is certainly right.
+// Instant returns an Interval without uncertainty.
 func Instant(now Time) Interval { return Interval{now, now} }
 
-// Clamp returns a reading of the local clock if it lies within the interval, or else the nearer
-// end.
+// Clamp limits a local clock reading to the interval.
 func (i Interval) Clamp(now Time) Time { return min(max(now, i.Earliest), i.Latest) }
 
-// AtLatest returns the latest possible time at a reading of the local clock, with the precision of
-// the reading. The lifetimes of cached answers are measured by it.
+// AtLatest shifts a local clock reading to i.Latest, keeping its sub-millisecond precision. Cache
+// lifetimes are measured from the result.
 func (i Interval) AtLatest(now time.Time) time.Time {
 	return now.Add(time.Duration(i.Latest-TimeOf(now)) * time.Millisecond)
 }
 
-// maxStampLead is the maximum lead of a stamp over the local clock at which it is still a possible
-// time. With a larger lead, the clock that made the stamp was certainly wrong.
+// maxStampLead is how far a log timestamp may be ahead of the local clock and still be plausible.
+// Beyond that, the clock that produced it is assumed to be wrong.
 const maxStampLead = 24 * time.Hour
 
-// Clocks compares the local clock with other clocks at one moment. It is immutable.
+// Clocks is a measurement of the offsets between the local clock and other clocks. It is immutable.
 type Clocks struct {
-	At time.Time // the local clock at that moment, with its monotonic reading
-	// Earliest and Latest are the leads over the local clock of the earliest and the latest clock
-	// that may be right.
+	At time.Time // local time of the measurement, with a monotonic reading
+	// Earliest and Latest are the minimum and maximum offsets of the plausible clocks from the
+	// local clock.
 	Earliest, Latest time.Duration
-	// Agreed means that most replicas' clocks agree. The newest stamp then gives no further
-	// information.
+	// Agreed is set if a majority of the replicas' clocks agree. The latest log timestamp is then
+	// ignored.
 	Agreed bool
 }
 
-// Interval returns the possible times at a reading of the local clock. It uses the monotonic clock
-// too, so that setting the clock after the comparison moves only one end of the interval.
+// Interval returns bounds on the current time for a local clock reading. It also uses the monotonic
+// clock, so a wall clock step after the measurement moves only one bound.
 func (c *Clocks) Interval(now time.Time) Interval {
 	monotonic := c.At.Add(now.Sub(c.At)).UnixMilli()
 	wall := now.UnixMilli()
@@ -82,7 +81,7 @@ func (c *Clocks) Interval(now time.Time) Interval {
 	}
 }
 
-// Interval returns the possible times at a reading of the local clock.
+// Interval returns bounds on the current time for a local clock reading.
 func (v View) Interval(now time.Time) Interval {
 	interval := Instant(TimeOf(now))
 	if v.Clocks != nil {
@@ -95,8 +94,8 @@ func (v View) Interval(now time.Time) Interval {
 		return interval
 	}
 
-	// Without a majority of clocks, a later stamp is a possible time. Either the clock that made
-	// the stamp was ahead, or the local clock is behind.
+	// Without a majority, a log timestamp in the future is plausible: either the clock that
+	// produced it was ahead, or the local clock is behind.
 	lead := v.Stamp - interval.Latest
 	if lead > 0 && lead <= Time(maxStampLead/time.Millisecond) {
 		interval.Latest = v.Stamp

@@ -7,11 +7,11 @@ type Tenant struct {
 	Name   string
 	Number uint32  // the tenant's number in its subjects' records
 	Names  *Names  // the permissions, purposes and channels in those records
-	Policy *Policy // the newest version; nil before the first is put
-	Epoch  uint64  // the state's epoch; the numbers have another meaning in another epoch
+	Policy *Policy // the newest version, or nil if there is none
+	Epoch  uint64  // Number and the NameIDs are valid only within this epoch
 }
 
-// KeepsCase reports whether NormalizeSubject leaves e-mail addresses as they are. t may be nil.
+// KeepsCase reports whether NormalizeSubject leaves email addresses as they are. t may be nil.
 func (t *Tenant) KeepsCase() bool { return t != nil && t.Policy != nil && t.Policy.KeepCase }
 
 // Head is a published snapshot of the replicated state. Records read after loading a Head are at
@@ -22,39 +22,38 @@ type Head struct {
 	// so it may be ahead of all clocks.
 	Stamp   Time
 	Now     Time // the cluster's clock when the last entry was made
-	DueBy   Time // evidence that was due for removal by then is gone
+	DueBy   Time // retained evidence that expired by this time has been deleted
 	Tenants map[string]*Tenant
 	// MaxStaleness is the cluster's staleness bound, or 0 while it is unknown.
 	MaxStaleness time.Duration
-	// EverywhereWithin is the time within which a write takes effect in every process. For a while
-	// after the staleness bound was lowered, it is the former bound.
+	// EverywhereWithin is the maximum time for a write to become visible in every process. After
+	// the staleness bound is lowered, it temporarily keeps the old value.
 	EverywhereWithin time.Duration
 }
 
-// View is a Head with the proof of its freshness.
+// View is a Head with a freshness guarantee.
 type View struct {
 	*Head
-	// FreshAsOf is a time before which every acknowledged write is included. It has a monotonic
-	// reading.
+	// FreshAsOf guarantees that the view includes every write acknowledged before that time. It has
+	// a monotonic reading.
 	FreshAsOf time.Time
-	// Bound is the time after FreshAsOf for which decisions are allowed. It is zero, and allows
-	// none, while the cluster knows that it has lost acknowledged writes.
+	// Bound is how long after FreshAsOf the view may be used for decisions. It is zero after the
+	// cluster has lost acknowledged writes, so that checks fail closed.
 	Bound  time.Duration
 	Clocks *Clocks // nil if only the local clock is known; see Interval
 }
 
-// Age returns the time since the view was proven to be current, by the clock on which more has
-// passed, and whether decisions from it are still allowed. They aren't once the bound has passed on
-// the monotonic or on the wall clock. The two diverge while a machine is suspended.
+// Age returns the time since FreshAsOf, and whether the view is still within its bound. It uses the
+// larger of the monotonic and wall clock durations, which diverge while a machine is suspended.
 func (v View) Age(now time.Time) (age time.Duration, fresh bool) {
 	monotonic := now.Sub(v.FreshAsOf)
 	wall := time.Duration(now.UnixNano() - v.FreshAsOf.UnixNano())
 	return max(monotonic, wall), v.Head != nil && withinBound(monotonic, wall, v.Bound)
 }
 
-// withinBound reports whether a proof is still valid, given the time that has passed on the
-// monotonic and on the wall clock. Either may stop while a machine is suspended, so both are
-// checked. The last comparison refuses a wall clock that was set back by the bound or more.
+// withinBound reports whether the elapsed time is below bound on both the monotonic and the wall
+// clock. Either may stop while a machine is suspended. The last comparison rejects a wall clock
+// that was set back by bound or more.
 func withinBound(monotonic, wall, bound time.Duration) bool {
 	return bound > 0 && monotonic < bound && wall < bound && monotonic-wall < bound
 }
@@ -63,13 +62,12 @@ func withinBound(monotonic, wall, bound time.Duration) bool {
 // subject's bucket.
 type ChangedSubject struct{ Tenant, Bucket uint32 }
 
-// Changes holds all changes after one position of the state, up to another. A position is a Raft
-// index.
+// Changes lists all changes between two positions (Raft indexes) of the state.
 type Changes struct {
 	To Revision // the last position included
-	// Subjects have changed records. A subject that changed twice may be listed twice.
+	// Subjects lists the subjects whose records changed. It may contain duplicates.
 	Subjects []ChangedSubject
-	// Tenants are new or have a new policy. Each is listed once, as of position To.
+	// Tenants lists the tenants that are new or have a new policy, once each, as of To.
 	Tenants []*Tenant
 }
 

@@ -2,9 +2,8 @@ package consent
 
 import "context"
 
-// RequestID identifies a write, so that a retried request isn't written twice. It is a UUIDv7, or
-// any other UUID if all events of the write are safe to retry. Retries with another UUID are
-// written again.
+// RequestID is the idempotency key of a write. It must be a UUIDv7, unless all of the write's
+// events are safe to retry. Other UUID versions aren't deduplicated.
 type RequestID [16]byte
 
 // HasTime reports whether the id is a UUIDv7, which contains the time at which it was made.
@@ -21,21 +20,21 @@ type SubjectEvent struct {
 	Linked  []string // for the kind Linked: the normalized ids of the same person, without Subject
 }
 
-// MaxRowEvents is the number of events in one row of an import, which is never split.
+// MaxRowEvents is the maximum number of events in an import row. Rows are never split.
 const MaxRowEvents = 64
 
-// Write is a set of events of one tenant that are written together or not at all.
+// Write is an atomic batch of events for one tenant.
 type Write struct {
 	Tenant    string
 	RequestID RequestID
 	Events    []SubjectEvent
-	Compared  []string // aliases to name in the records of a preview, normalized
-	// Import says that the events come from a list and keep their dates: see
-	// Event.CorrectClockSkew.
+	Compared  []string // normalized aliases to identify in a preview's records
+	// Import marks events from an imported list, which aren't corrected for clock skew (see
+	// Event.CorrectClockSkew).
 	Import bool
 
-	// ImportNumber is the number of an import that can be undone, or 0. With a number, Rows has the
-	// row of each event.
+	// ImportNumber identifies an import that can be undone, or is 0. If it is set, Rows holds each
+	// event's row number.
 	ImportNumber uint64
 	Rows         []uint64
 }
@@ -44,21 +43,21 @@ type Write struct {
 type UndoneSubject struct {
 	Row           uint64 // the subject's row in the import; 0 if it isn't known
 	Before, After Record
-	HasLater      bool // the subject has events from after the import began, and they stay
+	HasLater      bool // the subject has events from after the import began, which are kept
 }
 
-// ListedImport is an import that has a number, which is the time at which it began.
+// ListedImport describes a numbered import. Its number is its start time.
 type ListedImport struct {
 	Number   uint64
 	UndoneAt Time   // 0 if no undo has begun
 	Caller   string // empty if unknown
-	Subjects int    // the subjects with events that the import recorded first, and that remain
+	Subjects int    // number of subjects that still have events first recorded by this import
 }
 
 // WriteResult is the result of a write. A retry gets the first result.
 type WriteResult struct {
 	Revision Revision
-	Stamp    Time     // the leader's time, which events without a time got
+	Stamp    Time     // the leader's time, assigned to events without a time
 	Effects  []Effect // the effect of each event
 	// Records are the records that a preview has changed or looked at. The ids in the write come
 	// first, in order, then the ids that are linked with them.
@@ -73,7 +72,7 @@ type RecordChange struct {
 	Before, After Record
 }
 
-// PolicyPut is a request to put a document as the tenant's next policy.
+// PolicyPut is a request to store a new version of a tenant's policy.
 type PolicyPut struct {
 	Tenant    string
 	RequestID RequestID
@@ -85,27 +84,27 @@ type PolicyPut struct {
 // ETagNone is the ETag if there is no version yet.
 const ETagNone = "none"
 
-// PolicyVersion is a version of a policy, as it was put.
+// PolicyVersion is a stored version of a policy.
 type PolicyVersion struct {
 	Version  int64
 	ETag     string
 	Document []byte
 	PutAt    Time
 	Revision Revision
-	Rules    Rules  // the rules by which the document is read
+	Rules    Rules  // the rules version used to parse Document
 	Caller   string // the caller that put the version; empty if unknown
-	Note     []byte // the note of its PolicyPut; no decision depends on it
+	Note     []byte // copied from PolicyPut; doesn't affect decisions
 }
 
 type callerKey struct{}
 
-// WithCaller returns a context for the work of a caller, by its name in the callers file. Events
-// that are written with the context name it in their history.
+// WithCaller returns a context that carries a caller's name from the callers file. Events written
+// with the context are attributed to that caller.
 func WithCaller(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, callerKey{}, name)
 }
 
-// CallerOf returns the name of the caller whose work a context is for, or "" if it is unknown.
+// CallerOf returns the name set by WithCaller, or "" if there is none.
 func CallerOf(ctx context.Context) string {
 	name, _ := ctx.Value(callerKey{}).(string)
 	return name
@@ -119,7 +118,7 @@ func WithCallers(ctx context.Context, names []string) context.Context {
 	return context.WithValue(ctx, callersKey{}, names)
 }
 
-// CallersOf returns the names of WithCallers, or nil if all callers are unknown.
+// CallersOf returns the names set by WithCallers, or nil if there are none.
 func CallersOf(ctx context.Context) []string {
 	names, _ := ctx.Value(callersKey{}).([]string)
 	return names

@@ -1,4 +1,7 @@
-// Package clocktest makes the times of suspended machines, for tests.
+// Package clocktest simulates the clock readings of a suspended machine in tests.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package clocktest
 
 import (
@@ -6,9 +9,9 @@ import (
 	"unsafe"
 )
 
-// MonotonicStoodStill returns t with a later wall clock and the same monotonic reading. The
-// standard library can't make such a time. The function changes the fields of time.Time in memory,
-// by their layout as of Go 1.26.
+// MonotonicStoodStill returns t with its wall clock advanced and its monotonic reading unchanged.
+// The standard library can't construct such a value, so this relies on the memory layout of
+// time.Time in Go 1.26.
 func MonotonicStoodStill(t time.Time, wall time.Duration) time.Time {
 	t = t.Add(wall)
 	(*struct {
