@@ -77,7 +77,7 @@ func TestPolicyVendorFaults(t *testing.T) {
 		"3: {consent: [12]}":               "from 1 to 11",
 		"3: {consent: [1, 1]}":             "duplicate purpose",
 		"3: {interest: [3]}":               "move it to consent",
-		"3: {consent: [2], interest: [2]}": "consent lists purpose 2 too",
+		"3: {consent: [2], interest: [2]}": "both consent and interest list purpose 2",
 		"3: {consent: [1], flexible: [2]}": "neither consent nor interest lists purpose 2",
 		"3: {consent: [1], deleted: true}": "use the format 2026-05-28",
 		"3: {deleted: 2026-02-30}":         "use the format 2026-05-28",
@@ -96,7 +96,7 @@ func TestPolicyVendorFaults(t *testing.T) {
 func TestOwnVendorInList(t *testing.T) {
 	for entry, want := range map[string]string{
 		"{consent: [1, 3, 4, 5]}":                   "",
-		"{consent: [1, 3]}":                         "another registration for purpose 4",
+		"{consent: [1, 3]}":                         "top-level tcf key for purpose 4",
 		"{consent: [1, 3, 4], deleted: 2026-05-28}": "is deleted",
 	} {
 		p, err := ParsePolicy(policyWithVendors("\n    755: " + entry))
