@@ -1,7 +1,7 @@
 package consent
 
 // attributeField identifies a field of Attributes. Replays are detected separately for each field
-// (see fold_statements.go).
+// (see fold_replay_dating.go).
 type attributeField uint8
 
 // The first five fields match the order of Attributes.answers. These values are inputs to stored

@@ -28,11 +28,11 @@ const (
 	factClass  = 1
 	grantClass = factClass + 1<<kindBits
 
-	grantIsExplicit  = 1 << 0
-	grantIsProven    = 1 << 1
-	grantIsConfirmed = 1 << 2
-	grantInforms     = 1 << 3 // the notice version is at least NoticeMin
-	grantClasses     = 1 << 4
+	grantIsExplicit     = 1 << 0
+	grantIsProven       = 1 << 1
+	grantIsConfirmed    = 1 << 2
+	grantHasValidNotice = 1 << 3 // the notice version is at least NoticeMin
+	grantClasses        = 1 << 4
 )
 
 // Reset sets the permission and the question. It must be called before the first decision.
@@ -134,7 +134,7 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 		class += grantIsConfirmed
 	}
 	if consent.notice >= p.NoticeMin {
-		class += grantInforms
+		class += grantHasValidNotice
 	}
 	return class, consentEnd, true
 }

@@ -466,7 +466,7 @@ var generalRules = [ruleCount]rule{
 
 			// If several countries apply, report the highest age of consent.
 			age := 0
-			e.record.eachHome(e.consent.Since, func(country [2]byte) {
+			e.record.eachAgeCountry(e.consent.Since, func(country [2]byte) {
 				age = max(age, e.permission.ageOfConsent(country, e.consent.Since))
 			})
 			return facts("given_at", e.consent.Since, "birth_date", e.birthText(),

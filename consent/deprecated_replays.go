@@ -38,9 +38,9 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 
 		// Skip a different value if it was retracted. Also skip a different birth date or country
 		// if there is no source, because it may be another system's correction.
-		hidesCorrector := e.Evidence.Source == "" && (isBirthDate || isCountry)
+		hasAmbiguousSource := e.Evidence.Source == "" && (isBirthDate || isCountry)
 		last := slices.IndexFunc(before, func(previous Event) bool {
-			needsSameValue := hidesCorrector || previous.Retraction != (Retraction{})
+			needsSameValue := hasAmbiguousSource || previous.Retraction != (Retraction{})
 			isNamed := !fieldOf(&previous.Attributes).IsZero()
 			return isNamed && (!needsSameValue || isSame(&previous.Attributes))
 		})

@@ -160,7 +160,7 @@
 //	fold*      the fold; begin with fold.go, fold_marks.go and fold_grants.go
 //	summary*   the same fold without the history
 //
-// For replays, read fold_statements.go first. DESIGN.md covers rejected alternatives, trade-offs
+// For replays, read fold_replay_dating.go first. DESIGN.md covers rejected alternatives, trade-offs
 // and limits.
 //
 // This package is frozen: its released names keep working, but it gets no additions. New programs

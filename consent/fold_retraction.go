@@ -68,10 +68,10 @@ func isEffective(events []Event, retractedBy []int, index int) bool {
 	return events[index].Kind != Retracted && !isRetractedAt(retractedBy, index)
 }
 
-// idleRetractionEffect returns the effect of a retraction that changes no decision. It is
+// noOpRetractionEffect returns the effect of a retraction that changes no decision. It is
 // Superseded if the target is newly retracted, but was ineffective or redundant. It is Unchanged if
 // the target is unknown or was already retracted.
-func idleRetractionEffect(history []Event, target EventID) Effect {
+func noOpRetractionEffect(history []Event, target EventID) Effect {
 	retractedBy := Retractions(history)
 	for i := range history {
 		if history[i].ID() == target && !isRetractedAt(retractedBy, i) {

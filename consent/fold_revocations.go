@@ -72,7 +72,7 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		isReplay = true
 	}
 
-	// The original may be under a linked id (see fold_person.go).
+	// The original may be under a linked id (see fold_linked_replays.go).
 	if shared := s.c.sharedTime(revocation, sharedOriginal); shared < found.original.at {
 		found.original.at = shared
 		isReplay = true

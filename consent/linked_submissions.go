@@ -350,7 +350,7 @@ func (m *submissionMatcher) findOriginal(
 	c consentEvent, g grant, other Record,
 ) (at Time, index int) {
 	for i, end := other.grantsOf(g.permission); i < end; i++ {
-		if theirs := other.grant(i); theirs.at <= g.at && m.isBehind(c, theirs) {
+		if theirs := other.grant(i); theirs.at <= g.at && m.producedGrant(c, theirs) {
 			at, index = theirs.at, i
 		}
 	}
@@ -374,8 +374,8 @@ func (m *submissionMatcher) findOriginal(
 	return at, -1
 }
 
-// isBehind reports whether the other id's grant was produced by the same submission as c.
-func (m *submissionMatcher) isBehind(c consentEvent, theirs grant) bool {
+// producedGrant reports whether the other id's grant was produced by the same submission as c.
+func (m *submissionMatcher) producedGrant(c consentEvent, theirs grant) bool {
 	// A different hash rules the grant out. An equal hash must be verified against the history.
 	if theirs.confirmedAt == 0 && theirs.hash&hashMask != hashOfText(c.Evidence.Reference) {
 		return false
@@ -479,7 +479,7 @@ func (m *submissionMatcher) hasUsedReplay(c consentEvent, r, other Record, index
 		}
 
 		// This id may have several consents with that reference. The latest is the original.
-		isOriginal := m.isBehind(c, theirs)
+		isOriginal := m.producedGrant(c, theirs)
 		for j := index + 1; j < ownEnd && r.grant(j).at <= theirs.at; j++ {
 			isOriginal = isOriginal && !slices.ContainsFunc(m.own.of(r.grant(j)), hasSameReference)
 		}

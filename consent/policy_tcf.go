@@ -140,7 +140,7 @@ func (p *policyParser) checkSignals(d *draft) {
 	}
 
 	tcf := &p.policy.TCF
-	for _, reason := range slices.Concat(tcf.basisConflicts(d), d.settingsAgainstStrings()) {
+	for _, reason := range slices.Concat(tcf.basisConflicts(d), d.tcfSettingConflicts()) {
 		p.Add(d.at("tcf"), "%s can't use consent strings: %s", d.Name, reason)
 	}
 }
@@ -201,8 +201,8 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 	return reasons
 }
 
-// settingsAgainstStrings describes the permission's requirements that a consent string can't meet.
-func (d *draft) settingsAgainstStrings() (reasons []string) {
+// tcfSettingConflicts describes the permission's requirements that a consent string can't meet.
+func (d *draft) tcfSettingConflicts() (reasons []string) {
 	// Sec. 25 TDDDG.
 	if d.NeedsDeviceConsent() && d.TCF&storeOnDevice == 0 {
 		reasons = append(reasons,

@@ -211,9 +211,9 @@ func (f *foldState) move(from, to [2]byte, at Time) {
 	f.setResidences(0, list)
 }
 
-// eachHome calls visit with each country whose age of consent applies at the given time. Zero
+// eachAgeCountry calls visit with each country whose age of consent applies at the given time. Zero
 // represents an unknown country, for which the policy's default applies.
-func (r Record) eachHome(at Time, visit func(country [2]byte)) {
+func (r Record) eachAgeCountry(at Time, visit func(country [2]byte)) {
 	lacksOwnCountry := false
 	hasAnyCountry := false
 	r.eachCountry(at, func(country [2]byte) {
@@ -230,9 +230,9 @@ func (r Record) eachHome(at Time, visit func(country [2]byte)) {
 
 	// The default age applies if any id has a birth date but no country, because a link must not
 	// lower the age of consent. That id is this one unless the birth date was borrowed, in which
-	// case bornAnywhere indicates it. The default also applies if no id has a country.
+	// case bornWithoutCountry indicates it. The default also applies if no id has a country.
 	defaultApplies := !hasAnyCountry || !r.isBornElsewhere() ||
-		r.fact(factSubject, bornElsewhere)&bornAnywhere != 0
+		r.fact(factSubject, bornElsewhere)&bornWithoutCountry != 0
 	if defaultApplies {
 		visit([2]byte{})
 	}
@@ -245,7 +245,7 @@ func (r Record) consentsFrom(p *Permission, born Date, givenAt Time) (from Time)
 		return 0
 	}
 
-	r.eachHome(givenAt, func(country [2]byte) {
+	r.eachAgeCountry(givenAt, func(country [2]byte) {
 		from = max(from, born.reaches(p.ageOfConsent(country, givenAt), country))
 	})
 	return from

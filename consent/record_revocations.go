@@ -254,10 +254,10 @@ func (r Record) hasOpenObjection(before Time, t *Tenant) bool {
 	})
 }
 
-// returnRevocations removes revocations that may have been copied from other ids. The record stores
-// only the time of the first copy, so the id's own later revocations are removed too, which fails
-// closed.
-func (f *foldState) returnRevocations() {
+// dropBorrowedRevocations removes revocations that may have been copied from other ids. The record
+// stores only the time of the first copy, so the id's own later revocations are removed too, which
+// fails closed.
+func (f *foldState) dropBorrowedRevocations() {
 	first := f.record.subjectTime(firstBorrowed)
 	if first == 0 {
 		return

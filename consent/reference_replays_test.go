@@ -129,12 +129,12 @@ func (f *refFacts) news(e Event) Attributes {
 // lastSaid returns the value that a fact's source has sent last, or nil.
 func (f *refFacts) lastSaid(fact refFact) any {
 	for _, said := range slices.Backward(f.said) {
-		hidesCorrector := fact.source == "" && (fact.field == "BirthDate" || fact.field == "Country")
+		isAmbiguous := fact.source == "" && (fact.field == "BirthDate" || fact.field == "Country")
 		switch {
 		case said.field != fact.field, said.source != fact.source:
 		case !slices.Equal(said.permissions, fact.permissions):
 		case said.reference != fact.reference && (fact.reference != "" || said.isReplayed):
-		case said.value != fact.value && hidesCorrector:
+		case said.value != fact.value && isAmbiguous:
 		default:
 			return said.value
 		}

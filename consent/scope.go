@@ -33,9 +33,9 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 		// An invalid consent is exempt, because it is a blocking event and must not be lost.
 		return fault(field, "%s applies to individual permissions: set only scope.permissions",
 			e.Kind)
-	case everything && hasNames && e.opensScope():
+	case everything && hasNames && e.emptyScopeAllowsAll():
 		return fault(field, "everything is true, but the scope has names too: omit one of them")
-	case !everything && isEmptyList && e.opensScope():
+	case !everything && isEmptyList && e.emptyScopeAllowsAll():
 		return fault(field, "the scope of %s is empty: set everything to true, or add "+
 			"permissions, purposes or channels", e.Kind)
 	}
@@ -47,8 +47,8 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 	return nil
 }
 
-// opensScope reports whether the event may allow everything if its scope is empty.
-func (e *Event) opensScope() bool {
+// emptyScopeAllowsAll reports whether the event may allow everything if its scope is empty.
+func (e *Event) emptyScopeAllowsAll() bool {
 	switch {
 	case e.Kind == Retracted:
 		// A retraction applies to its target event, not to a scope.

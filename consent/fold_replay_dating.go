@@ -17,7 +17,7 @@ import "slices"
 //	attribute                      field, value, source, and the reference if there is one
 //
 // The last two can change and change back (see fold_sources.go). The original may be under a linked
-// id (see fold_person.go).
+// id (see fold_linked_replays.go).
 //
 // If an erasure, undo or restore removes the original, the store keeps its time under keyed hashes
 // of its key and flags (see Traces and FoldContext.Erased).
@@ -229,7 +229,7 @@ func (s *statements) originalOf(part *Event) original {
 		}
 	}
 
-	// The original may be under a linked id (see fold_person.go).
+	// The original may be under a linked id (see fold_linked_replays.go).
 	first.at = min(first.at, s.c.sharedTime(part, sharedOriginal))
 	return first
 }

@@ -7,9 +7,9 @@ import "slices"
 // under her customer number. That is a replay, although the customer number's history alone doesn't
 // show it.
 //
-// The replay rule in fold_statements.go is therefore also applied to the combined histories of all
-// linked ids. If that backdates an event, the store saves the earlier time, and the id's fold looks
-// it up through FoldContext.SharedTime. The time is recomputed when a link is retracted or an
+// The replay rule in fold_replay_dating.go is therefore also applied to the combined histories of
+// all linked ids. If that backdates an event, the store saves the earlier time, and the id's fold
+// looks it up through FoldContext.SharedTime. The time is recomputed when a link is retracted or an
 // opt-out arrives late.
 
 // SharedTime is an event's effective time, computed from the histories of all linked ids.
