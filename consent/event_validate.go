@@ -15,17 +15,17 @@ const (
 	maxReferenceBytes = 512
 	hashBytes         = 32
 	firstBirthYear    = 1900
-	firstSaleYear     = 1970 // as in records
+	firstSaleYear     = 1970 // records can't store earlier times
 )
 
-// EventError describes an invalid field of an event, with the reason and a remedy. Fields are named
-// as in the proto, as "terms.expires_at".
+// EventError describes an invalid event field and how to fix it. Field is the proto field path,
+// such as "terms.expires_at".
 type EventError struct {
 	Field   string
 	Message string
 }
 
-// Error returns field and message.
+// Error implements the error interface.
 func (e *EventError) Error() string { return e.Field + ": " + e.Message }
 
 // fault returns an *EventError about a field.
@@ -33,9 +33,9 @@ func fault(field, format string, args ...any) error {
 	return &EventError{Field: field, Message: fmt.Sprintf(format, args...)}
 }
 
-// ValidateEvent returns an *EventError if an event can't be written: an unknown kind, missing
-// permissions, details that belong to another kind, a time out of range. It never refuses a
-// blocking event for its time: see Clamped.
+// ValidateEvent returns an *EventError if an event is invalid, for example because of an unknown
+// kind, missing permissions, fields of another kind, or a time out of range. A blocking event is
+// never rejected because of its time (see Clamped).
 func ValidateEvent(e Event) error {
 	if e.Kind < Granted || int(e.Kind) >= len(kinds) {
 		return fault("kind", "unknown event kind %d: see docs/event-reference.md", e.Kind)
@@ -61,15 +61,15 @@ func checkTime(field string, t Time) error {
 
 func checkText(field, text string, most int) error {
 	if len(text) > most {
-		return fault(field, "%d bytes, but the limit is %d: shorten it", len(text), most)
+		return fault(field, "too long: %d bytes, but the limit is %d", len(text), most)
 	}
 	if !utf8.ValidString(text) {
-		return fault(field, "not valid UTF-8: convert it")
+		return fault(field, "not valid UTF-8")
 	}
 	return nil
 }
 
-// checkScope checks that the event has the kinds of names that it needs, and no other kinds.
+// checkScope checks that the scope is valid for the event's kind.
 func checkScope(e *Event) error {
 	rule, scope := e.Kind.scope(), &e.Scope
 
@@ -79,12 +79,13 @@ func checkScope(e *Event) error {
 			"scope.permissions", e.Kind)
 	}
 
-	// Attributes are about the whole person, but a guardian may answer for single permissions.
+	// Attributes apply to the whole person, except that a guardian's decision may be per
+	// permission.
 	if e.Kind == AttributesSet && len(scope.Permissions) > 0 {
 		answer := e.Attributes.GuardianAuthorised
 		if answer == nil || e.Attributes != (Attributes{GuardianAuthorised: answer}) {
-			return fault("scope.permissions", "only guardian_authorised can apply to single "+
-				"permissions: set it alone, or omit the scope")
+			return fault("scope.permissions", "only guardian_authorised can apply to individual "+
+				"permissions: remove the other attributes, or omit the scope")
 		}
 		rule = scopePermissions
 	}
@@ -96,18 +97,20 @@ func checkScope(e *Event) error {
 		checkNames(e.Kind, "scope.channels", scope.Channels, rule == scopeAny, ValidName))
 }
 
-// checkNames checks one list of a scope. Unless allowed is set, the list has to be empty.
+// checkNames checks one list of a scope. Unless allowed is set, the list must be empty.
 func checkNames(
 	kind EventKind, field string, names []string, allowed bool, validate func(string) error,
 ) error {
 	switch {
 	case len(names) > 0 && !allowed && kind.scope() == scopePermissions:
-		return fault(field, "%s applies to single permissions: set only scope.permissions", kind)
+		return fault(field, "%s applies to individual permissions: set only scope.permissions",
+			kind)
 	case len(names) > 0 && !allowed:
-		return fault(field, "%s applies to the whole person: omit the scope, or write a "+
-			"withdrawal or an objection with it", kind)
+		return fault(field, "%s applies to the whole person: omit the scope, or record a "+
+			"withdrawal or an objection instead", kind)
 	case len(names) > maxNames:
-		return fault(field, "%d names, but the limit is %d: write several events", len(names),
+		return fault(field, "%d names, but the limit is %d: split them across several events",
+			len(names),
 			maxNames)
 	}
 
@@ -119,23 +122,23 @@ func checkNames(
 	return nil
 }
 
-// checkEvidence checks the evidence of any event. Evidence is optional, except for a proof, which
-// has nothing else to say. A consent by an invalid method is accepted, because it is folded as a
-// blocking event. A proof by such a method isn't folded that way, so it is refused.
+// checkEvidence validates an event's evidence, which is optional except for EvidenceAdded. An
+// invalid method is accepted in a consent, which is then folded as a blocking event. It is rejected
+// in EvidenceAdded, which has no such handling.
 func checkEvidence(e *Event) error {
 	evidence := &e.Evidence
 	switch hashLength := len(evidence.NoticeHash); {
 	case e.Kind == EvidenceAdded && *evidence == (Evidence{}):
-		return fault("evidence", "missing: send method, source and reference of the proof")
+		return fault("evidence", "missing: send the method, source and reference of the proof")
 	case e.Kind == EvidenceAdded && evidence.Method.isInvalid():
 		return fault("evidence.method", "a pre-ticked box, silence or a bought list isn't "+
-			"consent: write invalidated ('consentd record invalidate')")
+			"consent: record an invalidation instead ('consentd record invalidate')")
 	case hashLength != 0 && hashLength != hashBytes:
-		return fault("evidence.notice_hash", "%d bytes aren't a SHA-256 hash: send all %d bytes, "+
-			"or none", hashLength, hashBytes)
+		return fault("evidence.notice_hash", "invalid SHA-256 hash: got %d bytes, expected %d",
+			hashLength, hashBytes)
 	case evidence.Method > MethodBanner && !evidence.Method.isInvalid():
 		// The invalid methods are the only known methods after MethodBanner.
-		return fault("evidence.method", "unknown method %d: use one of the enum, or omit it",
+		return fault("evidence.method", "unknown method %d: use a defined enum value, or omit it",
 			evidence.Method)
 	}
 
@@ -146,7 +149,8 @@ func checkEvidence(e *Event) error {
 func checkTerms(e *Event) error {
 	terms := &e.Terms
 	if e.Kind != Granted && *terms != (Terms{}) {
-		return fault("terms", "%s can't have start or end dates: omit them, or write granted",
+		return fault("terms", "%s can't have start or end dates: omit them, or use the "+
+			"kind granted",
 			e.Kind)
 	}
 	if err := checkTime("terms.valid_from", terms.ValidFrom); err != nil {
@@ -159,10 +163,11 @@ func checkTerms(e *Event) error {
 	switch {
 	case terms.ExpiresAt != 0 && terms.ExpiresAt <= terms.ValidFrom:
 		// A consent that ends before it begins, or before it is given, would never be valid.
-		return fault("terms.expires_at", "%s isn't after valid_from, %s: use a later time",
+		return fault("terms.expires_at", "%s isn't after valid_from (%s): use a later time",
 			terms.ExpiresAt, terms.ValidFrom)
 	case terms.ExpiresAt != 0 && terms.ExpiresAt <= e.OccurredAt:
-		return fault("terms.expires_at", "%s isn't after the consent, %s: use a later time",
+		return fault("terms.expires_at", "%s isn't after the time of the consent (%s): use a "+
+			"later time",
 			terms.ExpiresAt, e.OccurredAt)
 	}
 	return nil
@@ -171,11 +176,11 @@ func checkTerms(e *Event) error {
 func checkObjection(e *Event) error {
 	switch {
 	case e.Objection > ObjectionProfiling:
-		return fault("objection", "unknown objection kind %d: use one of the enum, or omit it "+
-			"for all kinds", e.Objection)
+		return fault("objection", "unknown objection kind %d: use a defined enum value, or omit "+
+			"it for all kinds", e.Objection)
 	case e.Objection != ObjectionUnclear && e.Kind != Objected && e.Kind != ObjectionLifted:
-		return fault("objection", "%s can't have this field: omit it, or write objected or "+
-			"objection_lifted", e.Kind)
+		return fault("objection", "%s can't have this field: omit it, or use the kind objected "+
+			"or objection_lifted", e.Kind)
 	}
 	return nil
 }
@@ -184,14 +189,16 @@ func checkObjection(e *Event) error {
 func checkGrantAt(e *Event) error {
 	switch {
 	case e.GrantAt == 0:
-		// Zero means the latest consent in a proof, and is the only value for other kinds.
+		// For EvidenceAdded, zero selects the latest consent. All other kinds require zero.
 		return nil
 	case e.Kind != EvidenceAdded:
-		return fault("grant_at", "%s can't have this field: omit it, or write evidence_added",
+		return fault("grant_at", "%s can't have this field: omit it, or use the kind "+
+			"evidence_added",
 			e.Kind)
 	case e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:
 		// An event without a time gets one later, so there is nothing to compare yet.
-		return fault("grant_at", "%s is after the evidence, %s: use the time of an earlier consent",
+		return fault("grant_at", "%s is after the time of the evidence (%s): use the time of an "+
+			"earlier consent",
 			e.GrantAt, e.OccurredAt)
 	}
 	return checkTime("grant_at", e.GrantAt)
@@ -200,29 +207,30 @@ func checkGrantAt(e *Event) error {
 func checkAttributes(e *Event) error {
 	a := &e.Attributes
 
-	// The zero Date removes a date, and the empty text removes a country. Neither needs a check.
+	// The zero Date and the empty country clear the attribute, and are always valid.
 	isSet := func(d *Date) bool { return d != nil && *d != (Date{}) }
 
 	switch isEmpty := *a == (Attributes{}); {
 	case isEmpty && e.Kind == AttributesSet:
 		return fault("attributes", "missing: set at least one attribute")
 	case !isEmpty && e.Kind != AttributesSet:
-		return fault("attributes", "%s can't have attributes: omit them, or write attributes_set",
+		return fault("attributes", "%s can't have attributes: omit them, or use the kind "+
+			"attributes_set",
 			e.Kind)
 	case a.Relationship > RelationshipFormerCustomer:
-		return fault("attributes.relationship", "unknown relationship %d: use one of the enum",
+		return fault("attributes.relationship", "unknown relationship %d: use a defined enum value",
 			a.Relationship)
 	case a.Country != nil && *a.Country != "" && !isCountry(*a.Country):
-		return fault("attributes.country", "%q is not an ISO 3166-1 code: use two capital "+
-			"letters, such as DE", *a.Country)
+		return fault("attributes.country", "invalid country code %q: use two uppercase letters "+
+			"(ISO 3166-1), such as DE", *a.Country)
 	case isSet(a.BirthDate) && !isBirthDate(*a.BirthDate, e.OccurredAt):
 		d := *a.BirthDate
-		return fault("attributes.birth_date", "invalid birth date %04d-%02d-%02d: use a date "+
-			"from %d that isn't after the event", d.Year, d.Month, d.Day, firstBirthYear)
+		return fault("attributes.birth_date", "invalid birth date %04d-%02d-%02d: must be "+
+			"between %d and the time of the event", d.Year, d.Month, d.Day, firstBirthYear)
 	case isSet(a.LastSale) && !isSaleDate(*a.LastSale, e.OccurredAt):
 		d := *a.LastSale
-		return fault("attributes.last_sale", "invalid date of a sale %04d-%02d-%02d: use a date "+
-			"from 1970 that isn't after the event", d.Year, d.Month, d.Day)
+		return fault("attributes.last_sale", "invalid sale date %04d-%02d-%02d: must be between "+
+			"1970 and the time of the event", d.Year, d.Month, d.Day)
 	}
 	return nil
 }
@@ -232,12 +240,13 @@ func checkRetraction(e *Event) error {
 	r := &e.Retraction
 	switch {
 	case e.Kind != Retracted && *r != Retraction{}:
-		return fault("retraction", "%s can't have a retraction: omit it, or write retracted",
+		return fault("retraction", "%s can't have a retraction: omit it, or use the kind retracted",
 			e.Kind)
 	case e.Kind != Retracted:
 		return nil
 	case r.Of == EventID{}:
-		return fault("retraction", "missing: copy revision and position from the person's history")
+		return fault("retraction", "missing: copy the revision and position from the "+
+			"person's history")
 	case r.Reason == "":
 		return fault("retraction.reason", "missing: describe what was wrong with the event")
 	case r.Author == "":
@@ -249,7 +258,7 @@ func checkRetraction(e *Event) error {
 		checkText("retraction.author", r.Author, maxSourceBytes))
 }
 
-// isCountry reports whether a text is two capital letters. The code needn't be assigned.
+// isCountry reports whether code is two uppercase letters. It accepts unassigned codes.
 func isCountry(code string) bool {
 	return len(code) == 2 && !slices.ContainsFunc([]byte(code),
 		func(c byte) bool { return c < 'A' || c > 'Z' })
@@ -263,14 +272,14 @@ func isSaleDate(d Date, reported Time) bool {
 	return d.Year >= firstSaleYear && d.isPast(reported)
 }
 
-// isPast reports whether a date exists in the calendar, and isn't after a time. Zero is after every
-// date.
+// isPast reports whether d is a valid calendar date no later than latest. A zero latest means
+// MaxTime.
 func (d Date) isPast(latest Time) bool {
 	// time.Date turns a day that doesn't exist, such as 30 February, into another day.
 	day := time.Date(int(d.Year), time.Month(d.Month), int(d.Day), 0, 0, 0, 0, time.UTC)
 	exists := day.Year() == int(d.Year) && day.Month() == time.Month(d.Month) &&
 		day.Day() == int(d.Day)
 
-	// A day begins up to 14 hours earlier east of Greenwich.
+	// Allow for time zones up to UTC+14.
 	return exists && day.Add(-14*time.Hour).Before(cmp.Or(latest, MaxTime).Std())
 }

@@ -71,16 +71,16 @@ func TestPolicyVendorFaults(t *testing.T) {
 		"0: {consent: [1]}":                "from 1 to 65535",
 		"65536: {consent: [1]}":            "from 1 to 65535",
 		"03: {consent: [1]}":               "from 1 to 65535",
-		"xandr: {consent: [1]}":            "expected a vendor's id",
+		"xandr: {consent: [1]}":            "invalid vendor id",
 		"3: [1, 3]":                        "expected a mapping",
 		"3: {purposes: [1]}":               "use one of consent, deleted, flexible,",
 		"3: {consent: [12]}":               "from 1 to 11",
-		"3: {consent: [1, 1]}":             "listed twice",
+		"3: {consent: [1, 1]}":             "duplicate purpose",
 		"3: {interest: [3]}":               "move it to consent",
-		"3: {consent: [2], interest: [2]}": "consent lists purpose 2 too",
+		"3: {consent: [2], interest: [2]}": "both consent and interest list purpose 2",
 		"3: {consent: [1], flexible: [2]}": "neither consent nor interest lists purpose 2",
-		"3: {consent: [1], deleted: true}": "write it as 2026-05-28",
-		"3: {deleted: 2026-02-30}":         "write it as 2026-05-28",
+		"3: {consent: [1], deleted: true}": "use the format 2026-05-28",
+		"3: {deleted: 2026-02-30}":         "use the format 2026-05-28",
 		"3: {consent: [1]} # \x01 control": "control characters",
 	} {
 		_, err := ParsePolicy(policyWithVendors(first + entry))
@@ -96,7 +96,7 @@ func TestPolicyVendorFaults(t *testing.T) {
 func TestOwnVendorInList(t *testing.T) {
 	for entry, want := range map[string]string{
 		"{consent: [1, 3, 4, 5]}":                   "",
-		"{consent: [1, 3]}":                         "another registration for purpose 4",
+		"{consent: [1, 3]}":                         "top-level tcf key for purpose 4",
 		"{consent: [1, 3, 4], deleted: 2026-05-28}": "is deleted",
 	} {
 		p, err := ParsePolicy(policyWithVendors("\n    755: " + entry))
