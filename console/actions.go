@@ -17,13 +17,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// action is something that people say, with the form for it and the events that follow from it.
+// action is a request that a person can make, with its form and the events that it records.
 type action struct {
-	// Name is the last part of the form's address. neededRoles has the roles for it.
+	// Name is the last segment of the form's URL, and its key in neededRoles.
 	Name string
-	// Says is the sentence. An action without one is reached from another action's pages.
+	// Says is the menu label, in the person's words. If it is empty, the action is reachable only
+	// from another action's pages.
 	Says phrase
-	// Hint says what the sentence may be about.
+	// Hint is the explanation shown with Says.
 	Hint phrase
 	// Title is the heading of the form, if Says is empty.
 	Title phrase
@@ -31,7 +32,7 @@ type action struct {
 	Fields []string
 	// Done is the heading of the page after the action, unless that recorded a withdrawal.
 	Done phrase
-	// Page is the last part of the address of a page without a form.
+	// Page is the last URL segment of the action's page, if it has no form.
 	Page string
 
 	events func(*request) ([]*consentv1.Event, error)
@@ -154,7 +155,7 @@ func (r *request) action() *action {
 	return &actions[i]
 }
 
-// Said returns what people may say, as far as the caller may record it.
+// Said returns the menu actions that the caller is authorized for.
 func (f frame) Said() []action {
 	return slices.DeleteFunc(slices.Clone(actions), func(a action) bool {
 		return a.Says == (phrase{}) || !f.May(a.Name)
@@ -171,7 +172,7 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 	isDenial := people.EventOf(event).IsDenial()
 
 	// A blocking event without a time gets the server's time. Any other event needs a time, or it
-	// could be taken for an older event that is sent again.
+	// could be mistaken for a replay.
 	at := timeIn(r.PostForm)
 	if at == "" && isDenial {
 		return event, nil
@@ -224,14 +225,14 @@ func timeIn(form url.Values) string {
 	return strings.TrimSpace(form.Get("at") + " " + form.Get("time"))
 }
 
-// clockError is by how much the clock of somebody's computer may be ahead.
+// clockError is the tolerated clock skew of a user's computer.
 const clockError = 5 * time.Minute
 
 func list(e *consentv1.Event, err error) ([]*consentv1.Event, error) {
 	return []*consentv1.Event{e}, err
 }
 
-// everything is the choice of all permissions in a form.
+// everything is the form value that selects all permissions.
 const everything = "*"
 
 // scope returns the permissions that were chosen.
@@ -246,7 +247,8 @@ func (r *request) scope() (*consentv1.Scope, error) {
 	return &consentv1.Scope{Permissions: chosen}, nil
 }
 
-// aboutScope returns a function for an event of the person about the permissions that were chosen.
+// aboutScope returns a function that builds an event of the given kind for the selected
+// permissions.
 func aboutScope(kind consentv1.EventKind) func(*request) ([]*consentv1.Event, error) {
 	return func(r *request) ([]*consentv1.Event, error) {
 		scope, err := r.scope()
@@ -276,8 +278,8 @@ func (r *request) objection() ([]*consentv1.Event, error) {
 	return list(e, err)
 }
 
-// move links the person's new address, and stops messages to the old one. Each opt-out applies to
-// both, and no consent comes along.
+// move links the person's new address, and stops messages to the old one. Opt-outs apply to both
+// addresses, but consents aren't transferred.
 func (r *request) move() ([]*consentv1.Event, error) {
 	ids, err := parseID(r.PostFormValue("address"), r.country())
 	if err == nil && len(ids) > 1 && kindsOf(ids[0]) != nil {
@@ -299,7 +301,7 @@ func (r *request) move() ([]*consentv1.Event, error) {
 
 	old := kindsOf(r.who.ID)
 	if slices.Contains(old, consent.KindPhone) {
-		// The number may soon be somebody else's.
+		// The number may be reassigned to somebody else.
 		events = append(events, &consentv1.Event{
 			Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_INVALIDATED,
 			Scope: &consentv1.Scope{Everything: true},
@@ -329,7 +331,8 @@ func kindsOf(id string) []consent.Kind {
 	return nil
 }
 
-// channels returns the policy's channels of some kinds, or else the first kind's own name.
+// channels returns the policy's channels of the given kinds. If there are none, it returns the name
+// of the first kind.
 func (r *request) channels(kinds []consent.Kind) (names []string) {
 	if policy := r.words(0).Policy(); policy != nil {
 		for i := range policy.Permissions {
@@ -355,7 +358,7 @@ func (r *request) child() (events []*consentv1.Event, err error) {
 		events = append(events, born)
 	}
 	if answer := r.PostFormValue("guardian"); answer != "" {
-		// The time was read above.
+		// described has already validated the time.
 		e, _ := r.eventFromForm(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
 		e.Attributes = &consentv1.Attributes{GuardianAuthorised: new(answer == "yes")}
 		events = append(events, e)
@@ -395,7 +398,7 @@ func (r *request) described() (*consentv1.Event, error) {
 	return e, nil
 }
 
-// pastDay reads a day until today. It returns nil for any other text.
+// pastDay parses a date that isn't in the future. It returns nil for any other input.
 func (r *request) pastDay(text string) *string {
 	read, err := lists.ParseTime(text, r.console.o.Zone)
 	if err != nil || !read.IsDate || read.Start.After(time.Now()) {
@@ -428,7 +431,7 @@ func (r *request) correction() ([]*consentv1.Event, error) {
 	}}, nil
 }
 
-// facts records the right values of facts about the person.
+// facts records corrected attributes.
 func (r *request) facts() ([]*consentv1.Event, error) {
 	e, err := r.described()
 	if err != nil {
@@ -437,7 +440,7 @@ func (r *request) facts() ([]*consentv1.Event, error) {
 	a := e.GetAttributes()
 	text := func(name string) string { return strings.TrimSpace(r.PostFormValue(name)) }
 	if country := strings.ToUpper(text("country")); country != "" {
-		if country != "UK" && lists.CallingCode(country) == "" { // the server reads it as GB
+		if country != "UK" && lists.CallingCode(country) == "" { // the server maps UK to GB
 			return nil, r.mistake("country", "No country has this code: write two letters, such as DE",
 				"Kein Land hat dieses Kürzel: bitte zwei Buchstaben schreiben, etwa DE")
 		}
@@ -456,7 +459,7 @@ func (r *request) facts() ([]*consentv1.Event, error) {
 	return list(e, nil)
 }
 
-// bounce records that messages come back, or that they arrive again.
+// bounce records that an address is undeliverable, or deliverable again.
 func (r *request) bounce() ([]*consentv1.Event, error) {
 	channel := r.PostFormValue("channel")
 	if channel == "" {

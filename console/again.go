@@ -10,8 +10,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// liftableReasons are the reasons that the wish to get something again lifts, with the name of the
-// lift. A consent overrides most of them by itself, but not where the policy asks for none.
+// liftableReasons maps the denial reasons that resubscribing revokes to the kind of revocation. A
+// consent overrides most of them by itself, but not for permissions that don't rely on consent.
 var liftableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_OBJECTED_MARKETING: "objection",
 	consentv1.Reason_REASON_OBJECTED:           "objection",
@@ -21,14 +21,14 @@ var liftableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_RESTRICTED:         "restriction",
 }
 
-// consentAgain returns a new consent, and the events that lift what blocks it.
+// consentAgain returns a new consent, preceded by the events that revoke whatever blocks it.
 func (r *request) consentAgain() ([]*consentv1.Event, error) {
 	given, err := r.consentFromForm()
 	if err != nil {
 		return nil, err
 	}
 
-	// The preview finds the lifts, and keeps them in the form that records.
+	// The preview determines the revocations, and stores them in the form for the final submission.
 	if r.PostFormValue("lifts") == "" {
 		if err := r.findLifts(given); err != nil {
 			return nil, err
@@ -38,7 +38,7 @@ func (r *request) consentAgain() ([]*consentv1.Event, error) {
 	return r.withLifts(given), nil
 }
 
-// consentFromForm returns the consent in the form. It has to have its whole proof.
+// consentFromForm returns the consent in the form. Its proof must be complete.
 func (r *request) consentFromForm() (*consentv1.Event, error) {
 	scope, err := r.scope()
 	if err != nil {
@@ -65,8 +65,8 @@ func (r *request) consentFromForm() (*consentv1.Event, error) {
 	return given, nil
 }
 
-// findLifts adds a lift to the form for each reason that would deny a consent even after its
-// confirmation. An answer names only one reason, so dry runs follow until no new reason appears.
+// findLifts adds a revocation to the form for each reason that would deny even a confirmed consent.
+// An answer has only one reason, so it repeats the dry run until no new reason appears.
 func (r *request) findLifts(given *consentv1.Event) error {
 	confirmed := &consentv1.Event{
 		Subject: given.GetSubject(), Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
@@ -97,7 +97,7 @@ func (r *request) findLifts(given *consentv1.Event) error {
 	return nil
 }
 
-// withLifts returns a consent behind the events that lift what blocks it.
+// withLifts returns the form's revocation events, followed by the consent.
 func (r *request) withLifts(given *consentv1.Event) (events []*consentv1.Event) {
 	lifted := func(kind consentv1.EventKind, scope *consentv1.Scope) {
 		events = append(events, &consentv1.Event{
@@ -136,13 +136,13 @@ func denied(reply *consentv1.WriteEventsResponse, e *consentv1.Event) []*consent
 	return nil
 }
 
-// missing is what a new consent still lacks.
+// missing describes why a new consent doesn't allow its permission yet.
 type missing struct {
 	Permission, Title string
-	Why               string // empty for the confirmation
+	Why               string // empty if only the confirmation is missing
 }
 
-// findMissing returns what the consents among some events still lack.
+// findMissing returns the permissions that remain denied despite the consents in events.
 func findMissing(
 	words *people.Renderer, reply *consentv1.WriteEventsResponse, events []*consentv1.Event,
 ) (list []missing) {
@@ -178,7 +178,7 @@ func awaitsConfirmation(
 	return needsConfirmation && isOverridden
 }
 
-// wish is a permission that the person may want again.
+// wish is a permission that the person can resubscribe to.
 type wish struct {
 	people.AnswerText
 	IsChosen bool

@@ -18,30 +18,31 @@ import (
 )
 
 const (
-	// statusTimeout is how long the replicas have to answer together, and replicaTimeout one of
-	// them, so that another one is asked if it hangs.
+	// statusTimeout is the overall timeout for the cluster status. replicaTimeout applies to each
+	// attempt, so that an unresponsive replica is skipped.
 	statusTimeout  = 2500 * time.Millisecond
 	replicaTimeout = time.Second
-	// expiryNotice is how long before its end a certificate is a fault. Replicas warn from then on.
+	// expiryNotice is how long before its expiry a certificate is flagged. Replicas start warning
+	// at the same time.
 	expiryNotice = 14 * 24 * time.Hour
 )
 
-// clusterData is the data of the page about the cluster.
+// clusterData is the template data for the cluster page.
 type clusterData struct {
 	*consentv1.GetClusterStatusResponse // nil if no replica is ready
 	AsOf, Leads                         string
-	Flags                               string // of commands
+	Flags                               string // flags for the suggested commands
 	Voters                              int
 	Replicas, Failing, Expiring         []replicaData
-	Unreached                           bool // none of Failing answers
+	Unreached                           bool // all failing replicas are unreachable
 	Load                                *loadData
 }
 
-// replicaData is a member with its times as text, which is empty for none.
+// replicaData is a member with formatted times. Unset times are empty.
 type replicaData struct {
 	*consentv1.Member
 	Since, Certificate string
-	IsSinceBefore      bool // it may be unhealthy for longer
+	IsSinceBefore      bool // the replica may have been unhealthy before Since
 }
 
 // showCluster shows the members as one replica sees them.
@@ -87,7 +88,7 @@ func (r *request) describeMembers(
 	data.Leads = r.moment(status.GetLeadsSince())
 	data.Unreached = true
 
-	// The first check of a leader finds what was unhealthy before.
+	// A replica that failed the leader's first health check may have been unhealthy earlier.
 	afterFirstCheck := status.GetLeadsSince().GetSeconds() + 3
 
 	for _, member := range status.GetMembers() {
@@ -122,7 +123,7 @@ func firstExpiry(member *consentv1.Member) *timestamppb.Timestamp {
 	return api
 }
 
-// clusterStatus asks one replica after the other.
+// clusterStatus fetches the cluster status, trying the replicas in turn.
 func clusterStatus(
 	ctx context.Context, c *client.Client,
 ) (status *consentv1.GetClusterStatusResponse, err error) {
@@ -138,13 +139,13 @@ func clusterStatus(
 	return status, err
 }
 
-// isRefused reports whether a client may not ask, or not any more.
+// isRefused reports whether err means that the client is unauthorized or closed.
 func isRefused(err error) bool {
 	return errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrUnauthenticated) ||
 		errors.Is(err, client.ErrClosed)
 }
 
-// moment returns a time as text, which is empty for nil.
+// moment formats a timestamp. It returns "" for nil.
 func (r *request) moment(at *timestamppb.Timestamp) string {
 	if at == nil {
 		return ""
@@ -158,18 +159,18 @@ const (
 	sampleInterval = 30 * time.Second
 )
 
-// loadSample is the load at a time. 0 stands for none.
+// loadSample is the cluster's load at one time. Missing values are 0.
 type loadSample struct {
 	at       time.Time
-	checks   float64 // a second, of all replicas together
-	p50, p99 float64 // of the slowest replica, in milliseconds
-	memory   float64 // of the fullest replica, in percent of what its process may use
+	checks   float64 // checks per second, summed over all replicas
+	p50, p99 float64 // latency of the slowest replica, in milliseconds
+	memory   float64 // highest memory use of any replica, in percent of its limit
 }
 
-// loadHistory has the load of the last hour. The zero value is empty.
+// loadHistory stores the last hour of load samples. The zero value is empty.
 type loadHistory struct {
 	mutex   sync.Mutex
-	samples []loadSample // the oldest first
+	samples []loadSample // oldest first
 	polls   bool
 }
 
@@ -200,8 +201,8 @@ func (h *loadHistory) record(
 	return slices.Clone(h.samples)
 }
 
-// poll goes on recording until the context ends, or until ask is refused because its session has
-// ended. It does nothing while another poll runs.
+// poll records samples in the background until ctx ends, or ask fails because its session has
+// ended. It does nothing if polling is already active.
 func (h *loadHistory) poll(
 	ctx context.Context, ask func(context.Context) (*consentv1.GetClusterStatusResponse, error),
 ) {
@@ -232,18 +233,18 @@ func (h *loadHistory) poll(
 
 func milliseconds(d *durationpb.Duration) float64 { return d.AsDuration().Seconds() * 1000 }
 
-// loadData are the plots of the last hour.
+// loadData contains the plots of the last hour.
 type loadData struct {
 	Since, Until            string
 	Checks, Latency, Memory plotData
 }
 
-// plotData is a plot, with the facts for the sentence about its first line.
+// plotData is a plot, with summary values for its first series.
 type plotData struct {
-	Now, Most   float64  // the newest and the greatest value
-	At          string   // the time of the greatest one
-	Top, Middle float64  // on the axis
-	Lines       []string // paths in an area of 600 by 180
+	Now, Most   float64  // latest and peak values
+	At          string   // time of the peak
+	Top, Middle float64  // y-axis labels
+	Lines       []string // SVG paths in a 600 by 180 area
 }
 
 func (r *request) clock(at time.Time) string { return at.In(r.console.o.Zone).Format("15:04") }
@@ -267,7 +268,7 @@ func (r *request) plot(
 		for _, s := range samples {
 			format := "L%.1f %.1f"
 			if s.at.Sub(last) > 3*sampleInterval { // samples are missing
-				format = "M%.1f %.1fh1" // a single one is visible, too
+				format = "M%.1f %.1fh1" // h1 makes an isolated sample visible
 			}
 			last = s.at
 			fmt.Fprintf(&path, format, 600*(1-now.Sub(s.at).Seconds()/historyLength.Seconds()),

@@ -1,5 +1,8 @@
-// Package console serves web pages that say what people may be contacted for and why, and that
-// record what they say. It uses the Go SDK like any other application.
+// Package console implements a web UI that shows what people may be contacted for and why, and
+// records their requests. It uses the Go SDK like any other application.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package console
 
 import (
@@ -23,34 +26,36 @@ type Options struct {
 	// Hosts are the hosts by which browsers reach the console, with the port, such as
 	// "127.0.0.1:7440". Requests for any other host are refused.
 	Hosts []string
-	// Client acts for whoever opens the console's link. If it is nil, everybody signs in.
+	// Client is used for anyone who opens the console's link. If it is nil, users must sign in.
 	Client *client.Client
 	// SignIn returns a client that acts for the caller with a token. The console closes it.
 	SignIn func(ctx context.Context, token string) (*client.Client, error)
 	Tenant string         // empty for the server's default tenant
-	Zone   *time.Location // of all times in pages and forms; nil means UTC
+	Zone   *time.Location // time zone for pages and forms; nil means UTC
 	Logger *slog.Logger   // nil for slog.Default()
-	// Country is that of phone numbers without a calling code, such as DE. Without it, pages ask.
+	// Country is the default country for phone numbers without a calling code, such as DE. If it is
+	// empty, the user is asked.
 	Country string
-	// Announce, if not nil, gets each new link to the console once the one before was opened.
+	// Announce, if not nil, receives a new single-use link whenever the previous one has been used.
 	Announce func(link string)
-	// CommandFlags lead commands to the same servers, such as "--addr n1:7433". Pages show them.
+	// CommandFlags are the connection flags in the commands that pages suggest, such as "--addr
+	// n1:7433".
 	CommandFlags string
-	// AnswerTimeout is after which time a page says that consentd doesn't answer. The default is 3 s.
-	// A write goes on all the same.
+	// AnswerTimeout is how long a page waits for consentd. The default is 3 s. A write continues in
+	// the background after the timeout.
 	AnswerTimeout time.Duration
 }
 
-// Console is an http.Handler with the pages. Close it after use.
+// Console is an http.Handler that serves the web UI. Close it after use.
 type Console struct {
 	o        Options
-	secret   atomic.Pointer[string] // of the link; unused if everybody signs in
+	secret   atomic.Pointer[string] // the link's secret; unused with Options.SignIn
 	sessions sessions
 	tries    tries
 	checks   listChecks
 	imports  sync.WaitGroup
 	history  loadHistory
-	policies sync.Map // of *consent.Policy by etag
+	policies sync.Map // maps an etag to its *consent.Policy
 	clock    serverClock
 	handler  http.Handler
 	// hasCallers is true once the server has refused an unknown token.
@@ -59,11 +64,11 @@ type Console struct {
 	close      context.CancelFunc
 }
 
-// New returns a console. It asks consentd nothing before a page is opened.
+// New returns a console. It doesn't contact consentd until a page is opened.
 func New(o Options) (*Console, error) {
 	switch {
 	case len(o.Hosts) == 0:
-		return nil, errors.New("Options.Hosts is empty: name the host and port of the console")
+		return nil, errors.New("Options.Hosts is empty: set the host and port of the console")
 	case (o.Client == nil) == (o.SignIn == nil):
 		return nil, errors.New("set either Options.Client or Options.SignIn")
 	}
@@ -76,7 +81,7 @@ func New(o Options) (*Console, error) {
 	return c, nil
 }
 
-// Link returns the address that opens the console: with a secret, or the page to sign in.
+// Link returns the console's URL: either a single-use link with a secret, or the sign-in page.
 func (c *Console) Link() string {
 	link := url.URL{Scheme: "http", Host: c.o.Hosts[0], Path: "/open"}
 	if c.o.SignIn != nil {
@@ -90,7 +95,8 @@ func (c *Console) Link() string {
 // ServeHTTP implements http.Handler.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.handler.ServeHTTP(w, r) }
 
-// Close ends all sessions and imports, and logs their numbers. Options.Client stays open.
+// Close ends all sessions, and cancels running imports, which log their import numbers. It doesn't
+// close Options.Client.
 func (c *Console) Close() {
 	c.sessions.endAll()
 	c.close()
@@ -155,7 +161,7 @@ func (c *Console) routes() http.Handler {
 
 const maxForm = 64 << 10 // bytes
 
-// guard refuses requests that other sites may have caused, and sets the headers of all replies.
+// guard rejects cross-site requests, and sets the security headers of all responses.
 func (c *Console) guard(next http.Handler) http.Handler {
 	next = http.NewCrossOriginProtection().Handler(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -169,7 +175,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		header.Set("Cache-Control", "no-store")
 
 		if !slices.Contains(c.o.Hosts, r.Host) {
-			// Any name can be made to resolve to this address, and would count as the same origin.
+			// This prevents DNS rebinding, which would pass the same-origin check.
 			http.Error(w, "This console has another address: open the one that it was started with.",
 				http.StatusMisdirectedRequest)
 			return
@@ -177,7 +183,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 		if !isRead && r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
-			// CrossOriginProtection lets such requests pass: no browser of today sends them.
+			// CrossOriginProtection allows such requests, because no current browser sends them.
 			http.Error(w, "The browser doesn't say which page has sent this form: use a newer one.",
 				http.StatusForbidden)
 			return
@@ -185,7 +191,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 
 		size := int64(maxForm)
 		if r.Method == http.MethodPost && r.URL.Path == "/lists" {
-			size = 8 * maxUpload // what is above maxUpload is read and dropped
+			size = 8 * maxUpload // data beyond maxUpload is read and discarded
 		}
 		if r.URL.Path == "/policy/try" {
 			size = 4 << 20 // a policy of 1 MiB, escaped

@@ -16,13 +16,13 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// person is the person of a page.
+// person identifies the person that a page is about.
 type person struct {
 	ID   string
-	Path string // of the person's page
+	Path string // URL path of the person's page
 }
 
-// aboutPerson returns a page that is about the person that the address names.
+// aboutPerson wraps a page handler, and resolves the person in the URL.
 func aboutPerson(p page) page {
 	return func(r *request) error {
 		sealed := r.PathValue("person")
@@ -37,10 +37,12 @@ func aboutPerson(p page) page {
 	}
 }
 
-// typedBehind separates an id in an address from the text that was typed for it. No id has it.
+// typedBehind separates the id from the original search input in a sealed URL segment. It can't
+// occur in an id.
 const typedBehind = "\x00"
 
-// pathOf returns the address of a person's page, which says how a typed text was understood.
+// pathOf returns the URL path of a person's page. It includes the search input if that differs from
+// the id, so that the page can show how it was interpreted.
 func (r *request) pathOf(id, typed string) string {
 	id = strings.ReplaceAll(id, typedBehind, "")
 	if !strings.EqualFold(id, typed) {
@@ -49,13 +51,13 @@ func (r *request) pathOf(id, typed string) string {
 	return "/people/" + r.session.seal(id)
 }
 
-// findData is the data of the page that finds a person, and of its questions.
+// findData is the template data for the search page and its follow-up prompts.
 type findData struct {
-	Subject string     // as typed
-	Mistake string     // in it
-	IDs     []string   // that it may mean, or addresses beside a phone number
-	Code    string     // proposed for a phone number that lacks the country's
-	Done    []*outcome // in this session, newest first
+	Subject string     // the search input
+	Mistake string     // validation error for the input
+	IDs     []string   // candidate ids, or email addresses entered with a phone number
+	Code    string     // suggested calling code, if the phone number has none
+	Done    []*outcome // writes in this session, newest first
 }
 
 // Meant returns the id that was probably meant, if the other choice is the text as it was typed.
@@ -66,7 +68,7 @@ func (d findData) Meant() string {
 	return ""
 }
 
-// showSearch shows the page that finds a person.
+// showSearch shows the search page.
 func showSearch(r *request) error {
 	r.openDraft(r.URL.Query().Get("change"))
 	data := findData{Subject: r.PostForm.Get("subject")}
@@ -80,7 +82,7 @@ func showSearch(r *request) error {
 	return r.render(http.StatusOK, "people", data)
 }
 
-// findPerson goes to a person's page. The form is posted, so that the id is in no address line.
+// findPerson redirects to a person's page. The form uses POST, so that the id appears in no URL.
 func findPerson(r *request) error {
 	typed := strings.TrimSpace(r.PostFormValue("subject"))
 	if typed == "" {
@@ -90,7 +92,7 @@ func findPerson(r *request) error {
 		return r.redirect(r.pathOf(chosen, typed))
 	}
 
-	// A calling code is the answer to the question which country a phone number is of.
+	// The code field is set if the user was asked for the phone number's country.
 	country := r.country()
 	if code := r.PostFormValue("code"); code != "" {
 		country = lists.CountryOfCode(code)
@@ -142,8 +144,8 @@ func (r *request) proposeCallingCode(number string) string {
 	return ""
 }
 
-// parseID is lists.ParseSubject for ids that checks take. A number that lacks its country has the
-// error of lists, and others that can't be read have a mistakeError.
+// parseID is like lists.ParseSubject, but accepts only ids that can be checked. It returns the
+// lists error for a phone number without a country, and a mistakeError for other invalid input.
 func parseID(typed, country string) ([]string, error) {
 	ids, err := lists.ParseSubject(typed, country)
 	if err != nil && missingIn(err) != lists.OptionCountry {
@@ -156,7 +158,7 @@ func parseID(typed, country string) ([]string, error) {
 		return ids, err
 	}
 	if inText := consent.AddressesIn(ids[0], true); len(inText) > 0 {
-		return inText, nil // of ida@example.org?subject=stop
+		return inText, nil // for input such as ida@example.org?subject=stop
 	}
 	if _, fault := consent.CheckableSubject(ids[0], true); fault != "" {
 		return nil, &mistakeError{
@@ -166,16 +168,16 @@ func parseID(typed, country string) ([]string, error) {
 	return ids, nil
 }
 
-// subjectsIn returns the ids that a typed text may mean. A person may be recorded under another
-// spelling of a phone number, or under a customer number that looks like one. So it returns the
-// known ids if there are any. An unknown id comes behind the known ones that it may be a typo of.
+// subjectsIn returns the ids that the input may refer to. A person may be recorded under another
+// format of a phone number, or under a customer number that looks like one, so known ids take
+// precedence. An unknown id is listed after the known ids that it may be a typo of.
 //
-// If a phone number lacks its country, the ids are the addresses beside it.
+// If a phone number lacks its country, it returns the email addresses in the same input.
 func (r *request) subjectsIn(typed, country string) ([]string, error) {
 	ids, err := parseID(typed, country)
 	if len(ids) > 0 && strings.Contains(ids[0], "@") {
 		if len(ids) == 1 && err == nil && r.isUnknown(ids[0]) {
-			similar, _ := r.tenant().Similar(r.Context(), ids[0]) // the address is usable without
+			similar, _ := r.tenant().Similar(r.Context(), ids[0]) // suggestions are optional
 			ids = slices.Concat(similar, ids)
 		}
 		return ids, err
@@ -188,7 +190,7 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 		return known, failed
 	}
 	if err == nil && len(ids) == 1 {
-		// An opt-out for an id in another spelling would be recorded for nobody.
+		// An opt-out recorded under the wrong spelling would have no effect.
 		known, err = r.knownOf(otherSpellings(strings.TrimPrefix(typed, "+")))
 		return append(known, ids[0]), err
 	}
@@ -224,7 +226,7 @@ func otherSpellings(id string) (list []string) {
 	return list
 }
 
-// whichOne asks for one of the ids that a text in a form may mean.
+// whichOne returns a prompt to choose between ambiguous ids.
 func whichOne(ids []string) phrase {
 	return phrase{
 		"Did you mean " + strings.Join(ids, " or ") + "? Write one of them",
@@ -232,10 +234,10 @@ func whichOne(ids []string) phrase {
 	}
 }
 
-// idPart matches the parts of an id that signs may separate.
+// idPart matches a run of letters or of digits.
 var idPart = regexp.MustCompile(`\pL+|\pN+`)
 
-// knownOf returns the ids of which anything is recorded.
+// knownOf returns the ids that have a record.
 func (r *request) knownOf(ids []string) (known []string, err error) {
 	for _, id := range ids {
 		record, err := r.recordOf(r.Context(), id)
@@ -249,11 +251,11 @@ func (r *request) knownOf(ids []string) (known []string, err error) {
 	return known, nil
 }
 
-// recordOf returns what is recorded of an id, or nil.
+// recordOf returns an id's record, or nil.
 func (r *request) recordOf(ctx context.Context, id string) (*consentv1.SubjectRecord, error) {
 	record, err := r.tenant().Record(ctx, id, current())
 	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, client.ErrInvalid) {
-		return nil, nil //nolint:nilnil // nothing can be recorded there
+		return nil, nil //nolint:nilnil // no record can exist
 	}
 	return record, err
 }

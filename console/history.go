@@ -16,39 +16,39 @@ type eventData struct {
 	Name  string // "REVISION/POSITION" of an event that can be corrected, for the form
 	IsUse bool
 
-	Denied  string    // of a use that wasn't allowed: why
-	Asks    []useLink // of a use: pages that say whether it was allowed
+	Denied  string    // uses only: why the use wasn't allowed
+	Asks    []useLink // uses only: links to the decision reports
 	Uses    []eventData
 	Hidden  int  // number of uses that aren't in Uses
 	Unclear bool // the use may have been allowed after all
 
-	what string    // of a use: the text without its evidence
-	at   time.Time // the same
+	what string    // uses only: the description without the evidence
+	at   time.Time // uses only: the time of the use
 }
 
-// useLink leads to the page that says whether one permission was given.
+// useLink links to the decision report for one permission.
 type useLink struct{ Title, Path string }
 
 // historyData is the history of a person, newest first.
 type historyData struct {
-	Shown   []eventData // similar uses are one entry
+	Shown   []eventData // similar uses are grouped
 	Choices []historyChoice
 }
 
-// historyChoice shows a part of the history.
+// historyChoice is a filter for the history.
 type historyChoice struct {
-	Name     string // in the address
+	Name     string // value of the "show" URL parameter
 	Count    int
 	IsChosen bool
 }
 
 const (
-	historyAnswers = "answers" // what the person said, and whatever else isn't a use
+	historyAnswers = "answers" // all events except uses
 	historyUses    = "uses"
 	historyDenied  = "denied" // uses that weren't allowed
 )
 
-// describeEvent returns an entry of the history in words.
+// describeEvent formats a history entry.
 func describeEvent(words *people.Renderer, e *consentv1.RecordedEvent) eventData {
 	entry := eventData{
 		EventText: words.Event(e), IsUse: e.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_USED,
@@ -59,10 +59,10 @@ func describeEvent(words *people.Renderer, e *consentv1.RecordedEvent) eventData
 	return entry
 }
 
-// Evidence returns the text of a use without the part that its group has already said.
+// Evidence returns a use's description without the prefix that its group already shows.
 func (e eventData) Evidence() string { return strings.Trim(strings.TrimPrefix(e.Text, e.what), ".") }
 
-// history returns the part of a person's history that the address names. Denied are the uses that
+// history returns a person's history, filtered as the URL specifies. denied contains the uses that
 // weren't allowed.
 func (r *request) history(
 	words *people.Renderer, events []*consentv1.RecordedEvent,
@@ -74,7 +74,7 @@ func (r *request) history(
 	for _, event := range slices.Backward(events) {
 		entry := describeEvent(words, event)
 
-		// An entry is in several parts of the history. The part without a name has all entries.
+		// An entry matches several filters. The empty filter matches all entries.
 		parts := []string{""}
 		if entry.IsUse {
 			r.describeUse(&entry, words, event.GetEvent())
@@ -97,7 +97,7 @@ func (r *request) history(
 	}
 	data.Shown = groupUses(words, shown)
 
-	// A history without uses has nothing to choose from.
+	// A history without uses needs no filters.
 	for _, part := range [...]string{"", historyAnswers, historyUses, historyDenied} {
 		if counts[historyUses] > 0 && counts[part] > 0 {
 			data.Choices = append(data.Choices, historyChoice{part, counts[part], part == chosen})
@@ -106,7 +106,7 @@ func (r *request) history(
 	return data
 }
 
-// describeUse adds what the entry of a use is grouped by, and links to the answers of its time.
+// describeUse sets a use's grouping key, and adds links to the decision reports for its time.
 func (r *request) describeUse(entry *eventData, words *people.Renderer, use *consentv1.Event) {
 	entry.at = use.GetOccurredAt().AsTime()
 	bare := &consentv1.Event{Kind: use.GetKind(), Scope: use.GetScope()}
@@ -119,13 +119,13 @@ func (r *request) describeUse(entry *eventData, words *people.Renderer, use *con
 }
 
 const (
-	fewUses     = 2   // are listed one by one
-	fewDenied   = 5   // the same for uses that weren't allowed
-	listedInUse = 200 // uses of an entry for many
+	fewUses     = 2   // up to this many uses are listed ungrouped
+	fewDenied   = 5   // like fewUses, for uses that weren't allowed
+	listedInUse = 200 // maximum uses listed in a group
 )
 
-// groupUses makes one entry of the uses for the same purpose between two other events. Uses that
-// weren't allowed are never in a group with allowed uses, and their group says so.
+// groupUses merges the uses for the same purpose between two other events into one entry. Uses that
+// weren't allowed form separate, labeled groups.
 func groupUses(words *people.Renderer, entries []eventData) (list []eventData) {
 	for _, entry := range collectUses(entries) {
 		few := fewUses
@@ -152,8 +152,8 @@ func groupUses(words *people.Renderer, entries []eventData) (list []eventData) {
 	return list
 }
 
-// collectUses moves each use into the entry of its group, however small that is. A use with details
-// stays an entry of its own, and ends the groups like any other event.
+// collectUses assigns each use to a group, regardless of group size. A use with details stays a
+// separate entry, and ends the current groups like any other event.
 func collectUses(entries []eventData) (list []eventData) {
 	type group struct{ what, denied string }
 	indexOf := map[group]int{}
@@ -183,6 +183,6 @@ func (p person) reportPath(permission string, at time.Time) string {
 	if !at.IsZero() {
 		when = at.UTC().Format(time.RFC3339Nano)
 	}
-	// A slash would begin another part of the path, and no name has a colon.
+	// A slash would start a new path segment, so use a colon, which no name contains.
 	return p.Path + "/allowed/" + strings.Replace(permission, "/", ":", 1) + "/" + when
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/consentd/consentd/people"
 )
 
-// maxFurtherIDs is how many other ids of a person a check takes.
-const maxFurtherIDs = 7
+// maxAliases is the maximum number of aliases in a check.
+const maxAliases = 7
 
-// letterData is the data of the page that proves a consent, or everything in a letter.
+// letterData is the template data for the page that offers consent proofs and a full data copy.
 type letterData struct {
 	*personData
 	Mistake string
-	Unknown string     // further ids of which nothing is recorded
+	Unknown string     // aliases without a record
 	Sent    url.Values // the fields of the form
 }
 
-// NewLetter returns the fields of a letter's form that nobody has filled in yet.
+// NewLetter returns the default values of the letter form.
 func (f frame) NewLetter() url.Values { return url.Values{"language": {f.Lang}} }
 
-// showLetter offers the proof of each consent, and the letter with everything.
+// showLetter offers the proof of each consent, and a letter with all recorded data.
 func showLetter(r *request) error {
 	data, err := r.readPerson(time.Time{})
 	if err != nil {
@@ -45,7 +45,7 @@ func sendCopy(r *request) error {
 		return errLongForm
 	}
 
-	also, mistake := r.furtherIDs()
+	also, mistake := r.aliases()
 	data, err := r.readPerson(time.Time{}, also...)
 	if err != nil {
 		return err
@@ -55,15 +55,15 @@ func sendCopy(r *request) error {
 	if form.Mistake != "" {
 		return r.render(http.StatusBadRequest, "letter", form)
 	}
-	// Somebody else's id, or a misspelt one, has to be seen before the letter goes out.
+	// Ask the user to confirm unknown ids, which may be misspelled or belong to somebody else.
 	if len(also) > 0 && form.Unknown != "" && r.PostFormValue("unknown") != form.Unknown {
 		return r.render(http.StatusOK, "letter", form)
 	}
 	return r.sendLetter("copy", data.File.Letter)
 }
 
-// furtherIDs returns the person's other ids in the form, one a line, and the last mistake in them.
-func (r *request) furtherIDs() (also []string, mistake phrase) {
+// aliases parses the form's aliases, one per line. It also returns the last validation error.
+func (r *request) aliases() (also []string, mistake phrase) {
 	for line := range strings.Lines(r.PostFormValue("also")) {
 		typed := strings.TrimSpace(line)
 		if typed == "" {
@@ -89,7 +89,7 @@ func (r *request) furtherIDs() (also []string, mistake phrase) {
 		}
 	}
 
-	if len(also) > maxFurtherIDs {
+	if len(also) > maxAliases {
 		return nil, phrase{
 			"A letter has room for seven further ids", "Ein Brief fasst sieben weitere Kennungen",
 		}
@@ -149,7 +149,7 @@ func (r *request) fileName(kind string) string {
 
 var notInName = regexp.MustCompile(`[^\pL\pN@.]+`)
 
-// exportPerson sends a person's file as a document for another tenant.
+// exportPerson sends a person's data as JSON, for import into another tenant.
 func exportPerson(r *request) error {
 	file, err := r.tenant().Read(r.Context(), r.who.ID)
 	if err != nil {

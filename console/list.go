@@ -17,31 +17,31 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listData is the data of the pages about a list and its import.
+// listData is the template data for the pages about a list and its import.
 type listData struct {
 	Path, Name, Permission, At string
-	ByPhone                    bool // the permission is for calls
-	IsBought                   bool // any of its lists is
+	ByPhone                    bool // the permission is for phone calls
+	IsBought                   bool // at least one list in the upload was bought
 	Form                       listForm
 	Recorded                   []importData
 
 	*listResult
-	OptOuts, Bounces, Consents int // people in the list that can be recorded
+	OptOuts, Bounces, Consents int // numbers of people with events to record
 	Read                       []readList
-	Sums                       map[string]int // of all rows, by class
+	Sums                       map[string]int // row counts by class
 	Bar                        []barPart
 	Reasons                    []listReason
 	Rows                       []rejectedRow
-	Download                   string // its extension; empty if there is none
-	AllowedRows                int    // in the download
+	Download                   string // file extension of the download; empty if there is none
+	AllowedRows                int    // number of rows in the allowed-rows download
 
 	Problem    string // why there is no result
-	File       string // with the problem, if there are several
+	File       string // the file that caused Problem, if there are several
 	Detail     string // the error, in English
-	Unanswered bool   // consentd is the cause, and not the list
+	Unanswered bool   // the failure came from consentd, not from the list
 }
 
-// describeCheck returns what all pages say about a check that has ended.
+// describeCheck returns the template data common to all pages about a finished check.
 func (r *request) describeCheck(c *listCheck) listData {
 	words := r.words(0)
 	data := listData{
@@ -69,25 +69,25 @@ func (r *request) describeCheck(c *listCheck) listData {
 	return data
 }
 
-// barPart is a part of the bar over a list, in percent of its width.
+// barPart is a segment of the summary bar. X and Width are percentages.
 type barPart struct {
 	Class    string
 	X, Width float64
 }
 
-// listReason is a reason with the people whom it concerns.
+// listReason is a decision reason, with the people that it applies to.
 type listReason struct {
 	Class, Why, Remedy string
 	NeedsProof         bool
 	Count              int
-	People             []person    // the first ones
-	More               bool        // there are others
+	People             []person    // at most maxShownPeople
+	More               bool        // People is truncated
 	Months             []listMonth // newest first; nil if no date is known
 }
 
 // listMonth is the number of people whose last opt-out or bounce was in a month.
 type listMonth struct {
-	Name  string // empty for those without a date
+	Name  string // empty for undated events
 	Count int
 }
 
@@ -150,7 +150,7 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	return r.render(http.StatusOK, "list", data)
 }
 
-// showUnreadList says why a check has failed.
+// showUnreadList shows why a check failed.
 func (r *request) showUnreadList(c *listCheck) error {
 	data := r.describeCheck(c)
 	data.Detail = c.err.Error()
@@ -243,10 +243,10 @@ func barOf(sums map[string]int, rows int) []barPart {
 // listClasses are the classes of rows, in the order of the bar.
 var listClasses = []string{"yes", "amber", "no", "rest"}
 
-// runningData is the data of the page that shows the progress of a check, an import or an undo.
+// runningData is the template data for the progress page of a check, import or undo.
 type runningData struct {
 	Path, Name, Task string
-	Rows, Percent    int // 0% while the list is read
+	Rows, Percent    int // Percent is 0 while the list is being opened
 }
 
 func showRunningList(r *request, c listCheck, _ *listCheck) error {
@@ -261,7 +261,7 @@ func stopList(r *request, c listCheck, _ *listCheck) error {
 	if c.stop != nil {
 		c.stop()
 	}
-	if c.task != "" { // its page says what was done until then
+	if c.task != "" { // the outcome page shows the partial result
 		return r.redirect(c.path + "/running")
 	}
 	return r.redirect("/lists")

@@ -19,52 +19,52 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// What a page shows of a list. The download has all rows.
+// Limits on how much of a list a page shows. The download contains all rows.
 const (
 	maxShownRows   = 100 // rejected rows
-	maxShownPeople = 20  // with the same reason
-	maxShownTexts  = 50  // with one answer
+	maxShownPeople = 20  // people per reason
+	maxShownTexts  = 50  // cell values per shared answer
 )
 
 // listResult says who on a list may be contacted.
 type listResult struct {
 	audit.Summary
-	People int // allowed and denied
-	// Of the rejected rows, those that an answer can make usable, those that one has left out, and
-	// the others.
+	People int // number of people with a decision
+	// Rejected rows, split into those that await an answer from the user, those that the user has
+	// excluded, and the rest.
 	Waiting, LeftOut, Unusable int
 	Ignored                    int      // rows of a bought list with an opt-out or a bounce
 	Skipped                    []string // files without a list
 	IsUnclear                  bool     // nothing can be recorded until all questions are answered
 
 	at       time.Time
-	people   map[string][]string // the first subjects by reason
-	rejected []*audit.Row        // the first ones
+	people   map[string][]string // the first maxShownPeople ids per reason
+	rejected []*audit.Row        // the first maxShownRows rejected rows
 	lists    []*checkedList
 	rows     *listRows // nil for a list that can't be written back
 
-	listPeople                      // whom an import records
-	others     map[string]peopleSet // who opt out of other channels than the list's
+	listPeople                      // the people that an import would record
+	others     map[string]peopleSet // people who opt out of other channels, by channel
 	Missed     missedOptOuts
 }
 
 // checkedList is a file or sheet that was read.
 type checkedList struct {
 	lists.Schema
-	missing map[lists.Option]bool // what could make more rows usable
-	ids     int                   // rows with an id in the column of the people
-	noIDs   int                   // rows with another text there
+	missing map[lists.Option]bool // options that could make more rows usable
+	ids     int                   // rows with a plausible id in the id column
+	noIDs   int                   // rows with any other value in the id column
 }
 
-// wrongColumnError is returned for a column that somebody chose, and that identifies nobody. An
-// opt-out in its rows would be lost.
+// wrongColumnError is returned if the id column that the user chose contains no ids. Opt-outs in
+// its rows would be lost.
 type wrongColumnError struct{ list, column string }
 
 func (e *wrongColumnError) Error() string {
 	return fmt.Sprintf("the column %q has no addresses or numbers", e.column)
 }
 
-// noteError notes the list that couldn't be opened, and the columns that may identify its people.
+// noteError records which list failed to open, and its candidate id columns.
 func (u *upload) noteError(err error) {
 	unreadable, found := errors.AsType[*lists.FileError](err)
 	if !found {
@@ -84,7 +84,8 @@ func (u *upload) noteError(err error) {
 	u.setColumns(unreadable.List, columns)
 }
 
-// refuseColumn returns an error for a chosen column that identifies nobody, and offers it no more.
+// refuseColumn returns an error if a chosen id column mostly contains non-ids, and removes it from
+// the candidates.
 func (u *upload) refuseColumn(checked []*checkedList) error {
 	for _, list := range checked {
 		column := u.optionsOf(list.List).Column
@@ -97,8 +98,8 @@ func (u *upload) refuseColumn(checked []*checkedList) error {
 	return nil
 }
 
-// isID reports whether a text is an id by which programs ask for a person: an address or a number,
-// such as K-4711. They ask for phone numbers with the country's code.
+// isID reports whether text looks like an id that applications would check: an email address, a
+// user name, or a number such as K-4711. A phone number must include its calling code.
 func isID(text string) bool {
 	text = strings.TrimSpace(text)
 	if strings.Contains(text, "@") {
@@ -124,10 +125,10 @@ func isID(text string) bool {
 
 // missedOptOuts counts the rows with an opt-out that an import of the list would miss.
 type missedOptOuts struct {
-	Open      int // may be an opt-out: a question about them is open
-	NoCountry int // phone numbers in them need a country
-	Unread    int // phone numbers in them can't be read
-	Lost      int // nobody can tell whose it is
+	Open      int // possible opt-outs that await an answer from the user
+	NoCountry int // rows with a phone number that needs a country
+	Unread    int // rows with an invalid phone number
+	Lost      int // opt-outs without an identifiable person
 }
 
 func (m missedOptOuts) Any() bool { return m != missedOptOuts{} }
@@ -139,7 +140,7 @@ func (m *missedOptOuts) add(row *lists.Row) {
 	}
 
 	open := row.Err
-	if row.Undecided { // else another opt-out of the row applies
+	if row.Undecided { // otherwise another opt-out in the row applies
 		open = row.LeftOut
 	}
 	if missingIn(open) == lists.OptionAnswers {
@@ -150,17 +151,17 @@ func (m *missedOptOuts) add(row *lists.Row) {
 	case row.MissedPhone == nil:
 	case missingIn(row.MissedPhone) == lists.OptionCountry:
 		m.NoCountry++
-	case row.Err == nil: // else the whole row is lost
+	case row.Err == nil: // otherwise the whole row is rejected
 		m.Unread++
 	}
 }
 
-// peopleSet has the hashes of ids.
+// peopleSet is a set of hashed ids.
 type peopleSet map[uint64]struct{}
 
 var idSeed = maphash.MakeSeed()
 
-// add reports whether an id is new.
+// add adds an id, and reports whether it was new.
 func (s peopleSet) add(id string) bool {
 	id = consent.RestoreSubject(id)
 	if form, usable := consent.NormalizeSubject(id, false); usable {
@@ -172,7 +173,7 @@ func (s peopleSet) add(id string) bool {
 	return !known
 }
 
-// listPeople are the people of rows, by what these say.
+// listPeople groups the people in a list by the kind of their events.
 type listPeople struct{ refusals, bounces, consents peopleSet }
 
 func newListPeople() listPeople { return listPeople{peopleSet{}, peopleSet{}, peopleSet{}} }
@@ -183,7 +184,8 @@ func (p *listPeople) add(row *lists.Row) {
 		switch {
 		case isConsent(e):
 			p.consents.add(row.Subject)
-		case e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE: // another blocking event
+		// Counted separately from opt-outs.
+		case e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE:
 			p.bounces.add(row.Subject)
 		case importer.IsRefusal(e):
 			p.refusals.add(row.Subject)
@@ -236,7 +238,7 @@ func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, er
 	})
 
 	if err := c.decideRows(ctx, check, list, result); err != nil {
-		// No result is shown, because a part of the answers could lack an opt-out.
+		// Show no partial result, because it could miss an opt-out.
 		return nil, err
 	}
 
@@ -286,8 +288,8 @@ func checkPurposes(list *lists.Reader) error {
 
 func (u *upload) isAnswered(choice lists.Choice) bool { return u.given[answerField(choice)] != "" }
 
-// openChoices returns the choices of a list that have no answer. Each text of a column with remarks
-// is a choice of its own.
+// openChoices returns a list's unanswered choices. Each value in a remarks column is a separate
+// choice.
 func (u *upload) openChoices(list *lists.Reader) (open []lists.Choice) {
 	for _, choice := range list.Choices() {
 		if choice.HasRemarks {
@@ -314,7 +316,7 @@ func newListResult(list *lists.Reader) *listResult {
 			&checkedList{Schema: schema, missing: map[lists.Option]bool{}})
 	}
 
-	// A list that can't be written back is checked all the same, and has no download.
+	// A list that can't be written back is still checked, but has no download.
 	if output, err := list.Output(); err == nil {
 		rows := &listRows{output: output, areMixed: len(result.lists) > 1, isASCII: true}
 		rows.packed, _ = gzip.NewWriterLevel(&rows.text, gzip.BestSpeed) // the level is valid
@@ -356,7 +358,7 @@ func (c *Console) decideRows(
 	return err
 }
 
-// add counts a row, and keeps what the page shows of it.
+// add counts a row, and retains the data that the page shows.
 func (r *listResult) add(row *audit.Row) {
 	r.Add(row)
 	r.addMissing(row)
@@ -397,8 +399,8 @@ func (r *listResult) add(row *audit.Row) {
 	}
 }
 
-// addMissing notes what could make the row usable, or prove its consent. All that is missing is
-// asked at once. It also notes whether the row has an id.
+// addMissing records the options that could make the row usable or prove its consent, so that the
+// form can ask for all of them at once. It also counts whether the row has an id.
 func (r *listResult) addMissing(row *audit.Row) {
 	at := slices.IndexFunc(r.lists, func(l *checkedList) bool { return l.List == row.List })
 	if at < 0 {

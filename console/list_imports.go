@@ -16,7 +16,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// importsData is the data of the list of imports, and of the question whether to undo one.
+// importsData is the template data for the list of imports, and for the undo confirmation.
 type importsData struct {
 	Imports  []listedImport
 	Next     string // the token of the next page
@@ -26,14 +26,14 @@ type importsData struct {
 	Number   uint64
 }
 
-// listedImport is an import of anybody, also one by the command line.
+// listedImport is an import by any caller, including the CLI.
 type listedImport struct {
 	*consentv1.ListedImport
 	At, Undone string
-	Name       string // of the list; empty if this console doesn't know it
+	Name       string // the list's name; empty if this console doesn't know it
 }
 
-// showImports shows a page of imports, or one with what its undo would change.
+// showImports shows a page of imports, or a single import with a preview of its undo.
 func showImports(r *request) error {
 	const pageSize = 20
 	data, page := importsData{}, "list-"+path.Base(r.URL.Path)
@@ -65,8 +65,8 @@ func showImports(r *request) error {
 	return r.render(http.StatusOK, page, data)
 }
 
-// recorded returns the import with a number and its list, of any session. Both are empty if this
-// console didn't make the import, or has forgotten it.
+// recorded looks up an import and its upload by number, across all sessions. Both are empty if this
+// console didn't run the import, or has evicted it.
 func (l *listChecks) recorded(number uint64) (*recordedList, upload) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -80,8 +80,8 @@ func (l *listChecks) recorded(number uint64) (*recordedList, upload) {
 	return &recordedList{}, upload{}
 }
 
-// undoImport takes an import back. If its list is still in memory, the outcome names the people
-// with later events.
+// undoImport undoes an import. If its list is still in memory, the outcome lists the people with
+// later events.
 func undoImport(r *request) error {
 	number, err := strconv.ParseUint(r.PostFormValue("number"), 10, 64)
 	if err != nil || number == 0 {
@@ -113,7 +113,7 @@ func undoImport(r *request) error {
 		r.console.o.Logger.Info("undid an import", "number", number, "people", undo.undone.Subjects,
 			"error", undo.err)
 
-		// The server knows these people only by their rows. Without the list, they have no names.
+		// The server reports only row numbers, so the list is needed to find the ids.
 		var list *lists.Reader
 		if len(undo.undone.LaterRows) > 0 && upload.files != nil {
 			if opened, err := upload.open(ctx, imported.part); err == nil {

@@ -14,11 +14,11 @@ import (
 	"github.com/consentd/consentd/people"
 )
 
-// recordData is the data of the page that says what an import will change.
+// recordData is the template data for an import preview.
 type recordData struct {
 	listData
 	Part     string
-	Sequence int // of the import, so that a form that is sent twice writes once
+	Sequence int // number of earlier imports; detects a duplicate submission
 	Ways     []deniedWay
 
 	Changes          []listChange
@@ -29,20 +29,20 @@ type recordData struct {
 
 // listChange is the number of people whose answer for a permission an import changes.
 type listChange struct {
-	Permission                string // its title
+	Permission                string // the permission's title
 	Allowed, OptedOut, Denied int    // as in importer.Change
-	KnowsOptedOut             bool   // an older server doesn't tell
+	KnowsOptedOut             bool   // false for older servers, which don't report OptedOut
 }
 
-// deniedWay is a way of contact that people opt out of, beside that of the list.
+// deniedWay is a channel, other than the list's, that people in the list opt out of.
 type deniedWay struct {
 	Way       string // such as "by phone"
 	People    int
 	IsUnknown bool // the policy has no permission for it
 }
 
-// previewList shows what an import of a checked list changes. It first compares the answers of all
-// people on the list, which is a task like a check.
+// previewList shows what importing a checked list would change. It first compares everyone's
+// answers in a background task.
 func previewList(r *request, now listCheck, check *listCheck) error {
 	part := path.Base(r.URL.Path)
 	changes := now.changes[part]
@@ -109,7 +109,7 @@ func (data *recordData) setChanges(words *people.Renderer, changes *importer.Cha
 	}
 }
 
-// beginComparison starts to compare the answers, and goes to the page with the progress.
+// beginComparison starts the comparison, and redirects to the progress page.
 func (r *request) beginComparison(now, check *listCheck, part string) error {
 	checks := &r.console.checks
 	ctx, err := checks.reserve(r.session.ended, check)
@@ -138,7 +138,7 @@ func (r *request) beginComparison(now, check *listCheck, part string) error {
 		checks.release(check, nil, nil)
 	}()
 
-	// A small list needs no page in between.
+	// Wait briefly, so that a small list skips the progress page.
 	select {
 	case <-done:
 	case <-time.After(time.Second):
@@ -163,7 +163,7 @@ func (c *Console) compareList(
 		if u.optionsOf(row.List).IsBought() {
 			for _, event := range row.Events {
 				bought.add(event.GetSubject())
-				bought.add("") // for its linked ids
+				bought.add("") // stands for linked ids
 			}
 		}
 

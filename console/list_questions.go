@@ -17,7 +17,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listForm asks what would make more rows usable.
+// listForm is the form that asks for the information needed to use more rows.
 type listForm struct {
 	Path  string
 	Held  bool // the list is still in memory
@@ -28,7 +28,7 @@ type listForm struct {
 // the user says so.
 type listQuestions struct {
 	Name        string // empty if the upload has only one list
-	Field       string // ends the names of the fields
+	Field       string // suffix of this list's form field names
 	Asks        map[string]bool
 	Options     lists.Options
 	At          string
@@ -36,38 +36,38 @@ type listQuestions struct {
 	Choices     []listChoice
 	Texts       []columnTexts
 	IsEmail     bool
-	IsLike      bool   // it may get the answers about the first list
-	IsBought    bool   // so is the whole upload
-	WrongColumn string // that somebody chose, and that identifies nobody
-	IsOpen      bool   // an answer is missing. The others can be corrected
+	IsLike      bool   // the list can reuse the first list's answers
+	IsBought    bool   // the whole upload was bought
+	WrongColumn string // the chosen id column, if it contains no ids
+	IsOpen      bool   // at least one answer is missing
 }
 
-// listChoice asks for the meaning of a text or a column.
+// listChoice asks for the meaning of a cell value or a column.
 type listChoice struct {
 	lists.Choice
 	Field, Given string
-	IsOther      bool // one answer applies to all such texts without one of their own
+	IsOther      bool // the column's shared answer applies unless overridden
 }
 
-// IsDate reports whether it asks what the days in a column mean.
+// IsDate reports whether the choice asks what the dates in a column mean.
 func (c listChoice) IsDate() bool {
 	return len(c.Questions) == 1 && c.Questions[0].Value == lists.AnyDate
 }
 
-// mayDeny reports whether a text may be an opt-out, unless an answer about it alone says otherwise.
+// mayDeny reports whether a value may be an opt-out, and so requires an individual answer.
 func mayDeny(c lists.Choice) bool {
 	return proposesOptOut(c) || c.Questions[0].IsNo()
 }
 
-// proposesOptOut reports whether the proposed meaning of a text is an opt-out.
+// proposesOptOut reports whether the proposed meaning of a value is an opt-out.
 func proposesOptOut(c lists.Choice) bool {
 	return c.Proposal == lists.WantsNoMail || c.Proposal == lists.DeniesOther
 }
 
-// columnTexts asks for the meaning of a column's texts: of each possible opt-out, and of the rest.
+// columnTexts asks for the meaning of a column's values, split into possible opt-outs and the rest.
 type columnTexts struct {
 	lists.Choice
-	Field, Given    string // of the answer for the others
+	Field, Given    string // form field and value of the shared answer for Others
 	MayDeny, Others []listChoice
 }
 
@@ -79,7 +79,7 @@ func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 		given = string(choice.Proposal)
 	}
 	if choice.Column == lists.NotesColumn && given != string(lists.SaysNothing) {
-		given = "" // nobody knows the id of the person
+		given = "" // the note can't be attributed to an id
 	}
 	if choice.ReadAs == "" && given == "" {
 		q.IsOpen = true
@@ -103,13 +103,13 @@ func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 	}
 }
 
-// AreJoined reports whether there is one answer for the other texts.
+// AreJoined reports whether Others share a single answer.
 func (t *columnTexts) AreJoined() bool { return len(t.Others) > 3 }
 
-// First returns the first of the other texts.
+// First returns up to maxShownTexts of Others.
 func (t *columnTexts) First() []listChoice { return t.Others[:min(len(t.Others), maxShownTexts)] }
 
-// join sets the answer for the other texts, if they have one.
+// join sets the shared answer for Others, if they have one.
 func (t *columnTexts) join() {
 	if !t.AreJoined() {
 		return
@@ -124,7 +124,7 @@ func (t *columnTexts) join() {
 		t.Given = nothing
 	}
 
-	// A text shows an answer of its own only if that differs from the joint answer.
+	// A value shows its own answer only if that differs from the shared answer.
 	for i := range t.Others {
 		t.Others[i].IsOther = true
 		if t.Others[i].Given == t.Given {
@@ -138,7 +138,7 @@ func (f listForm) Open() bool {
 	return slices.ContainsFunc(f.Lists, func(q listQuestions) bool { return q.IsOpen })
 }
 
-// fieldsOf returns the end of the names of the fields about a list. It is empty for the first one.
+// fieldsOf returns the suffix of a list's form field names. It is empty for the first list.
 func (u *upload) fieldsOf(list string) string {
 	if i := slices.Index(u.lists, list); i > 0 {
 		return fmt.Sprint("-", i+1)
@@ -146,7 +146,7 @@ func (u *upload) fieldsOf(list string) string {
 	return ""
 }
 
-// optionsOf returns the options of a list: those of the upload, or what was said about the list.
+// optionsOf returns a list's own options if it has any, and otherwise the upload's.
 func (u *upload) optionsOf(list string) lists.Options {
 	if own, found := u.options.Lists[list]; found {
 		return own
@@ -156,7 +156,8 @@ func (u *upload) optionsOf(list string) lists.Options {
 	return own
 }
 
-// form returns the form with what is missing, and after a result with what was given before.
+// form returns the form with the open questions. After a successful check, it includes the earlier
+// answers.
 func (c *listCheck) form(language int) listForm {
 	form := listForm{Path: c.path, Held: c.files != nil}
 	if c.err != nil {
@@ -173,7 +174,7 @@ func (c *listCheck) form(language int) listForm {
 	return form
 }
 
-// newQuestions returns the part of the form about a list, which asks nothing yet.
+// newQuestions returns an empty form section for a list.
 func (c *listCheck) newQuestions(list string, language int) listQuestions {
 	_, channel, _ := strings.Cut(c.options.Permission, "/")
 	q := listQuestions{
@@ -225,8 +226,8 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 	return []listQuestions{q}
 }
 
-// questionsAfterResult asks for what a checked list lacks. It also asks again for what was said
-// about that list, so that a wrong answer can be corrected.
+// questionsAfterResult asks for the information that a checked list lacks. It also repeats the
+// answered questions, so that a wrong answer can be corrected.
 func (c *listCheck) questionsAfterResult(checked *checkedList, language int) listQuestions {
 	q := c.newQuestions(checked.List, language)
 	own := c.optionsOf(checked.List)
@@ -248,7 +249,8 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 	lacksMeaning := checked.IsPlain && own.AllRows == 0 && !own.DenialsOnly
 	q.IsOpen = len(checked.missing) > 0 || lacksMeaning
 
-	// The answer may make consents of the rows, so the form asks for their proof in the same round.
+	// The answer may turn the rows into consents, so the form asks for their proof at the same
+	// time.
 	if !q.IsBought && (q.Asks["At"] || q.Asks["AllRows"]) {
 		q.Asks["At"], q.Asks["Method"], q.Asks["NoticeVersion"] = true, true, true
 		q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
@@ -265,7 +267,7 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 	return q
 }
 
-// isLikeFirst reports whether a list is a further one with the columns of the first.
+// isLikeFirst reports whether a list other than the first has the same columns as the first.
 func (c *listCheck) isLikeFirst(list string) bool {
 	if c.result == nil {
 		return false
@@ -339,7 +341,7 @@ func (r *request) answeredUpload(c *listCheck) (upload, error) {
 			return upload{}, err
 		}
 
-		// No answer about one list changes that the upload was bought.
+		// A per-list answer can't override that the upload was bought.
 		own.Method = cmp.Or(c.options.Method, own.Method)
 		changed.options.Lists[name] = own
 	}
@@ -359,7 +361,7 @@ func (r *request) answeredUpload(c *listCheck) (upload, error) {
 			changed.options.Answers.Choose(c.list, choice, answer)
 			changed.given[field] = given
 		case c.given[field] != "":
-			// The user has taken an earlier answer back.
+			// The user has cleared an earlier answer.
 			changed.options.Answers.Clear(c.list, choice)
 		}
 	}
@@ -387,7 +389,7 @@ func (r *request) answerTo(c *listCheck, choice lists.Choice) string {
 		}
 	}
 
-	// The joint answer about a column's other texts never applies to a possible opt-out.
+	// A column's shared answer never applies to a possible opt-out.
 	given := r.PostForm.Get(answerField(asked))
 	if given == "" && asked.HasRemarks && !mayDeny(asked) {
 		return r.PostForm.Get(fieldOfOthers(asked))
@@ -395,8 +397,8 @@ func (r *request) answerTo(c *listCheck, choice lists.Choice) string {
 	return given
 }
 
-// setListOptions sets what a form says about a list, in the fields whose names have this end. What
-// the form lacks stays as it is, and values that nobody can choose are unknown.
+// setListOptions sets a list's options from the form fields with the suffix end. Absent fields
+// leave their options unchanged, and unrecognized enum values are treated as unspecified.
 func (r *request) setListOptions(o *lists.Options, form url.Values, end string) error {
 	for name, set := range map[string]func(string){
 		"column":     func(text string) { o.Column = text },
@@ -436,7 +438,7 @@ func answerField(c lists.Choice) string {
 	return "answer-" + hex.EncodeToString(sum[:12])
 }
 
-// fieldOfOthers returns the name of the field for the texts of a column that aren't answered alone.
+// fieldOfOthers returns the name of the form field for a column's shared answer.
 func fieldOfOthers(c lists.Choice) string {
 	c.Questions = make([]lists.Question, 1)
 	return answerField(c)

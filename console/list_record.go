@@ -16,34 +16,35 @@ import (
 	"github.com/consentd/consentd/lists/importer"
 )
 
-// What can be recorded of a checked list, and the undo of that, as the last part of the address.
+// Import and undo operations. Each value is the last segment of the operation's URL.
 const (
 	recordAll     = "import"
 	recordOptOuts = "refusals"
 	undoList      = "undo"
 )
 
-// maxLater limits the people whom the page about an undo names.
+// maxLater limits the people listed on the result page of an undo.
 const maxLater = 100
 
 // recordedList is an import of a list by the console, or an undo of any import.
 type recordedList struct {
-	listPeople // of the rows that the server has accepted
+	listPeople // people in the rows that the server accepted
 
 	part     string // recordAll, recordOptOuts or undoList
 	at       time.Time
-	number   uint64 // by which it is undone; 0 if it can't be
+	number   uint64 // import number; 0 if the import can't be undone
 	summary  importer.Summary
 	err      error       // why it ended early
-	isUndone atomic.Bool // an undo of this import has begun since
+	isUndone atomic.Bool // an undo of this import has started
 
-	undone client.UndoneImport // by an undo
-	later  []importer.LaterRow // with events that stay
+	undone client.UndoneImport // undo only: the result
+	later  []importer.LaterRow // undo only: rows with later events, which still apply
 }
 
 // recordList imports a checked list, or its opt-outs, once for each form.
 func recordList(r *request, now listCheck, c *listCheck) error {
-	// The form has the number of imports that its page knew of. Another number shows a repeat.
+	// The form carries the number of imports when it was rendered. A mismatch means a duplicate
+	// submission.
 	sent, err := strconv.Atoi(r.PostFormValue("sequence"))
 	switch {
 	case err != nil || now.stop != nil || sent != len(now.recorded):
@@ -104,7 +105,7 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 		"written", into.summary.Written, "error", into.err)
 }
 
-// begin starts a task that goes on without the session, and goes to the page with its progress.
+// begin starts a task that outlives the session, and redirects to its progress page.
 func (r *request) begin(c *listCheck, about *recordedList, run func()) error {
 	r.console.checks.update(func() {
 		c.recorded = append(slices.Clone(c.recorded), about)
@@ -120,8 +121,8 @@ func (r *request) begin(c *listCheck, about *recordedList, run func()) error {
 	return r.redirect(c.path + "/running")
 }
 
-// open opens the list as the check did, but with the opt-outs of a bought one. For opt-outs alone,
-// it has nothing else.
+// open opens the list as the check did, but includes the opt-outs of a bought list. If part is
+// recordOptOuts, the reader returns only blocking events.
 func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 	o := u.options
 	if o.Unmarked, o.IgnoreBought = true, false; part == recordOptOuts {
@@ -136,10 +137,10 @@ func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 
 // importData describes an import by this console, or an undo.
 type importData struct {
-	Path, Part, At             string // Path is that of its page
+	Path, Part, At             string // Path is the URL path of the result page
 	Number                     uint64
-	OptOuts, Bounces, Consents int // people
-	Written, Rejected          int // rows
+	OptOuts, Bounces, Consents int // numbers of people
+	Written, Rejected          int // numbers of rows
 	IsUndone                   bool
 }
 
@@ -156,13 +157,13 @@ func (r *request) recordedLists(c *listCheck) (all []importData) {
 	return all
 }
 
-// outcomeData is the data of the page about an import or an undo.
+// outcomeData is the template data for the result page of an import or undo.
 type outcomeData struct {
 	importData
 	List, Name string // List is the path of the check's result, if there is one
 	Detail     string // why it ended early
 	IsDenied   bool
-	Undone     uint64 // ids
+	Undone     uint64 // number of ids reverted
 	Later      []importer.LaterRow
 	MoreLater  bool
 }
@@ -191,7 +192,7 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 	return r.render(http.StatusOK, "list-recorded", data)
 }
 
-// holds reports whether a part of the list is recorded as it was checked last, and isn't undone.
+// holds reports whether part has been imported since the last check, and not undone.
 func (c *listCheck) holds(part string) bool {
 	return slices.ContainsFunc(c.recorded, func(one *recordedList) bool {
 		includesPart := one.part == part || one.part == recordAll

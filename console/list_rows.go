@@ -16,14 +16,15 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listRows are a checked list's packed rows with answers, for downloads in each language.
+// listRows stores a checked list's rows and answers in compressed form, so that downloads can be
+// rendered in any language.
 type listRows struct {
 	output   *lists.Output
-	areMixed bool // they are of several files or sheets
+	areMixed bool // the rows come from several files or sheets
 	isASCII  bool
 	allowed  int // the number of rows in the download of the allowed rows
 	text     bytes.Buffer
-	packed   *gzip.Writer // nil once all rows are there
+	packed   *gzip.Writer // nil after close
 	encoding *gob.Encoder
 }
 
@@ -36,10 +37,10 @@ type listRow struct {
 	Reason      consentv1.Reason // 0 for a row that can't be used
 	Remedy      consentv1.Remedy
 	Rejected    string // why the row can't be used, as a code
-	IsOpen      bool   // an answer on the page of the list can change that
+	IsOpen      bool   // answering a question on the list's page may make the row usable
 }
 
-// add adds a row. It leaves out those that couldn't be split, which the page names.
+// add stores a row. It skips rows that couldn't be split into cells, which the page lists instead.
 func (l *listRows) add(row *audit.Row) error {
 	stored := listRow{Cells: l.output.Cells(row.Row), IsDuplicate: row.Duplicate}
 	if stored.Cells == nil {
@@ -69,15 +70,15 @@ func (l *listRows) add(row *audit.Row) error {
 	return l.encoding.Encode(stored)
 }
 
-// isInAllowedFile reports whether the download of the allowed rows has a row. A list for messages
-// has only the first row of each person.
+// isInAllowedFile reports whether a row belongs in the allowed-rows download. A mailing list keeps
+// only each person's first row.
 func (l *listRows) isInAllowedFile(row *listRow) bool {
 	return row.IsAllowed && (!row.IsDuplicate || l.output.IsDataTable())
 }
 
 func (l *listRows) close() error {
 	err := l.packed.Close()
-	l.packed, l.encoding = nil, nil // only writing needs their memory
+	l.packed, l.encoding = nil, nil // release their buffers
 	return err
 }
 
@@ -189,7 +190,7 @@ func downloadList(r *request, c listCheck, _ *listCheck) error {
 
 	if err := rows.write(r.w, all, words, r.language); err != nil {
 		r.console.o.Logger.Debug("download ended early", "error", err)
-		panic(http.ErrAbortHandler) // a part of the list mustn't look complete
+		panic(http.ErrAbortHandler) // a truncated download must not look complete
 	}
 	return nil
 }

@@ -10,13 +10,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// addedColumns are the columns with the answers. The last one has the reasons' names.
+// addedColumns are the headers of the answer columns, by language. The last column contains the
+// reason code.
 var addedColumns = [2][4]string{
 	{"allowed", "why", "what you can do", "reason"},
 	{"erlaubt", "warum", "was möglich ist", "reason"},
 }
 
-// fileNames end the names of the downloads.
+// fileNames are the suffixes of the downloads' file names.
 var fileNames = map[string]phrase{"allowed": {"allowed", "erlaubt"}, "all": {"all", "alle"}}
 
 // remedies say what can be done about a denial.
@@ -96,10 +97,10 @@ var rowProblems = map[string]phrase{
 	},
 }
 
-// leftOutRow is the reason of rows that an answer has left out.
+// leftOutRow is the reason for rows that the user has excluded.
 const leftOutRow = "LEFT_OUT"
 
-// Causes that lists.RowError.Reason doesn't tell.
+// Causes that lists.RowError.Reason doesn't distinguish.
 const (
 	otherRow      = "OTHER_ROW"
 	withoutResult = "FORMULA_WITHOUT_RESULT"
@@ -126,7 +127,8 @@ func reasonOfRow(err error) string {
 	if strings.Contains(err.Error(), "formula without its result") {
 		return withoutResult
 	}
-	if !strings.HasPrefix(err.Error(), why.Error()) { // it names the other row
+	// The error is wrapped with the other row's location.
+	if !strings.HasPrefix(err.Error(), why.Error()) {
 		return otherRow
 	}
 	return why.Reason()
@@ -135,7 +137,7 @@ func reasonOfRow(err error) string {
 // sheetName matches the part of a list's name that has the sheet.
 var sheetName = regexp.MustCompile(`, sheet "(.*)"`)
 
-// listTitle returns the name of a file or sheet for pages.
+// listTitle returns the display name of a file or sheet.
 func listTitle(name string, language int) string {
 	return sheetName.ReplaceAllString(name, [...]string{", sheet “$1”", ", Blatt „$1“"}[language])
 }
@@ -143,7 +145,8 @@ func listTitle(name string, language int) string {
 // otherPurposes is part of the error for a table with rows for other purposes.
 const otherPurposes = "holds other purposes"
 
-// fileProblems say why a list can't be read, by a part of the error's text.
+// fileProblems maps substrings of package lists' errors to localized messages. The first match
+// wins.
 var fileProblems = []struct {
 	error string
 	text  phrase

@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	maxUpload  = 512 << 20 // bytes, packed and unpacked
-	maxUploads = 4         // that are in memory
-	maxChecks  = 10        // whose results a session keeps
-	maxNames   = 3         // of files in the name of an upload
+	maxUpload  = 512 << 20 // bytes, both compressed and uncompressed
+	maxUploads = 4         // uploads held in memory
+	maxChecks  = 10        // results kept per session
+	maxNames   = 3         // file names shown in an upload's name
 	keepResult = 30 * time.Minute
 )
 
@@ -34,61 +34,61 @@ type listChecks struct {
 	all   []*listCheck
 }
 
-// listCheck compares a list with the records. Neither is changed.
+// listCheck is a read-only comparison of a list with the records.
 type listCheck struct {
 	id     string
-	path   string // of its page
+	path   string // URL path of the check's page
 	owner  *session
 	stop   context.CancelFunc // nil unless the list is being received or checked
-	next   string             // path of the page that follows once it has stopped
-	task   string             // what is being done: "" for a check, else as recordedList.part
-	undoes uint64             // the number of an import, if the check is only its undo
-	// expiry forgets the check. unwatch does nothing more once the session has ended.
+	next   string             // redirect target once the task has finished
+	task   string             // "" for a check, otherwise a recordedList.part
+	undoes uint64             // import number, if this entry only tracks an undo
+	// expiry evicts the check. unwatch cancels the cleanup that runs when the session ends.
 	expiry  *time.Timer
 	unwatch func() bool
 
 	upload
 	list    *lists.Reader  // nil if the list couldn't be opened
-	choices []lists.Choice // about its columns and texts
-	rows    int            // done so far
-	done    float64        // from 0 to 1
-	result  *listResult    // of the last run that wasn't stopped
-	err     error          // of the same run
+	choices []lists.Choice // questions about the list's columns and values
+	rows    int            // rows processed so far
+	done    float64        // progress, from 0 to 1
+	result  *listResult    // result of the last run that wasn't canceled
+	err     error          // error of that run
 
-	recorded []*recordedList              // by this check, oldest first
-	changes  map[string]*importer.Changes // of an import, by its part, until something is recorded
+	recorded []*recordedList              // imports of this list, oldest first
+	changes  map[string]*importer.Changes // import previews by part; cleared by an import
 }
 
-// upload is a list with what is known about it.
+// upload is an uploaded list with its options.
 type upload struct {
-	files        []lists.MemoryFile // nil if the memory was needed for another list
-	name         string             // of the files, for pages
-	fileName     string             // of the first file, without its extension
-	options      lists.Options      // Lists has what was said about single lists
-	lists        []string           // the names of these, in the order of their fields
-	notice       uint32             // said before it was known that there are several lists
+	files        []lists.MemoryFile // nil after eviction
+	name         string             // display name
+	fileName     string             // name of the first file, without its extension
+	options      lists.Options      // options.Lists contains the per-list overrides
+	lists        []string           // list names, in form order
+	notice       uint32             // suggested notice version for a multi-file upload
 	similarGoods bool
 	given        map[string]string // the answers to choices, by field
-	// columns may identify the people of a list, which is the key, if it isn't clear which one does.
+	// columns maps a list to its candidate id columns, if the id column is ambiguous.
 	columns map[string][]string
 }
 
-// isFor reports whether the permission is for one of some kinds of channels.
+// isFor reports whether the permission's channel is of one of the given kinds.
 func (u *upload) isFor(kinds ...consent.Kind) bool {
 	p := u.options.Policy.Permission(u.options.Permission)
 	return p != nil && slices.Contains(kinds, p.Kind)
 }
 
-// addList adds the name of a list to those with fields.
+// addList adds a list to the form, unless it is already there.
 func (u *upload) addList(name string) {
 	if !slices.Contains(u.lists, name) {
 		u.lists = append(u.lists, name)
 	}
 }
 
-// setColumns sets the columns that may identify the people of a list.
+// setColumns sets a list's candidate id columns.
 func (u *upload) setColumns(list string, columns []string) {
-	known := map[string][]string{} // pages may still read the other map
+	known := map[string][]string{} // copy on write: pages may still read the old map
 	maps.Copy(known, u.columns)
 	known[list] = columns
 	u.columns = known
@@ -109,8 +109,8 @@ var (
 	}
 )
 
-// reserve lets a check use memory and servers. It returns a context that ends with the parent,
-// which is the session for all but imports. The check may be new.
+// reserve marks a check as running, and registers it if it is new. It returns a context derived
+// from parent, which is the session's context except for imports and undos.
 func (l *listChecks) reserve(parent context.Context, c *listCheck) (context.Context, error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -156,7 +156,7 @@ func (l *listChecks) makeRoom(c *listCheck) error {
 	return nil
 }
 
-// register adds a new check, with the timer that forgets it. The caller holds the mutex.
+// register adds a new check, and starts its eviction timer. The caller holds the mutex.
 func (l *listChecks) register(c *listCheck) {
 	l.all = append(l.all, c)
 	c.unwatch = l.watch(c)
@@ -170,8 +170,8 @@ func (l *listChecks) register(c *listCheck) {
 	})
 }
 
-// release ends what reserve has begun, and sets the outcome. A check without one is forgotten at
-// once, and others after keepResult.
+// release ends a reservation, and stores the outcome. A check without an outcome is evicted
+// immediately, and any other after keepResult.
 func (l *listChecks) release(c *listCheck, result *listResult, err error) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -194,8 +194,8 @@ func (l *listChecks) release(c *listCheck, result *listResult, err error) {
 	}
 }
 
-// leave ends a check whose session has ended. An import goes on, and its outcome waits until the
-// caller has signed in again. The mutex has to be locked.
+// leave cleans up a check whose session has ended. An import continues, and its outcome is kept for
+// the caller's next session. The caller holds the mutex.
 func (l *listChecks) leave(c *listCheck) {
 	switch {
 	case c.stop != nil && c.task == "":
@@ -209,12 +209,12 @@ func (l *listChecks) leave(c *listCheck) {
 	}
 }
 
-// watch waits for the end of a check's session.
+// watch arranges for leave to be called when the check's session ends.
 func (l *listChecks) watch(c *listCheck) (stop func() bool) {
 	return context.AfterFunc(c.owner.ended, func() { l.update(func() { l.leave(c) }) })
 }
 
-// remove removes a check. The mutex has to be locked.
+// remove removes a check. The caller holds the mutex.
 func (l *listChecks) remove(c *listCheck) {
 	l.all = slices.DeleteFunc(l.all, func(other *listCheck) bool { return other == c })
 	c.expiry.Stop()
@@ -227,15 +227,15 @@ func (l *listChecks) isRunning(c *listCheck) bool {
 	return c.stop != nil
 }
 
-// update calls a function that changes a check.
+// update calls change with the mutex held.
 func (l *listChecks) update(change func()) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	change()
 }
 
-// of returns the checks of a session, oldest first, with the imports that have outlived the one
-// before. The mutex has to be locked.
+// of returns a session's checks, oldest first. It adopts imports that outlived the caller's
+// previous session. The caller holds the mutex.
 func (l *listChecks) of(owner *session) (own []*listCheck) {
 	for _, c := range l.all {
 		if c.owner.work != owner.work {
@@ -250,7 +250,8 @@ func (l *listChecks) of(owner *session) (own []*listCheck) {
 	return own
 }
 
-// aboutList returns a page that is about the check that the address names. It gets a copy, too.
+// aboutList wraps a page handler, and resolves the check in the URL. p receives both a snapshot of
+// the check and the check itself.
 func aboutList(p func(r *request, now listCheck, c *listCheck) error) page {
 	return func(r *request) error {
 		id, _ := r.session.unseal(r.PathValue("check"))
@@ -270,11 +271,11 @@ func aboutList(p func(r *request, now listCheck, c *listCheck) error) page {
 	}
 }
 
-// listsData is the data of the page that takes a list.
+// listsData is the template data for the upload page.
 type listsData struct {
 	Words  *people.Renderer
 	Checks []listLink // newest first
-	Wrong  string     // what is wrong with the form that was sent
+	Wrong  string     // validation error for the submitted form
 }
 
 type listLink struct {
@@ -282,7 +283,7 @@ type listLink struct {
 	Running    bool
 }
 
-// showLists shows the form for a list, with what is wrong with the one that was sent.
+// showLists shows the upload form, with an optional validation error.
 func (r *request) showLists(status int, wrong string) error {
 	if _, err := r.document(0); err != nil {
 		return err
@@ -293,7 +294,7 @@ func (r *request) showLists(status int, wrong string) error {
 	}
 	r.console.checks.update(func() {
 		for _, c := range slices.Backward(r.console.checks.of(r.session)) {
-			if c.name != "" { // it has arrived
+			if c.name != "" { // the upload is complete
 				data.Checks = append(data.Checks, listLink{c.path, c.name, c.stop != nil})
 			}
 		}
@@ -351,7 +352,7 @@ func (r *request) receiveList() (upload, error) {
 		Policy: r.words(0).Policy(), IgnoreBought: true,
 	}
 
-	// A list whose origin the form doesn't say is treated as bought, so it proves no consent.
+	// A list of unspecified origin is treated as bought, so it proves no consent.
 	origin := form.Get("format")
 	u.options.DenialsOnly = origin != "auto"
 	if origin != "auto" && origin != "records" {
@@ -359,7 +360,7 @@ func (r *request) receiveList() (upload, error) {
 	}
 	err = r.setListOptions(&u.options, form, "")
 
-	// The version of the notice may be right for only one of several files. It becomes a proposal.
+	// The notice version may apply to only one of several files, so it is only suggested.
 	if len(files) > 1 {
 		u.notice = u.options.NoticeVersion
 		u.options.NoticeVersion = 0

@@ -26,9 +26,10 @@ type outcome struct {
 	*action
 	RequestID string
 
-	// mutex is for the fields below.
+	// mutex protects the fields below.
 	mutex sync.Mutex
-	// Events are as in the form, where an opt-out of now has no time. Once written, all have one.
+	// Events are the form's events. An opt-out that takes effect now has no timestamp until it is
+	// written.
 	Events []*consentv1.Event
 	// attempt is closed at the end of the current attempt to write. It is nil if there is none.
 	attempt chan struct{}
@@ -36,10 +37,10 @@ type outcome struct {
 	sent    time.Time
 	isAgain bool  // an attempt has failed
 	inDoubt bool  // an attempt may have written
-	err     error // of the last attempt
+	err     error // error of the last attempt
 	// Reply is nil before the write has succeeded.
 	Reply *consentv1.WriteEventsResponse
-	// Receipt is that of an erasure. It is nil if the caller may not read.
+	// Receipt is the erasure receipt. It is nil if the caller lacks the read role.
 	Receipt *people.Receipt
 }
 
@@ -52,7 +53,7 @@ func (o *outcome) Done() phrase {
 	return o.action.Done
 }
 
-// record writes the events of a form once, and goes to the page with the outcome.
+// record writes a form's events exactly once, and redirects to the outcome page.
 func (r *request) record(events []*consentv1.Event) error {
 	requestID := r.PostFormValue("request_id")
 	if _, err := uuid.Parse(requestID); err != nil {
@@ -82,9 +83,9 @@ func (r *request) record(events []*consentv1.Event) error {
 		next.isAgain = true
 	}
 	kept, _ := r.session.outcomes.LoadOrStore(requestID, next)
-	o := kept.(*outcome) //nolint:errcheck // it holds nothing else
+	o := kept.(*outcome) //nolint:errcheck // the only type in the map
 
-	// The write goes on if the browser leaves, or has to be told that there is no answer yet.
+	// The write continues if the browser disconnects, or the page times out.
 	select {
 	case <-o.begin(r):
 	case <-r.Context().Done():
@@ -92,7 +93,7 @@ func (r *request) record(events []*consentv1.Event) error {
 	return r.showAttempt(o)
 }
 
-// showAttempt answers a form by how far its write has come.
+// showAttempt responds to a form according to the state of its write.
 func (r *request) showAttempt(o *outcome) error {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -117,12 +118,12 @@ func (r *request) showAttempt(o *outcome) error {
 		}))
 	}
 
-	// The form keeps the time of its first sending, because another session may send it again.
+	// The form keeps the time of its first submission, because another session may resubmit it.
 	if !o.sent.IsZero() {
 		r.PostForm.Set("sent", o.sent.Format(time.RFC3339Nano))
 	}
 	if o.attempt != nil {
-		// The write goes on.
+		// The write is still in progress.
 		return &client.WriteError{
 			RequestID: o.RequestID, Unknown: true, Err: errors.New("no answer yet"),
 		}
@@ -130,7 +131,8 @@ func (r *request) showAttempt(o *outcome) error {
 	return o.err
 }
 
-// begin starts an attempt to write, unless one runs or succeeded. The channel is closed at its end.
+// begin starts a write attempt, unless one is running or has succeeded. The returned channel is
+// closed when the attempt ends.
 func (o *outcome) begin(r *request) <-chan struct{} {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -153,7 +155,8 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 	go func() {
 		reply, receipt, err := o.write(ctx, r, events)
 		if errors.Is(err, consent.ErrRequestReused) {
-			// The first attempt, whose opt-outs had no time, has written after all.
+			// The first attempt was committed after all. Resend its original events to get the
+			// result.
 			reply, receipt, err = o.write(ctx, r, o.Events)
 		}
 
@@ -196,14 +199,14 @@ func (o *outcome) mayBeRecorded() bool {
 	return o.attempt != nil || o.inDoubt
 }
 
-// firstSent returns when a form was first sent that is sent again, or the zero time.
+// firstSent returns when a resubmitted form was first submitted, or the zero time.
 func (r *request) firstSent() time.Time {
 	at, _ := time.Parse(time.RFC3339Nano, r.PostFormValue("sent")) // zero if there is an error
 	return at
 }
 
-// datedDenials returns events in which each blocking event without a time has one. Erasures stay
-// without a time, because they are for everything until they are done.
+// datedDenials returns the events with at as the timestamp of each undated blocking event. Erasures
+// stay undated, because they must cover everything up to the time they are executed.
 func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 	if at.IsZero() {
 		return events
@@ -225,7 +228,7 @@ func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 type serverClock struct {
 	mutex   sync.Mutex
 	stamp   time.Time
-	askedAt time.Time // before the stamp, so that the estimate is never early
+	askedAt time.Time // taken before the request, so that the estimate is never early
 }
 
 // now returns the zero time before the first reply.
@@ -238,7 +241,7 @@ func (c *serverClock) now() time.Time {
 	return c.stamp.Add(time.Since(c.askedAt))
 }
 
-// update takes the stamp of a reply, and when the server was asked for it.
+// update records a response's timestamp, and the local time at which its request was sent.
 func (c *serverClock) update(stamp *timestamppb.Timestamp, askedAt time.Time) {
 	if stamp == nil {
 		return
@@ -251,7 +254,7 @@ func (c *serverClock) update(stamp *timestamppb.Timestamp, askedAt time.Time) {
 	}
 }
 
-// write sends a write. The receipt is that of an erasure, if the caller may read.
+// write sends a write. For an erasure, it also returns the receipt if the caller has the read role.
 func (r *request) write(
 	ctx context.Context, write *consentv1.WriteEventsRequest,
 ) (reply *consentv1.WriteEventsResponse, receipt *people.Receipt, err error) {
@@ -295,7 +298,7 @@ func showOutcome(r *request) error {
 		*outcome
 		Words   *people.Renderer
 		Missing []missing
-		// Unconfirmed are the fields for the confirmation that is missing.
+		// Unconfirmed is the query string that prefills the confirmation form.
 		Unconfirmed template.URL
 		New         *person // the person's new address
 		Entries     []people.EventText
@@ -308,7 +311,7 @@ func showOutcome(r *request) error {
 		data.New = &person{linked, r.pathOf(linked, linked)}
 	}
 
-	// A failed read is no error here, because the events are recorded in any case.
+	// Ignore read errors, because the events are already recorded.
 	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil {
 		data.Denied = len(file.Subjects[0].Denied)
 	}

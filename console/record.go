@@ -20,41 +20,41 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// formData is the data of a form about a person.
+// formData is the template data for a form about a person.
 type formData struct {
 	person
 	*action
 	Words        *people.Renderer
-	Events       []eventData     // that can be corrected
-	Facts        []people.Fact   // that are recorded
-	Wishes       []wish          // of a person who wants something again
-	Notice       uint32          // version of today's
+	Events       []eventData     // events that can be corrected
+	Facts        []people.Fact   // recorded attributes
+	Wishes       []wish          // permissions that the person can resubscribe to
+	Notice       uint32          // current notice version
 	IsSuppressed bool            // the person is on the suppression list
-	Channels     []channel       // that messages may come back from
-	Receipt      *people.Receipt // of what would be erased; nil if the caller may not read
-	Changes      []changes       // by an erasure
-	IsUnclear    bool            // the changes can't be read
-	IsUnknown    bool            // nothing is recorded of the person to erase
+	Channels     []channel       // choices in the bounce form
+	Receipt      *people.Receipt // erasure preview; nil without the read role
+	Changes      []changes       // answers that an erasure would change
+	IsUnclear    bool            // Changes is unavailable
+	IsUnknown    bool            // the person to erase has no record
 	RequestID    string
-	Mistake      string     // in the form that was sent, which is shown again
-	Wrong        string     // the field with the mistake, if it is one
-	Sent         url.Values // the fields that were sent, or that a link has filled in
+	Mistake      string     // validation error for the submitted form
+	Wrong        string     // the invalid field, if known
+	Sent         url.Values // submitted or prefilled values
 }
 
-// fieldData is the data of a part of a form.
+// fieldData is the template data for a form section.
 type fieldData struct {
 	formData
 	Field string // as in action.Fields
 	Frame frame
 }
 
-// Field returns the data of a part of the form.
+// Field returns the template data for a form section.
 func (d formData) Field(name string, f frame) fieldData { return fieldData{d, name, f} }
 
 // Has reports whether a field was sent with a value.
 func (d formData) Has(field, value string) bool { return slices.Contains(d.Sent[field], value) }
 
-// Marks returns the attributes that mark a field and give it the focus, if it has the mistake.
+// Marks returns the HTML attributes that highlight and focus a field, if it is the invalid one.
 func (d formData) Marks(field string) template.HTMLAttr {
 	if field != d.Wrong {
 		return ""
@@ -68,13 +68,13 @@ func (d formData) IsOpen() bool {
 	return !needsChoice || len(d.Events)+len(d.Wishes) > 0
 }
 
-// channel is a choice of messages.
+// channel is an option in the bounce form.
 type channel struct {
 	Name, Way string
 	IsChosen  bool
 }
 
-// renderForm shows a form, with the mistake in the one that was sent.
+// renderForm shows a form, with an optional validation error.
 func (r *request) renderForm(status int, mistake string) error {
 	data := formData{
 		person: r.who, action: r.action(), Words: r.words(0), RequestID: newRequestID(),
@@ -97,7 +97,7 @@ func (r *request) renderForm(status int, mistake string) error {
 	return r.render(status, "person-form", data)
 }
 
-// loadField reads what a part of a form shows or offers.
+// loadField loads the data for a form section.
 func (r *request) loadField(data *formData, field string) (err error) {
 	switch field {
 	case "entry":
@@ -134,8 +134,8 @@ func newestNotice(policy *consent.Policy) (version uint32) {
 	return version
 }
 
-// bounceChannels returns the channels that a message may come back from. Unless the form has chosen
-// a channel, the one that reaches the person's id is chosen, and for other ids the post.
+// bounceChannels returns the channels on which a message can bounce. The default selection is the
+// channel that matches the person's id, or postal mail for other ids.
 func (r *request) bounceChannels(words *people.Renderer) (channels []channel) {
 	own := kindsOf(r.who.ID)
 	if own == nil {
@@ -152,7 +152,7 @@ func (r *request) bounceChannels(words *people.Renderer) (channels []channel) {
 	return channels
 }
 
-// renderErasure shows the form of an erasure. A dry run says what it would remove and change.
+// renderErasure shows the erasure form, with the result of a dry run.
 func (r *request) renderErasure(status int, data formData) error {
 	reply, receipt, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
 		ValidateOnly: true, Compare: true, Events: []*consentv1.Event{{
@@ -181,13 +181,13 @@ func (r *request) correctable(words *people.Renderer) (entries []eventData, err 
 	return entries, err
 }
 
-// newRequestID returns a request id, so that a form writes once however often it is sent.
+// newRequestID returns a request id, which makes a form's submission idempotent.
 func newRequestID() string { return uuid.Must(uuid.NewV7()).String() }
 
 var errLongForm = &mistakeError{"This form is too long", "Dieses Formular ist zu lang"}
 
-// submitForm shows what a form will change. Once that is confirmed, it records the events. An
-// erasure is confirmed by the id that was typed once more.
+// submitForm previews a form's changes, and records the events once the user confirms. An erasure
+// is confirmed by retyping the id.
 func submitForm(r *request) error {
 	if err := r.ParseForm(); err != nil {
 		return errLongForm
@@ -211,8 +211,9 @@ func submitForm(r *request) error {
 	return r.record(events)
 }
 
-// goToPreview keeps the form as a draft with a new request id. Its preview has an address, so that
-// browsers can go back to it. The address of an earlier preview of the same form leads to it, too.
+// goToPreview saves the form as a draft with a new request id, and redirects to its preview. The
+// preview has a URL, so that the Back button works. The URL of the form's previous preview leads to
+// the new one.
 func (r *request) goToPreview() error {
 	id, earlier := newRequestID(), r.PostForm.Get("request_id")
 	r.PostForm.Set("request_id", id)
@@ -223,13 +224,13 @@ func (r *request) goToPreview() error {
 	return r.redirect(r.URL.Path + "?preview=" + id)
 }
 
-// draftKey returns the key of a form that wasn't confirmed yet, in its session.
+// draftKey returns the key of an unconfirmed form in the session's drafts.
 func draftKey(id, action, person string) string { return id + " " + action + " " + person }
 
-// formLife is for how long a server takes the request id of a form.
+// formLife is how long servers accept a form's request id.
 const formLife = 10 * time.Minute
 
-// openDraft fills in a form as it was sent before.
+// openDraft restores a form's values from a draft.
 func (r *request) openDraft(id string) (found bool) {
 	kept, _ := r.session.drafts.Load(draftKey(id, r.PathValue("action"), r.who.ID))
 	fields, found := kept.(url.Values)
@@ -239,7 +240,7 @@ func (r *request) openDraft(id string) (found bool) {
 	return found
 }
 
-// showForm shows a form, also one that was sent before, or what that will change.
+// showForm shows an empty form, a draft, or a draft's preview.
 func showForm(r *request) error {
 	query := r.URL.Query()
 	id := cmp.Or(query.Get("preview"), query.Get("change"))
@@ -261,7 +262,7 @@ func showForm(r *request) error {
 	case r.outcome(id) != nil:
 		// The form is recorded, and the user has gone back to its preview.
 		return r.redirect(r.who.Path + "/recorded/" + id)
-	case isSent && kept.(*outcome).mayBeRecorded(): //nolint:errcheck // it holds nothing else
+	case isSent && kept.(*outcome).mayBeRecorded(): //nolint:errcheck // the only type in the map
 		r.PostForm.Set("late", "doubt")
 	case !isSent && isExpired:
 		return r.goToPreview()
@@ -273,34 +274,34 @@ func showForm(r *request) error {
 		err = r.preview(http.StatusOK, events, "")
 	}
 	if _, kind := failureOf(err); kind == silent && !now.IsZero() && r.firstSent().IsZero() {
-		// After the outage, an opt-out has the time at which the person at the desk has sent it.
+		// Save the submission time, so that an opt-out keeps it when retried after the outage.
 		r.PostForm.Set("sent", now.Format(time.RFC3339Nano))
 		r.session.drafts.Store(draftKey(id, r.PathValue("action"), r.who.ID), r.PostForm)
 	}
 	return err
 }
 
-// previewData is the data of a page that says what a form will change.
+// previewData is the template data for a form's preview.
 type previewData struct {
 	person
 	*action
 	Words     *people.Renderer
-	Events    []people.EventText             // that will be recorded, or corrected
-	Reply     *consentv1.WriteEventsResponse // to the dry run
+	Events    []people.EventText             // events to record or correct
+	Reply     *consentv1.WriteEventsResponse // response to the dry run
 	Sent      url.Values                     // the form's fields, which the confirmation sends again
 	Changes   []changes
 	Missing   []missing
-	NewID     string // that the person will be linked with
-	IsUnknown bool   // nothing is recorded of the person, so the form asks once more
-	// IsUnclear is set if the answers can't be read. That keeps nobody from recording an opt-out.
+	NewID     string // id that the person will be linked with
+	IsUnknown bool   // the person has no record, so the form asks for confirmation
+	// IsUnclear is set if the answers are unavailable. An opt-out can still be recorded.
 	IsUnclear bool
 	Mistake   string
 }
 
 // changes are the answers that a write changes for an id of a person.
 type changes struct {
-	ID      string // empty for linked ids, which consentd doesn't know
-	IDs     int    // with the same changes: above 1 only for linked ids
+	ID      string // empty for linked ids, which are stored only as pseudonyms
+	IDs     int    // number of ids with these changes; above 1 only for linked ids
 	Answers []change
 }
 
@@ -382,9 +383,8 @@ func describeWrite(
 	return texts, linked
 }
 
-// describeChanges returns the answers that change for each id of a person. Linked ids that the
-// request doesn't name are together if the same answers change. A new reason for the same answer is
-// no change.
+// describeChanges returns the changed answers for each of a person's ids. Unnamed linked ids with
+// identical changes are grouped. A new reason for the same decision doesn't count as a change.
 func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (list []changes) {
 	for _, s := range compared.GetSubjects() {
 		next := changes{ID: s.GetSubject(), IDs: 1}
@@ -416,11 +416,11 @@ func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (li
 	return list
 }
 
-// isUnknown reports whether nothing is recorded of an id. If that can't be read, it is false,
-// because an opt-out has to be possible.
+// isUnknown reports whether an id has no record. It returns false if the lookup fails, so that an
+// opt-out can still be recorded.
 func (r *request) isUnknown(id string) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout/2)
 	defer cancel()
-	record, err := r.recordOf(ctx, id) // a write needs the rest of the time
+	record, err := r.recordOf(ctx, id) // the other half of the timeout is for the write
 	return err == nil && record == nil
 }

@@ -36,7 +36,7 @@ var languages = []language.Tag{language.English, language.German}
 
 var languageMatcher = language.NewMatcher(languages)
 
-// templates has the pages in each of languages.
+// templates contains the parsed pages, indexed like languages.
 var templates = []*template.Template{parsePages(0), parsePages(1)}
 
 // icons are the paths of SVG icons.
@@ -72,7 +72,7 @@ func parsePages(index int) *template.Template {
 	}).ParseFS(files, "pages/*.html"))
 }
 
-// assetPath returns an asset's address, with a hash so that browsers can keep the asset for good.
+// assetPath returns an asset's URL, with a content hash so that browsers can cache it indefinitely.
 func assetPath(name string) (string, error) {
 	text, err := files.ReadFile("assets/" + name)
 	sum := sha256.Sum256(text)
@@ -89,7 +89,7 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 	http.ServeFileFS(w, r, files, path.Join("assets", name))
 }
 
-// page answers a request. It returns an error that stands for a page with an explanation.
+// page is a request handler. A returned error is rendered as an error page.
 type page func(*request) error
 
 // request is a request with its session and language.
@@ -98,17 +98,17 @@ type request struct {
 	console  *Console
 	w        http.ResponseWriter
 	session  *session // nil before somebody signs in
-	who      person   // of a page about a person
-	typed    string   // to find the person, if that wasn't the id
-	wrong    string   // the field of the form that has a mistake
-	language int      // index of languages
+	who      person   // set on pages about a person
+	typed    string   // the search input, if it differs from the id
+	wrong    string   // the invalid form field
+	language int      // index into languages
 }
 
 func (c *Console) serve(p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, httpRequest *http.Request) {
 		path := httpRequest.URL.Path
 		isAboutRows := path == "/lists" && httpRequest.Method == http.MethodPost
-		if !isAboutRows && !strings.HasPrefix(path, "/lists/") { // else it may take long
+		if !isAboutRows && !strings.HasPrefix(path, "/lists/") { // list pages may take longer
 			ctx, cancel := context.WithTimeout(httpRequest.Context(), c.o.AnswerTimeout)
 			defer cancel()
 			httpRequest = httpRequest.WithContext(ctx)
@@ -116,7 +116,7 @@ func (c *Console) serve(p page) http.HandlerFunc {
 		r := &request{Request: httpRequest, console: c, w: w}
 		_, r.language = language.MatchStrings(languageMatcher, r.cookie("language"),
 			r.Header.Get("Accept-Language"))
-		// Pages that renew themselves don't keep an unattended session open.
+		// Auto-refreshing pages don't keep an unattended session open.
 		isClick := r.Header.Get("Sec-Fetch-Dest") != "empty"
 		r.session = c.sessions.find(r.cookie(r.sessionCookie()), isClick)
 		if err := p(r); err != nil {
@@ -135,14 +135,14 @@ func (r *request) cookie(name string) string {
 // tag returns the tag of the language, such as "en".
 func (r *request) tag() string { return languages[r.language].String() }
 
-// frame is what every page shows around its own data.
+// frame is the template data for the layout shared by all pages.
 type frame struct {
 	Title, Lang, Theme, Zone string
 	Section                  string // first part of the path, such as "people"
-	Path                     string // to return to after a change of the settings
+	Path                     string // return path after a settings change
 	SignedIn, ByToken        bool
-	Caller                   string // who is signed in, if that is known
-	IsForm                   bool   // the page answers a form
+	Caller                   string // name of the signed-in caller, if known
+	IsForm                   bool   // the page is the response to a POST
 	Data                     any
 	session                  *session
 }
@@ -174,8 +174,9 @@ func (r *request) render(status int, name string, data any) error {
 	if err := templates[r.language].ExecuteTemplate(&text, name, f); err != nil {
 		return fmt.Errorf("page %s: %w", name, err)
 	}
-	// Browsers show no answer before they have sent everything, such as a list that is refused.
-	io.Copy(io.Discard, r.Body) //nolint:errcheck // the browser may have left
+	// Drain the body, because browsers show no response until they have sent it, even for a
+	// rejected upload.
+	io.Copy(io.Discard, r.Body) //nolint:errcheck // the browser may have disconnected
 	r.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	r.w.WriteHeader(status)
 	r.send(&text)
@@ -195,10 +196,10 @@ func (r *request) download(name, kind string, write func(io.Writer) error) error
 	return nil
 }
 
-// send writes the body of a reply.
+// send writes the response body.
 func (r *request) send(text io.Reader) {
 	if _, err := io.Copy(r.w, text); err != nil {
-		r.console.o.Logger.Debug("browser left", "error", err)
+		r.console.o.Logger.Debug("browser disconnected", "error", err)
 	}
 }
 
@@ -207,34 +208,34 @@ func (r *request) redirect(to string) error {
 	return nil
 }
 
-// errNotFound is returned for an address without a page, such as one of an earlier session.
+// errNotFound is returned for an unknown URL, such as one from an earlier session.
 var errNotFound = errors.New("no such page")
 
-// phrase is a text in each of languages.
+// phrase is a localized string, indexed like languages.
 type phrase [2]string
 
 // say returns a phrase in the user's language.
 func (r *request) say(p phrase) string { return p[r.language] }
 
-// mistakeError is a mistake in a form, in the user's language.
+// mistakeError is a localized form validation error.
 type mistakeError phrase
 
 func (e *mistakeError) Error() string { return e[0] }
 
-// failure is the data of a page with an error.
+// failure is the template data for an error page.
 type failure struct {
 	Kind   string // selects the text
-	Detail string // of the server, in English
+	Detail string // the error message; server errors are in English
 	Person string // sealed id, if the page is about a person
-	Path   string // of the page that failed
-	IsKept bool   // that is the preview of a form
+	Path   string // URL of the page that failed
+	IsKept bool   // the failed page is the preview of a saved draft
 	IsFull bool   // the cluster records only blocking events
-	// Again are the fields of the form that failed, which can be sent again: consentd writes it once.
+	// Again contains the failed form's fields. Resubmitting them is idempotent.
 	Again url.Values
 }
 
-// failures are the kinds of errors, with their HTTP status. The first that fits applies: a write
-// with an unknown outcome has its last error, too. All others are "silent".
+// failures maps errors to a kind and an HTTP status. The first match wins, because a write with an
+// unknown outcome also wraps its last error. Unmatched errors are "silent".
 var failures = []struct {
 	kind   string
 	status int
@@ -250,7 +251,7 @@ var failures = []struct {
 	{"no callers", http.StatusForbidden, []error{ErrNoCallers}},
 }
 
-// silent is the kind of an error that means no answer.
+// silent is the error kind for an unavailable server.
 const silent = "silent"
 
 // failureOf returns the HTTP status and the kind of an error. The kind is empty for nil.
@@ -279,14 +280,14 @@ func (r *request) fail(err error) {
 	if mistake, found := errors.AsType[*mistakeError](err); found {
 		page.Detail = mistake[r.language]
 	}
-	if page.Person != "" { // other forms have a token or a file
+	if page.Person != "" { // other forms may contain a token or a file
 		page.Again = r.PostForm
 	}
 	if kind == silent {
 		r.console.o.Logger.Warn("request failed", "route", r.Pattern, "error", err)
 	}
 	if err := r.render(status, "failure", page); err != nil {
-		r.console.o.Logger.Error("page failed", "route", r.Pattern, "error", err)
+		r.console.o.Logger.Error("failed to render a page", "route", r.Pattern, "error", err)
 		http.Error(r.w, "This page can't be shown.", http.StatusInternalServerError)
 	}
 }

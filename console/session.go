@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	idleTimeout   = 30 * time.Minute // without a click
+	idleTimeout   = 30 * time.Minute // since the last user action
 	sessionLength = 12 * time.Hour
 )
 
@@ -24,31 +24,31 @@ const (
 type session struct {
 	client *client.Client
 	isOwn  bool     // the client is closed with the session
-	name   string   // of the caller; empty if the server doesn't tell it, or has no callers
-	roles  []string // of the caller; nil if the server doesn't tell them
+	name   string   // caller name; empty if unknown, or without authentication
+	roles  []string // caller roles; nil if unknown
 	*work
 	began time.Time
-	idle  *time.Timer     // ends the session, and later forgets its work
+	idle  *time.Timer     // expires the session, and later discards its work
 	ended context.Context // done once the session has ended
 	end   context.CancelFunc
 
 	importsMutex sync.Mutex
-	imports      int // that are running, and keep the client open
+	imports      int // running imports, which keep the client open
 }
 
-// work is what a caller has done in a browser. It outlives a session that ends by itself: after
-// signing in again, the caller goes on where the session has ended.
+// work is a caller's state in one browser. It outlives an expired session, so that the caller can
+// resume after signing in again.
 type work struct {
-	seals    cipher.AEAD // of the ids in addresses
-	drafts   sync.Map    // of url.Values by draftKey
-	outcomes sync.Map    // of *outcome by request id
+	seals    cipher.AEAD // encrypts the ids in URLs
+	drafts   sync.Map    // maps a draftKey to url.Values
+	outcomes sync.Map    // maps a request id to its *outcome
 }
 
-// sessions are the sessions by id. The zero value has none.
+// sessions stores the sessions by id. The zero value is empty.
 type sessions struct {
 	mutex  sync.Mutex
 	open   map[string]*session
-	lapsed map[string]*session // that have ended by themselves
+	lapsed map[string]*session // expired sessions
 }
 
 // begin opens a session for a caller, and returns its id.
@@ -59,7 +59,7 @@ func (s *sessions) begin(
 	var key [32]byte
 	rand.Read(key[:])
 	block, _ := aes.NewCipher(key[:])               // the length is valid
-	seals, _ := cipher.NewGCMWithRandomNonce(block) // it takes AES
+	seals, _ := cipher.NewGCMWithRandomNonce(block) // can't fail for AES
 	ended, end := context.WithCancel(context.Background())
 	next := &session{
 		client: c, isOwn: isOwn, name: caller.GetName(), roles: caller.GetRoles(),
@@ -86,7 +86,8 @@ func (s *sessions) find(id string, isClick bool) *session {
 	return found
 }
 
-// replace ends the browser's earlier session. If the caller is surely the same, its work goes on.
+// replace ends the browser's previous session. If the caller is definitely the same, the new
+// session inherits its work.
 func (s *sessions) replace(earlier, by string) {
 	before := s.forget(earlier)
 	s.mutex.Lock()
@@ -103,7 +104,7 @@ func (s *sessions) replace(earlier, by string) {
 	}
 }
 
-// lapse ends a session by itself, and keeps its work for another sessionLength.
+// lapse expires a session, and keeps its work for another sessionLength.
 func (s *sessions) lapse(id string) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
@@ -115,14 +116,14 @@ func (s *sessions) lapse(id string) {
 	}
 }
 
-// lapsedBy returns a session that has ended by itself, or nil.
+// lapsedBy returns the expired session with an id, or nil.
 func (s *sessions) lapsedBy(id string) *session {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	return s.lapsed[id]
 }
 
-// forget ends a session for good, and returns it, or nil if there is none.
+// forget ends and removes a session. It returns the session, or nil if there is none.
 func (s *sessions) forget(id string) *session {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
@@ -162,7 +163,7 @@ func (s *session) countImport(change int) {
 	}
 }
 
-// seal encrypts a person's id for an address line. Only this caller can read it, in this browser.
+// seal encrypts a person's id for use in a URL. The key is specific to this caller and browser.
 func (s *work) seal(id string) string {
 	return base64.RawURLEncoding.EncodeToString(s.seals.Seal(nil, nil, []byte(id), nil))
 }
@@ -177,8 +178,8 @@ func (s *work) unseal(sealed string) (id string, ok bool) {
 	return string(opened), err == nil
 }
 
-// neededRoles has the roles of which one is enough for a page, by the first part of its path, and
-// for a form or file about a person, by the last part.
+// neededRoles lists the roles that grant access; any one suffices. Sections are keyed by the first
+// segment of their path, and forms and operations by the last.
 var neededRoles = map[string][]string{
 	"lists":   {"read"},
 	"people":  {"read"},
@@ -204,18 +205,18 @@ var neededRoles = map[string][]string{
 	actionErase:    {"erase"},
 }
 
-// may reports whether the caller's roles cover a page or form, by its name in neededRoles. If they
-// aren't known, the server refuses what they don't cover.
+// may reports whether the caller is authorized for an entry of neededRoles. If the roles are
+// unknown, it returns true, and leaves enforcement to the server.
 func (s *session) may(name string) bool {
 	needed, isLimited := neededRoles[name]
 	return !isLimited || s.roles == nil ||
 		slices.ContainsFunc(needed, func(role string) bool { return slices.Contains(s.roles, role) })
 }
 
-// start returns the path of the page where the caller's work is.
+// start returns the landing page for the caller's roles.
 func (s *session) start() string {
 	switch {
-	case s.may("people") && !s.may(actionCorrect) && s.may(actionWithdraw): // marketing
+	case s.may("people") && !s.may(actionCorrect) && s.may(actionWithdraw): // marketing staff
 		return "/lists"
 	case s.may("people"):
 		return "/people"
@@ -227,11 +228,11 @@ func (s *session) start() string {
 }
 
 const (
-	maxTries  = 5 // wrong tokens from one address in a tryPeriod
+	maxTries  = 5 // failed sign-ins per address and tryPeriod
 	tryPeriod = time.Minute
 )
 
-// tries counts the attempts to sign in by address, in each tryPeriod.
+// tries rate-limits sign-in attempts by remote address.
 type tries struct {
 	mutex sync.Mutex
 	began time.Time

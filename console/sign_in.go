@@ -20,7 +20,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// signedIn returns a page for sessions whose caller has a role for it. Others are asked to sign in.
+// signedIn wraps a page handler, and requires a session with a suitable role. Users without a
+// session are asked to sign in.
 func signedIn(p page) page {
 	return func(r *request) error {
 		switch {
@@ -33,7 +34,7 @@ func signedIn(p page) page {
 				}
 			}
 			return p(r)
-		case r.Method != http.MethodGet: // a page that answers a form can't be gone back to
+		case r.Method != http.MethodGet: // a POST can't be replayed after signing in
 			return r.redirect("/sign-in?" + url.Values{"to": {r.keepForm()}, "lost": {"yes"}}.Encode())
 		case r.console.o.SignIn == nil:
 			return showSignIn(r)
@@ -42,8 +43,8 @@ func signedIn(p page) page {
 	}
 }
 
-// keepForm keeps a form that was sent after its session had ended by itself. It returns the path
-// where the same caller finds it after signing in again, or "/" if it can't be kept.
+// keepForm saves a form that was submitted after its session expired. It returns the path at which
+// the same caller can resume after signing in, or "/" if the form can't be saved.
 func (r *request) keepForm() (path string) {
 	ended := r.console.sessions.lapsedBy(r.cookie(r.sessionCookie()))
 	if ended == nil || !strings.HasPrefix(r.URL.Path, "/people") || r.ParseForm() != nil {
@@ -90,12 +91,12 @@ func (r *request) beginSession(c *client.Client, isOwn bool, caller *consentv1.G
 	r.setCookie(r.sessionCookie(), id)
 }
 
-// rolesTimeout is how long the link waits for the caller's roles.
+// rolesTimeout is how long openLink waits for the caller's roles.
 const rolesTimeout = 2 * time.Second
 
-// openLink opens a session for the secret of the link, which stays in the browser's history, and so
-// works once. It answers with a page that goes on to the console: after a redirect, browsers would
-// hold the session's cookie back, because another program has opened the link.
+// openLink exchanges the link's secret for a session. The secret is single-use, because it stays in
+// the browser history. The response is a page that navigates onward, because browsers withhold the
+// session cookie from a redirect that another application initiated.
 func openLink(r *request) error {
 	given, secret := r.URL.Query().Get("secret"), r.console.secret.Load()
 	if r.console.o.Client == nil || subtle.ConstantTimeCompare([]byte(given), []byte(*secret)) != 1 ||
@@ -112,16 +113,16 @@ func openLink(r *request) error {
 	defer cancel()
 	caller, err := callerOf(ctx, r.console.o.Client)
 	if err != nil {
-		r.console.o.Logger.Debug("roles are unknown", "error", err) // the pages tell what is wrong
+		r.console.o.Logger.Debug("failed to get roles", "error", err) // pages report the error
 	}
 	r.beginSession(r.console.o.Client, false, caller)
 	r.w.Header().Set("Refresh", "0; url=/")
 	return r.render(http.StatusOK, "opened", nil)
 }
 
-// signInData is the data of the page to sign in.
+// signInData is the template data for the sign-in page.
 type signInData struct {
-	To             string // path to return to, where a form is that was kept
+	To             string // return path, which may lead to a saved form
 	Lost           bool   // a form was sent without a session
 	Wrong, TooMany bool
 }
@@ -137,7 +138,7 @@ func showSignIn(r *request) error {
 	return r.render(http.StatusOK, "sign-in", data)
 }
 
-// signIn begins a session for the token in a form. An address has only a few tries.
+// signIn starts a session for the token in a form. Attempts are rate-limited by remote address.
 func signIn(r *request) error {
 	if r.console.o.SignIn == nil {
 		return errNotFound
@@ -156,7 +157,7 @@ func signIn(r *request) error {
 		return r.render(http.StatusForbidden, "sign-in", data)
 	}
 
-	// The try isn't counted, because a server without an answer says nothing against the token.
+	// Only rejected tokens count against the limit, not server failures.
 	r.console.tries.forget(address)
 	if err != nil {
 		return err
@@ -165,7 +166,7 @@ func signIn(r *request) error {
 	return r.redirect(data.To)
 }
 
-// authenticate returns a client with a token, and the caller whom the server knows by that token.
+// authenticate returns a client that uses token, and the caller that the token belongs to.
 func (r *request) authenticate(token string) (*client.Client, *consentv1.GetCallerResponse, error) {
 	if token == "" {
 		return nil, nil, client.ErrUnauthenticated
@@ -186,19 +187,20 @@ func (r *request) authenticate(token string) (*client.Client, *consentv1.GetCall
 	return c, caller, nil
 }
 
-// ErrNoCallers is returned if people are to sign in, and the server accepts any token.
+// ErrNoCallers is returned if sign-in is enabled, but the server accepts any token.
 var ErrNoCallers = errors.New("the server behind the console has no callers file, so any token " +
 	"would open all records: start it with --callers")
 
-// CheckCallers returns ErrNoCallers if a stranger's token is accepted. Other errors mean no answer.
+// CheckCallers returns ErrNoCallers if the server accepts a random token. Any other error means
+// that the server didn't answer.
 func (c *Console) CheckCallers(ctx context.Context) error {
 	if c.hasCallers.Load() {
 		return nil
 	}
-	stranger, err := c.o.SignIn(ctx, rand.Text())
+	probe, err := c.o.SignIn(ctx, rand.Text())
 	if err == nil {
-		defer stranger.Close()
-		_, err = people.Ask(ctx, stranger, consentv1.NewPolicyServiceClient(stranger.Conn()).GetPolicy,
+		defer probe.Close()
+		_, err = people.Ask(ctx, probe, consentv1.NewPolicyServiceClient(probe.Conn()).GetPolicy,
 			&consentv1.GetPolicyRequest{Tenant: c.o.Tenant})
 	}
 	switch {
@@ -212,8 +214,8 @@ func (c *Console) CheckCallers(ctx context.Context) error {
 	return err
 }
 
-// callerOf returns the caller of a client, or an error if the server doesn't know it. Servers of
-// earlier releases don't tell the caller: it is nil then.
+// callerOf returns a client's caller, or an error if authentication fails. It returns nil for older
+// servers, which don't implement GetCaller.
 func callerOf(ctx context.Context, c *client.Client) (*consentv1.GetCallerResponse, error) {
 	reply, err := people.Ask(ctx, c, consentv1.NewCallerServiceClient(c.Conn()).GetCaller,
 		&consentv1.GetCallerRequest{})
@@ -233,7 +235,7 @@ func signOut(r *request) error {
 	return r.redirect("/sign-in")
 }
 
-// changeSettings keeps the choice of a language or of colours.
+// changeSettings stores the language and theme in cookies.
 func changeSettings(r *request) error {
 	for name, values := range map[string][]string{
 		"language": {"en", "de"}, "theme": {"system", "light", "dark"},
@@ -245,7 +247,8 @@ func changeSettings(r *request) error {
 	return r.redirect(localPath(r.PostFormValue("to")))
 }
 
-// localPath returns a path of the console, and "/" for anything else. A form can name any address.
+// localPath returns path if it is local to the console, and "/" otherwise, to prevent open
+// redirects.
 func localPath(path string) string {
 	if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, "\\\r\n\t") ||
 		strings.HasPrefix(path, "//") {

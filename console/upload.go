@@ -44,7 +44,8 @@ func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, err
 			return nil, nil, errListCut
 		}
 
-		// The names of a part keep their whole header in memory. An empty part has a cost too.
+		// A part's names are substrings that keep its whole header in memory. Even an empty part
+		// has overhead.
 		const partBytes = 64
 		fieldBytes += partBytes + len(part.Header.Get("Content-Disposition"))
 
@@ -125,8 +126,8 @@ func (b *uploadBuffer) addFile(name string, from io.Reader) error {
 
 // files returns the files once all have been added.
 func (b *uploadBuffer) files() []lists.MemoryFile {
-	// The collector allows as much garbage as it last found in use, which includes the unused part
-	// of a buffer. So the check of a list begins with the same heap as after a known length.
+	// The GC target is based on the live heap, which includes a buffer's unused capacity. Shrink
+	// the buffer and collect, so that the check starts with the same heap as for a known length.
 	if b.hasGrown {
 		if len(b.data) <= cap(b.data)/2 {
 			b.data = slices.Clone(b.data)
