@@ -23,11 +23,11 @@ type State interface {
 	) (consent.Record, error)
 }
 
-// BatchState is a State that reads several records at once. A replica's node is one.
+// BatchState is a State that reads several records at once. cluster.Node implements it.
 type BatchState interface {
 	State
-	// Records reads the records of up to consent.BlockSize subjects into a block, faster than as
-	// many calls of Record.
+	// Records reads the records of up to consent.BlockSize subjects into a block. It is faster than
+	// calling Record for each subject.
 	Records(ctx context.Context, t *consent.Tenant, subjects []string, into *consent.Block) error
 }
 
@@ -48,16 +48,16 @@ type Records interface {
 	ClusterBound() time.Duration
 }
 
-// LinkedRecords is a Records whose subjects can be linked. A replica's node is one.
+// LinkedRecords is a Records whose subjects can be linked. cluster.Node implements it.
 type LinkedRecords interface {
 	// OwnRecord returns a subject's record without the blocking events of linked ids, and the
-	// record that State.Record returns. Both are of one state.
+	// record that State.Record returns. Both are read from the same state.
 	OwnRecord(
 		ctx context.Context, t *consent.Tenant, subject string,
 	) (own, served consent.Record, err error)
 }
 
-// Pseudonyms is a Records that stores subjects under pseudonyms. A replica's node is one.
+// Pseudonyms is a Records that stores subjects under pseudonyms. cluster.Node implements it.
 type Pseudonyms interface {
 	// Pseudonym returns the pseudonym of a normalized id.
 	Pseudonym(t *consent.Tenant, subject string) consent.Pseudonym
@@ -69,28 +69,28 @@ type Policies interface {
 	PutPolicy(
 		ctx context.Context, p consent.PolicyPut,
 	) (v consent.PolicyVersion, changed bool, err error)
-	// Policy returns a version, and the newest version for 0.
+	// Policy returns the given version of a policy, or the newest if version is 0.
 	Policy(ctx context.Context, tenant string, version int64) (consent.PolicyVersion, error)
-	// PolicyVersions returns up to limit versions below before, newest first, without documents. 0
-	// begins with the newest.
+	// PolicyVersions returns up to limit versions less than before, newest first, without their
+	// documents. If before is 0, it starts at the newest version.
 	PolicyVersions(
 		ctx context.Context, tenant string, before int64, limit int,
 	) ([]consent.PolicyVersion, error)
 }
 
-// Cluster operates the cluster. Every replica takes these calls, and forwards the calls that only
-// the leader can execute.
+// Cluster manages the cluster. Every replica accepts these calls, and forwards leader-only
+// operations to the leader.
 type Cluster interface {
-	// Status returns the members and their health, as far as they can be reached.
+	// Status returns the members, and the health of those that are reachable.
 	Status(ctx context.Context) (*consentv1.GetClusterStatusResponse, error)
 	// Join adds this new replica to a cluster, and returns the cluster's id. The addresses are API
 	// addresses of members, and the first that answers is used.
 	Join(ctx context.Context, addresses []string) (clusterID string, err error)
 	// RemoveMember removes a replica from the cluster.
 	RemoveMember(ctx context.Context, id string) error
-	// PromoteMember makes a learner that has caught up a voter.
+	// PromoteMember promotes a caught-up learner to a voter.
 	PromoteMember(ctx context.Context, id string) error
-	// DemoteMember makes a voter a learner.
+	// DemoteMember demotes a voter to a learner.
 	DemoteMember(ctx context.Context, id string) error
 	// TransferLeadership makes another voter the leader and returns its id. An empty id leaves the
 	// choice to the cluster.
@@ -100,16 +100,17 @@ type Cluster interface {
 	// BackUp writes a consistent copy of the whole state, which includes every write acknowledged
 	// before the call.
 	BackUp(ctx context.Context, w io.Writer) error
-	// Restore replaces the whole state by a backup. An incomplete or damaged backup, and an error
-	// of the reader, change nothing.
+	// Restore replaces the whole state with a backup. If the backup is incomplete or corrupt, or r
+	// fails, the state is unchanged.
 	Restore(ctx context.Context, replace bool, r io.Reader) (*consentv1.RestoreResponse, error)
 }
 
-// Watching sends near caches the changes of a replica. A position is an index of the Raft log, the
-// same on every replica.
+// Watching provides a replica's change feed to near caches. A position is a Raft log index, so it
+// is the same on every replica.
 type Watching interface {
-	// Changes returns the changes after a position, up to the newest position. With more than most
-	// subjects it ends earlier. For a zero position it returns the newest position and all tenants.
+	// Changes returns the changes between a position and the newest position. It stops early if the
+	// number of subjects exceeds most. For a zero position it returns the newest position and all
+	// tenants.
 	//
 	// If nothing changed, Changes returns the position unchanged. Its errors are ErrEpoch,
 	// ErrPositionGone, and ErrOverrun for a reader that fell behind. The memory of space is used
@@ -141,24 +142,23 @@ type Discovery interface {
 	Enrol(ctx context.Context, enrol *peerv1.EnrolRequest) (*peerv1.EnrolResponse, error)
 }
 
-// A sidecar caches the records of some subjects. It always answers a single check itself, and
-// fetches a missing record. It answers a batch or a chunk only if all of its records are cached.
-// Otherwise it proxies the whole call to a replica: fetching the records one by one would take
-// longer, and the answers would come from different revisions.
+// A sidecar caches the records of some subjects. It answers single checks and small lists itself,
+// and fetches missing records. It answers a larger batch or chunk only if all of its records are
+// cached, and otherwise proxies it to a replica, which is faster than fetching the records.
 
-// CacheState is the State of a sidecar. If it has a method ClusterBound, as Records do, the sidecar
-// itself waits until writes are in effect everywhere.
+// CacheState is the State of a sidecar. If it also implements Records.ClusterBound, the sidecar
+// itself waits for writes to take effect everywhere.
 type CacheState interface {
 	State
-	// Look returns a subject's record together with the View that it exactly belongs to, and
-	// fetches a missing record. If the view's tenant isn't t, the policy has changed.
+	// Look returns a subject's record and the matching View, fetching the record on a cache miss.
+	// If the view's tenant isn't t, the policy has changed.
 	Look(
 		ctx context.Context, t *consent.Tenant, subject string,
 	) (consent.View, consent.Record, error)
 	// Held returns the result of Look if the record is cached. It never blocks.
 	Held(t *consent.Tenant, subject string) (consent.View, consent.Record, bool)
-	// Foresee prefetches the cache lines for calls of Held for several subjects. It doesn't retain
-	// the list.
+	// Foresee prefetches the CPU cache lines that Held will read for the subjects. It doesn't
+	// retain the slice.
 	Foresee(t *consent.Tenant, subjects []string)
 }
 

@@ -17,8 +17,8 @@ import (
 // maxOwnDecisions is the largest number of an application's decisions in one call of Compare.
 const maxOwnDecisions = 1000
 
-// Compare decides the questions that an application has decided itself, and counts where both
-// agree. A sidecar counts the decisions of its callers, also if a replica makes them for it.
+// Compare implements shadow mode: it compares an application's decisions with consentd's, and
+// counts the outcomes. A sidecar counts its callers' comparisons, even if it proxies the checks.
 func (s *permissionService) Compare(
 	ctx context.Context, r *consentv1.CompareRequest,
 ) (*consentv1.CompareResponse, error) {
@@ -33,7 +33,7 @@ func (s *permissionService) Compare(
 	}
 	defer held.Release()
 
-	// An error of the view fails the whole call, instead of each question.
+	// If the view can't be loaded, the whole call fails instead of each comparison.
 	_, _, err = s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
 	if err != nil && !s.needsReplica(err, false) {
 		return nil, err
@@ -58,7 +58,7 @@ func (s *permissionService) Compare(
 // checkOwnDecisions validates the number of an application's decisions, and their values.
 func checkOwnDecisions(list []*consentv1.OwnDecision) error {
 	if n := len(list); n == 0 || n > maxOwnDecisions {
-		return rpcerror.Invalid("decisions", "send 1 to %d, not %d", maxOwnDecisions, n)
+		return rpcerror.Invalid("decisions", "expected 1 to %d, got %d", maxOwnDecisions, n)
 	}
 
 	for i, own := range list {
@@ -72,7 +72,7 @@ func checkOwnDecisions(list []*consentv1.OwnDecision) error {
 }
 
 // compareAll returns the difference for each decision of a request, or nil where both agree. A
-// question that has to wait, as for a record that a sidecar lacks, gets a goroutine of its own.
+// check that would block, such as on a sidecar's cache miss, runs in a separate goroutine.
 func (s *permissionService) compareAll(
 	ctx context.Context, r *consentv1.CompareRequest,
 ) ([]*consentv1.Difference, error) {
@@ -98,8 +98,8 @@ func (s *permissionService) compareAll(
 	return differences, err
 }
 
-// compare decides and counts one question. It returns nil if the application has decided alike. The
-// only error is views.ErrWouldBlock.
+// compare runs and counts one comparison. It returns nil if the decisions agree. The only error is
+// views.ErrWouldBlock.
 func (s *permissionService) compare(
 	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision, mode views.Mode,
 ) (*consentv1.Difference, error) {
@@ -136,7 +136,7 @@ func (s *permissionService) compare(
 	return &consentv1.Difference{Reason: reason}, nil
 }
 
-// onlyResult returns the result in the response of check to a question with one permission.
+// onlyResult extracts the result from the response to a single-permission check.
 func onlyResult(
 	response any,
 ) (decision consentv1.Decision, reason consentv1.Reason, failure *statuspb.Status) {

@@ -14,10 +14,11 @@ import (
 // her customer number, and asks about her data under her address. The answer for the address is
 // DENY, although she is being profiled. So Explain can also answer for the ids of her links.
 
-// GroupRecords is a Records that finds the records of linked ids. A replica's node is one.
+// GroupRecords is a Records that finds the records of linked ids. cluster.Node implements it.
 type GroupRecords interface {
-	// LinkedRecords returns the records that checks read for the ids that a subject is linked with.
-	// The time is consent.MaxTime for the present. The records of a past time are in hindsight.
+	// LinkedRecords returns the records of a subject's linked ids, as checks read them. at is
+	// consent.MaxTime for the present. Records for a past time include events that were recorded
+	// later.
 	LinkedRecords(
 		ctx context.Context, t *consent.Tenant, subject string, at consent.Time,
 	) (map[consent.Pseudonym]consent.Record, error)
@@ -26,11 +27,11 @@ type GroupRecords interface {
 // linkedID is an id that the subject of a question is linked with.
 type linkedID struct {
 	pseudonym consent.Pseudonym
-	record    consent.Record // with the blocking events of the question's aliases
+	record    consent.Record // includes the blocking events of the request's aliases
 }
 
-// readLinkedIDs gives an explainer the linked ids of its subject, if the question asks for them.
-// The time is as for LinkedRecords, and aliases has the records of the aliases at that time.
+// readLinkedIDs loads the subject's linked ids into x, if the request asks for them. at is as for
+// LinkedRecords, and aliases contains the aliases' records at that time.
 func (s *permissionService) readLinkedIDs(
 	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, aliases []consent.Record,
 	x *explainer,
@@ -40,8 +41,8 @@ func (s *permissionService) readLinkedIDs(
 		return nil
 	}
 	if len(r.GetSuppose()) > 0 {
-		return rpcerror.Invalid("suppose", "it can't be combined with with_linked_ids: "+
-			"WriteEvents with validate_only and compare says what events change for linked ids")
+		return rpcerror.Invalid("suppose", "can't be combined with with_linked_ids: to preview "+
+			"the effect on linked ids, call WriteEvents with validate_only and compare")
 	}
 
 	records, err := groups.LinkedRecords(ctx, x.tenant, x.person.IDs[0], at)

@@ -11,25 +11,25 @@ import (
 	"github.com/consentd/consentd/server/internal/views"
 )
 
-// PastRecords is a Records that also has the records of past times. A replica's node is one.
+// PastRecords is a Records that supports point-in-time reads. cluster.Node implements it.
 type PastRecords interface {
-	// PastTenant returns a tenant with the policy of a past time, or without one if there was none.
+	// PastTenant returns a tenant with the policy that was in effect at the given time, if any.
 	PastTenant(ctx context.Context, name string, at consent.Time) (*consent.Tenant, error)
-	// PastRecord returns the records of a subject at the time of a tenant from PastTenant. It
-	// returns consent.ErrPastUnknown if events that applied then have been removed since.
+	// PastRecord returns a subject's records at the given time. t comes from PastTenant. It returns
+	// consent.ErrPastUnknown if events that applied at that time have since been removed.
 	PastRecord(
 		ctx context.Context, t *consent.Tenant, subject string, at consent.Time,
 	) (consent.PastRecord, error)
 }
 
-// pastQuestion has what the questions of a call about a past time share.
+// pastQuestion is the state shared by all requests of a point-in-time Explain call.
 type pastQuestion struct {
 	records        PastRecords
 	at             consent.Time
 	byNewestPolicy bool // the tenant had no policy yet
 }
 
-// explainPast is Explain for a question about a past time.
+// explainPast implements Explain for a past time.
 func (s *permissionService) explainPast(
 	ctx context.Context, r *consentv1.ExplainRequest,
 ) (*consentv1.ExplainResponse, error) {
@@ -38,7 +38,8 @@ func (s *permissionService) explainPast(
 		return nil, rpcerror.ErrUnimplemented
 	}
 
-	// The view needs every acknowledged write, because any of them may be of the past time.
+	// The view must include every acknowledged write, because any of them may affect the past
+	// answer.
 	newest := &consentv1.Consistency{
 		Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
 	}
@@ -46,7 +47,7 @@ func (s *permissionService) explainPast(
 	if err != nil {
 		return nil, err
 	}
-	if view.Bound == 0 { // writes are lost, and may be of that time
+	if view.Bound == 0 { // lost writes may affect the past answer
 		return nil, consent.ErrStale
 	}
 	at, err := s.pastTimeOf(r, view)
@@ -66,8 +67,8 @@ func (s *permissionService) explainPast(
 		then = tenant
 		past.byNewestPolicy = true
 	case then.Policy == nil:
-		return nil, rpcerror.Invalid("at", "it is before the tenant's first policy: "+
-			"set or_newest_policy to have the newest policy decide")
+		return nil, rpcerror.Invalid("at", "time is before the tenant's first policy: "+
+			"set or_newest_policy to use the newest policy")
 	}
 
 	read := func(
@@ -102,22 +103,22 @@ func (s *permissionService) pastTimeOf(
 	at := consent.TimeOf(r.GetAt().AsTime())
 	switch {
 	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
-		return 0, rpcerror.Invalid("at", "it isn't a time since 1970")
+		return 0, rpcerror.Invalid("at", "invalid time: must be 1970 or later")
 	case at > s.views.ClusterTime(view):
-		return 0, rpcerror.Invalid("at", "it is in the future: omit it for the current answer")
+		return 0, rpcerror.Invalid("at", "time is in the future: omit it for the current answer")
 	}
 
 	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
 		if len(q.GetSuppose()) > 0 {
 			return 0, rpcerror.Invalid("suppose",
-				"it can't be combined with at: a past answer has only what was recorded then")
+				"can't be combined with at: past answers use only recorded events")
 		}
 	}
 	return at, nil
 }
 
-// readPast reads the records of a past time into an explainer. It also gives the explainer its
-// hindsight: the records of that time by what is recorded today.
+// readPast loads the records of a past time into x. It also sets x.hindsight, which evaluates the
+// same time with all events recorded up to now.
 func (s *permissionService) readPast(
 	ctx context.Context, question pastQuestion, r *consentv1.ExplainRequest, x *explainer,
 ) error {
@@ -173,8 +174,8 @@ func (s *permissionService) readPast(
 	return nil
 }
 
-// withRecords returns an explainer without steps for the same question. It decides from other
-// records of the subject and its aliases.
+// withRecords returns an explainer that answers the same request from different records of the
+// subject and its aliases. It omits the steps.
 func (x *explainer) withRecords(records []consent.Record) *explainer {
 	return &explainer{
 		person:    x.person,

@@ -51,8 +51,8 @@ func (s *permissionService) foldSupposed(
 	ctx context.Context, tenant *consent.Tenant, subject string, record consent.Record,
 	supposed []consent.Event, now consent.Time,
 ) (consent.Record, error) {
-	// New names get numbers only for this record. If no number is left, a blocking event applies to
-	// everything, and a consent to nothing.
+	// New names are interned only for this record. If the name table is full, a blocking event
+	// applies to every permission, and a consent to none.
 	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: record.Index()}
 	for i := range supposed {
 		if names, err := fold.Names.AddScope(supposed[i].Scope); err == nil {
@@ -60,7 +60,8 @@ func (s *permissionService) foldSupposed(
 		}
 	}
 
-	// The history has the hypothetical events so far, after the recorded events once they are read.
+	// history accumulates the hypothetical events. The recorded events are prepended when first
+	// needed.
 	var history []consent.Event
 	hasRecorded := false
 	for i := range supposed {
@@ -95,7 +96,8 @@ func supposedEvents(
 	list []*consentv1.Event, subject string, tenant *consent.Tenant, now consent.Time,
 ) ([]consent.Event, error) {
 	if n := len(list); n > maxSupposed {
-		return nil, rpcerror.Invalid("suppose", "%d events: send up to %d", n, maxSupposed)
+		return nil, rpcerror.Invalid("suppose", "too many events: got %d, limit is %d",
+			n, maxSupposed)
 	}
 
 	events := make([]consent.Event, 0, len(list))
@@ -112,7 +114,7 @@ func supposedEvents(
 
 		if sent.GetOccurredAt() == nil {
 			return nil, rpcerror.Invalid(field+".occurred_at",
-				"missing: set the supposed time of the event")
+				"missing: set the time of the hypothetical event")
 		}
 		// A consent in the future would be clamped to now, and could then override a withdrawal.
 		if event.OccurredAt > now && !event.IsDenial() {

@@ -38,7 +38,7 @@ type checkStream struct {
 	stream  grpc.ServerStream
 	call    auth.Call
 
-	// Each deferred question holds an element of slots. async has their goroutines.
+	// slots is a semaphore that limits the deferred checks. async tracks their goroutines.
 	slots chan struct{}
 	async sync.WaitGroup
 
@@ -46,11 +46,11 @@ type checkStream struct {
 	questions wire.Questions
 	answers   wire.Answers
 	blocked   []deferredQuestion // questions that need a goroutine each
-	misses    *missGroup         // questions that only lack records
+	misses    *missGroup         // checks that wait only for cache misses
 	subjects  [limits.MaxStreamQuestions]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
-	sendErr error      // the first error in sending the answer to a deferred question
+	sendErr error      // first error from sending a deferred response
 }
 
 // run answers messages until the stream ends.
@@ -62,11 +62,11 @@ func (s *checkStream) run() error {
 
 		if n := len(s.questions.List); n > limits.MaxStreamQuestions {
 			return rpcerror.Invalid("also",
-				"%d questions in a message: send at most %d", n, limits.MaxStreamQuestions)
+				"too many checks in a message: got %d, limit is %d", n, limits.MaxStreamQuestions)
 		}
 		if s.questions.Deep {
 			return rpcerror.Invalid("also.also",
-				"nested too deeply: put all further questions into the first one")
+				"nested too deeply: put all additional checks in the top-level also field")
 		}
 
 		if err := s.answerMessage(); err != nil {
@@ -147,7 +147,7 @@ func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 	s.setError(answer, err)
 }
 
-// tryDefer keeps a question and its capacity for later. It returns false if no slot is free.
+// tryDefer queues a check along with its reservation. It returns false if no slot is free.
 func (s *checkStream) tryDefer(
 	question *wire.StreamQuestion, held auth.Reservation, isBatched bool,
 ) bool {

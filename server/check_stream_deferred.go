@@ -18,8 +18,8 @@ import (
 // can be answered immediately.
 const maxDeferredQuestions = 1024
 
-// missTimeout limits how long a late record delays the other misses of its message. The request
-// goes on, and the check that needs the record joins it.
+// missTimeout limits how long a slow fetch delays the other misses of its message. The fetch
+// continues after the timeout, and the check that needs the record joins it.
 const missTimeout = 20 * time.Millisecond
 
 // deferredQuestion is a question of a stream that waits for a record, a revision or a replica. It
@@ -29,7 +29,7 @@ type deferredQuestion struct {
 	held auth.Reservation
 }
 
-// missGroup has the questions of one message whose records a sidecar lacks. It is pooled.
+// missGroup collects the checks of one message that missed a sidecar's cache. It is pooled.
 type missGroup struct {
 	questions []deferredQuestion
 	records   answers.Batch // nil unless the server is a sidecar
@@ -77,13 +77,13 @@ func (s *checkStream) startBlocking(question deferredQuestion) {
 	s.async.Go(func() { s.answerBlocking(&question) })
 }
 
-// answerMisses fetches the records of some questions, and sends their answers in one message. A
-// question whose record is late, or has changed since it was read, goes on in its own goroutine.
+// answerMisses fetches a group's records, and sends the answers in one message. A check whose
+// record is late, or has changed since it was read, continues in its own goroutine.
 func (s *checkStream) answerMisses(group *missGroup) {
 	defer s.service.putMissGroup(group)
 	ctx, cancel := context.WithTimeout(s.stream.Context(), missTimeout)
 	defer cancel()
-	_ = s.service.tasks.Try(ctx, func() error { // after a panic, each question goes on alone
+	_ = s.service.tasks.Try(ctx, func() error { // after a panic, each check fetches separately
 		group.records.Fetch(ctx)
 		return nil
 	})

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// maxPeers limits the addresses in a request to join.
+// maxPeers limits the addresses in a join request.
 const maxPeers = 64
 
 // clusterService implements ClusterService, for operators.
@@ -30,7 +30,7 @@ func (s *clusterService) GetClusterStatus(
 		return nil, rpcerror.Public(err)
 	}
 
-	// The cluster knows nothing of callers and checks, so the server adds their load.
+	// The cluster doesn't track callers or checks, so the server fills in those fields.
 	if s.Callers != nil {
 		for _, caller := range s.Callers.List().All() {
 			if !caller.Expires.IsZero() {
@@ -52,7 +52,7 @@ func (s *clusterService) JoinCluster(
 	ctx context.Context, r *consentv1.JoinClusterRequest,
 ) (*consentv1.JoinClusterResponse, error) {
 	if n := len(r.GetPeers()); n == 0 || n > maxPeers {
-		return nil, rpcerror.Invalid("peers", "send 1 to %d, not %d", maxPeers, n)
+		return nil, rpcerror.Invalid("peers", "expected 1 to %d, got %d", maxPeers, n)
 	}
 	for i, address := range r.GetPeers() {
 		// A replica may listen on a unix socket, which has no port.
@@ -207,8 +207,8 @@ func (s *clusterService) RemoveTenant(
 	return response, rpcerror.Public(err)
 }
 
-// checkRemovedTenant refuses an invalid name, and a missing one. Other calls take "" for the
-// default tenant, but here a forgotten field would erase that tenant.
+// checkRemovedTenant rejects an invalid or empty name. Other calls treat "" as the default tenant,
+// but here a forgotten field would erase that tenant.
 func checkRemovedTenant(name string) error {
 	if name == "" {
 		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",

@@ -20,7 +20,7 @@ type clusterIdentity struct {
 	records   Records                  // may be nil
 	upstream  grpc.ClientConnInterface // nil on a replica
 	nodeID    string
-	instance  string // a random string that tells this process from others with its nodeID
+	instance  string // random; distinguishes processes with the same nodeID
 
 	named atomic.Pointer[namedCluster] // the last known values
 }
@@ -32,18 +32,18 @@ func newClusterIdentity(o Options) *clusterIdentity {
 	}
 }
 
-// namedCluster has a cluster's id and staleness bound, as the headers of a health check have them.
+// namedCluster is a cluster's id and staleness bound, formatted as health check headers.
 type namedCluster struct{ id, bound string }
 
-// A sidecar's health check waits upstreamIDWait for a replica to name its cluster. The call goes on
-// until upstreamIDTimeout, so that the next health check has the response of a distant replica.
+// A sidecar's health check waits up to upstreamIDWait for a replica's cluster id. The call
+// continues until upstreamIDTimeout, so that a slow response is available to the next health check.
 const (
 	upstreamIDWait    = 100 * time.Millisecond
 	upstreamIDTimeout = 2 * time.Second
 )
 
-// setHeaders adds the cluster's id and staleness bound to the response to a health check. A sidecar
-// sends the last values from its replicas, because it also answers while they hang.
+// setHeaders adds the cluster's id and staleness bound to a health check response. A sidecar sends
+// the last known values, because it must respond even if its replicas don't.
 func (c *clusterIdentity) setHeaders(ctx context.Context) {
 	switch {
 	case metadata.ValueFromIncomingContext(ctx, apierrors.ProbeHeader) != nil:
@@ -72,7 +72,7 @@ func (c *clusterIdentity) setHeaders(ctx context.Context) {
 func (c *clusterIdentity) noteOwnCluster() {
 	id := c.clusterID()
 	if id == "" {
-		// The replica still waits for a cluster.
+		// The replica hasn't joined a cluster yet.
 		return
 	}
 
@@ -101,7 +101,7 @@ func (c *clusterIdentity) noteUpstreamCluster(ctx context.Context) {
 	c.named.CompareAndSwap(nil, new(namedCluster))
 }
 
-// askUpstreamCluster stores the id and the bound that a replica names.
+// askUpstreamCluster fetches the cluster id and staleness bound from a replica, and stores them.
 func (c *clusterIdentity) askUpstreamCluster(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, upstreamIDTimeout)
 	defer cancel()
@@ -117,7 +117,7 @@ func (c *clusterIdentity) askUpstreamCluster(ctx context.Context) error {
 	return err
 }
 
-// checkSameCluster refuses a stream that a client began in one cluster, and continues in another.
+// checkSameCluster rejects an attempt to resume a stream from a different cluster.
 func (c *clusterIdentity) checkSameCluster(ctx context.Context) error {
 	want := strings.Join(metadata.ValueFromIncomingContext(ctx, apierrors.ClusterHeader), "")
 	if want == "" || c.clusterID == nil {
@@ -130,6 +130,6 @@ func (c *clusterIdentity) checkSameCluster(ctx context.Context) error {
 		return nil
 	}
 	return rpcerror.Invalid(apierrors.ClusterHeader, "the stream began in cluster %s, but this "+
-		"server has cluster %s: correct the addresses, and start again after the last position",
+		"server belongs to cluster %s: fix the addresses, and resume from the last position",
 		want, own)
 }

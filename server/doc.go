@@ -31,18 +31,18 @@ By default every client may make every call, so [Listen] refuses an address that
 reach. For such an address, set Options.Callers, pass the result of [NewTLS] as
 Options.TransportCredentials, and set ListenOptions.AllowNonLoopback.
 
-Two more servers have addresses of their own. [OpsHandler] serves metrics, health probes and
+Two more servers listen on separate addresses. [OpsHandler] serves metrics, health probes and
 profiles. [PeerServer] answers the calls of other replicas, which [Peers] makes.
 
 # The stages of a call
 
-The handlers are in this package. Each stage around them is a package in the folder internal:
+The handlers are in this package. Each stage around them is an internal package:
 
  1. transport accepts the connection, and performs the TLS handshake.
  2. decoding refuses a request whose lists would take too much memory to build.
  3. telemetry counts and times the call.
  4. auth identifies the caller, checks its roles, tenants and rate limit, and reserves capacity.
- 5. The handler validates the request with convert, loads a view from views, and answers.
+ 5. The handler validates the request with convert, loads a view from readview, and answers.
  6. rpcerror turns an error into a status. docs/errors.md lists the errors.
  7. propagation delays the response to a write that has to be in effect everywhere.
 
@@ -100,5 +100,8 @@ the same services and errors as on a replica, and its reads never go back in tim
  9. [Server.Drain] and [PeerServer.Stop] leave no goroutine behind.
 
 DESIGN.md has a map of the packages, and the alternatives that were rejected.
+
+This package is frozen: its released names keep working, but it gets no additions. New programs
+should use package client.
 */
 package server

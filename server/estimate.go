@@ -9,11 +9,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// A preview may have to read more records than fit into the deadline of its call. It then stops in
-// time, and scales up the counts of the sample that it has read. Only a caller that asks for it
-// gets such an estimate, because a client that doesn't know the label would show it as exact.
+// A preview may be unable to read all records before its deadline. It then stops early, and
+// extrapolates from the sample. Estimates are opt-in, because a client that doesn't know the
+// estimate field would present the counts as exact.
 
-// RecordSampler is a Records that can read a random sample. A replica's node is one.
+// RecordSampler is a Records that can read a random sample. cluster.Node implements it.
 type RecordSampler interface {
 	// SampleRecords is EachRecord for a random sample, which grows until shouldStop reports true.
 	// It returns the sample's fraction of the tenant's records: above 0, and 1 for all.
@@ -23,8 +23,8 @@ type RecordSampler interface {
 	) (fraction float64, err error)
 }
 
-// UndoSampler is an ImportLister that can preview the undo for a random sample. A replica's node is
-// one.
+// UndoSampler is an ImportLister that can preview an undo for a random sample. cluster.Node
+// implements it.
 type UndoSampler interface {
 	// SampleUndo is PreviewUndo for a random sample of the import's subjects, which grows until
 	// shouldStop reports true. It returns the sample's size, and its fraction as SampleRecords
@@ -38,8 +38,8 @@ type UndoSampler interface {
 // sampleEnd is the time at which a sample has to end. With the zero value, all records are read.
 type sampleEnd struct{ at time.Time }
 
-// sampleEndOf returns the end for a sample in a call. It leaves a quarter of the remaining time for
-// the last step of the sample, and for the response.
+// sampleEndOf returns the sampling deadline for a call. It reserves a quarter of the remaining time
+// for the last sampling step and the response.
 func sampleEndOf(ctx context.Context, allowsEstimate bool) sampleEnd {
 	deadline, isLimited := ctx.Deadline()
 	if !allowsEstimate || !isLimited {
@@ -50,7 +50,8 @@ func sampleEndOf(ctx context.Context, allowsEstimate bool) sampleEnd {
 
 func (e sampleEnd) isReached() bool { return !e.at.IsZero() && !time.Now().Before(e.at) }
 
-// protoEstimate returns the label for the counts of a sample, or nil if they are exact.
+// protoEstimate describes the sample behind estimated counts. It returns nil if the counts are
+// exact.
 func protoEstimate(sampled int64, fraction comparison.Fraction) *consentv1.Estimate {
 	if !fraction.IsPartial() {
 		return nil
@@ -60,7 +61,7 @@ func protoEstimate(sampled int64, fraction comparison.Fraction) *consentv1.Estim
 	}
 }
 
-// acceptedCounts returns counts if they are exact or estimates are allowed, and else no counts.
+// acceptedCounts discards estimated counts unless the caller allows estimates.
 func acceptedCounts(
 	counts *consentv1.PutPolicyResponse, allowsEstimate bool,
 ) *consentv1.PutPolicyResponse {

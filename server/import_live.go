@@ -41,9 +41,9 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 	return s.writeSteps(ctx, m, append(steps, erasures)...)
 }
 
-// stepsOf orders rows in steps. Blocking events come before the other rows, so that a consent is
-// compared with them. A blocking event that may override an earlier row begins new steps, so that
-// it is recorded after that row.
+// stepsOf splits rows into sequential steps. Blocking events come first, so that consents are
+// compared with them. A blocking event that may override an earlier row starts a new pair of steps,
+// so that it is recorded after that row.
 func (s *importSession) stepsOf(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) (steps [][]importRow, err error) {
@@ -86,7 +86,7 @@ func (s *importSession) mayOverrideRow(
 
 	var datedLater []string
 	for _, row := range earlierRows {
-		// Anybody's consent may be this person's, because a link may follow in a later message.
+		// Any consent may belong to this person, because a later message may link the ids.
 		if slices.ContainsFunc(row.events, mayFollow) {
 			return true, nil
 		}

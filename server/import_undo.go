@@ -18,11 +18,11 @@ const undosPerCall = 16_384
 
 // ImportUndoer is a Records that can undo imports.
 type ImportUndoer interface {
-	// BeginImport returns the number of a new import, or the given number if that import can go on.
-	// 0 means that the import can't be undone.
+	// BeginImport returns the number of a new import, or the given number if that import can be
+	// resumed. 0 means that the import can't be undone.
 	BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error)
-	// UndoImport reverts what an import recorded of a page of up to limit subjects, and calls
-	// visit for each of them. It returns the token of the next page, or "" after the last one.
+	// UndoImport reverts an import's events for a page of up to limit subjects, and calls visit for
+	// each subject. It returns the next page token, or "" after the last page.
 	UndoImport(
 		ctx context.Context, tenant string, number uint64, page string, limit int,
 		visit func(consent.UndoneSubject),
@@ -41,7 +41,8 @@ func (s *recordService) BeginImport(
 	return &consentv1.BeginImportResponse{Number: number}, err
 }
 
-// beginImport returns the number of a new import, or the given number if that import can go on.
+// beginImport returns the number of a new import, or the given number if that import can be
+// resumed.
 func (s *recordService) beginImport(
 	ctx context.Context, tenant string, number uint64,
 ) (uint64, error) {
@@ -69,7 +70,7 @@ func (s *recordService) UndoImport(
 	}
 	if r.GetNumber() == 0 {
 		return nil, rpcerror.Invalid("number",
-			"missing: copy the number from the reply of the import")
+			"missing: set the number that the import returned")
 	}
 
 	limit := s.pacer.WriteSize(undosPerCall)
@@ -135,13 +136,13 @@ func countUndoneAnswers(
 	}
 }
 
-// maxCounted limits the subjects that are counted of each import in a list.
+// maxCounted limits the subjects counted per import when imports are listed.
 const maxCounted = 10_000
 
-// ImportLister is a Records that can list imports, and say what an undo would change.
+// ImportLister is a Records that can list imports and preview an undo.
 type ImportLister interface {
-	// Imports returns up to limit imports of a tenant, from the number newest down. It counts up to
-	// most subjects of each.
+	// Imports returns up to limit imports of a tenant, in descending order starting at newest. Each
+	// subject count is capped by most.
 	Imports(
 		ctx context.Context, tenant string, newest uint64, limit, most int,
 	) ([]consent.ListedImport, error)
@@ -205,7 +206,7 @@ func listImports(
 	return response, nil
 }
 
-// protoListedImport returns an import as a message that reports up to most subjects.
+// protoListedImport converts an import to its message. The subject count is capped by most.
 func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedImport {
 	beganAt := consent.Time(listed.Number) //nolint:gosec // the number is a time
 	return &consentv1.ListedImport{

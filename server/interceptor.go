@@ -55,8 +55,8 @@ func newInterceptor(c *sharedState) *interceptor {
 func (i *interceptor) unary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
-	// The compiler inlines measure, so run stays on the stack. With measure in a field, it
-	// wouldn't.
+	// The compiler inlines measure, so run stays on the stack. It would escape if measure were a
+	// field.
 	measure := interceptors.UnaryServerInterceptor(i.calls)
 	run := func(ctx context.Context, request any) (any, error) {
 		return i.runUnary(ctx, request, info, handler)
@@ -68,7 +68,7 @@ func (i *interceptor) unary(
 	}
 
 	// A write may have to wait until it is in effect everywhere. That wait holds no capacity, and
-	// the metrics don't take it for a slow call.
+	// is excluded from the latency metrics.
 	if _, isAwaited := propagation.Awaited(request); isAwaited {
 		if err := i.propagation.Wait(ctx, response); err != nil {
 			return nil, i.statuses.callError(ctx, info.FullMethod, err)
@@ -115,7 +115,7 @@ func (i *interceptor) admit(
 		return auth.Reservation{}, err
 	}
 
-	// On a sidecar, a write that has to be in effect everywhere mostly waits, which is no load.
+	// On a sidecar, a write that awaits propagation is mostly idle, so it reserves no capacity.
 	if _, isAwaited := propagation.Awaited(request); isAwaited && i.isSidecar {
 		return auth.Reservation{}, nil
 	}
@@ -144,7 +144,7 @@ func (i *interceptor) stream(
 	return interceptors.StreamServerInterceptor(i.calls)(service, stream, info, run)
 }
 
-// runStream runs a stream's handler, while the caller may use it.
+// runStream runs a stream's handler for as long as the caller is authorized.
 func (i *interceptor) runStream(
 	stream grpc.ServerStream, method string, handle func(grpc.ServerStream) error,
 ) error {

@@ -12,7 +12,7 @@ import (
 // Package decoding counts the lists of a large request against the table in this file, before it
 // builds the request. The handlers enforce the exact limits.
 
-// The slack of lists: see listlimit.Limit. Each is about a megabyte once it is built.
+// Slack values: see listlimit.Limit. Each amounts to about a megabyte once decoded.
 const (
 	callSlack = 1000 // for a list whose handler refuses the whole call
 	rowSlack  = 5000 // for the events in the rows of an import
@@ -26,10 +26,10 @@ const (
 	maxVendors    = 1000
 )
 
-// Limits that several lists have.
+// Limits shared by several lists.
 var (
 	permissionsLimit = listlimit.Limit{
-		Each: answers.MaxPermissions, Slack: itemSlack, Remedy: "send several questions",
+		Each: answers.MaxPermissions, Slack: itemSlack, Remedy: "send several checks",
 	}
 	aliasesLimit = listlimit.Limit{
 		Each: answers.MaxFurtherIDs, Slack: itemSlack, Remedy: "send only ids of this person",
@@ -51,7 +51,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.Signals.gpp_sid":            unusualLimit,
 	"consent.v1.Signals.vendors": {
 		Each: maxVendors, Total: maxBatchVendors, Slack: itemSlack,
-		Remedy: "send several questions",
+		Remedy: "send several checks",
 	},
 
 	"consent.v1.BatchCheckRequest.questions": {
@@ -72,7 +72,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.ExplainRequest.permissions":   permissionsLimit,
 	"consent.v1.ExplainRequest.also_known_as": aliasesLimit,
 	"consent.v1.ExplainRequest.suppose": {
-		Each: maxSupposed, Slack: callSlack, Remedy: "suppose fewer events",
+		Each: maxSupposed, Slack: callSlack, Remedy: "send fewer events",
 	},
 	"consent.v1.ExplainRequest.also": {
 		Each: maxExplanations - 1, Total: maxExplanations - 1, Slack: callSlack,
@@ -106,7 +106,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	},
 
 	"consent.v1.JoinClusterRequest.peers": {
-		Each: maxPeers, Slack: callSlack, Remedy: "name fewer replicas",
+		Each: maxPeers, Slack: callSlack, Remedy: "list fewer replicas",
 	},
 	"consent.v1.WatchStart.tenants": unusualLimit,
 	"consent.v1.WatchFills.requests": {

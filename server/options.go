@@ -44,10 +44,11 @@ type Options struct {
 	// get half of it, and small lists three quarters. Default: DefaultInFlight.
 	MaxInFlight int64
 
-	// ClusterID returns the id by which clients know the cluster. A sidecar asks Upstream instead.
+	// ClusterID returns the cluster id that is reported to clients. A sidecar gets it from Upstream
+	// instead.
 	ClusterID func() string
-	NodeID    string // lets clients notice a copy of the replica; empty for a sidecar
-	Release   string // version of the program, which past answers name
+	NodeID    string // lets clients detect a cloned replica; empty for a sidecar
+	Release   string // program version, reported in past answers
 
 	// RequireTenant refuses calls without a tenant, instead of using the tenant "default". It has
 	// no effect on sidecars in front of a replica, which have their own option.
@@ -76,7 +77,7 @@ type HTTPOptions struct {
 	// Listener may accept connections of type *tls.Conn, as TLS.Listener does. Their protocols have
 	// to be h2 and http/1.1. A certificate that they have verified identifies its caller.
 	Listener net.Listener
-	// AllowOrigins lists the sites whose pages may use the API, as https://shop.example.
+	// AllowOrigins lists the origins that may use the API, such as https://shop.example.
 	AllowOrigins []string
 }
 
@@ -91,7 +92,7 @@ func (o *Options) validate() error {
 		// The remaining rules are for sidecars.
 		return nil
 	case !isCache:
-		return errors.New("server: Options.Upstream requires a Near in Options.State")
+		return errors.New("server: Options.Upstream requires a CacheState in Options.State")
 	case o.Records != nil || o.Policies != nil || o.Cluster != nil:
 		return errors.New("server: Options.Upstream replaces Records, Policies and Cluster: omit " +
 			"them")

@@ -16,14 +16,14 @@ import (
 type PeerBackend interface {
 	// Term returns the current Raft term, read from the stable store.
 	Term(ctx context.Context) (uint64, error)
-	// Cover returns the ReadIndex if this replica leads: an index that includes every write
+	// Cover returns the ReadIndex on the leader: an index that includes every write
 	// acknowledged before the call.
 	Cover(ctx context.Context) (uint64, error)
-	// Propose returns the outcome of each command, if this replica leads.
+	// Propose returns the outcome of each command, on the leader.
 	Propose(ctx context.Context, commands [][]byte) (outcomes [][]byte, err error)
 	// Report returns this replica's term, log position and readiness.
 	Report(ctx context.Context) (*peerv1.ReportResponse, error)
-	// ChangeMembership changes the members of the cluster, if this replica leads.
+	// ChangeMembership changes the members of the cluster, on the leader.
 	ChangeMembership(ctx context.Context, change *peerv1.ChangeMembershipRequest) error
 }
 
@@ -78,8 +78,8 @@ type PeersOptions struct {
 	// TLS authenticates this replica and the others at their API addresses. With nil, replicas
 	// aren't authenticated there.
 	TLS PeerTLS
-	// RequireTLS refuses replicas that can't authenticate at their API address. Without it,
-	// they are called in plaintext, which replicas of versions without TLS for the API need.
+	// RequireTLS rejects replicas that can't authenticate at their API address. Otherwise calls
+	// fall back to plaintext, for older versions without API TLS.
 	RequireTLS bool
 }
 
@@ -90,7 +90,7 @@ type Peers struct {
 	client *peerrpc.Client
 }
 
-// NewPeers returns Peers that connect by dial. Close it after use.
+// NewPeers returns Peers that connect using dial. Close it after use.
 func NewPeers(dial DialPeer) *Peers { return NewPeersWith(PeersOptions{Dial: dial}) }
 
 // NewPeersWith returns Peers. Close it after use.
@@ -110,8 +110,8 @@ func (p *Peers) Cover(ctx context.Context, leader Peer) (uint64, error) {
 	return p.client.Cover(ctx, leader)
 }
 
-// Propose returns the outcomes of commands, from the leader. consent.ErrUnreached means that the
-// call can't have arrived. After any other error it may have.
+// Propose forwards commands to the leader, and returns their outcomes. consent.ErrUnreached means
+// that the call definitely didn't arrive. After any other error, it may have.
 func (p *Peers) Propose(
 	ctx context.Context, leader Peer, commands [][]byte,
 ) (outcomes [][]byte, err error) {

@@ -18,12 +18,12 @@ import (
 const (
 	// ctxCheckInterval is the number of records between two checks of the context.
 	ctxCheckInterval = 256
-	// maxRefusedNames is the largest number of names in a response that people have opted out of.
+	// maxRefusedNames limits the opted-out names listed in a response.
 	maxRefusedNames = 5
 )
 
-// countAffected is comparePolicies for a call that succeeds without the numbers. The result is an
-// estimate if the time is too short, and empty if the comparison fails.
+// countAffected is a best-effort comparePolicies. The result is an estimate if time runs out, and
+// empty if the comparison fails.
 func (s *policyService) countAffected(
 	ctx context.Context, tenant string, before consent.PolicyVersion, to *consent.Policy,
 ) *consentv1.PutPolicyResponse {
@@ -36,16 +36,15 @@ func (s *policyService) countAffected(
 
 	response := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
 	if err := s.comparePolicies(ctx, response, before, to, consent.Question{}, end); err != nil {
-		s.Logger.LogAttrs(ctx, slog.LevelWarn, "failed to count the people whom a policy allows",
+		s.Logger.LogAttrs(ctx, slog.LevelWarn, "failed to count people affected by a policy",
 			slog.String("tenant", tenant), slog.Any("error", err))
 		response.Reset()
 	}
 	return response
 }
 
-// comparePolicies sets the fields of a response that say whose decisions a policy changes. The
-// version before may be empty. It reads the tenant's records until the end of the sample, and
-// blocks no writes.
+// comparePolicies fills in the response fields that describe the impact of a policy. before may be
+// empty. It reads the tenant's records until the sampling deadline, without blocking writes.
 func (s *policyService) comparePolicies(
 	ctx context.Context, response *consentv1.PutPolicyResponse, before consent.PolicyVersion,
 	to *consent.Policy, question consent.Question, end sampleEnd,
@@ -121,8 +120,8 @@ func (s *policyService) comparePolicies(
 	return nil
 }
 
-// bindPolicies gives a stored version and a new policy the numbers of the tenant's names, so that
-// both can decide its records. For an empty version, from is nil.
+// bindPolicies binds a stored version and a new policy to the tenant's name table, so that both can
+// evaluate its records. from is nil if before is empty.
 func bindPolicies(
 	tenant *consent.Tenant, before consent.PolicyVersion, policy *consent.Policy,
 ) (from, to *consent.Policy, err error) {

@@ -13,12 +13,12 @@ import (
 // maxCountedIDs is the largest number of ids in a call of CountRecords.
 const maxCountedIDs = 1000
 
-// CountRecords returns how many of some ids have a record. An unusable id has none.
+// CountRecords returns how many of the given ids have a record. Invalid ids are skipped.
 func (s *recordService) CountRecords(
 	ctx context.Context, r *consentv1.CountRecordsRequest,
 ) (*consentv1.CountRecordsResponse, error) {
 	if n := len(r.GetSubjects()); n == 0 || n > maxCountedIDs {
-		return nil, rpcerror.Invalid("subjects", "send 1 to %d, not %d", maxCountedIDs, n)
+		return nil, rpcerror.Invalid("subjects", "expected 1 to %d, got %d", maxCountedIDs, n)
 	}
 	_, tenant, err := s.views.Tenant(ctx, r.GetTenant(), nil, views.Blocking)
 	if err != nil {

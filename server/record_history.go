@@ -73,7 +73,8 @@ func (s *recordService) ListEvents(
 type pageRetractions struct {
 	// retractionOf has the effective retraction of each retracted event.
 	retractionOf map[consent.EventID]*consent.Event
-	// named has the events that the retractions on the page name, or nil if such an event is gone.
+	// named contains the targets of the retractions on the page. A value is nil if the event is
+	// gone.
 	named map[consent.EventID]*consent.RecordedEvent
 }
 
@@ -127,7 +128,7 @@ func (s *recordService) retractionsOf(
 // retraction, and a retraction gets the revision and position of its event.
 func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Event, epoch uint64) {
 	if len(r.retractionOf) == 0 && len(r.named) == 0 {
-		return // this saves the hash in ID
+		return // avoids the hashing in e.ID
 	}
 
 	if retraction := r.retractionOf[e.ID()]; retraction != nil {
@@ -169,8 +170,8 @@ func (r *pageRetractions) protoRecordedEvent(
 	return message
 }
 
-// linkName returns a name for the link of some ids. It survives a restore, reveals nothing of the
-// ids, and tells all links of a tenant apart.
+// linkName returns an identifier for a link. It survives a restore, reveals nothing about the ids,
+// and is unique within a tenant.
 func linkName(ids []consent.Pseudonym) string {
 	hash := sha256.New()
 	for _, id := range ids {

@@ -17,9 +17,9 @@ import (
 // concurrent use.
 type recordReader struct {
 	state      State
-	batchState BatchState      // the state if it reads several records at once, and otherwise nil
+	batchState BatchState      // state, if it supports batch reads; otherwise nil
 	cache      CacheState      // the state of a sidecar; nil on a replica
-	batcher    answers.Batcher // the cache if it has batches, and otherwise nil
+	batcher    answers.Batcher // cache, if it supports batch fetches; otherwise nil
 	views      *views.Loader
 
 	persons sync.Pool // holds *person
@@ -42,13 +42,13 @@ func newRecordReader(o Options, loader *views.Loader, group *tasks.Group) *recor
 }
 
 // errBatched is returned for a non-blocking check whose missing records were added to its batch.
-var errBatched = fmt.Errorf("the records are in a batch: %w", views.ErrWouldBlock)
+var errBatched = fmt.Errorf("waiting for a batch fetch: %w", views.ErrWouldBlock)
 
 // person is a pooled answers.Person with memory for its records.
 type person struct {
 	answers.Person
 	buffers [1 + answers.MaxFurtherIDs]consent.Buffer
-	misses  answers.Batch // has or collects the records that a sidecar lacks; may be nil
+	misses  answers.Batch // collects and serves a sidecar's cache misses; may be nil
 }
 
 func (r *recordReader) getPerson() *person {
@@ -61,9 +61,9 @@ func (r *recordReader) putPerson(p *person) {
 	r.persons.Put(p)
 }
 
-// readPerson reads the records of a subject and its aliases, all of one state. It returns a
-// view that is as new as the given view or newer, and its tenant. On a sidecar the records are
-// exactly of that view.
+// readPerson reads a consistent snapshot of the records of a subject and its aliases. It returns a
+// view that is at least as new as the given one, and its tenant. On a sidecar, the records match
+// that view exactly.
 func (r *recordReader) readPerson(
 	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
 	aliases []string, p *person, mode views.Mode,
@@ -109,8 +109,8 @@ func (r *recordReader) readPerson(
 
 // readReplica reads a person's records on a replica, after the view was loaded.
 //
-// The records are read one by one, so a write may come in between. They are of one state if none
-// has changed after the view. Otherwise they are read again, after a view with that change.
+// The records are read one by one, so a write may come in between. They are consistent if none has
+// changed since the view. Otherwise they are read again, with a view that includes the change.
 func (r *recordReader) readReplica(
 	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode views.Mode,
 ) (err error) {
@@ -122,7 +122,7 @@ func (r *recordReader) readReplica(
 			}
 		}
 		if p.N == 1 {
-			return nil // a single record is of one state, which is as new as the view or newer
+			return nil // a single record is always consistent, and at least as new as the view
 		}
 
 		lastChange := answers.LastChange(p.Records[:p.N])

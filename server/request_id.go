@@ -17,8 +17,8 @@ func areIdempotent(events []consent.SubjectEvent) bool {
 	})
 }
 
-// requestID returns the caller's request id, or a new id. With anyUUID, the caller's id needs no
-// time.
+// requestID returns the caller's request id, or a new one. Unless anyUUID is set, the caller's id
+// must be a UUIDv7.
 func (c *sharedState) requestID(
 	ctx context.Context, text string, anyUUID bool,
 ) (consent.RequestID, error) {

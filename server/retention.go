@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// tenantPurger is a Cluster that can purge tenants. A replica's node is one.
+// tenantPurger is a Cluster that can purge tenants. cluster.Node implements it.
 type tenantPurger interface {
 	PurgeTenant(
 		ctx context.Context, r *consentv1.PurgeTenantRequest,
@@ -33,8 +33,8 @@ func (s *clusterService) PurgeTenant(
 	return response, rpcerror.Public(err)
 }
 
-// policyChecker is a Policies that knows which records retention has deleted. A replica's node is
-// one.
+// policyChecker is a Policies that knows which records retention has deleted. cluster.Node
+// implements it.
 type policyChecker interface {
 	CheckPolicy(tenant string, policy *consent.Policy, document []byte) error
 }

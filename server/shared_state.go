@@ -18,7 +18,7 @@ import (
 	"github.com/consentd/consentd/server/internal/views"
 )
 
-// sharedState has the options and the components that the handlers of all services share.
+// sharedState holds the options and components shared by all services' handlers.
 type sharedState struct {
 	Options
 
@@ -44,7 +44,7 @@ type sharedState struct {
 	load         *telemetry.LoadMonitor
 }
 
-// newSharedState connects the components for valid options with their defaults.
+// newSharedState wires up the components. The options must be validated, with defaults applied.
 func newSharedState(o Options) *sharedState {
 	c := &sharedState{
 		Options:      o,
@@ -94,7 +94,8 @@ func untimedServices(o Options) []string {
 	return untimed
 }
 
-// pacedState is a State with bulk work of its own, such as snapshots. A replica's node is one.
+// pacedState is a State that paces its own bulk work, such as snapshots. cluster.Node implements
+// it.
 type pacedState interface {
 	Pacer() *pacer.Pacer
 }
@@ -134,7 +135,7 @@ func (c *sharedState) logReads(ctx context.Context, t *consent.Tenant, subjects 
 	caller := consent.CallerOf(ctx)
 	pseudonyms, ok := c.Records.(Pseudonyms)
 	if caller == "" || !ok {
-		return nil // a line needs an authenticated caller, and must not contain an id
+		return nil // audit lines need an authenticated caller and a pseudonym
 	}
 
 	for _, subject := range subjects {

@@ -28,7 +28,7 @@ func (m *statusMapper) callError(ctx context.Context, method string, err error) 
 	return rpcerror.FitHeaders(m.toStatus(ctx, method, err)).Err()
 }
 
-// ofItem returns the status of a question or row that fails while its call goes on.
+// ofItem returns the status for a check or row that fails without ending its call.
 func (m *statusMapper) ofItem(ctx context.Context, err error) *statuspb.Status {
 	return m.toStatus(ctx, "item", err).Proto()
 }
@@ -68,7 +68,7 @@ func (m *statusMapper) logInternalError(ctx context.Context, method string, err 
 		slog.Any("error", err))
 }
 
-// lossStatus returns the status of a STALE that is due to lost writes, or nil.
+// lossStatus returns the STALE status for lost writes, or nil.
 func (m *statusMapper) lossStatus() *status.Status {
 	loss := views.LostWrites(m.state)
 	switch {
@@ -83,8 +83,8 @@ func (m *statusMapper) lossStatus() *status.Status {
 	}
 }
 
-// otherClusterStatus returns the status of a STALE from a sidecar that refuses its replicas,
-// because they have another cluster now. Otherwise it returns nil.
+// otherClusterStatus returns the STALE status for a sidecar whose replicas now belong to a
+// different cluster, or nil.
 func (m *statusMapper) otherClusterStatus() *status.Status {
 	cause := m.ready()
 	if !apierrors.IsOtherCluster(cause) {
@@ -93,8 +93,8 @@ func (m *statusMapper) otherClusterStatus() *status.Status {
 	return rpcerror.Status(rpcerror.WithText(consent.ErrStale, cause.Error()))
 }
 
-// migrationStatus returns the status of a STALE that is due to an upgrade, or nil. A server that is
-// partitioned has another cause, and may have missed the end of the migration.
+// migrationStatus returns the STALE status for a migration, or nil. A partitioned server is stale
+// for a different reason, and may have missed the end of the migration.
 func (m *statusMapper) migrationStatus() *status.Status {
 	cause := views.Migrating(m.state)
 	if cause == nil || m.ready() != nil {

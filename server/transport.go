@@ -32,10 +32,10 @@ func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener,
 	return transport.Listen(ctx, address, transport.ListenOptions(o))
 }
 
-// PeerTLS has the certificates with which replicas authenticate each other. cluster.PeerMux
+// PeerTLS provides the certificates with which replicas authenticate each other. cluster.PeerMux
 // implements it.
 type PeerTLS interface {
-	// ServerTLS returns the configuration for the server's side of a connection that begins now.
+	// ServerTLS returns the server-side configuration for a new connection.
 	ServerTLS() *tls.Config
 	// ClientTLS returns the configuration for the client's side.
 	ClientTLS() *tls.Config
@@ -84,7 +84,7 @@ func (t *TLS) Close() { t.tls.Close() }
 // if there is none.
 func (t *TLS) CertificateExpires() time.Time { return t.tls.CertificateExpires() }
 
-// Err returns why the newest content of the files isn't in use, or nil if it is.
+// Err returns the error from the last reload of the files, or nil.
 func (t *TLS) Err() error { return t.tls.Err() }
 
 // Listener returns a listener for an HTTP server whose connections use TLS. Connections from this

@@ -44,9 +44,8 @@ func (s *recordService) compare(
 	return protoComparison(&preview, policy, spellings)
 }
 
-// comparedIDs returns the normalized ids that a request compares beside the ids of its events. It
-// also maps the normal form of every id to its spelling in the request. ok is false if checks
-// refuse one of the ids, which then has no answers.
+// comparedIDs returns the normalized ids in the request's compared field, and a map from every
+// normalized id to its spelling in the request. ok is false if any id can't be checked.
 func comparedIDs(
 	r *consentv1.WriteEventsRequest, tenant *consent.Tenant,
 ) (further []string, spellings map[string]string, ok bool) {
@@ -106,9 +105,9 @@ func protoComparison(
 	return response
 }
 
-// comparedAnswers returns the answers for a record before and after a write, to the usual question
-// and to the most permissive question. An id of the request gets all permissions. An id that is
-// only linked gets the permissions whose decision changes.
+// comparedAnswers returns a record's answers before and after a write, for both the default and the
+// most permissive check options. It covers all permissions for an id in the request, and only the
+// changed ones for a linked id.
 func comparedAnswers(
 	change consent.RecordChange, policy *consent.Policy, now consent.Time,
 ) (list []*consentv1.ComparedAnswer) {

@@ -27,9 +27,9 @@ func unclearConfirmations(events []consent.SubjectEvent) (indexes []uint32) {
 	return indexes
 }
 
-// checkConfirmations refuses an unclear confirmation that may be about another consent than the
-// latest, if the policy wants confirmations to name their form. Anna confirms, unsubscribes, and
-// somebody enters her address again. Her old confirmation must not confirm that form.
+// checkConfirmations rejects an unclear confirmation that may refer to an earlier consent, if the
+// policy requires confirmations to reference their form. Anna confirms, unsubscribes, and somebody
+// enters her address again. Her old confirmation must not confirm the new form.
 //
 // The local state may lag, and let such a confirmation pass. The fold ignores it then.
 func (t *writeTenant) checkConfirmations(ctx context.Context, events []consent.SubjectEvent) error {

@@ -11,12 +11,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// A blocking event is never refused, so a mistake in it looks like success: an old time, after
-// which the person consented again, or a misspelt id. The response to a write names both, and the
-// events that got another time in place of a refusal. They are looked up beside the write, which
-// neither waits for them nor fails with them.
+// A blocking event is never rejected, so a mistake in it looks like success: a timestamp that
+// predates a later consent, or a misspelled id. The write response reports both, along with the
+// events whose timestamps were adjusted. These lookups are best effort: they neither delay the
+// commit nor make it fail.
 
-// maxReported is the largest number of entries in each such list of a response.
+// maxReported limits each list of warnings in a response.
 const maxReported = 100
 
 // laterConsents returns the consents that override opt-outs of the write. Anna unsubscribed in May
@@ -79,7 +79,7 @@ func (s *recordService) redatedEvents(
 			return nil
 		}
 
-		// A new time is recent, so most records show that their events have none.
+		// An adjusted timestamp is recent, so records without a recent event can be skipped.
 		record, err := s.State.Record(ctx, tenant, events[i].Subject, buf)
 		if err != nil || record.Newest() < result.Stamp-consent.MaxClockSkew {
 			continue
@@ -98,9 +98,9 @@ func (s *recordService) hasApplied(ctx context.Context, written consent.Revision
 		view.Revision.Index >= written.Index
 }
 
-// lacksEventAtItsTime reports whether a subject's history certainly has no event of an event's kind
-// and time. The replay of an undated event has the time of its first list, so it isn't looked
-// up.
+// lacksEventAtItsTime reports whether a subject's history definitely has no event with the kind and
+// time of sent. Undated events are skipped, because their replays keep the time of the first
+// import.
 func (s *recordService) lacksEventAtItsTime(
 	ctx context.Context, tenant *consent.Tenant, sent *consent.SubjectEvent,
 ) bool {

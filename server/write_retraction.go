@@ -92,7 +92,7 @@ func findRetracted(
 			"this revision and position: also send the time of the event", len(found))
 	case found[0].RetainedUntil != 0:
 		return nil, rpcerror.Invalid("retraction",
-			"the event has no effect any more: an erasure kept it only as a proof")
+			"the event no longer applies: it was erased, and is retained only as proof")
 	}
 	return &found[0].Event, nil
 }

@@ -33,7 +33,7 @@ func (n Node) Items() []Node {
 	return items
 }
 
-// Describe returns a description of the value for a fault's message.
+// Describe describes the value for an error message.
 func (n Node) Describe() string {
 	switch {
 	case n.Kind == yaml.MappingNode:
@@ -43,20 +43,20 @@ func (n Node) Describe() string {
 	case n.IsNull():
 		return "nothing"
 	case n.ShortTag() == "!!str":
-		return "the text " + Quote(n.Value)
+		return "the string " + Quote(n.Value)
 	default:
 		return Quote(n.Value)
 	}
 }
 
-// Faults collects the mistakes in a document. The methods that read a value add a fault and return
-// false if they can't.
+// Faults collects the errors in a document. Its parsing methods record an error and return false if
+// a value is invalid.
 type Faults []Fault
 
-// MaxFaults limits the faults reported at once. Nobody corrects more before the next attempt.
+// MaxFaults limits the number of errors reported at once.
 const MaxFaults = 100
 
-// Add adds a fault of a value, or of the whole document for the zero Node.
+// Add records an error at a node, or for the whole document if at is the zero Node.
 func (f *Faults) Add(at Node, format string, args ...any) {
 	fault := Fault{Line: 1, Column: 1, Path: at.Path, Message: fmt.Sprintf(format, args...)}
 	if at.Node != nil {
@@ -65,9 +65,8 @@ func (f *Faults) Add(at Node, format string, args ...any) {
 	*f = append(*f, fault)
 }
 
-// Sorted returns the faults in the order of lines and without duplicates: at most MaxFaults, and
-// one more with the number of the others. A fault behind the end of the document is on its last
-// line.
+// Sorted returns the errors in line order, without duplicates. Errors beyond MaxFaults are replaced
+// by one that gives their count. Line numbers are clamped to lastLine.
 func (f Faults) Sorted(lastLine int) []Fault {
 	for i := range f {
 		f[i].Line = min(f[i].Line, lastLine)
@@ -86,9 +85,9 @@ func (f Faults) Sorted(lastLine int) []Fault {
 	return f
 }
 
-// Root returns the root of a document in UTF-8 without anchors, aliases, merges and tags, which
-// change the meaning of a value. Nested aliases can expand to any size. An empty document has no
-// root, and no fault.
+// Root parses a UTF-8 document, and returns its root. It rejects anchors, aliases, merges and tags,
+// because they change the meaning of values, and nested aliases can expand to any size. An empty
+// document has no root, but is valid.
 func (f *Faults) Root(text []byte) (root Node, ok bool) {
 	fault := CheckUTF8(text)
 	if fault == nil {
@@ -126,7 +125,7 @@ func (f *Faults) rejectReferences(n *yaml.Node) {
 // report whether the value could be read.
 type Keys map[string]func(key, value Node) bool
 
-// Noting has the keys of a document added to a set as they are read.
+// Noting wraps the readers so that each key is added to set when it is read.
 func (k Keys) Noting(set map[string]Node) Keys {
 	for name, read := range k {
 		k[name] = func(key, value Node) bool {
@@ -137,7 +136,7 @@ func (k Keys) Noting(set map[string]Node) Keys {
 	return k
 }
 
-// Object reads a mapping with known keys. An unknown key is a fault, but the other values remain
+// Object reads a mapping with known keys. An unknown key is an error, but the other values remain
 // usable.
 func (f *Faults) Object(n Node, known Keys) bool {
 	return f.Mapping(n, func(key, value Node) bool {
@@ -145,19 +144,19 @@ func (f *Faults) Object(n Node, known Keys) bool {
 			return read(key, value)
 		}
 
-		// Further faults aren't reported, and comparing names takes time.
+		// Skip the costly suggestion if this error won't be reported anyway.
 		names := slices.Sorted(maps.Keys(known))
 		meant := ""
 		if len(*f) < MaxFaults {
 			meant = spelling.Hint(key.Value, names)
 		}
-		f.Add(key, "the key %s isn't known here%s: use one of %s", Quote(key.Value), meant,
+		f.Add(key, "unknown key %s%s: use one of %s", Quote(key.Value), meant,
 			strings.Join(names, ", "))
 		return true
 	})
 }
 
-// plainKey matches the keys that stand in a path without quotes.
+// plainKey matches the keys that need no quotes in a path.
 var plainKey = regexp.MustCompile(`^([a-z0-9_.-]{1,64}|[A-Z]{2})$`)
 
 // Mapping reads a mapping with any keys.
@@ -168,7 +167,7 @@ func (f *Faults) Mapping(n Node, read func(key, value Node) bool) bool {
 		return false
 	}
 
-	// Each pair is read even after a fault, so that all faults are reported at once.
+	// Continue after an error, so that all errors are reported at once.
 	for _, pair := range pairs {
 		path := pathOfKey(n.Path, pair.Key)
 		key := Node{pair.Key, path}
@@ -207,7 +206,7 @@ func (f *Faults) NotEmpty(list Node) bool {
 	return len(list.Content) > 0
 }
 
-// List reads a list of texts that isn't empty. Duplicates are faults.
+// List reads a non-empty list of unique strings.
 func (f *Faults) List(n Node, read func(item Node) bool) bool {
 	if n.Kind != yaml.SequenceNode {
 		f.Add(n, "expected a list, found %s: write it as [one, two]", n.Describe())
@@ -219,7 +218,7 @@ func (f *Faults) List(n Node, read func(item Node) bool) bool {
 	for _, item := range n.Items() {
 		text, isText := f.Text(item)
 		if isText && seen[text] {
-			f.Add(item, "%s is listed twice: keep it once", Quote(text))
+			f.Add(item, "%s is listed twice: remove the duplicate", Quote(text))
 			isText = false
 		}
 		seen[text] = true
@@ -228,14 +227,14 @@ func (f *Faults) List(n Node, read func(item Node) bool) bool {
 	return ok
 }
 
-// Text reads a text.
+// Text reads a string.
 func (f *Faults) Text(n Node) (string, bool) {
 	if n.Kind != yaml.ScalarNode || n.IsNull() {
-		f.Add(n, "expected a text, found %s: write one", n.Describe())
+		f.Add(n, "expected a string, found %s: set a string value", n.Describe())
 		return "", false
 	}
 	if n.ShortTag() != "!!str" {
-		f.Add(n, "YAML doesn't read %s as a text: put it in quotes", Quote(n.Value))
+		f.Add(n, "YAML doesn't read %s as a string: put it in quotes", Quote(n.Value))
 		return "", false
 	}
 	return n.Value, true
@@ -243,7 +242,7 @@ func (f *Faults) Text(n Node) (string, bool) {
 
 const maxTextBytes = 1024
 
-// FreeText reads a text for people, without the spaces around it.
+// FreeText reads human-readable text, and trims surrounding whitespace.
 func (f *Faults) FreeText(n Node) (string, bool) {
 	text, ok := f.Text(n)
 	isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
@@ -251,12 +250,12 @@ func (f *Faults) FreeText(n Node) (string, bool) {
 	case !ok:
 		return "", false
 	case strings.TrimSpace(text) == "":
-		f.Add(n, "this text is empty: write one, or remove the key")
+		f.Add(n, "the value is empty: set a value, or remove the key")
 	case len(text) > maxTextBytes:
-		f.Add(n, "this text has %d bytes, but the limit is %d: shorten it, and refer to the rest",
+		f.Add(n, "the value has %d bytes, but the limit is %d: shorten it",
 			len(text), maxTextBytes)
 	case strings.ContainsFunc(text, isControl):
-		f.Add(n, "this text has control characters: remove them")
+		f.Add(n, "the value contains control characters: remove them")
 	default:
 		return strings.TrimSpace(text), true
 	}
@@ -269,11 +268,11 @@ func (f *Faults) Boolean(n Node) (value, ok bool) {
 		(n.Value == "true" || n.Value == "false") {
 		return n.Value == "true", true
 	}
-	f.Add(n, "expected true or false, found %s: write one of the two", n.Describe())
+	f.Add(n, "expected true or false, found %s: use lowercase, without quotes", n.Describe())
 	return false, false
 }
 
-// Integer reads a number between bounds, in decimal digits.
+// Integer reads a decimal integer in the range [least, most].
 func (f *Faults) Integer(n Node, least, most uint64) (uint64, bool) {
 	if n.Kind == yaml.ScalarNode && n.ShortTag() == "!!int" {
 		if value, err := strconv.ParseUint(n.Value, 10, 32); err == nil && value >= least &&
@@ -281,8 +280,8 @@ func (f *Faults) Integer(n Node, least, most uint64) (uint64, bool) {
 			return value, true
 		}
 	}
-	f.Add(n, "found %s, but expected a number from %d to %d: write it in digits", n.Describe(),
-		least, most)
+	f.Add(n, "expected an integer from %d to %d, found %s: use decimal digits", least, most,
+		n.Describe())
 	return 0, false
 }
 
@@ -316,7 +315,7 @@ func (f *Faults) Duration(n Node) (int64, bool) {
 	return 0, false
 }
 
-// FormatDuration returns milliseconds as Duration reads them.
+// FormatDuration formats milliseconds in the syntax that Duration accepts.
 func FormatDuration(millis int64) string {
 	for _, unit := range [...]string{"y", "mo", "w", "d", "h"} {
 		if count := millis / durationUnits[unit]; millis%durationUnits[unit] == 0 {

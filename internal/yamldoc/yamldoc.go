@@ -1,4 +1,4 @@
-// Package yamldoc reads YAML documents that people write, and names the line of each mistake.
+// Package yamldoc parses hand-written YAML documents, and reports errors with line numbers.
 package yamldoc
 
 import (
@@ -14,15 +14,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Fault is a mistake in a document.
+// Fault is an error in a document.
 type Fault struct {
-	Line, Column int    // from 1
-	Path         string // as "purposes.newsletter.bases[1]"; empty for the whole document
+	Line, Column int    // 1-based
+	Path         string // such as "purposes.newsletter.bases[1]"; empty for the root
 	Message      string // the mistake, and its remedy
 }
 
-// Read returns the root of the only document in a text, or nil if there is none. A panic of the
-// library becomes a fault, because texts from outside must not end the process.
+// Read parses a single YAML document, and returns its root, or nil if the input is empty. A panic
+// in the YAML library becomes a Fault, because untrusted input must not crash the process.
 func Read(text []byte) (root *yaml.Node, fault *Fault) {
 	defer func() {
 		if cause := recover(); cause != nil {
@@ -41,7 +41,7 @@ func Read(text []byte) (root *yaml.Node, fault *Fault) {
 		case len(document.Content) > 0 && root != nil:
 			return nil, &Fault{
 				max(document.Line, 1), max(document.Column, 1), "",
-				"a second document begins here: write everything into one, without a line of ---",
+				"a second document begins here: remove the --- separator",
 			}
 		case len(document.Content) > 0:
 			root = document.Content[0]
@@ -54,7 +54,7 @@ var (
 	// counts from one.
 	zeroBased = regexp.MustCompile(
 		`^did not find expected (',' or |'-' indicator|key|node content|<)`)
-	// tabIndent matches the beginning of a text until a tab that indents a line.
+	// tabIndent matches the input up to a tab-indented line.
 	tabIndent = regexp.MustCompile(`(?s)^(.*?\n)?[ ]*\t[\t ]*[^\s#]`)
 )
 
@@ -80,13 +80,13 @@ func syntaxFault(text []byte, cause string) *Fault {
 		// The library may report the line before or after that of the tab.
 		if tab := LineOf(text, len(before)); tab >= line-1 && tab <= line+1 {
 			line = tab
-			cause = "a tab indents this line: use spaces"
+			cause = "tab used for indentation: use spaces"
 		}
 	}
-	return &Fault{line, 1, "", "this isn't YAML, here or nearby: " + cause}
+	return &Fault{line, 1, "", "invalid YAML near this line: " + cause}
 }
 
-// CheckUTF8 returns the first fault in the encoding of a text, or nil. Read accepts UTF-16 too.
+// CheckUTF8 returns the first UTF-8 encoding error, or nil. Read also accepts UTF-16.
 func CheckUTF8(text []byte) *Fault {
 	for at := 0; at < len(text); {
 		r, size := utf8.DecodeRune(text[at:])
@@ -114,7 +114,7 @@ type Pair struct {
 	Mistake    string // why the pair can't be used, and the remedy; empty for none
 }
 
-// Pairs returns the keys and values of a mapping. It returns false for another value.
+// Pairs returns the keys and values of a mapping. It returns false if n isn't a mapping.
 func Pairs(n *yaml.Node) (pairs []Pair, ok bool) {
 	if n.Kind != yaml.MappingNode {
 		return nil, false
@@ -125,9 +125,9 @@ func Pairs(n *yaml.Node) (pairs []Pair, ok bool) {
 		line, twice := lines[p.Key.Value]
 		switch {
 		case p.Key.Kind != yaml.ScalarNode:
-			p.Mistake = "this key isn't a text: write a name"
+			p.Mistake = "invalid key: use a string"
 		case twice:
-			p.Mistake = fmt.Sprintf("the key %s is already on line %d: keep one of the two",
+			p.Mistake = fmt.Sprintf("the key %s is already on line %d: remove the duplicate",
 				Quote(p.Key.Value), line)
 		default:
 			lines[p.Key.Value] = p.Key.Line
@@ -137,7 +137,7 @@ func Pairs(n *yaml.Node) (pairs []Pair, ok bool) {
 	return pairs, true
 }
 
-// Quote returns a text of a document in quotes, shortened and on one line.
+// Quote quotes a string for an error message, and truncates it if it is long.
 func Quote(text string) string {
 	const most = 40
 	if len(text) > most {

@@ -1,5 +1,8 @@
-// Package callers answers who may call what. A callers file lists the callers of a server with
-// their tokens or certificates, their roles and their tenants. docs/security.md describes it.
+// Package callers parses, edits and reloads the callers file, which lists a server's callers with
+// their credentials, roles and tenants. See docs/security.md for the format.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package callers
 
 import (
@@ -17,9 +20,9 @@ type Roles uint16
 
 // The roles.
 const (
-	Check   Roles = 1 << iota // checks, and the record of uses
+	Check   Roles = 1 << iota // checks, and recording uses
 	Record                    // events and imports, except for erasures
-	Refuse                    // events that can only deny, except for erasures
+	Refuse                    // blocking events, except for erasures
 	Read                      // records, histories, explanations and policies
 	Erase                     // erasures, of a subject or a whole tenant
 	Policy                    // policies
@@ -29,16 +32,16 @@ const (
 	BackUp                    // backups
 )
 
-// clusterRoles are about the whole cluster, and not about tenants.
+// clusterRoles are the cluster-wide roles, which can't be limited to tenants.
 const clusterRoles = Operate | Observe | BackUp
 
-// roleNames is in the order of the bits of Roles.
+// roleNames is indexed by the bit position in Roles.
 var roleNames = []string{
 	"check", "record", "refuse", "read", "erase", "policy", "operate", "follow", "observe",
 	"back-up",
 }
 
-// RoleNames returns the names of all roles, as a callers file has them.
+// RoleNames returns the names of all roles, as written in a callers file.
 func RoleNames() []string { return slices.Clone(roleNames) }
 
 // RoleOf returns the role with a name, or 0 if there is none.
@@ -60,7 +63,7 @@ func (r Roles) Names() []string {
 	return names
 }
 
-// String returns the names with commas between them, or "none".
+// String returns the comma-separated names, or "none".
 func (r Roles) String() string {
 	if r == 0 {
 		return "none"
@@ -75,28 +78,28 @@ type tokenHash [sha256.Size]byte
 type Caller struct {
 	Name               string
 	Roles              Roles
-	Tenants            []string  // the only tenants that the caller may name; nil for all
+	Tenants            []string  // tenants that the caller may access; nil for all
 	Certificates       []string  // names in the caller's certificate: a URI or a DNS name
-	Expires            time.Time // from then on the caller is refused; zero for never
-	MaxChecksPerSecond int64     // on each server; 0 for no limit
+	Expires            time.Time // expiry time; zero for never
+	MaxChecksPerSecond int64     // per server; 0 for no limit
 	tokens             []tokenHash
 }
 
 // Tokens returns the number of tokens that the caller may use.
 func (c *Caller) Tokens() int { return len(c.tokens) }
 
-// MayName reports whether the caller may name a tenant.
+// MayName reports whether the caller may access a tenant.
 func (c *Caller) MayName(tenant string) bool {
 	return c.Tenants == nil || slices.Contains(c.Tenants, tenant)
 }
 
-// List is the content of a callers file at one time. It is immutable, and safe for concurrent use.
+// List is an immutable snapshot of a callers file. It is safe for concurrent use.
 type List struct {
 	callers      []*Caller               // sorted by name
-	tokens       map[uint64][]knownToken // by the bucket of their hash
-	certificates map[string]*Caller      // by the name in the certificate
-	asOf         time.Time               // HasExpired compares with this time
-	unset        bool                    // the file has the key callers, and nothing below it
+	tokens       map[uint64][]knownToken // keyed by hash prefix
+	certificates map[string]*Caller      // keyed by certificate name
+	asOf         time.Time               // reference time for HasExpired
+	unset        bool                    // the "callers" key has no value
 }
 
 type knownToken struct {
@@ -104,7 +107,7 @@ type knownToken struct {
 	caller *Caller
 }
 
-// newList returns the list of some callers, whose tokens and certificates are unique.
+// newList indexes the callers. Their tokens and certificates must be unique.
 func newList(all []*Caller, now time.Time) *List {
 	l := &List{
 		callers:      all,
@@ -142,8 +145,8 @@ func (l *List) ByName(name string) *Caller {
 	return nil
 }
 
-// ByToken returns the caller with a token, or nil if it is nobody's. The hashes are compared in
-// constant time. The map only sees a part of the token's hash, which tells nothing about the token.
+// ByToken returns the caller that owns a token, or nil. Hashes are compared in constant time. The
+// map lookup uses only a hash prefix, so its timing reveals nothing about the token.
 func (l *List) ByToken(token string) *Caller {
 	hash := hashOf(token)
 	for _, known := range l.tokens[hash.bucket()] {
@@ -172,15 +175,15 @@ func (l *List) ByCertificate(names []string) *Caller {
 	return nil
 }
 
-// HasExpired reports whether the caller's time was over when the list became current. A File
-// replaces its list within a second after an expiry.
+// HasExpired reports whether the caller had expired when the list was published. A File replaces
+// its list within a second of an expiry.
 func (l *List) HasExpired(c *Caller) bool { return c.isExpiredAt(l.asOf) }
 
 func (c *Caller) isExpiredAt(t time.Time) bool {
 	return !c.Expires.IsZero() && !t.Before(c.Expires)
 }
 
-// HashToken returns the SHA-256 of a token in hexadecimal digits, as a callers file has it.
+// HashToken returns the hex-encoded SHA-256 of a token, as stored in a callers file.
 func HashToken(token string) string {
 	hash := hashOf(token)
 	return hex.EncodeToString(hash[:])

@@ -30,8 +30,8 @@ func NewToken() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(secret[:])
 }
 
-// TokenHashes returns the hashes of the caller's tokens, as the file has them. AddToken puts the
-// newest first.
+// TokenHashes returns the hex-encoded hashes of the caller's tokens, in file order. AddToken puts
+// the newest first.
 func (c *Caller) TokenHashes() []string {
 	hashes := make([]string, len(c.tokens))
 	for i, hash := range c.tokens {
@@ -40,32 +40,32 @@ func (c *Caller) TokenHashes() []string {
 	return hashes
 }
 
-// Entry describes a new caller in the words of a callers file. Name, Roles, and a Token or a
-// Certificate are required.
+// Entry describes a caller to add to a callers file. Name, Roles, and a Token or a Certificate are
+// required.
 type Entry struct {
 	Name        string
 	Roles       []string
 	Tenants     []string
 	Expires     string
 	Certificate string
-	Token       string // the file gets its hash
+	Token       string // only its hash is stored
 
 	MaxChecksPerSecond int64 // 0 for no limit
 }
 
 // An edit changes the lines of one caller. The other lines stay as they are, with their comments.
 //
-// The library for YAML could write the whole file anew, but that loses blank lines and alignment.
-// So only the caller's own lines go through it. The result is parsed again and has to differ in
-// that caller alone; otherwise the edit fails.
+// Re-encoding the whole file with the YAML library would lose blank lines and alignment, so only
+// the caller's lines are re-encoded. The result is parsed again, and the edit fails if any other
+// caller has changed.
 
 // ErrLayout is returned for a callers file that is valid, but can't be edited by a program.
-var ErrLayout = errors.New("this command can't edit the format of the callers file: edit it by " +
+var ErrLayout = errors.New("unsupported YAML layout in the callers file: edit it by " +
 	"hand, with each caller on its own lines")
 
-// Add returns the callers file with one more caller at its end. The text may be empty.
+// Add appends a caller to a callers file, and returns the new contents. text may be empty.
 func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
-	// The entry is validated as a file of its own.
+	// Validate the entry by parsing it as a standalone file.
 	entry := e.node(now)
 	ownFile := encode(mapping("callers", mapping(e.Name, entry)))
 	alone, err := Parse(ownFile, now)
@@ -78,8 +78,8 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 		return nil, err
 	}
 	if f.list.ByName(e.Name) != nil {
-		return nil, fmt.Errorf("caller %s exists: run 'consentd caller rotate %s' for a new "+
-			"token, or change its roles in the callers file", e.Name, e.Name)
+		return nil, fmt.Errorf("caller %s already exists: run 'consentd caller rotate %s' for a "+
+			"new token, or change its roles in the callers file", e.Name, e.Name)
 	}
 	if other := f.list.ByCertificate([]string{e.Certificate}); other != nil {
 		return nil, fmt.Errorf("certificate %s belongs to the caller %s: use another name for "+
@@ -93,14 +93,14 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 		f.splice(end, end, encode(mapping(e.Name, entry)))
 
 	case f.root == nil:
-		// The file is empty, or has only comments, which stay.
+		// The file is empty, or contains only comments, which are preserved.
 		if len(f.lines) == 1 && f.lines[0] == "" {
 			f.lines = nil
 		}
 		f.lines = append(f.lines, linesOf(ownFile)...)
 
 	default:
-		// The file has no callers, or has all in one pair of braces. It is written anew.
+		// The callers are missing or in flow style, so the whole file is re-encoded.
 		callers := f.root.Content[1]
 		makeBlockMapping(callers)
 		callers.Content = append(callers.Content, scalar(e.Name), entry)
@@ -109,7 +109,8 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 	return f.finish(e.Name, alone.callers[0])
 }
 
-// withoutLineNumbers returns the faults of a text that the user has never seen.
+// withoutLineNumbers strips the line numbers, which refer to generated YAML that the user never
+// sees.
 func withoutLineNumbers(err *FileError) error {
 	var messages []string
 	for _, fault := range err.Faults {
@@ -118,7 +119,7 @@ func withoutLineNumbers(err *FileError) error {
 	return errors.New(strings.Join(messages, "\n"))
 }
 
-// makeBlockMapping turns a null, or a mapping in braces, into a mapping with a line for each key.
+// makeBlockMapping converts a null or a flow-style mapping to a block-style mapping.
 func makeBlockMapping(node *yaml.Node) {
 	node.Kind = yaml.MappingNode
 	node.Tag = ""
@@ -126,7 +127,7 @@ func makeBlockMapping(node *yaml.Node) {
 	node.Style = 0
 }
 
-// AddToken returns the callers file with one more token of a caller, before its other tokens.
+// AddToken prepends a token to a caller's tokens, and returns the new file contents.
 func AddToken(text []byte, name, token string, now time.Time) ([]byte, error) {
 	return editTokens(text, name, now, func(old []tokenHash, hashes *yaml.Node) []tokenHash {
 		hashes.Content = slices.Insert(hashes.Content, 0, hashNode(token, now, hashes.Style))
@@ -134,7 +135,8 @@ func AddToken(text []byte, name, token string, now time.Time) ([]byte, error) {
 	})
 }
 
-// RevokeOldTokens returns the callers file with only the first token of a caller, its newest.
+// RevokeOldTokens removes all but a caller's first (newest) token, and returns the new file
+// contents.
 func RevokeOldTokens(text []byte, name string, now time.Time) ([]byte, error) {
 	return editTokens(text, name, now, func(old []tokenHash, hashes *yaml.Node) []tokenHash {
 		hashes.Content = hashes.Content[:min(1, len(hashes.Content))]
@@ -157,8 +159,8 @@ func Remove(text []byte, name string, now time.Time) ([]byte, error) {
 	return f.finish(name, nil)
 }
 
-// editTokens changes the list of a caller's tokens. change edits the list in the file, and returns
-// the tokens that the caller should have then.
+// editTokens changes a caller's tokens. change edits the YAML list, and returns the expected
+// tokens.
 func editTokens(
 	text []byte, name string, now time.Time,
 	change func(old []tokenHash, hashes *yaml.Node) []tokenHash,
@@ -229,7 +231,7 @@ type fileText struct {
 	now  time.Time
 	list *List        // the callers before the edit
 	root *yaml.Node   // its only key is callers; nil for an empty file
-	keys []*yaml.Node // the names of the callers; empty unless each starts a line
+	keys []*yaml.Node // caller names; empty for a flow-style mapping
 
 	lines   []string
 	newline string // the file's own line ending
@@ -238,7 +240,7 @@ type fileText struct {
 
 const (
 	byteOrderMark = "\ufeff"
-	otherNewlines = "\r\u0085\u2028\u2029" // also end a line of YAML
+	otherNewlines = "\r\u0085\u2028\u2029" // other YAML line breaks
 )
 
 // openText splits a callers file into lines, and finds the line of each caller.
@@ -268,14 +270,14 @@ func openText(text []byte, now time.Time) (*fileText, error) {
 		return f, nil
 	}
 
-	// Parse also reports invalid YAML, in better words.
+	// Parse also reports YAML syntax errors, with clearer messages.
 	f.list, err = Parse(text, now)
 	if err != nil {
 		return nil, err
 	}
 	f.root = document.Content[0]
 
-	// Callers in braces may share lines.
+	// Callers in a flow-style mapping may share lines.
 	callers := resolve(f.root.Content[1])
 	if callers.Style&yaml.FlowStyle != 0 {
 		return f, nil
@@ -290,7 +292,7 @@ func linesOf(text []byte) []string {
 	return strings.Split(strings.TrimSuffix(string(text), "\n"), "\n")
 }
 
-// openCaller is openText for a caller that has to be there, and returns its index in keys.
+// openCaller is like openText, but also returns the index in keys of a caller, which must exist.
 func openCaller(text []byte, name string, now time.Time) (*fileText, int, error) {
 	f, err := openText(text, now)
 	if err != nil {
@@ -306,7 +308,7 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 			spelling.Hint(name, names), cmp.Or(strings.Join(names, ", "), "none"))
 	}
 
-	// A caller in braces is in the list, but has no lines of its own.
+	// A caller in a flow-style mapping isn't in keys.
 	index := slices.IndexFunc(f.keys, func(key *yaml.Node) bool { return key.Value == name })
 	if index < 0 {
 		return nil, 0, ErrLayout
@@ -317,7 +319,7 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 // start returns the index of the first line of a caller.
 func (f *fileText) start(caller int) int { return f.keys[caller].Line - 1 }
 
-// end returns the index after the last line of a caller. Comments and blank lines behind it belong
+// end returns the index after the last line of a caller. Trailing comments and blank lines belong
 // to the next caller.
 func (f *fileText) end(caller int) int {
 	end := len(f.lines)
@@ -333,7 +335,7 @@ func (f *fileText) end(caller int) int {
 
 func isComment(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "#") }
 
-// splice replaces some lines by a text, which gets the indentation of the callers.
+// splice replaces lines [from, to), indenting the replacement like the other callers.
 func (f *fileText) splice(from, to int, replacement []byte) {
 	var lines []string
 	for line := range strings.Lines(string(replacement)) {
@@ -343,8 +345,8 @@ func (f *fileText) splice(from, to int, replacement []byte) {
 	f.lines = slices.Replace(f.lines, from, to, lines...)
 }
 
-// finish returns the edited text. It returns ErrLayout unless the named caller is as wanted there,
-// and all other callers are unchanged. want is nil for a caller that was removed.
+// finish returns the edited file. It returns ErrLayout unless the named caller equals want and all
+// other callers are unchanged. want is nil for a removed caller.
 func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
 	text := strings.Join(f.lines, f.newline) + f.newline
 	if f.bom {
@@ -396,7 +398,8 @@ func (e *Entry) node(now time.Time) *yaml.Node {
 	return node
 }
 
-// hashNode returns the hash of a new token. In a list with a line for each hash, it has the date.
+// hashNode returns the node for a new token's hash. In a block-style list, it adds the date as a
+// comment.
 func hashNode(token string, now time.Time, list yaml.Style) *yaml.Node {
 	node := scalar(HashToken(token))
 	if list&yaml.FlowStyle == 0 {
@@ -405,7 +408,7 @@ func hashNode(token string, now time.Time, list yaml.Style) *yaml.Node {
 	return node
 }
 
-// scalar returns a text, which is quoted if YAML would take it for something else.
+// scalar returns a string node, which is quoted if YAML would parse it as another type.
 func scalar(text string) *yaml.Node {
 	node := new(yaml.Node)
 	node.SetString(text)
@@ -431,6 +434,6 @@ func encode(node *yaml.Node) []byte {
 	var text bytes.Buffer
 	encoder := yaml.NewEncoder(&text)
 	encoder.SetIndent(2)
-	_ = errors.Join(encoder.Encode(node), encoder.Close()) // nodes can always be written
+	_ = errors.Join(encoder.Encode(node), encoder.Close()) // encoding a node can't fail
 	return text.Bytes()
 }

@@ -12,14 +12,14 @@ import (
 	"github.com/consentd/consentd/internal/userpath"
 )
 
-// newFileMode lets the file's group read it, which is the server's group.
+// newFileMode makes the file readable by the server's group.
 const newFileMode = 0o640
 
-// lockSuffix ends the name of the file with the new text. While it exists, nobody else edits.
+// lockSuffix is the suffix of the temporary file, which doubles as the edit lock.
 const lockSuffix = ".lock"
 
-// EditFile replaces the text of a callers file. Readers see the old or the new text, complete. Mode
-// and owner stay. If there is no file, change gets nil, and a file of mode 0640 is made.
+// EditFile atomically replaces the contents of a callers file, preserving its mode and owner. If
+// the file doesn't exist, change receives nil, and the file is created with mode 0640.
 func EditFile(path string, change func(text []byte) ([]byte, error)) error {
 	target, err := userpath.Resolve(path)
 	switch {
@@ -70,8 +70,8 @@ func rewriteFile(path string, lock *os.File, change func(text []byte) ([]byte, e
 	}
 
 	if err := keepOwnerAndMode(lock, before); err != nil {
-		return fmt.Errorf("failed to keep owner and mode of %s: run the command as its owner, or "+
-			"as root: %w", path, err)
+		return fmt.Errorf("failed to preserve the owner and mode of %s: run the command as its "+
+			"owner or as root: %w", path, err)
 	}
 
 	if _, err := lock.Write(text); err != nil {
@@ -83,7 +83,7 @@ func rewriteFile(path string, lock *os.File, change func(text []byte) ([]byte, e
 	return os.Rename(lock.Name(), path)
 }
 
-// readIfExists returns the text and the description of a file. Both are nil if there is no file.
+// readIfExists returns a file's contents and FileInfo. Both are nil if the file doesn't exist.
 func readIfExists(path string) (text []byte, info fs.FileInfo, err error) {
 	info, err = os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -19,8 +19,8 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// reloadInterval is the time between two reads of the file. New content is used once two reads have
-// found it, because the first read may find a file that is half written.
+// reloadInterval is the polling interval. New contents are used only after two consecutive reads
+// agree, because a read may see a partially written file.
 const reloadInterval = 400 * time.Millisecond
 
 // Warnings start expiryNotice before a caller expires, and are repeated after expiryInterval.
@@ -35,27 +35,27 @@ type Options struct {
 	Now    func() time.Time // nil for time.Now
 }
 
-// File is a callers file that is read again when it changes. While it can't be used, the last good
-// content stays in force. A File is safe for concurrent use.
+// File is a callers file that is reloaded when it changes. While the file is invalid, the last
+// valid contents stay in effect. A File is safe for concurrent use.
 type File struct {
 	path          string
 	options       Options
 	list          atomic.Pointer[List]
-	err           atomic.Pointer[error] // why the current content isn't used; nil if it is
-	expiryLimiter *logs.Limiter         // for warnings about callers that expire
+	err           atomic.Pointer[error] // last load error, or nil
+	expiryLimiter *logs.Limiter         // rate-limits expiry warnings
 
 	mu       sync.Mutex
 	reader   logs.Reader   // gives up on a read if the disk hangs
 	changed  chan struct{} // closed at the next change
-	parsed   []byte        // the text that was parsed last; nil after a failed read
-	lastRead []byte        // the text that the last read found; nil for no file
+	parsed   []byte        // last parsed contents; nil after a failed read
+	lastRead []byte        // last read contents; nil if the file was missing
 
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
 }
 
-// Open reads a callers file, and follows its changes until Close. It returns an error with the line
-// and a remedy for a file that can't be used.
+// Open reads a callers file, and watches it for changes until Close. If the file is invalid, the
+// error includes the line number and a remedy.
 func Open(path string, o Options) (*File, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.Now == nil {
@@ -93,17 +93,17 @@ func Fixed(list *List) *File {
 	return f
 }
 
-// List returns the callers that are in force.
+// List returns the current callers.
 func (f *File) List() *List { return f.list.Load() }
 
-// Changed returns a channel that is closed once List returns another list than before the call.
+// Changed returns a channel that is closed the next time the list changes.
 func (f *File) Changed() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.changed
 }
 
-// Err returns why the file's current content isn't in force, or nil if it is.
+// Err returns the error that prevents loading the file's current contents, or nil.
 func (f *File) Err() error {
 	if err := f.err.Load(); err != nil {
 		return *err
@@ -111,14 +111,14 @@ func (f *File) Err() error {
 	return nil
 }
 
-// Close stops following the file.
+// Close stops watching the file.
 func (f *File) Close() {
 	f.stop()
 	f.stopped.Wait()
 }
 
-// read returns the callers in the file. If there is nothing new, it returns nil and the current
-// error. Unless atOnce is set, it ignores content that the previous read hasn't found.
+// read returns the callers in the file. If nothing has changed, it returns nil and the current
+// error. Unless atOnce is set, it ignores contents that differ from the previous read.
 func (f *File) read(atOnce bool) (*List, error) {
 	var (
 		text []byte
@@ -129,7 +129,7 @@ func (f *File) read(atOnce bool) (*List, error) {
 		text, info, err = readWithInfo(f.path)
 	})
 	if !finished {
-		// The disk hangs.
+		// The read is blocked.
 		return nil, f.Err()
 	}
 
@@ -139,7 +139,7 @@ func (f *File) read(atOnce bool) (*List, error) {
 		return nil, f.Err()
 	}
 
-	// After a fault, even the same text is parsed again, so that the error ends.
+	// After a read error, unchanged contents are parsed again, so that the error is cleared.
 	if err := checkUsable(f.path, info, err); err != nil {
 		f.parsed = nil
 		return nil, fmt.Errorf("invalid callers file: %w", err)
@@ -166,23 +166,23 @@ func readWithInfo(path string) ([]byte, fs.FileInfo, error) {
 	return text, info, err
 }
 
-// checkUsable returns the error of reading a file, or an error if everybody can write the file.
+// checkUsable returns readErr, or an error if the file is world-writable.
 func checkUsable(path string, info fs.FileInfo, readErr error) error {
 	if readErr != nil {
 		return readErr
 	}
 
-	// The modes of files say nothing on Windows.
+	// File modes are meaningless on Windows.
 	mode := info.Mode().Perm()
 	if runtime.GOOS != "windows" && mode&writableByAll != 0 {
-		return fmt.Errorf("every user of this machine can write %s (mode %04o), and add callers: "+
+		return fmt.Errorf("%s is world-writable (mode %04o), so any user can add callers: "+
 			"run 'chmod o-w %s', and check the callers in it", path, mode, path)
 	}
 	return nil
 }
 
-// parseComplete is Parse, but refuses a file with nothing below the key callers. A file that was
-// cut off looks like that, and would lock out every caller.
+// parseComplete is like Parse, but rejects a "callers" key without a value. A truncated file looks
+// like that, and would lock out every caller.
 func parseComplete(text []byte, now time.Time) (*List, error) {
 	list, err := Parse(text, now)
 	if err != nil {
@@ -194,10 +194,10 @@ func parseComplete(text []byte, now time.Time) (*List, error) {
 	return list, nil
 }
 
-// writableByAll is the permission for users who neither own a file nor are in its group.
+// writableByAll is the world-writable permission bit.
 const writableByAll = 0o002
 
-// Reload reads the file at once, instead of within a second.
+// Reload reloads the file immediately, without waiting for the next poll.
 func (f *File) Reload() { f.reload(true) }
 
 // reload applies the changes of the file, and the expiries since the last call.
@@ -223,7 +223,7 @@ func (f *File) reload(atOnce bool) {
 	}
 }
 
-// noteError stores why the file's content isn't used. Each error is logged once.
+// noteError stores a load error. Each error is logged once.
 func (f *File) noteError(err error) {
 	if known := f.Err(); known != nil && known.Error() == err.Error() {
 		return
@@ -272,7 +272,7 @@ func (f *File) warnOfExpiry(caller *Caller, now time.Time) {
 	}
 }
 
-// replace puts a list in force, and closes the channel of Changed. It needs the lock.
+// replace publishes a list, and closes the channel returned by Changed. f.mu must be held.
 func (f *File) replace(list *List) {
 	f.list.Store(list)
 	close(f.changed)

@@ -15,12 +15,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// FileError is returned for a callers file that can't be used. It has all faults.
+// FileError is returned for an invalid callers file. It lists all problems.
 type FileError struct{ Faults []Fault }
 
-// Fault is a mistake in a callers file.
+// Fault is one problem in a callers file.
 type Fault struct {
-	Line    int // from 1; 0 for the whole file
+	Line    int // 1-based; 0 for the whole file
 	Message string
 }
 
@@ -44,7 +44,7 @@ func Parse(text []byte, now time.Time) (*List, error) {
 	}
 	if root == nil {
 		return nil, &FileError{[]Fault{{Message: "the file is empty: write \"callers: {}\" to " +
-			"admit nobody, or add callers with 'consentd caller add'"}}}
+			"reject all calls, or add callers with 'consentd caller add'"}}}
 	}
 
 	p := parser{owners: map[string]string{}}
@@ -52,7 +52,7 @@ func Parse(text []byte, now time.Time) (*List, error) {
 	p.eachPair(root, "the file", func(key, value *yaml.Node) {
 		switch {
 		case key.Value != "callers":
-			p.fail(key, "%q is unknown: the file has one key, callers", key.Value)
+			p.fail(key, "unknown key %q: the only top-level key is callers", key.Value)
 		case value.Tag == "!!null":
 			unset = true
 		default:
@@ -60,7 +60,7 @@ func Parse(text []byte, now time.Time) (*List, error) {
 		}
 	})
 	if len(root.Content) == 0 && len(p.faults) == 0 {
-		p.fail(root, "there is no key callers: write \"callers: {}\" to admit nobody")
+		p.fail(root, "missing key callers: write \"callers: {}\" to reject all calls")
 	}
 
 	if len(p.faults) > 0 {
@@ -73,20 +73,20 @@ func Parse(text []byte, now time.Time) (*List, error) {
 	return list, nil
 }
 
-// parser collects callers and faults.
+// parser collects callers and errors.
 type parser struct {
 	callers []*Caller
 	faults  []Fault
-	owners  map[string]string // the caller that has each token's hash and each certificate
+	owners  map[string]string // maps token hashes and certificate names to callers
 }
 
-// fail adds a fault at the line of a node.
+// fail records an error at the node's line.
 func (p *parser) fail(node *yaml.Node, format string, args ...any) {
 	p.faults = append(p.faults, Fault{node.Line, fmt.Sprintf(format, args...)})
 }
 
-// eachPair calls visit for every key and value of a mapping, with aliases resolved. A fault calls
-// the mapping by its title.
+// eachPair calls visit for every key and value of a mapping, with aliases resolved. title
+// identifies the mapping in errors.
 func (p *parser) eachPair(node *yaml.Node, title string, visit func(key, value *yaml.Node)) {
 	node = resolve(node)
 	pairs, ok := yamldoc.Pairs(node)
@@ -116,7 +116,7 @@ const maxNameBytes = 64
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`)
 
-// CheckName returns an error for a text that can't be a caller's name.
+// CheckName returns an error if name isn't a valid caller name.
 func CheckName(name string) error {
 	if len(name) > maxNameBytes || !validName.MatchString(name) {
 		return fmt.Errorf("%q is not a valid caller name: use up to %d letters, digits, dots, "+
@@ -129,7 +129,7 @@ var callerKeys = []string{
 	"certificate", "expires", "max_checks_per_second", "roles", "tenants", "token_sha256",
 }
 
-// readCaller adds the caller of an entry, or the faults in the entry.
+// readCaller parses an entry, and records the caller or its errors.
 func (p *parser) readCaller(name, entry *yaml.Node) {
 	if err := CheckName(name.Value); err != nil {
 		p.fail(name, "%s", err)
@@ -140,27 +140,27 @@ func (p *parser) readCaller(name, entry *yaml.Node) {
 	faultsBefore := len(p.faults)
 	p.eachPair(entry, caller.Name, func(key, value *yaml.Node) { p.readKey(caller, key, value) })
 
-	// A faulty value would be reported a second time, as missing.
+	// An invalid value would be reported a second time, as missing.
 	if len(p.faults) > faultsBefore {
 		return
 	}
 
 	switch {
 	case caller.Roles == 0:
-		p.fail(name, "%s has no roles: write \"roles: [check]\", or others of %s", caller.Name,
+		p.fail(name, "%s has no roles: add \"roles: [check]\", or choose from %s", caller.Name,
 			strings.Join(roleNames, ", "))
 	case len(caller.tokens)+len(caller.Certificates) == 0:
 		p.fail(name, "%s has neither token_sha256 nor certificate: create a token with 'consentd "+
-			"caller rotate %s', or write the name in its certificate", caller.Name, caller.Name)
+			"caller rotate %s', or add its certificate name", caller.Name, caller.Name)
 	case caller.Roles&clusterRoles != 0 && caller.Tenants != nil:
-		p.fail(name, "%s: the role %s is about the whole cluster, and can't be limited to "+
+		p.fail(name, "%s: role %s is cluster-wide and can't be limited to "+
 			"tenants: remove the role or the tenants", caller.Name, caller.Roles&clusterRoles)
 	default:
 		p.callers = append(p.callers, caller)
 	}
 }
 
-// readKey stores the value of one key in a caller, or adds a fault.
+// readKey stores the value of one key in a caller, or records an error.
 func (p *parser) readKey(caller *Caller, key, value *yaml.Node) {
 	name := caller.Name
 	switch key.Value {
@@ -191,14 +191,14 @@ func (p *parser) readKey(caller *Caller, key, value *yaml.Node) {
 	case "max_checks_per_second":
 		rate, err := strconv.ParseInt(value.Value, 10, 32)
 		if err != nil || rate < 1 {
-			p.fail(value, "%s: max_checks_per_second %q isn't a number from 1: omit it for no "+
-				"limit", name, value.Value)
+			p.fail(value, "%s: invalid max_checks_per_second %q: must be a positive integer "+
+				"(omit it for no limit)", name, value.Value)
 		}
 		caller.MaxChecksPerSecond = rate
 
 	case "token":
-		p.fail(key, "%s: a token in clear text doesn't belong here, where others may read "+
-			"it: create a new one with 'consentd caller rotate %s'", name, name)
+		p.fail(key, "%s: plaintext tokens aren't allowed in this file: "+
+			"create a new token with 'consentd caller rotate %s'", name, name)
 
 	default:
 		p.fail(key, "%s: unknown key %q%s: choose from %s", name, key.Value,
@@ -218,8 +218,8 @@ func (p *parser) readRole(caller *Caller, item *yaml.Node) {
 func (p *parser) readTokenHash(caller *Caller, item *yaml.Node) {
 	hash, err := hex.DecodeString(item.Value)
 	if err != nil || len(hash) != len(tokenHash{}) {
-		// The fault doesn't repeat the text, because it may be a token.
-		p.fail(item, "%s: this isn't a SHA-256, which has 64 hexadecimal digits. If "+
+		// The error doesn't quote the value, because it may be a token.
+		p.fail(item, "%s: invalid token_sha256: expected 64 hexadecimal digits. If "+
 			"it is the token itself, others may have read it: create a new one with "+
 			"'consentd caller rotate %s'", caller.Name, caller.Name)
 		return
@@ -229,29 +229,29 @@ func (p *parser) readTokenHash(caller *Caller, item *yaml.Node) {
 	caller.tokens = append(caller.tokens, tokenHash(hash))
 }
 
-// eachText calls visit for each text in a list, or for a single text.
+// eachText calls visit for each string in a list, or for a single string.
 func (p *parser) eachText(caller, key string, value *yaml.Node, visit func(*yaml.Node)) {
 	items := []*yaml.Node{value}
 	if value.Kind == yaml.SequenceNode {
 		items = value.Content
 	}
 	if len(items) == 0 || value.Tag == "!!null" {
-		p.fail(value, "%s: %s is empty: name one, or leave the key out", caller, key)
+		p.fail(value, "%s: %s is empty: add a value, or remove the key", caller, key)
 		return
 	}
 
 	for _, item := range items {
 		item = resolve(item)
 		if item.Kind != yaml.ScalarNode || item.Value == "" {
-			p.fail(item, "%s: %s must contain only texts", caller, key)
+			p.fail(item, "%s: %s must contain only non-empty strings", caller, key)
 			continue
 		}
 		visit(item)
 	}
 }
 
-// claim records the owner of a credential: a token's hash, or the name in a certificate. If another
-// caller has it already, claim adds a fault that calls the credential by its title.
+// claim records the owner of a credential: a token hash or a certificate name. It records an error
+// if the credential is already taken. title identifies the credential in that error.
 func (p *parser) claim(node *yaml.Node, caller, credential, title string) {
 	if other, taken := p.owners[credential]; taken {
 		p.fail(node, "%s: %s already belongs to %s: each caller needs its own",

@@ -1,4 +1,4 @@
-// Package simulate tests long, ordinary histories. It plays three years of a shop against a server
+// Package simulate tests long, ordinary histories. It models three years of a shop against a server
 // and a replica, and compares the answers with a naive oracle every night. It complements
 // store/enumerate, which tries all short histories.
 //
@@ -7,14 +7,14 @@
 // replays what it knows, and the policy changes every 30 days. The server's clock follows the
 // simulated time, so arrival times and expiries are real.
 //
-// The shop is played once for each way to date events:
+// The simulation runs once for each way of timestamping events:
 //
 //	true     Each event has its true time. Any event may arrive late, twice and out of order.
 //	stamped  As the SDKs send: an event that allows has the sender's time and stamped, and an
 //	         opt-out has no time. Consents may arrive late or twice.
 //	none     No event has a time. Events arrive in order, and consents may arrive again.
 //
-// TestPublisherForgets plays a publisher instead, whose visitors leave for years. It sends
+// TestPublisherForgets models a publisher instead, whose visitors leave for years. It sends
 // everything to two tenants, of which only one deletes records by forget_after, and compares their
 // answers. They may differ only by the two limits in docs/retention.md.
 //

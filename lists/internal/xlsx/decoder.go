@@ -19,13 +19,13 @@ import (
 // one cell in memory. Names lose their namespace prefix, which doesn't matter here.
 type sheetDecoder struct {
 	in        *bufio.Reader
-	text      []byte // between the last two tags
+	text      []byte // character data between the last two tags
 	last      tag
-	isEmpty   bool // the last tag is an element of its own, whose end is the next one
-	struckOut bool // a part of the last text is struck out
+	isEmpty   bool // the last tag is self-closing, so its end tag is returned next
+	struckOut bool // the last content contains strikethrough
 }
 
-// tag is the start or the end of an element. It is valid until the next one.
+// tag is a start or end tag. It is valid until the next tag is read.
 type tag struct {
 	name, attributes []byte
 	isEnd            bool
@@ -35,7 +35,7 @@ func newSheetDecoder(in io.Reader) *sheetDecoder {
 	return &sheetDecoder{in: bufio.NewReaderSize(in, 64<<10)}
 }
 
-// cut reads up to the end of a markup, appends the text before it to a buffer, and drops the end.
+// cut reads through the delimiter end, and appends the bytes before it to the buffer.
 func (d *sheetDecoder) cut(to []byte, end string) ([]byte, error) {
 	for start := len(to); ; {
 		part, err := d.in.ReadSlice(end[len(end)-1])
@@ -76,7 +76,7 @@ func (d *sheetDecoder) next() (tag, error) {
 		case bytes.HasPrefix(markup, []byte("![CDATA[")):
 			err = d.readCDATA(markup)
 		case bytes.HasPrefix(markup, []byte("!--")) && !bytes.HasSuffix(markup, []byte("--")):
-			// The comment contains a ">", and goes on.
+			// The comment contains a ">", so skip to its real end.
 			_, err = d.cut(nil, "-->")
 		case len(markup) == 0 || (markup[0] != '!' && markup[0] != '?'):
 			d.parseTag(markup)
@@ -110,7 +110,7 @@ func (d *sheetDecoder) readMarkup() ([]byte, error) {
 		markup = markup[:len(markup)-1]
 	}
 
-	// The markup goes on if it has filled the buffer, or if the ">" was within quotes.
+	// Keep reading if the markup filled the buffer, or if the ">" was inside quotes.
 	for errors.Is(err, bufio.ErrBufferFull) || bytes.Count(markup, []byte(`"`))%2 != 0 {
 		markup = slices.Clone(markup)
 		if err == nil {
@@ -192,8 +192,8 @@ func (t *tag) attribute(name string) string {
 	}
 }
 
-// content returns the text of an element that has started, which may have several formats, and
-// whether it contains a formula. It omits phonetic hints.
+// content returns the text of the current element, joining its rich-text runs, and whether it
+// contains a formula. It omits phonetic hints.
 func (d *sheetDecoder) content(name string) (text string, formula bool, err error) {
 	var b strings.Builder
 	phonetic := false
@@ -238,5 +238,5 @@ func unescape(text string) string {
 	})
 }
 
-// isSet reports whether a switch such as <strike/> is on, by its value.
+// isSet reports whether the value of a boolean property such as <strike/> means true.
 func isSet(value string) bool { return value != "0" && value != "false" }

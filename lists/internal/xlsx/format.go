@@ -13,7 +13,7 @@ type numberFormat struct {
 	date, clock, seconds bool // the parts of a time that are displayed
 	digits               int  // the minimum number of digits, for formats with leading zeros
 	struckOut            bool
-	color                string // of the cell's background; "" if it has none
+	color                string // background or font color; "" for none
 }
 
 // builtInFormat returns the format with a number below 164. Files use these formats without
@@ -33,8 +33,8 @@ func builtInFormat(id int) numberFormat {
 	return numberFormat{}
 }
 
-// literals matches the parts of a format code that show no number: texts, colours and languages. It
-// keeps [h], which are hours beyond a day.
+// literals matches the non-numeric parts of a format code: literal text, colors and locales. It
+// captures elapsed-time codes such as [h], so that they can be kept.
 var literals = regexp.MustCompile(`(?s)[\\_*].?|"[^"]*"?|\[(h+|m+|s+)\]|\[[^\]]*\]?`)
 
 // parseNumberFormat parses a format code such as dd.mm.yyyy hh:mm. Only the displayed parts matter.
@@ -66,7 +66,7 @@ func (f numberFormat) format(value string, from1904 bool) string {
 	}
 	if strings.Trim(value, "0123456789") != "" && math.Abs(number) < 1e21 {
 		// Spreadsheets calculate with 15 digits, and files store 17.
-		short, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'g', 15, 64), 64) // a number
+		short, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'g', 15, 64), 64) // can't fail
 		value = strconv.FormatFloat(short, 'f', -1, 64)
 	}
 	if missing := f.digits - len(value); missing > 0 && strings.Trim(value, "0123456789") == "" {

@@ -26,9 +26,9 @@ type Sheet struct {
 	Comments map[int]string // the comments on the cells of each row
 
 	book        *Workbook
-	merged      map[int][]mergedCell // by the row in which they begin
-	hasRowMarks bool                 // a row may be hidden or coloured, or have text that is struck out
-	usualColors map[string]bool      // that mark no rows, as those of every second one
+	merged      map[int][]mergedCell // keyed by first row
+	hasRowMarks bool                 // some row may be hidden, colored or struck out
+	usualColors map[string]bool      // decorative colors, such as row banding
 }
 
 // mergedCell is a cell that spans several rows or columns. The sheet has its value only in the
@@ -41,11 +41,11 @@ type mergedCell struct {
 var mergedPattern = regexp.MustCompile(
 	`<(?:\w+:)?mergeCell\s[^<>]*ref="([A-Z]+)([0-9]+):([A-Z]+)([0-9]+)"`)
 
-// Scan reads the sheet's part to its end. It finds what the rows can't be read without, in one fast
-// pass over the text: merged cells are named behind all rows.
+// Scan makes a fast first pass over the sheet's XML to find merged cells and marks. It must precede
+// reading the rows, because merged cells are declared after them.
 func (s *Sheet) Scan(in io.Reader) error {
 	s.merged = map[int][]mergedCell{}
-	const longest = 200 // the end of a part in which an element may have begun
+	const longest = 200 // overlap between reads, for elements that span two
 	buffer, kept := make([]byte, 64<<10), 0
 	for {
 		n, err := in.Read(buffer[kept:])
@@ -63,7 +63,7 @@ func (s *Sheet) Scan(in io.Reader) error {
 	}
 }
 
-// mayHaveMarks reports whether a piece of the sheet's XML strikes out, hides or colours anything.
+// mayHaveMarks reports whether a piece of the sheet's XML strikes out, hides or colors anything.
 func (s *Sheet) mayHaveMarks(text []byte) bool {
 	if bytes.Contains(text, []byte("strike")) || bytes.Contains(text, []byte("hidden=")) {
 		return true
@@ -111,8 +111,8 @@ func (s *Sheet) HasMarks() bool {
 	return s.hasRowMarks || s.book.hasStruckOut || len(s.Comments) > 0
 }
 
-// FindMarks determines which marks the rows below a header have. Colours mark no rows if all have
-// them, or every second one.
+// FindMarks determines which marks occur below the header. A color isn't a mark if every row, or
+// every other row, has it.
 func (s *Sheet) FindMarks(in io.Reader, header int) (found [len(MarkNames)]bool, err error) {
 	total := 0
 	colors := map[string]colorUse{}
@@ -145,10 +145,10 @@ func (s *Sheet) FindMarks(in io.Reader, header int) (found [len(MarkNames)]bool,
 	return found, nil
 }
 
-// colorUse counts the rows that have a colour.
+// colorUse counts the rows that have a color.
 type colorUse struct{ rows, evenRows int }
 
-// isDecoration reports whether all rows have the colour, or every second row. A few rows may show
+// isDecoration reports whether all rows have the color, or every second row. A few rows may show
 // either pattern by chance.
 func (u colorUse) isDecoration(totalRows int) bool {
 	isEverywhere := u.rows == totalRows && totalRows > 2
@@ -164,15 +164,15 @@ type Row struct {
 	Marks [len(MarkNames)]string
 	Err   error // why the cells can't be used; Cells is then nil
 
-	colors []string // of its cells
+	colors []string // distinct cell colors
 }
 
 // The indexes of a row's marks.
 const (
 	comments  = iota
-	struckOut // a cell or a part of its text
-	hidden    // by hand or by a filter
-	colored   // the background of a cell, or its text
+	struckOut // strikethrough in any cell
+	hidden    // hidden manually or by a filter
+	colored   // background or font color
 )
 
 // MarkNames are the names of a row's marks, which aren't in its cells.
@@ -187,10 +187,10 @@ type Rows struct {
 	line    int // the number of the last row
 
 	header int                // merged cells that begin below this row are filled
-	merged map[int]mergedCell // by column: the last one that began above
+	merged map[int]mergedCell // the most recent merged cell in each column
 }
 
-// Rows returns the rows of the sheet's part, from a number on.
+// Rows returns a reader of the sheet's rows, starting at row number from.
 func (s *Sheet) Rows(in io.Reader, from int) *Rows {
 	return &Rows{sheet: s, decoder: newSheetDecoder(in), from: from}
 }
@@ -282,7 +282,7 @@ func (r *Rows) readCells() (Row, error) {
 		if ref := start.attribute("r"); ref != "" {
 			column = columnIndex(ref)
 			if column < 0 {
-				return row, fmt.Errorf("there is no cell %q", ref)
+				return row, fmt.Errorf("invalid cell reference %q", ref)
 			}
 		}
 
@@ -374,7 +374,7 @@ func (r *Rows) readCell(kind string, style numberFormat) (string, error) {
 	case "s":
 		n, err := strconv.Atoi(strings.TrimSpace(value))
 		if err != nil || n < 0 || n >= len(r.sheet.book.sharedStrings) {
-			return "", fmt.Errorf("there is no text %q", value)
+			return "", fmt.Errorf("invalid shared string index %q", value)
 		}
 		r.decoder.struckOut = r.sheet.book.struckStrings[n]
 		return r.sheet.book.sharedStrings[n], nil

@@ -1,5 +1,5 @@
-// Package xlsx reads and writes the sheets of Office Open XML workbooks as streams of rows. ECMA-376 defines
-// the format in Part 1, and the references between parts in Part 2.
+// Package xlsx reads and writes the sheets of Office Open XML workbooks as streams of rows.
+// ECMA-376 defines the format in Part 1, and the references between parts in Part 2.
 package xlsx
 
 import (
@@ -24,12 +24,12 @@ const (
 
 // Workbook holds the parts that its sheets share.
 type Workbook struct {
-	Sheets []*Sheet // in their order
+	Sheets []*Sheet // in workbook order
 
-	parts         map[string]*zip.File // by name in lower case, because letter case doesn't matter
-	sharedStrings []string             // by their index in cells
-	struckStrings map[int]bool         // those with a part that is struck out
-	formats       []numberFormat       // by the index of a cell's style
+	parts         map[string]*zip.File // keyed by lowercase name; names are case-insensitive
+	sharedStrings []string             // cells refer to these by index
+	struckStrings map[int]bool         // shared strings that contain strikethrough
+	formats       []numberFormat       // indexed by cell style
 	hasStruckOut  bool                 // a cell may be struck out
 	date1904      bool                 // days are counted from 1904, as on old Macs
 }
@@ -79,7 +79,7 @@ func Open(archive *zip.Reader) (*Workbook, error) {
 		}
 	}
 
-	// A workbook that contains only numbers may lack the shared texts.
+	// A workbook that contains only numbers may have no shared strings.
 	texts := w.part(findRelated(related, "/sharedStrings"))
 	if texts == nil {
 		return w, nil
@@ -126,10 +126,10 @@ func (w *Workbook) unmarshal(part string, into any) error {
 	entry := w.part(part)
 	if entry == nil {
 		return fmt.Errorf(
-			"the workbook lacks its part %s: open it in a spreadsheet, and save it again", part)
+			"the workbook is missing part %s: open it in a spreadsheet, and save it again", part)
 	}
 	if entry.UncompressedSize64 > maxPartBytes {
-		return fmt.Errorf("%s of the workbook has %d MiB, and may have %d: save the list as CSV",
+		return fmt.Errorf("workbook part %s is %d MiB, but the limit is %d: save the list as CSV",
 			part, entry.UncompressedSize64>>20, maxPartBytes>>20)
 	}
 	in, err := entry.Open()
@@ -142,7 +142,7 @@ func (w *Workbook) unmarshal(part string, into any) error {
 	return in.Close()
 }
 
-// damagedError returns the error for a part that ends too early, or is broken.
+// damagedError returns the error for a truncated or corrupt part.
 func damagedError(err error) error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
@@ -199,12 +199,12 @@ func (r relationship) isWorksheetOf(sheet []xml.Attr) bool {
 	return strings.HasSuffix(r.Type, "/worksheet") && slices.ContainsFunc(sheet, isReference)
 }
 
-// comments returns the comments on a sheet by row. Newer programs write them twice, and the second
-// copy only names the first.
+// comments returns a sheet's comments by row. It prefers threaded comments, because newer
+// applications write the legacy comments only as placeholders.
 func (w *Workbook) comments(sheet string) (map[int]string, error) {
 	folder, name := path.Split(sheet)
 	if w.part(folder+"_rels/"+name+".rels") == nil {
-		return nil, nil //nolint:nilnil // no comments, which is no error
+		return nil, nil //nolint:nilnil // the sheet has no comments
 	}
 
 	related, err := w.relationships(sheet)
@@ -295,7 +295,7 @@ type fontStyle struct {
 	} `xml:"color"`
 }
 
-// applyTo sets the font's marks. The usual colours of texts and links are no mark.
+// applyTo sets the font's marks. The usual text and link colors don't count as marks.
 func (f fontStyle) applyTo(format *numberFormat) {
 	format.struckOut = f.Strike != nil && isSet(f.Strike.Value)
 	format.color = colorName(f.Color.RGB)
@@ -315,20 +315,20 @@ type fillStyle struct {
 	} `xml:"patternFill"`
 }
 
-// applyTo sets the colour of a solid background, which overrides the font's colour.
+// applyTo sets the color of a solid background, which overrides the font color.
 func (f fillStyle) applyTo(format *numberFormat) {
 	if f.Pattern.Type != "solid" {
 		return
 	}
 	format.color = cmp.Or(colorName(f.Pattern.Color.RGB), format.color)
 
-	// The colours 0 and 1 of a theme are white and black.
+	// Theme colors 0 and 1 are white and black.
 	if f.Pattern.Color.Theme > "1" {
 		format.color = "coloured"
 	}
 }
 
-// colors are the colours that people mark rows with.
+// colors is the palette for naming highlight colors.
 var colors = []struct {
 	name    string
 	r, g, b int
@@ -339,7 +339,8 @@ var colors = []struct {
 	{"blue", 0, 112, 192}, {"blue", 150, 200, 240}, {"purple", 112, 48, 160}, {"pink", 255, 170, 200},
 }
 
-// colorName returns the nearest colour to one such as FFFF0000, and "" for white.
+// colorName returns the name of the color nearest to an ARGB value such as FFFF0000, or "" for
+// white.
 func colorName(argb string) string {
 	value, err := strconv.ParseUint(argb, 16, 32)
 	if err != nil {
@@ -355,12 +356,12 @@ func colorName(argb string) string {
 	return name
 }
 
-// readSharedStrings reads the texts that cells refer to by index. Rows use them in any order, so
-// all of them stay in memory.
+// readSharedStrings reads the shared string table. Rows refer to it in any order, so it stays in
+// memory.
 func (w *Workbook) readSharedStrings(entry *zip.File) error {
 	if entry.UncompressedSize64 > maxSharedStringsBytes {
 		return fmt.Errorf(
-			"the workbook holds %d MiB of text, and may hold %d: save the list as CSV",
+			"the workbook has %d MiB of text, but the limit is %d: save the list as CSV",
 			entry.UncompressedSize64>>20, maxSharedStringsBytes>>20)
 	}
 

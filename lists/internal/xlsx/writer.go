@@ -16,22 +16,22 @@ import (
 
 // The limits of Excel. It repairs or refuses workbooks beyond them.
 const (
-	maxRows      = 1 << 20 // of a sheet
-	maxCellUnits = 32767   // of UTF-16
+	maxRows      = 1 << 20 // per sheet
+	maxCellUnits = 32767   // UTF-16 code units per cell
 )
 
-// Writer writes a workbook as a stream. Its cells are texts, numbers and dates, and never formulas.
-// Rows beyond the limit of a sheet go into further ones, with the same header.
+// Writer streams a workbook. Cells are strings, numbers or dates, never formulas. When a sheet is
+// full, the rows continue on a new sheet with the same header.
 type Writer struct {
 	archive *zip.Writer
 	sheet   *bufio.Writer // nil before the first row
 	header  []string
 	sheets  int
-	rows    int // of the sheet
+	rows    int // rows in the current sheet
 	err     error
 }
 
-// NewWriter returns a writer of a workbook. The header may be nil.
+// NewWriter returns a workbook writer. The header may be nil.
 func NewWriter(w io.Writer, header []string) *Writer {
 	return &Writer{archive: zip.NewWriter(w), header: header}
 }
@@ -54,7 +54,7 @@ const (
 	partKind  = "application/vnd.openxmlformats-officedocument.spreadsheetml."
 )
 
-// openSheet begins the next sheet. Its header is bold, and stays when the rows scroll.
+// openSheet starts the next sheet, with a bold, frozen header row.
 func (w *Writer) openSheet() error {
 	if err := w.closeSheet(); err != nil {
 		return err
@@ -86,8 +86,8 @@ func (w *Writer) closeSheet() error {
 	return w.sheet.Flush()
 }
 
-// writeRow writes a row with the index of a style. Sheets omit empty cells, so the others need
-// their column.
+// writeRow writes a row with the given style index. Empty cells are omitted, so each cell has an
+// explicit reference.
 func (w *Writer) writeRow(cells []string, style int) error {
 	w.rows++
 	fmt.Fprintf(w.sheet, `<row r="%d">`, w.rows)
@@ -99,7 +99,7 @@ func (w *Writer) writeRow(cells []string, style int) error {
 			fmt.Fprintf(w.sheet, `<c r="%s%d" s="%d"><v>%s</v></c>`, columnName(i), w.rows, format, value)
 			continue
 		}
-		if strings.Contains(text, "_x") { // Excel would read the number of a character
+		if strings.Contains(text, "_x") { // Excel would decode it as an escape sequence
 			text = escapedCharacter.ReplaceAllString(text, "_x005F$0")
 		}
 		w.sheet.WriteString(`<c r="` + columnName(i) + strconv.Itoa(w.rows) + //nolint:errcheck // as above
@@ -121,7 +121,7 @@ var plainNumber = regexp.MustCompile(
 // numberIn returns the value and the style of a number or a date as numberFormat.format writes
 // them, or "" for any other text.
 func numberIn(text string) (value string, style int) {
-	const general, day = 2, 24 * 60 * 60 // the styles of the layouts follow general
+	const general, day = 2, 24 * 60 * 60 // the date styles follow the general style
 	if plainNumber.MatchString(text) {
 		return text, general
 	}
@@ -131,17 +131,18 @@ func numberIn(text string) (value string, style int) {
 		}
 		at, err := time.Parse(layout, text)
 
-		// A time at midnight stays a text, because its number would be read as a whole day.
+		// A time at midnight stays a string, because its serial number would be read as a whole
+		// day.
 		isUnambiguous := i == 0 || at.Unix()%day != 0
 		if err == nil && at.Year() > 1900 && isUnambiguous {
-			const unixEpoch = 25569 // in the days of spreadsheets
+			const unixEpoch = 25569 // as a spreadsheet serial date
 			return strconv.FormatFloat(unixEpoch+float64(at.Unix())/day, 'f', -1, 64), general + 1 + i
 		}
 	}
 	return "", 0
 }
 
-// shorten cuts a text to the length that a cell may have.
+// shorten truncates a string to the maximum cell length.
 func shorten(text string) string {
 	if len(text) <= maxCellUnits {
 		return text
@@ -164,7 +165,7 @@ func columnName(index int) string {
 	return name
 }
 
-// Close completes the workbook. It doesn't close the writer below.
+// Close completes the workbook. It doesn't close the underlying writer.
 func (w *Writer) Close() error {
 	if w.err == nil && w.sheet == nil {
 		w.err = w.openSheet()

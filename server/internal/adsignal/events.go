@@ -19,7 +19,7 @@ func (s *Statement) Events(h *History) (events []consent.Event) {
 		switch {
 		case answer.inString == refuses:
 			events = append(events, s.refusal(p, h))
-		case answer.objects: // the same request overrides what its string allows
+		case answer.objects: // an objection overrides the TC string in the same request
 		case answer.inString != answersNothing:
 			if revocation, isRevoked := s.revocation(p, h); isRevoked {
 				events = append(events, revocation)
@@ -56,9 +56,9 @@ func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
 	return e
 }
 
-// renewing returns an opt-out that follows an equal opt-out, which may be nil. The store keeps only
-// the first and the newest of such a run. An opt-out adds nothing if it isn't later, or if there is
-// no event since for it to follow.
+// renewing marks e as a renewal of recorded, an equal opt-out that may be nil. The store keeps only
+// the first and the newest opt-out of such a run. If e isn't later than recorded, or no event since
+// then could override recorded, it returns a replay instead.
 func (h *History) renewing(
 	e consent.Event, recorded *consent.Event, p *consent.Permission,
 ) consent.Event {
@@ -86,8 +86,8 @@ func (h *History) renewing(
 func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 	e := s.stringEvent(consent.Refused, p)
 
-	// Without the time of the click, the person refused at any time of a day. So the refusal
-	// applies from the end of that day. A time before the string's day is ignored.
+	// Without a click time, the refusal may have happened at any time that day, so it is dated at
+	// the end of the day. A time before the string's day is ignored.
 	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-limits.ClockSkew
 	var recorded *consent.Event
 	switch {
@@ -120,9 +120,9 @@ func (s *Statement) objection(
 		Evidence: consent.Evidence{Source: s.objectionSource},
 	}
 
-	// The caller's time isn't used if it is that of a TC string in the request, or if a later
-	// string would override the objection. Without a time, the objection is dated by its arrival,
-	// and so follows all recorded events.
+	// The caller's time is ignored if it belongs to a TC string in the request, or if a later
+	// string would override the objection. The objection is then dated on arrival, after all
+	// recorded events.
 	isLaterString := func(known consent.Event) bool {
 		return isFromString(&known) && mayOverride(&known) && known.OccurredAt >= s.occurredAt
 	}
@@ -155,19 +155,20 @@ func (s *Statement) isClickOfString(e *consent.Event) bool {
 // consent returns the string's consent to a permission. It ends when the string does.
 func (s *Statement) consent(p *consent.Permission, h *History) consent.Event {
 	e := s.datedConsent(p, h)
-	if h.isRetractedOrErased(&e) { // with another end it would be another event, and apply again
+	if h.isRetractedOrErased(&e) { // a different expiry would make it a new event
 		return e
 	}
 
-	// On another basis, a consent only overrides opt-outs. Its end would be an opt-out of its own.
+	// Under other legal bases, a consent only overrides opt-outs. Its expiry would itself act as an
+	// opt-out.
 	if p.HasBasis(consent.BasisConsent) {
 		e.Terms.ExpiresAt = consent.TimeOf(s.tcString.Expiry)
 	}
 	return e
 }
 
-// datedConsent returns the string's consent to a permission, without its end. The time that it gets
-// decides which opt-outs it overrides.
+// datedConsent returns the string's consent to a permission, without an expiry. Its timestamp
+// determines which opt-outs it overrides.
 func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Event {
 	// The click that made the string is recorded already. A replay keeps its time.
 	if click := latest(h.all, p, s.isClickOfString); click != nil {
@@ -183,8 +184,8 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 		return e
 	}
 
-	// A string of a later day overrides a string's refusal and an erasure, unless the string's
-	// consent was retracted or erased.
+	// A string from a later day overrides a TC string refusal or an erasure, unless its consent was
+	// retracted or erased.
 	recorded := s.recordedConsent(p, h)
 	at, isAllowed := s.timeWithoutClick(refusal, p, h)
 	if isAllowed && (recorded == nil || !h.isRetractedOrErased(recorded)) {
@@ -196,14 +197,14 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 		return replayOf(recorded, p)
 	}
 
-	// The string's day is that of its last change, and the answer may be older.
+	// A string's date is its last update, and the consent may be older.
 	e.OccurredAt = s.stringTime
 	e.Undated = true
 	return e
 }
 
-// firstKnownAt returns the first time at which a consent of the string was given or arrived under
-// any id, or consent.MaxTime. The click was no later than that, whatever time a replay has. Anna
+// firstKnownAt returns the earliest time at which the string's consent was given or recorded under
+// any id, or consent.MaxTime. The click can't be later, regardless of a replay's timestamp. Anna
 // accepts, her string is recorded, and she withdraws. A second sender must not undo that.
 func (s *Statement) firstKnownAt(h *History) consent.Time {
 	first := consent.MaxTime
@@ -232,13 +233,13 @@ func endOfRefusalDay(refusal *consent.Event) consent.Time {
 	return max(dayAfter(refusal), refusal.OccurredAt+1)
 }
 
-// isOfLaterDay reports whether the string is of a later day than a string's refusal.
+// isOfLaterDay reports whether the string is from a later day than the refusal.
 func (s *Statement) isOfLaterDay(refusal *consent.Event) bool {
 	return s.stringTime >= endOfRefusalDay(refusal)
 }
 
-// mayBeFromOldTab reports whether the string was recorded before a refusal of its own day, which
-// may be nil. A tab that has been open since then still sends it.
+// mayBeFromOldTab reports whether the string was recorded before the refusal, and isn't from a
+// later day. A browser tab left open may still send such a string. refusal may be nil.
 func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 	if refusal == nil || s.isOfLaterDay(refusal) {
 		return false
@@ -247,7 +248,7 @@ func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 		switch {
 		case !s.isConsentOfString(&e):
 			return false
-		case e.Undated: // without a time, only the order of recording tells
+		case e.Undated: // without a timestamp, compare the recording order
 			return e.Recorded.Index < refusal.Recorded.Index
 		default:
 			return e.OccurredAt <= refusal.OccurredAt
@@ -255,12 +256,13 @@ func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 	})
 }
 
-// timeWithoutClick returns the time for a consent without the time of the click, and whether it
-// overrides an erasure or a string's refusal, which may be nil.
+// timeWithoutClick returns the timestamp for a consent that has no click time, and whether the
+// consent overrides an erasure or the refusal. refusal may be nil.
 //
-// Anna rejected all in May, and a string of June accepts. Its date may have changed for any answer
-// in it. But it has a consent where the older one had none, so she consented after the refusal. And
-// a string of a day after her erasure is none of the erased strings.
+// Anna rejected all in May, and a string from June accepts. A change to any choice updates a
+// string's date, but this string has a consent that the older one lacked, so she consented after
+// the refusal. Likewise, a string dated after the day of her erasure can't be one of the erased
+// strings.
 func (s *Statement) timeWithoutClick(
 	refusal *consent.Event, p *consent.Permission, h *History,
 ) (at consent.Time, isAllowed bool) {
@@ -279,7 +281,7 @@ func (s *Statement) timeWithoutClick(
 		return 0, false
 	}
 
-	// A consent at midnight would be taken for a consent without a time.
+	// A timestamp at midnight would be mistaken for a date without a time.
 	at++
 
 	// A newer string renews the consent that another string has given since the refusal.
@@ -290,9 +292,9 @@ func (s *Statement) timeWithoutClick(
 	return at, true
 }
 
-// revocation returns the event that revokes a string's refusal of a permission for the bases
-// without consent, and whether there is one. For these, a refusal is an objection. Every refusal is
-// revoked, because it also denies other advertising without consent, now or by a later policy.
+// revocation returns the event, if any, that revokes a string's refusal for legal bases other than
+// consent, under which a refusal acts as an objection. This is done for every permission, because a
+// refusal also denies other advertising that needs no consent, under the current or a later policy.
 func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
 	if refusal == nil || h.hasOptOutFromElsewhere(p, 0) {
@@ -321,9 +323,8 @@ func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event
 	return e, true
 }
 
-// isNewClickAfter reports whether the person has answered again on the day of a refusal. That is
-// known only of a string with a consent, because no other string leaves a trace by which a replay
-// is found.
+// isNewClickAfter reports whether the person answered again on the day of a refusal. It requires a
+// string with a consent, because other strings record no event that would reveal a replay.
 func (s *Statement) isNewClickAfter(refusal *consent.Event, h *History) bool {
 	hasConsent := slices.ContainsFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == consents && !a.objects

@@ -10,24 +10,23 @@ import (
 	"github.com/consentd/consentd/internal/signals"
 )
 
-// History has the recorded events of a person. The record isn't enough, because it doesn't say
-// where an opt-out came from. All lists begin with the oldest, and may lack the events that a
-// filter leaves out.
+// History contains a person's recorded events. The record isn't enough, because it doesn't store
+// the source of an opt-out. All slices are ordered oldest first, and may omit filtered events.
 type History struct {
-	// all has the events of the id, including retracted and erased events.
+	// all contains the id's events, including retracted and erased ones.
 	all []consent.Event
-	// own has the events of the id that apply.
+	// own contains the id's effective events.
 	own []consent.Event
-	// linked has the events that apply of each linked id.
+	// linked contains the effective events of each linked id.
 	linked [][]consent.Event
 	// lacksLinked is set if the linked ids have too many events to read.
 	lacksLinked bool
-	// A recorded refusal or objection is renewed if it is older than its time here.
+	// A recorded refusal or objection is renewed if it predates the corresponding time.
 	renewRefusalsBefore, renewObjectionsBefore consent.Time
 
 	tenant *consent.Tenant
-	// elsewhere has a record for each id, with the blocking events that no TC string made, by the
-	// time until which erasures are left out. They are folded at the first use.
+	// elsewhere caches one record per id, folded from the blocking events that didn't come from a
+	// TC string. The key is the time up to which erasures are ignored.
 	elsewhere map[consent.Time][]consent.Record
 }
 
@@ -88,14 +87,14 @@ func (h *History) lastReassignment() consent.Time {
 	return max(invalidatedAt, unlinkedAt)
 }
 
-// filter chooses the events of one id that the choice of a statement's events depends on. A
-// regular visitor has thousands of answers, and only the latest of each kind matters.
+// filter selects the events of one id that Statement.Events needs. A regular visitor has thousands
+// of answers, and only the latest of each kind matters.
 type filter struct {
-	reference string // of the statement's TC string
+	reference string // identifies the statement's TC string
 	isSeen    map[answerKind]bool
 }
 
-// answerKind is a kind of consent, or of a signal's event, about one permission.
+// answerKind is the key by which filter deduplicates consents and signal events.
 type answerKind struct {
 	kind                               consent.EventKind
 	objection                          consent.ObjectionKind
@@ -159,7 +158,7 @@ func applyingEvents(recorded []consent.RecordedEvent) []consent.Event {
 	return applying
 }
 
-// ids returns the events that apply of each id of the person.
+// ids returns the effective events of each of the person's ids.
 func (h *History) ids() [][]consent.Event {
 	return append([][]consent.Event{h.own}, h.linked...)
 }
@@ -177,7 +176,7 @@ func (h *History) isRetractedOrErased(e *consent.Event) bool {
 	return contains(h.all, e) && !contains(h.own, e)
 }
 
-// anyID reports whether an event that applies matches, under any id of the person.
+// anyID reports whether any of the person's ids has an effective event that matches.
 func (h *History) anyID(matches func(consent.Event) bool) bool {
 	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
 		return slices.ContainsFunc(events, matches)
@@ -226,9 +225,9 @@ func mayOverride(e *consent.Event) bool {
 	}
 }
 
-// currentOptOut returns the latest opt-out of a permission under the id that matches, or nil if
-// there is none, or if an event may have overridden the opt-out that it renews. That event may be
-// about another id of the person, or another permission, because an opt-out also applies to these.
+// currentOptOut returns the id's latest matching opt-out of a permission. It returns nil if there
+// is none, or if a later event may have overridden the original opt-out of that run of renewals.
+// Events for linked ids and other permissions count too, because an opt-out also applies to them.
 func (h *History) currentOptOut(
 	p *consent.Permission, matches func(*consent.Event) bool,
 ) *consent.Event {
@@ -237,8 +236,9 @@ func (h *History) currentOptOut(
 		return nil
 	}
 
-	// A renewal that has ended the consent of an id that was linked later isn't renewed itself: the
-	// store would remove it, and past answers need it.
+	// Compare with the original opt-out, not its renewal. A renewal may have ended the consent of
+	// an id that was linked later. Renewing it again would remove it from the store, but past
+	// answers need it.
 	isFirst := func(e *consent.Event) bool { return matches(e) && e.Replaces == 0 }
 	first := cmp.Or(latest(h.own, p, isFirst), optOut)
 	overrides := func(e consent.Event) bool {
@@ -302,8 +302,9 @@ func (h *History) lastErasure() (at consent.Time) {
 	return at
 }
 
-// hasOptOutFromElsewhere reports whether any id has an opt-out of a permission that no TC string
-// made, and that a string in a request wouldn't override. It ignores the erasures until a time.
+// hasOptOutFromElsewhere reports whether any id has an opt-out of a permission that didn't come
+// from a TC string, and that a string in a request wouldn't override. It ignores erasures up to
+// erasedAt.
 func (h *History) hasOptOutFromElsewhere(p *consent.Permission, erasedAt consent.Time) bool {
 	bars := func(r consent.Record) bool { return r.BarsConsentStrings(p) }
 
@@ -311,7 +312,7 @@ func (h *History) hasOptOutFromElsewhere(p *consent.Permission, erasedAt consent
 	return h.lacksLinked || slices.ContainsFunc(h.foldElsewhere(erasedAt), bars)
 }
 
-// foldElsewhere returns the records of the field elsewhere for a time.
+// foldElsewhere returns h.elsewhere[erasedAt], computing it on first use.
 func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
 	if records, found := h.elsewhere[erasedAt]; found {
 		return records
@@ -335,11 +336,11 @@ func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
 	return records
 }
 
-// otherDay follows the source of a refusal whose time isn't on the day of its string, and precedes
-// that day. For example, some dialogs write the local day, which begins earlier in the east.
+// otherDay separates a refusal's source from the string's date, which is appended if it differs
+// from the event's date. For example, some CMPs write the local date, which may be ahead of UTC.
 const otherDay = " of "
 
-// dayAfter returns the start of the day after that of a refusal's string.
+// dayAfter returns the midnight that follows the date of a refusal's TC string.
 func dayAfter(refusal *consent.Event) consent.Time {
 	_, text, _ := strings.Cut(refusal.Evidence.Source, otherDay)
 	if date, err := time.Parse(time.DateOnly, text); err == nil {

@@ -1,5 +1,5 @@
 // Package adsignal turns the privacy signals of online advertising into events: TC strings, GPP
-// strings, and Global Privacy Control. It has the rules of RecordSignal, and does no I/O.
+// strings, and Global Privacy Control. It applies the rules of RecordSignal, and does no I/O.
 //
 // [Read] returns the [Statement] in a request. The caller loads the person's events, and makes a
 // [History] of them. [Statement.Events] then returns the events to write.
@@ -7,19 +7,18 @@
 // Pages send the same signals with every view, tabs stay open for days, and a TC string has a date
 // without a time. So the choice of events follows four rules:
 //
-//   - The last opt-out decides. A replayed opt-out gets a new time if any id has an event since
-//     that may override it, because that may be the same person under an id that only a check
-//     names.
+//   - The last opt-out decides. A replayed opt-out gets a new timestamp if any id has a later
+//     event that may override it, because a check may pass that id as an alias.
 //   - A consent is recorded once for each string. A replay is never newer than the original.
-//   - A string of a later day may allow what a string refused or an erasure ended. Its event gets
+//   - A string from a later day may override a TC string refusal or an erasure. Its event gets
 //     the earliest time at which that is possible. So every later opt-out overrides the event, even
 //     an opt-out that is reported late.
 //   - No string overrides Global Privacy Control or "do not sell".
 //
 // An event that equals a recorded event changes nothing, and isn't added to the history.
 //
-// The history lacks opt-outs that arrive later, and the opt-outs of ids that only a check names. So
-// the events also show consent.Decide that they come from a string.
+// The history doesn't include opt-outs that arrive later, or those of aliases. The events are
+// therefore marked as coming from a string, so that consent.Decide can take that into account.
 package adsignal
 
 import (
@@ -38,18 +37,18 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// dayLength is also the time after the date of a TC string within which the person answered.
+// dayLength is one day, which is also the precision of a TC string's date.
 const dayLength = consent.Time(24 * time.Hour / time.Millisecond)
 
-// Statement is what a person said in one call of RecordSignal.
+// Statement is a person's choices in one RecordSignal call.
 type Statement struct {
 	answers []permissionAnswer // in the order of the policy
 	ignored wire.SignalSet
 	now     consent.Time
-	// occurredAt is the time that the caller sent, and not after now; 0 for none.
+	// occurredAt is the caller's timestamp, clamped to now, or 0 if there is none.
 	occurredAt consent.Time
 
-	tcString signals.Evidence // zero without a TC string that can be read
+	tcString signals.Evidence // zero without a valid TC string
 	// stringTime is the earliest time at which the string may have been made.
 	stringTime consent.Time
 
@@ -142,8 +141,8 @@ func (s *Statement) readTCString(
 
 	s.tcString = evidence
 	s.stringTime = consent.TimeOf(evidence.At)
-	// A string is in the future if the page's clock is ahead, or if it has the day of a zone in the
-	// east.
+	// A string can be dated in the future if the browser's clock is fast, or its time zone is ahead
+	// of UTC.
 	if s.stringTime > s.now {
 		s.stringTime = min(s.stringTime-dayLength, s.now)
 	}
@@ -167,7 +166,7 @@ func (s *Statement) readTCString(
 	usesTCF := func(p consent.Permission) bool { return p.TCF != 0 }
 	if !slices.ContainsFunc(policy.Permissions, usesTCF) {
 		problem = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: "+
-			"add tcf with your vendor id, and tcf with the TCF purposes to each purpose")
+			"add a tcf section with your vendor id, and set tcf on each purpose")
 	} else {
 		problem = cmp.Or(wrongTime, problem)
 	}
@@ -241,9 +240,9 @@ func (s *Statement) readOptOuts(
 	honoursGPC := func(p consent.Permission) bool { return p.HonoursGPC }
 	if !slices.ContainsFunc(policy.Permissions, honoursGPC) {
 		s.ignored |= fields
-		return true, rpcerror.Invalid("signals", "no permission of the tenant's policy takes "+
-			"Global Privacy Control or \"do not sell\" for an objection: add gpc: objection to "+
-			"the purposes that advertise or make profiles")
+		return true, rpcerror.Invalid("signals", "no permission in the tenant's policy treats "+
+			"Global Privacy Control or \"do not sell\" as an objection: add gpc: objection to "+
+			"the advertising and profiling purposes")
 	}
 
 	s.objectionSource = decoded.ObjectionSource()
@@ -258,8 +257,8 @@ func (s *Statement) readOptOuts(
 	return true, nil
 }
 
-// withholdConsents drops the answers of the TC string that "do not sell" would override. A section
-// that can't be read may say just that, and a check with the same signals denies.
+// withholdConsents drops the TC string's answers that "do not sell" would override. An unreadable
+// section may contain that opt-out, and a check with the same signals denies.
 func (s *Statement) withholdConsents() {
 	for i := range s.answers {
 		answer := &s.answers[i]

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	questionsPerUnit = 256 // so many questions of a batch weigh as much as one call
+	questionsPerUnit = 256 // number of batch checks that weigh as much as one call
 	backupWeight     = 40  // a backup weighs as much as a batch of 10,000 questions
 )
 
@@ -50,20 +50,20 @@ func (a *admission) acquire(caller *callerLoad) (Reservation, error) {
 	return a.reserve(caller, 1, a.capacity)
 }
 
-// acquireAlways admits a call even beyond the capacity. The call still leaves less for others.
+// acquireAlways admits a call even beyond the capacity. The call still counts toward the load.
 func (a *admission) acquireAlways() Reservation {
 	a.running.Add(1)
 	return Reservation{admission: a, weight: 1}
 }
 
-// acquireLarge admits a call with so many questions, within the half for large calls.
+// acquireLarge admits a large call, within half of the capacity.
 func (a *admission) acquireLarge(caller *callerLoad, questions int) (Reservation, error) {
 	half := max(a.capacity/2, 1)
 	weight := min(1+int64(questions)/questionsPerUnit, half)
 	return a.reserve(caller, weight, half)
 }
 
-// acquireList admits a small list with so many questions. It fits beside any large calls.
+// acquireList admits a small list. Large calls alone can't crowd it out.
 func (a *admission) acquireList(caller *callerLoad, questions int) (Reservation, error) {
 	quarter := a.capacity / 4
 	weight := min(1+int64(questions)/questionsPerUnit, max(quarter, 1))
@@ -106,9 +106,9 @@ func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reserva
 var errCallerOverloaded = rpcerror.WithText(consent.ErrOverloaded, "this caller has too many "+
 	"calls in progress, or exceeds its max_checks_per_second: wait, then try again")
 
-// callerLoad is the load of one caller on this server. Callers have limits, and connections and
-// tenants don't: an application may open any number of connections, and many share a tenant. So
-// without authentication, there is only the limit of all calls.
+// callerLoad is one caller's load on this server. Limits are per caller, not per connection or
+// tenant: an application may open any number of connections, and many share a tenant. Without
+// authentication, only the global limit applies.
 type callerLoad struct {
 	requests, refused prometheus.Counter
 
@@ -120,12 +120,12 @@ type callerLoad struct {
 	checkedFor atomic.Int64
 }
 
-// callerLoads has the loads of all callers by name. They outlast changes of the callers file. A
-// lookup takes no lock, because each check needs a lookup.
+// callerLoads tracks each caller's load by name, across reloads of the callers file. Lookups are
+// lock-free, because every check needs one.
 type callerLoads struct {
 	requests, refused *prometheus.CounterVec
 
-	byName sync.Map // of *callerLoad
+	byName sync.Map // values are *callerLoad
 }
 
 func newCallerLoads() *callerLoads {
@@ -156,9 +156,9 @@ func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
 			refused:  l.refused.WithLabelValues(caller.Name),
 		})
 	}
-	load := found.(*callerLoad) //nolint:errcheck // the map has no others
+	load := found.(*callerLoad) //nolint:errcheck // the only type in the map
 
-	// The callers file may have changed the rate. Checks at the former rate are forgotten then.
+	// Reset the rate limiter if the callers file has changed the rate.
 	if load.maxChecks.Load() != caller.MaxChecksPerSecond {
 		load.maxChecks.Store(caller.MaxChecksPerSecond)
 		load.checkedFor.Store(0)
@@ -166,12 +166,12 @@ func (l *callerLoads) of(caller *callers.Caller) *callerLoad {
 	return load
 }
 
-// checksBurst is the time for which a caller may exceed its rate. A call with more checks is
-// answered as a whole, and the next calls have to wait for its share of the rate.
+// checksBurst is the rate limiter's burst allowance. A larger call is still answered in full, and
+// subsequent calls wait until the debt is paid off.
 const checksBurst = time.Second
 
-// delay counts checks, and returns 0 if they are within the caller's rate. Otherwise it counts none
-// and returns the time until they are.
+// delay charges checks against the caller's rate limit, and returns 0. If the limit is exceeded, it
+// charges nothing and returns the time to wait.
 func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
 	rate := l.maxChecks.Load()
 	if rate == 0 {
@@ -185,7 +185,7 @@ func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
 			return ahead - checksBurst
 		}
 
-		// The cost is added from now at the earliest, so an idle caller saves nothing up.
+		// The cost is added from now at the earliest, so an idle caller accumulates no credit.
 		if l.checkedFor.CompareAndSwap(usedUntil, max(usedUntil, now.UnixNano())+cost) {
 			return 0
 		}

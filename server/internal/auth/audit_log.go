@@ -15,18 +15,18 @@ import (
 
 const (
 	readPeriod = time.Minute
-	// maxLoggedPeople is the number of people in a readPeriod whom the log names for a caller.
-	// Callers that read more work through lists.
+	// maxLoggedPeople limits the people logged individually per caller and readPeriod. Callers that
+	// read more are bulk jobs.
 	maxLoggedPeople = 100
 )
 
 // AuditLog logs who changes the cluster or a policy, and who reads whose record. It is safe for
 // concurrent use.
 //
-// It names a person once in a caller's readPeriod, and only counts the reads beyond
-// maxLoggedPeople, because lists have millions. Trade-off: among many reads, a single read can't be
-// found. If the log accepts no more lines, the reads that need a line are refused. The log's level
-// has no effect on the lines about reads.
+// It logs each person once per caller and readPeriod. Reads beyond maxLoggedPeople are only
+// counted, because lists have millions of rows. Trade-off: an individual read can't be traced
+// during a bulk job. If the log is full, reads that must be logged are rejected. Reads are logged
+// regardless of the log level.
 type AuditLog struct {
 	log     *slog.Logger
 	mutex   sync.Mutex
@@ -38,7 +38,7 @@ type callerReads struct {
 	logged  map[consent.Pseudonym]struct{}
 	further int         // the number of reads of people who aren't in the log
 	end     *time.Timer // ends the period
-	// ended is set if the period is over, but the log had no room for the number of further reads.
+	// ended is set if the period is over, but its summary line couldn't be logged yet.
 	ended bool
 }
 
@@ -70,7 +70,8 @@ func (l *AuditLog) Operation(ctx context.Context, method string, request any) {
 	l.log.LogAttrs(ctx, slog.LevelInfo, "administrative call", attributes...)
 }
 
-// Read logs a read, unless the log has it already. After an error, the record must not be read.
+// Read logs a read, unless it was already logged in this period. If Read fails, the record must not
+// be read.
 func (l *AuditLog) Read(caller, tenant string, subject consent.Pseudonym) error {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -118,8 +119,9 @@ func (l *AuditLog) periodOf(caller string) (*callerReads, error) {
 	return reads, nil
 }
 
-// finish ends a caller's period, and logs how many reads the log lacks. If that fails, the period
-// ends later, and the caller can read nothing before. The mutex has to be held.
+// finish ends a caller's period, and logs the number of reads that weren't logged individually. If
+// that fails, it is retried later, and the caller's reads are rejected until then. l.mutex must be
+// held.
 func (l *AuditLog) finish(caller string) error {
 	reads := l.callers[caller]
 	if reads == nil {

@@ -109,7 +109,7 @@ func bearerToken(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	if len(headers) > 1 {
-		return "", fmt.Errorf("%w: %d authorization headers: send one", errUnauthenticated,
+		return "", fmt.Errorf("%w: got %d authorization headers: send one", errUnauthenticated,
 			len(headers))
 	}
 

@@ -64,9 +64,8 @@ func missingRoleError(caller *callers.Caller, action string, needs callers.Roles
 		errPermission, caller.Name, caller.Roles, action, orRoles(needs))
 }
 
-// allowedInstead returns a sentence about another call that gives a refused caller the answer, or
-// "" if there is none. A check and its explanation need different roles, so an operator who may
-// read a person's record often has only one of them.
+// allowedInstead suggests an alternative call that the caller is authorized for, or returns "".
+// Check and Explain require different roles, and an operator often has only one of them.
 func allowedInstead(caller *callers.Caller, refusedMethod string) string {
 	switch refusedMethod {
 	case consentv1.PermissionService_Check_FullMethodName,
@@ -84,7 +83,7 @@ func allowedInstead(caller *callers.Caller, refusedMethod string) string {
 	return ""
 }
 
-// orRoles describes roles of which one is enough.
+// orRoles formats a set of alternative roles.
 func orRoles(r callers.Roles) string {
 	switch r {
 	case callers.Record | callers.Erase:
@@ -104,7 +103,7 @@ func (g *Gate) refuse(
 		name = caller.Name
 	}
 
-	// An optional call has a label of its own and no log line, so that it raises no alarm.
+	// An optional call has a separate label and isn't logged, so that it triggers no alert.
 	if caller != nil && len(metadata.ValueFromIncomingContext(ctx, extraHeader)) > 0 {
 		g.refused.WithLabelValues(name, "extra").Inc()
 		return

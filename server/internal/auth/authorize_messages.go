@@ -13,9 +13,9 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// Requests are checked before their handler runs: for a tenant if Options.RequireTenant is set, and
-// for the tenants and events that their caller may send. So the checks also cover proxied calls,
-// and methods of later versions.
+// Requests are authorized before their handler runs: a tenant must be set if Options.RequireTenant
+// is, and the caller must have access to the tenants and event kinds. This also covers proxied
+// calls and methods of later versions.
 
 // authorizeMessage refuses a message that the caller may not send, and a message without a required
 // tenant.
@@ -53,13 +53,13 @@ func omitsTenant(message any) bool {
 	return hasTenant && tenant == ""
 }
 
-// checkMessage refuses a message that would write more than the caller's roles allow. With an
-// error, it returns the roles of which one would be enough.
+// checkMessage rejects a write that the caller's roles don't allow. On error, it also returns the
+// roles that would allow it.
 func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err error) {
 	switch message := message.(type) {
 	case *consentv1.WriteEventsRequest:
-		// The comparison has answers, which not every writer may see. It is left out instead of
-		// refused, because nothing optional may prevent a write.
+		// The comparison contains answers, which not every writer may see. It is dropped instead of
+		// rejected, because an optional feature must never prevent a write.
 		message.Compare = message.GetCompare() && caller.Roles&(callers.Check|callers.Read) != 0
 		return checkEvents(caller, message.GetEvents())
 	case *consentv1.ImportEventsRequest:
@@ -77,8 +77,8 @@ func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err
 	return 0, nil
 }
 
-// checkEvents refuses events that the caller's roles don't cover. With an error, it returns the
-// roles of which one would be enough.
+// checkEvents rejects events that the caller's roles don't allow. On error, it also returns the
+// roles that would allow them.
 func checkEvents(
 	caller *callers.Caller, events []*consentv1.Event,
 ) (needs callers.Roles, err error) {
@@ -97,16 +97,15 @@ func rolesToWrite(kind consentv1.EventKind) callers.Roles {
 	case kind == consentv1.EventKind_EVENT_KIND_ERASED:
 		return callers.Erase
 	case isBlocking(kind):
-		// The kind alone decides. An invalid consent blocks too, but still needs the role record:
-		// nobody should have to tell it from a valid consent.
+		// Only the kind matters. An invalid consent blocks too, but still requires the record role,
+		// so that authorization doesn't depend on a consent's validity.
 		return callers.Record | callers.Refuse
 	default:
 		return callers.Record
 	}
 }
 
-// checkTenantAccess refuses a message about a tenant that the caller may not name. The caller is
-// limited to some tenants.
+// checkTenantAccess rejects a message for a tenant that isn't in caller.Tenants, which must be set.
 func checkTenantAccess(caller *callers.Caller, message any) error {
 	if watch, ok := message.(*consentv1.WatchRequest); ok {
 		return checkWatchedTenants(caller, watch.GetStart())
@@ -124,7 +123,7 @@ func checkWatchedTenants(caller *callers.Caller, start *consentv1.WatchStart) er
 	followsAll := start != nil && len(start.GetTenants()) == 0
 	if followsAll {
 		return rpcerror.Public(fmt.Errorf("%w: caller %s has access only to the tenants %q: "+
-			"request only these, for a sidecar with --tenants",
+			"request only these (on a sidecar, set --tenants)",
 			errPermission, caller.Name, caller.Tenants))
 	}
 

@@ -1,5 +1,5 @@
-// Package auth decides whether a call may run. It has authentication, authorization, admission
-// control, and the audit log. A call passes the [Gate] in this order:
+// Package auth implements authentication, authorization, admission control and the audit log. A
+// call passes the [Gate] in this order:
 //
 //  1. Authentication finds the caller by its bearer token or its client certificate.
 //  2. Authorization compares the caller's roles with the table of all methods. A method that isn't
@@ -9,8 +9,8 @@
 //  4. Admission reserves capacity, or refuses the call at once. A write of only blocking events is
 //     always admitted.
 //
-// A [Stream] repeats step 3 for each message, and its handler acquires capacity for each piece of
-// work. It ends when its caller expires, or gets other roles or tenants.
+// A [Stream] repeats step 3 for each message, and its handler acquires capacity for each unit of
+// work. It ends when its caller expires, or the caller's roles or tenants change.
 //
 // Admission is in this package because its limits are per caller. A fixed share of the capacity for
 // each caller would be wasted while the caller is idle, and would have to be configured. So a
@@ -33,7 +33,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// refusalInterval is the time between two log lines about the same refusal.
+// refusalInterval is the minimum time between log lines for the same caller and method.
 const refusalInterval = 10 * time.Second
 
 // Options configure a Gate. Only Callers and RequireTenant are optional.
@@ -56,12 +56,12 @@ type Gate struct {
 	logLimiter *logs.Limiter
 	refused    *prometheus.CounterVec
 
-	// Every call writes to admission, so it shares no cache line with the read-only fields.
+	// Every call writes to admission. The padding prevents false sharing with the read-only fields.
 	_         [64]byte
 	admission admission
 }
 
-// NewGate returns a gate without running calls.
+// NewGate returns an idle gate.
 func NewGate(o Options) *Gate {
 	return &Gate{
 		callers:       o.Callers,
@@ -126,8 +126,8 @@ func (g *Gate) Acquire(ctx context.Context) (Reservation, error) {
 	return g.admission.acquire(g.loads.of(callerOf(ctx)))
 }
 
-// AcquireLarge is Acquire for so many checks. Large work may use only half of the capacity, but
-// work of any size fits if nothing else runs.
+// AcquireLarge is like Acquire for the given number of checks. Large work may use only half of the
+// capacity, but work of any size fits on an idle server.
 func (g *Gate) AcquireLarge(ctx context.Context, checks int) (Reservation, error) {
 	return g.admission.acquireLarge(g.loads.of(callerOf(ctx)), checks)
 }
@@ -145,7 +145,7 @@ func (g *Gate) AcquireList(ctx context.Context, checks int, isSmall bool) (Reser
 // block an operator.
 func (g *Gate) AcquireBackup() (Reservation, error) { return g.admission.acquireBackup() }
 
-// Call is a call whose caller may use the method. Its requests still have to be checked.
+// Call is an authorized call. Its individual requests still have to be checked.
 type Call struct {
 	gate   *Gate
 	method string
@@ -214,8 +214,8 @@ func (c *Call) exceedsRate(checks int) bool {
 	return true
 }
 
-// Context returns the context for the call's handler. Each value costs an allocation, so it has the
-// caller only if the handler acquires capacity, and the name only if the store or the audit log
+// Context returns the context for the call's handler. Each value costs an allocation, so it carries
+// the caller only if the handler acquires capacity, and the name only if the store or the audit log
 // needs it.
 func (c *Call) Context(ctx context.Context) context.Context {
 	if c.caller == nil {

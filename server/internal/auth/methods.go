@@ -14,7 +14,7 @@ import (
 
 // access describes what an RPC requires of its caller, and what the RPC does.
 type access struct {
-	roles    callers.Roles // one of these roles is enough; 0 admits any authenticated caller
+	roles    callers.Roles // any of these roles suffices; 0 admits any authenticated caller
 	open     bool          // the RPC needs no authentication
 	replicas bool          // only replicas may call the RPC: see authenticateReplica
 
@@ -24,9 +24,9 @@ type access struct {
 	person bool // the RPC reads a person's record, and the reader is logged: see AuditLog
 }
 
-// methodAccess has every RPC. docs/security.md shows the roles, and a test compares both.
+// methodAccess lists every RPC. A test keeps it in sync with docs/security.md.
 //
-//   - The events of WriteEvents and ImportEvents need roles of their own: see checkEvents.
+//   - The events of WriteEvents and ImportEvents need roles by kind: see checkEvents.
 //   - With the role read, PutPolicy only validates: see checkMessage.
 var methodAccess = map[string]access{
 	consentv1.PermissionService_Check_FullMethodName:        {roles: callers.Check, reads: true},
@@ -108,7 +108,7 @@ var methodAccess = map[string]access{
 	reflectionalphapb.ServerReflection_ServerReflectionInfo_FullMethodName: {},
 }
 
-// operation is the access to an RPC that changes the cluster.
+// operation is the access rule for RPCs that change the cluster.
 var operation = access{roles: callers.Operate, logged: true}
 
 // CheckMethods returns an error if a registered method isn't in methodAccess. Such a method would

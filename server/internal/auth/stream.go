@@ -12,12 +12,12 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Stream is a stream that refuses the messages that its caller may not send. The questions of
-// StreamCheck are checked one by one instead: see Call.AdmitQuestion.
+// Stream is a server stream that authorizes each received message. StreamCheck authorizes each
+// check separately instead: see Call.AdmitQuestion.
 type Stream struct {
 	grpc.ServerStream
 	call Call
-	ctx  context.Context // with the caller
+	ctx  context.Context // carries the caller
 }
 
 // Stream returns the stream for the handler of a streaming call.

@@ -1,14 +1,14 @@
 // Package changefeed serves WatchService, by which sidecars and other near caches follow a replica.
 //
-// A stream has the changed buckets and tenants after a position, which is an index of the Raft log.
-// So a near cache can resume on any replica. If the replica no longer has that position, or a
-// backup was restored, the stream has a reset. The stream also returns records, for a third of the
-// CPU time of a Fill each.
+// A stream carries the buckets and tenants that changed after a position. A position is a Raft log
+// index, so a near cache can resume on any replica. If the replica no longer has that position, or
+// a backup was restored, the stream sends a reset. The stream also serves records, at a third of
+// the CPU time of a Fill call.
 //
-// A near cache proves its freshness by pings. The pong has the age of the replica's state, and
-// follows all changes that this age covers. While checks pause, after a loss of writes or during a
-// migration, the age is in another field. A sidecar that reads that field stays ready and forwards
-// opt-outs, but answers no check. Trade-off: an older sidecar isn't ready then.
+// A near cache proves its freshness with pings. A pong carries the age of the replica's state, and
+// follows all changes that this age covers. While checks are suspended (after lost writes, or
+// during a migration), the age is sent in a different field. A sidecar that reads that field stays
+// ready and forwards opt-outs, but answers no checks. Trade-off: older sidecars become unready.
 //
 // Each stream reads the change log itself, so a slow stream delays no other stream. A near cache
 // that accepts no message for two staleness bounds, or falls behind the change log, is disconnected
@@ -41,7 +41,7 @@ type Log interface {
 	) (consent.FillResult, error)
 }
 
-// Policies has all versions of the tenants' policies. server.Policies describes the method.
+// Policies provides all versions of the tenants' policies. See server.Policies.
 type Policies interface {
 	Policy(ctx context.Context, tenant string, version int64) (consent.PolicyVersion, error)
 }
@@ -72,7 +72,7 @@ type Service struct {
 	metrics   *metrics
 }
 
-// New returns a service without streams.
+// New returns a service with no open streams.
 func New(o Options) *Service {
 	return &Service{
 		log:       o.Log,

@@ -11,11 +11,11 @@ import (
 	"github.com/consentd/consentd/server/internal/fanout"
 )
 
-// resetPartBytes is the size of the policies from which a reset continues in another message.
+// resetPartBytes is the total policy size at which a reset is split into another message.
 const resetPartBytes = 256 << 10
 
 // errRestoredMeanwhile ends a change stream because the state it describes was replaced.
-var errRestoredMeanwhile = fmt.Errorf("a backup was restored meanwhile: %w", consent.ErrNotReady)
+var errRestoredMeanwhile = fmt.Errorf("interrupted by a restore: %w", consent.ErrNotReady)
 
 // newestState returns the newest position and all tenants.
 func (r *reader) newestState() (consent.Changes, error) {
@@ -106,7 +106,7 @@ func (r *reader) sendChanges(changes *consent.Changes) error {
 			return err
 		}
 		if newest.To.Epoch != changes.To.Epoch {
-			// A backup was restored just now, and tenants have other numbers.
+			// A concurrent restore may have renumbered the tenants.
 			return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH)
 		}
 		r.filterTenants(&newest)
@@ -160,7 +160,7 @@ func (r *reader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, 
 		return nil, err
 	}
 
-	// An older near cache gets the policy by the rules that it knows, if that is possible.
+	// For an older near cache, the policy is downgraded to its rules version if possible.
 	readable := consent.DowngradedPolicy{Document: policy.Document}
 	if policy.Rules > r.rules {
 		readable = tenant.Policy.Downgrade(policy.Document, r.rules)

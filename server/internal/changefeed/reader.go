@@ -41,15 +41,15 @@ type reader struct {
 	tenants map[string]bool // the tenants that the near cache follows; nil for all
 	rules   consent.Rules   // the newest rules that the near cache knows
 
-	// mu is held while a goroutine sends. It protects the fields of this paragraph.
+	// mu serializes sends, and protects the following fields.
 	mu            sync.Mutex
 	position      consent.Revision         // the near cache has all changes up to here
 	tenantNumbers map[uint32]bool          // the numbers of the followed tenants that exist
 	numbersAt     uint64                   // the index up to which tenantNumbers is complete
 	caughtUp      bool                     // the near cache has reached the newest state once
 	sequence      uint64                   // the number of the last message
-	subjectBuf    []consent.ChangedSubject // reused memory
-	bucketBuf     []uint32                 // reused memory
+	subjectBuf    []consent.ChangedSubject // scratch buffer
+	bucketBuf     []uint32                 // scratch buffer
 
 	// follower decides when changes are sent. Only sendLoop uses it.
 	follower *fanout.Follower
@@ -58,7 +58,7 @@ type reader struct {
 	unanswered atomic.Int64
 
 	sendTimer    *time.Timer
-	sendTimedOut chan struct{} // receives an element when a message couldn't be sent in time
+	sendTimedOut chan struct{} // signaled when a send times out
 }
 
 // ping is a received ping, with the view that the pong is based on.
@@ -98,7 +98,7 @@ func (r *reader) receiveLoop() error {
 // queuePing passes a ping to sendLoop.
 func (r *reader) queuePing(request *consentv1.WatchPing) error {
 	if r.unanswered.Add(1) > maxPings {
-		return rpcerror.Invalid("ping", "more than %d pings without an answer: wait for the pongs",
+		return rpcerror.Invalid("ping", "more than %d unanswered pings: wait for the pongs",
 			maxPings)
 	}
 
@@ -157,7 +157,7 @@ func (r *reader) catchUp() error {
 		return err
 	}
 
-	// A near cache with a position of another epoch gets its reset from sendUpTo.
+	// If the position is from another epoch, sendUpTo sends the reset.
 	switch r.position.Epoch {
 	case 0:
 		// The near cache has no position yet.
@@ -165,7 +165,7 @@ func (r *reader) catchUp() error {
 			return err
 		}
 	case newest.To.Epoch:
-		// The near cache continues. Its changes are filtered by the numbers of its tenants.
+		// The near cache is resuming. Look up the tenant numbers that filter its changes.
 		r.filterTenants(&newest)
 	}
 	if err := r.sendUpTo(newest.To); err != nil {
@@ -227,7 +227,7 @@ func (r *reader) sendNext() error {
 		// The near cache was up to date, and has fallen behind the change log since.
 		return apierrors.ErrSlowReader
 	case errors.Is(err, consent.ErrPositionGone):
-		// The near cache has come with a position before the start of the change log.
+		// The near cache's position is older than the change log.
 		return r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE)
 	case err != nil:
 		return err
@@ -268,9 +268,8 @@ func (r *reader) sendPong(p ping) error {
 	return r.send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_Pong{Pong: pong}})
 }
 
-// sendProvenChanges sends the changes that a view's proof of freshness covers. They have to arrive
-// before the pong. Otherwise the near cache would take its state for fresh, although it lacks
-// Anna's opt-out.
+// sendProvenChanges sends the changes that a view's proof of freshness covers. They must arrive
+// before the pong, or the near cache would consider itself fresh while missing an opt-out.
 func (r *reader) sendProvenChanges(view *consent.View) error {
 	return r.sendUpTo(view.Revision)
 }
@@ -296,8 +295,8 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 
 // setAge sets the age of the view that a pong proves.
 func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
-	// After a loss of writes, the age is in a field that only near caches read that know of such
-	// losses. For older near caches, the pong proves nothing.
+	// After lost writes, the age goes in a separate field. Older near caches don't read that field,
+	// so the pong proves nothing to them.
 	if loss := views.LostWrites(r.service.state); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
 		return
@@ -319,7 +318,7 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.
 func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 	if n := len(fills.GetRequests()); n > limits.MaxFills {
 		return rpcerror.Invalid("fills",
-			"%d records requested: request at most %d", n, limits.MaxFills)
+			"too many records requested: got %d, limit is %d", n, limits.MaxFills)
 	}
 	view, err := r.service.state.View(r.ctx, consent.Consistency{})
 	if err != nil {

@@ -1,11 +1,11 @@
 // Package checkcount counts every check of a server once, by its outcome.
 //
-// A check is a question about one person: a call of Check, a question of a stream, a batch, an
-// explanation or a comparison, or an id of a segment. It is answered if each of its permissions has
-// a decision. A request that can't be read counts as one check.
+// A check is a request about one person: a Check call, an item of a stream, batch, explanation or
+// comparison, or an id of a segment. It is answered if each of its permissions has a decision. An
+// undecodable request counts as one check.
 //
-// The package reads the requests and responses at the edge of the server. So handlers count
-// nothing, and a response that a sidecar passes on is counted like a response of its own.
+// The package inspects requests and responses at the edge of the server, so handlers count nothing,
+// and proxied responses are counted like local ones.
 package checkcount
 
 import (
@@ -60,7 +60,7 @@ type Counter struct {
 	direct, forwarded [len(callLabels)]series
 }
 
-// New returns a counter without checks.
+// New returns a zeroed counter.
 func New() *Counter {
 	c := new(Counter)
 	for i, label := range callLabels {
@@ -69,8 +69,8 @@ func New() *Counter {
 		c.forwarded[i].isForwarded = true
 	}
 
-	// Most series begin with their first check, because a fleet would export mostly zeros. The
-	// usual reasons of single checks begin at 0, so that a plain rate() sees their first increase.
+	// Most series are created on first use, because a fleet would export mostly zeros. The common
+	// reasons for single checks start at 0, so that rate() sees their first increase.
 	for _, usual := range []consentv1.ErrorReason{
 		consentv1.ErrorReason_STALE, consentv1.ErrorReason_NOT_READY,
 		consentv1.ErrorReason_OVERLOADED, consentv1.ErrorReason_DEADLINE_EXCEEDED,
@@ -124,15 +124,15 @@ func (c *Counter) Unary(ctx context.Context, method string, request, response an
 	s.addAnswered(asked - s.addFailuresIn(response))
 }
 
-// Rejected counts a request that has reached no interceptor, or a message of a stream that has
-// reached no handler. The error is the one of the transport or the decoder.
+// Rejected counts a request that never reached the interceptor, or a stream message that never
+// reached the handler. err comes from the transport or the decoder.
 func (c *Counter) Rejected(ctx context.Context, method string, err error) {
 	if s := c.seriesOf(ctx, method); s != nil {
 		s.addUnanswered(reasonOfRejection(err), 1)
 	}
 }
 
-// RejectedVisitor counts a check of forward auth without a usable id. The reason is a constant.
+// RejectedVisitor counts a forward-auth check without a usable id. reason must be a constant.
 func (c *Counter) RejectedVisitor(reason string) { c.direct[callCheck].addUnanswered(reason, 1) }
 
 var checksDesc = prometheus.NewDesc("consentd_checks_total",
@@ -157,7 +157,7 @@ const (
 	cacheLine  = 64
 )
 
-// stripedCount is a counter to which all processors add at once.
+// stripedCount is a counter that is striped to avoid contention between CPUs.
 type stripedCount [1 << stripeBits]struct {
 	n atomic.Int64
 	_ [cacheLine - 8]byte
@@ -172,11 +172,11 @@ func (c *stripedCount) sum() (sum int64) {
 	return sum
 }
 
-// series has the counts of one kind of call.
+// series holds the counts for one kind of call.
 type series struct {
 	call        string
 	isForwarded bool
-	unanswered  sync.Map // of *stripedCount, by reason
+	unanswered  sync.Map // maps a reason to its *stripedCount
 
 	_        [cacheLine]byte
 	answered stripedCount
@@ -193,7 +193,7 @@ func (s *series) addUnanswered(reason string, checks int) {
 	if !found {
 		count, _ = s.unanswered.LoadOrStore(reason, new(stripedCount))
 	}
-	count.(*stripedCount).add(checks) //nolint:errcheck // the map has no others
+	count.(*stripedCount).add(checks) //nolint:errcheck // the only type in the map
 }
 
 // collect sends the samples. Without withZero, it leaves out the answered checks if there are none.
@@ -216,8 +216,7 @@ func (s *series) collect(metrics chan<- prometheus.Metric, withZero bool) {
 // nor send it, so their forwarded checks are counted once too.
 const sidecarHeader = "consentd-sidecar"
 
-// Forwarding returns a sidecar's connection to the replicas, which then count the checks of its
-// calls as forwarded.
+// Forwarding wraps a sidecar's upstream connection, so that replicas count its checks as forwarded.
 func Forwarding(conn grpc.ClientConnInterface) grpc.ClientConnInterface { return forwarding{conn} }
 
 type forwarding struct{ conn grpc.ClientConnInterface }

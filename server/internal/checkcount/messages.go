@@ -44,8 +44,8 @@ func checksSettledBy(response any) int {
 	}
 }
 
-// addFailuresIn counts the checks that have an error inside a response, and returns their number.
-// The types of package wire are a server's own responses. A sidecar passes on the generated types.
+// addFailuresIn counts the failed checks in a response, and returns their number. Local responses
+// have the types of package wire, and proxied responses have the generated types.
 func (s *series) addFailuresIn(response any) (failures int) {
 	switch r := response.(type) {
 	case *wire.Reply:
@@ -128,8 +128,7 @@ func firstFailure[R interface{ GetStatus() *statuspb.Status }](
 	return nil
 }
 
-// otherReason stands for the reasons of later versions, which a sidecar passes on. It keeps the
-// values of the label bounded.
+// otherReason replaces unknown reasons from newer replicas, to bound the label's cardinality.
 const otherReason = "OTHER"
 
 func reasonOf(s *status.Status) string {
@@ -159,7 +158,7 @@ func outcomeOf(reason string) string {
 	case reason == otherReason:
 		return "failed"
 	case known == nil:
-		// The reason is one of forward auth, about a visitor's id.
+		// This is a forward-auth reason: the visitor's id is unusable.
 		return "rejected"
 	case known.Repeat != 0:
 		// The same request may succeed later. That includes a client that has given up waiting.

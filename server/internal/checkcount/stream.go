@@ -24,7 +24,7 @@ type Stream struct {
 	endReason string // empty until End
 }
 
-// Stream returns the counter for a stream that begins, or nil if its method has no checks.
+// Stream returns the counter for a new stream, or nil if its method has no checks.
 func (c *Counter) Stream(ctx context.Context, method string) *Stream {
 	s := c.seriesOf(ctx, method)
 	if s == nil {
@@ -33,7 +33,7 @@ func (c *Counter) Stream(ctx context.Context, method string) *Stream {
 	return &Stream{series: s}
 }
 
-// Received notes the result of RecvMsg.
+// Received records the result of RecvMsg.
 func (s *Stream) Received(request any, err error) {
 	if err != nil {
 		s.receiveFailed(err)
@@ -108,8 +108,8 @@ func (s *Stream) End(err error) {
 	}
 }
 
-// endsIdleStreams reports whether healthy streams end with a reason: the client has left, or the
-// server is shutting down.
+// endsIdleStreams reports whether reason is a normal way for a stream to end: the client has
+// disconnected, or the server is shutting down.
 func endsIdleStreams(reason string) bool {
 	return reason == consentv1.ErrorReason_CANCELLED.String() ||
 		reason == consentv1.ErrorReason_DEADLINE_EXCEEDED.String() ||

@@ -1,6 +1,6 @@
-// Package checkjson reads the questions of checks from JSON, and writes their replies, without
-// building the generated messages. It knows the forms that clients usually send. Package strictjson
-// reads all other forms, and finds the mistakes in invalid JSON.
+// Package checkjson decodes check requests from JSON and encodes their responses, without building
+// the generated messages. It is a fast path for the forms that clients usually send. Package
+// strictjson handles all other forms, and diagnoses invalid JSON.
 package checkjson
 
 import (
@@ -16,8 +16,8 @@ import (
 )
 
 // Read decodes a *wire.Question, *wire.Questions, *wire.BatchQuestions or *wire.Chunk, whose
-// strings may then share the memory of the text. It returns false, with an unusable question, if
-// protojson has to read the text. That is so for all text that protojson refuses.
+// strings may alias text. If it returns false, the result is invalid, and the caller must fall back
+// to protojson. It returns false for all input that protojson rejects.
 func Read(text string, question any) bool {
 	r := reader{left: text}
 	switch question := question.(type) {
@@ -44,8 +44,7 @@ type reader struct {
 	slow bool
 }
 
-// These lists have the fields of the messages, by their names in the protos. Other spellings are
-// left to protojson.
+// These are the proto field names of each message. Other spellings fall back to protojson.
 var (
 	// batchedFields are the fields of a question in a batch. A single question has two more.
 	batchedFields = []string{
@@ -103,7 +102,7 @@ func (r *reader) streamQuestion(q *wire.Questions, fields []string) {
 	})
 }
 
-// batchedField reads a field that a question in a batch has too.
+// batchedField reads one of the batchedFields.
 func (r *reader) batchedField(q *wire.Question, field string) {
 	switch field {
 	case "subject":
@@ -158,10 +157,10 @@ func (r *reader) chunk(c *wire.Chunk) {
 			}
 		case "subjects":
 			r.object(subjectListFields, func(string) { r.packedIDs(c) })
-			r.require(len(c.Lengths) > 0) // an empty chunk can't say that it has a list
+			r.require(len(c.Lengths) > 0) // wire.Chunk can't represent an empty list
 		}
 	})
-	r.require(fields == 1) // the fields exclude each other
+	r.require(fields == 1) // the fields are a oneof
 }
 
 // packedIDs reads a list of ids into one string, so that no id needs an allocation.
@@ -223,7 +222,7 @@ func (r *reader) signals() *wire.Signals {
 func (r *reader) consistency() *consentv1.Consistency {
 	c := new(consentv1.Consistency)
 	r.object(consistencyFields, func(field string) {
-		r.require(c.Requirement == nil) // the fields exclude each other
+		r.require(c.Requirement == nil) // the fields are a oneof
 		switch field {
 		case "minimize_latency":
 			c.Requirement = &consentv1.Consistency_MinimizeLatency{MinimizeLatency: r.bool()}
@@ -335,7 +334,7 @@ func (r *reader) bool() bool {
 	return isTrue
 }
 
-// number reads an integer that isn't negative.
+// number reads a non-negative integer.
 func (r *reader) number() int32 {
 	r.skipSpace()
 	n := r.digits()

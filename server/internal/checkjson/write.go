@@ -16,11 +16,11 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Options write the JSON of the API. It has the field names of the protos, like the docs and the
-// CLI. Zero values are written, so that an answer without a decision says DECISION_UNSPECIFIED.
+// Options configures the API's JSON encoding. It uses the proto field names, like the docs and the
+// CLI. Zero values are emitted, so that an answer without a decision shows DECISION_UNSPECIFIED.
 var Options = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}
 
-// usualReply is the size of most replies in bytes.
+// usualReply is the initial buffer size in bytes, which fits most responses.
 const usualReply = 512
 
 // Marshal returns a *wire.Reply, *wire.Answers, *wire.BatchReply or generated message as JSON.
@@ -50,14 +50,14 @@ func Append(text []byte, reply any) ([]byte, error) {
 	case proto.Message:
 		return Options.MarshalAppend(text, reply)
 	default:
-		return nil, fmt.Errorf("%T has no JSON", reply)
+		return nil, fmt.Errorf("can't encode %T as JSON", reply)
 	}
 
 	w.add("}")
 	return w.text, w.err
 }
 
-// writer appends JSON to a text.
+// writer appends JSON to a buffer.
 type writer struct {
 	text []byte
 	err  error // the first error
@@ -65,14 +65,14 @@ type writer struct {
 
 func (w *writer) add(text string) { w.text = append(w.text, text...) }
 
-// separate begins a further element of a list.
+// separate writes a comma before every list element but the first.
 func (w *writer) separate(index int) {
 	if index > 0 {
 		w.add(",")
 	}
 }
 
-// reply begins the object of a check's reply, and adds all of its fields.
+// reply writes a check response, without the closing brace.
 func (w *writer) reply(reply *wire.Reply) {
 	w.results(reply.Results)
 	w.meta(reply.Revision, reply.PolicyVersion, reply.Age)
@@ -80,8 +80,8 @@ func (w *writer) reply(reply *wire.Reply) {
 	w.stalenessBound(reply.StalenessBound)
 }
 
-// streamAnswers begins the object of the first answer, and nests the other answers in it. The list
-// must not be empty.
+// streamAnswers writes the first answer with the others nested in it, without the closing brace.
+// answers must not be empty.
 func (w *writer) streamAnswers(answers []wire.Answer) {
 	w.streamAnswer(&answers[0])
 
@@ -95,7 +95,7 @@ func (w *writer) streamAnswers(answers []wire.Answer) {
 	w.add("]")
 }
 
-// streamAnswer begins the object of an answer with its id and its result.
+// streamAnswer writes an answer's id and result, without the closing brace.
 func (w *writer) streamAnswer(answer *wire.Answer) {
 	w.add(`{"correlation_id":"`)
 	w.text = strconv.AppendUint(w.text, answer.ID, 10)
@@ -110,7 +110,7 @@ func (w *writer) streamAnswer(answer *wire.Answer) {
 	w.add("}")
 }
 
-// items begins the object of a batch's reply with its first field.
+// items opens a batch response object, and writes its items field.
 func (w *writer) items(items []wire.Item) {
 	w.add(`{"items":[`)
 	for i := range items {
@@ -126,7 +126,7 @@ func (w *writer) items(items []wire.Item) {
 	w.add("]")
 }
 
-// results begins the object of a reply or an item with its first field.
+// results opens a response or item object, and writes its results field.
 func (w *writer) results(results []wire.Result) {
 	w.add(`{"results":[`)
 	for i := range results {
@@ -180,8 +180,8 @@ func (w *writer) answer(r *wire.Result) {
 	w.add("]}")
 }
 
-// hasUsualTimes reports whether the writer's time and duration can write those of a reply. A
-// sidecar passes on the replies of other servers.
+// hasUsualTimes reports whether a response's times and durations are in the range that writer
+// supports. A proxied response may contain any values.
 func hasUsualTimes(reply *consentv1.CheckSegmentResponse) bool {
 	isUsual := func(d *durationpb.Duration) bool {
 		const maxSeconds = math.MaxInt32 // it fits into a time.Duration
@@ -194,7 +194,7 @@ func hasUsualTimes(reply *consentv1.CheckSegmentResponse) bool {
 	return hasUsualDurations && (next == nil || next.IsValid())
 }
 
-// segment begins the object of a chunk's reply, and adds all of its fields.
+// segment writes a chunk's response, without the closing brace.
 func (w *writer) segment(reply *consentv1.CheckSegmentResponse) {
 	w.add(`{"answers":"`)
 	w.text = base64.StdEncoding.AppendEncode(w.text, reply.GetAnswers())
@@ -264,7 +264,7 @@ func (w *writer) obligations(set wire.Obligations) {
 	w.add("]")
 }
 
-// meta adds the fields that all replies have.
+// meta writes the fields common to all responses.
 func (w *writer) meta(revision string, policyVersion int64, age time.Duration) {
 	w.version(revision, policyVersion)
 	w.duration(`,"age":"`, age)
@@ -317,7 +317,7 @@ func (w *writer) message(m proto.Message) {
 	w.text = append(w.text, text...)
 }
 
-// string adds a text in quotes. A text that may need escapes is left to protojson.
+// string writes a quoted string. Strings that may need escaping are left to protojson.
 func (w *writer) string(text string) {
 	for i := range len(text) {
 		c := text[i]
@@ -361,7 +361,7 @@ func (w *writer) duration(name string, d time.Duration) {
 	w.add(`s"`)
 }
 
-// fraction adds the digits of a second after the point: 0, 3, 6 or 9.
+// fraction writes fractional seconds with 0, 3, 6 or 9 digits.
 func (w *writer) fraction(nanos int) {
 	if nanos == 0 {
 		return

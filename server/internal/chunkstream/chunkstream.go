@@ -1,10 +1,3 @@
-// Package chunkstream is a sidecar's CheckSegment stream to a replica, with several chunks in
-// flight.
-//
-// A gRPC stream blocks while it connects, sends and receives. A sidecar can't wait there: it reads
-// its caller's next chunks meanwhile, and answers from its cache if the replica is late. So this
-// stream has queues in both directions. It doesn't report why it has failed, because the sidecar
-// then retries the chunk in a call of its own.
 package chunkstream
 
 import (
@@ -24,8 +17,14 @@ const Depth = 4
 // finishTimeout limits the wait for the replica's status after the last reply.
 const finishTimeout = time.Second
 
-// Stream sends chunks to one replica. Run needs a goroutine of its own, and one other goroutine
-// may call the other methods.
+// Stream is a sidecar's pipelined CheckSegment stream to one replica.
+//
+// A gRPC stream blocks while it connects, sends and receives. A sidecar can't block there: it reads
+// its caller's next chunks in the meantime, and answers from its cache if the replica is late. So
+// both directions are queued. The cause of a failure isn't reported, because the sidecar retries
+// the chunk in a separate call.
+//
+// Run needs a dedicated goroutine. One other goroutine may call the remaining methods.
 type Stream struct {
 	ctx    context.Context //nolint:containedctx // the context of the stream
 	cancel context.CancelFunc

@@ -1,5 +1,5 @@
-// Package convert validates the fields of requests, and converts between the messages of the API
-// and the types of package consent. The code behind it sees only valid events and normalized ids.
+// Package convert validates request fields, and converts between API messages and the types of
+// package consent. Downstream code sees only valid events and normalized ids.
 //
 // An error names the invalid field. It never quotes an id or an invalid name, because a name may be
 // a person's id in the wrong field.
@@ -45,7 +45,7 @@ func Consistency(c *consentv1.Consistency) (consent.Consistency, error) {
 		revision, err := consent.ParseRevision(token)
 		if err != nil {
 			return consent.Consistency{}, rpcerror.Invalid("consistency.at_least",
-				"invalid revision: copy it unchanged from a reply")
+				"invalid revision: copy it unchanged from a response")
 		}
 		return consent.Consistency{AtLeast: revision}, nil
 	}
@@ -62,11 +62,11 @@ func Question(t consentv1.SubjectType, similarGoods bool) (consent.Question, err
 		return consent.Question{SubjectType: consent.Business, SimilarGoods: similarGoods}, nil
 	default:
 		return consent.Question{}, rpcerror.Invalid("subject_type",
-			"unknown subject type %d: use one of the enum, or omit it", t)
+			"unknown subject type %d: use a SubjectType value, or omit it", t)
 	}
 }
 
-// Decision returns a decision as the enum of the API.
+// Decision converts a decision to the API's enum.
 func Decision(allowed bool) consentv1.Decision {
 	if allowed {
 		return consentv1.Decision_DECISION_ALLOW
@@ -136,7 +136,7 @@ func CheckHostPort(field, address string) error {
 	return nil
 }
 
-// isHostPort reports whether an address has a host and the number of a port.
+// isHostPort reports whether an address has a host and a numeric port.
 func isHostPort(address string) bool {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" {

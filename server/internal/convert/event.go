@@ -83,12 +83,12 @@ func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string,
 	switch {
 	case !isLink && n > 0:
 		return nil, rpcerror.Invalid("linked",
-			"only events of the kind linked have other ids: omit them")
+			"allowed only in events of kind linked: omit the field")
 	case !isLink:
 		return nil, nil
 	case n == 0 || n > answers.MaxFurtherIDs:
 		return nil, rpcerror.Invalid("linked",
-			"%d ids: link 1 to %d other ids in one event", n, answers.MaxFurtherIDs)
+			"expected 1 to %d ids per event, got %d", answers.MaxFurtherIDs, n)
 	}
 	if err := checkLinkable("subject", subject); err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string,
 func checkLinkable(field, id string) error {
 	if found := subjectid.Placeholder(id); found != "" {
 		return rpcerror.Invalid(field, "it contains %q, probably from an unset variable, and "+
-			"would link strangers: send the person's id, and no link if it is missing", found)
+			"would link unrelated people: send the person's id, or omit the link", found)
 	}
 	return nil
 }
@@ -158,9 +158,9 @@ func needsDeclaredPermissions(e *consent.Event) bool {
 	}
 }
 
-// keepConfirmed keeps only the permissions of a confirmation whose address its method confirms: a
-// link in a mail confirms no phone number. The other permissions are no error, because programs of
-// the first release confirm mail and phone by one event.
+// keepConfirmed restricts a confirmation to the permissions whose address its method can confirm:
+// an email link doesn't confirm a phone number. Other permissions aren't an error, because clients
+// of the first release confirm email and phone in one event.
 func keepConfirmed(e *consent.Event, policy *consent.Policy) error {
 	var confirmed []string // a new slice, because the event's slice belongs to the request
 	for _, name := range e.Scope.Permissions {
@@ -169,7 +169,8 @@ func keepConfirmed(e *consent.Event, policy *consent.Policy) error {
 		}
 	}
 
-	// Those programs name no method either. Their confirmation is recorded even if nothing is left.
+	// First-release clients send no method. Their confirmation is recorded even if no permission is
+	// left.
 	if len(confirmed) == 0 && e.Evidence.Method != consent.MethodUnknown {
 		name := e.Scope.Permissions[0]
 		method := strings.TrimPrefix(consentv1.Method(e.Evidence.Method).String(), "METHOD_")
@@ -219,7 +220,7 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 		}
 	}
 
-	// SetScope tells a missing scope from a scope without names.
+	// SetScope distinguishes a missing scope from an empty one.
 	var scope *consent.Scope
 	if sent.GetScope() != nil {
 		scope = new(event.Scope)
@@ -228,7 +229,7 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 		return consent.Event{}, err
 	}
 
-	// A caller can mark an event as a possible replay, but not a blocking event.
+	// Callers may mark only non-blocking events as possible replays.
 	event.Stamped = event.Stamped && !event.IsDenial()
 	event.Dormant = nil // the store sets it
 	event = event.WithPlausibleTime()
@@ -255,7 +256,7 @@ func checkEnumRanges(e *consentv1.Event) error {
 	for _, enum := range enums {
 		if enum.number < 0 || enum.number > math.MaxUint8 {
 			return rpcerror.Invalid(enum.field,
-				"unknown %s %d: use one of the enum", enum.name, enum.number)
+				"unknown %s %d: use a value defined in the enum", enum.name, enum.number)
 		}
 	}
 	return nil
@@ -285,8 +286,7 @@ func checkNames(s *consent.Scope) error {
 	return nil
 }
 
-// checkAttributes refuses strings that protoevent.Event would take for the deletion of an
-// attribute.
+// checkAttributes rejects strings that protoevent.Event would misread as deleting an attribute.
 func checkAttributes(a *consentv1.Attributes) error {
 	if a == nil {
 		return nil
@@ -317,7 +317,7 @@ func checkAttributeDate(field string, text *string) error {
 	return nil
 }
 
-// Effects returns the effects of written events as the enum of the API.
+// Effects converts the effects of written events to the API's enum.
 func Effects(effects []consent.Effect) []consentv1.Effect {
 	list := make([]consentv1.Effect, len(effects))
 	for i, e := range effects {

@@ -44,7 +44,7 @@ func (l *IDList) validate(limit int) error {
 		return rpcerror.Invalid("subjects", "both ids and packed are set: use one of them")
 	}
 	if n := l.Len(); n == 0 || n > limit {
-		return rpcerror.Invalid("subjects", "send 1 to %d, not %d", limit, n)
+		return rpcerror.Invalid("subjects", "expected 1 to %d, got %d", limit, n)
 	}
 	if len(l.ids) > 0 {
 		return nil

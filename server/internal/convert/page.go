@@ -24,14 +24,14 @@ const MaxPageSize = 1000
 
 const defaultPageSize = 100
 
-// PageSize returns the number of results of a page. As AIP-158 specifies, a larger value than the
-// maximum gives the maximum.
+// PageSize returns the effective page size. As AIP-158 specifies, larger values are clamped to the
+// maximum.
 func PageSize(requested int32) (int, error) {
 	switch {
 	case requested == 0:
 		return defaultPageSize, nil
 	case requested < 0:
-		return 0, rpcerror.Invalid("page_size", "%d: use 1 to %d, or 0 for %d",
+		return 0, rpcerror.Invalid("page_size", "invalid value %d: use 1 to %d, or 0 for %d",
 			requested, MaxPageSize, defaultPageSize)
 	}
 	return min(int(requested), MaxPageSize), nil
@@ -46,7 +46,7 @@ type HistoryPosition struct {
 
 // Token encodes the last element of a page, which has a fixed size.
 func (p Pages) Token(last any) string {
-	raw, _ := binary.Append([]byte{byte(p)}, binary.BigEndian, last) // a fixed size gives no error
+	raw, _ := binary.Append([]byte{byte(p)}, binary.BigEndian, last) // fixed-size values can't fail
 	return base64.RawURLEncoding.EncodeToString(raw)
 }
 
@@ -63,7 +63,7 @@ func (p Pages) Parse(token string, last any) error {
 	hasSize := len(raw) == size && len(token) == base64.RawURLEncoding.EncodedLen(size)
 	if err != nil || !hasSize || raw[0] != byte(p) {
 		return rpcerror.Invalid("page_token",
-			"invalid page token: copy next_page_token unchanged from the previous reply")
+			"invalid page token: copy next_page_token unchanged from the previous response")
 	}
 
 	_, err = binary.Decode(raw[1:], binary.BigEndian, last)

@@ -1,10 +1,10 @@
 // Package decoding bounds the memory and the CPU time that decoding a request may take. It is the
 // only stage before authentication that reads a request.
 //
-// An empty element of a list takes two bytes to send, and up to a hundred times as much to build.
-// So the lists of a request over 64 KiB are counted in its encoding, before it is built. A list far
-// above its limit fails the call. A list slightly above it is left to the handler, which may refuse
-// one question or row and still answer the others. Trade-off: a second pass over large requests.
+// An empty list element takes two bytes on the wire, and up to a hundred times as much once
+// decoded. So the lists of a request over 64 KiB are counted before it is decoded. A list far above
+// its limit fails the call. A list slightly above it is left to the handler, which may reject one
+// check or row and still answer the others. Trade-off: a second pass over large requests.
 //
 // Large batches, segments and imports are bulk work, so their decoding has lower priority than
 // checks.
@@ -27,8 +27,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// maxUncountedBytes is the size up to which a request is built without counting. So no valid check
-// in gRPC's encoding pays for it, and such a request takes no more memory than a valid batch.
+// maxUncountedBytes is the size up to which a request is decoded without counting its lists. Valid
+// gRPC checks are never counted, and such a request takes no more memory than a valid batch.
 const maxUncountedBytes = limits.MaxCheckBytes
 
 // Options configure a Limiter. All fields are required.
@@ -43,33 +43,33 @@ type Options struct {
 // Limiter limits the decoding of one server's requests. It is safe for concurrent use.
 type Limiter struct {
 	options Options
-	schemas sync.Map // of *listlimit.Schema, by the full name of the method
+	schemas sync.Map // maps a full method name to its *listlimit.Schema
 }
 
 // NewLimiter returns a limiter. A gRPC server needs its Codec, and has to pass all its services
 // through LimitMethods and its stream interceptor through LimitStreams.
 func NewLimiter(o Options) *Limiter { return &Limiter{options: o} }
 
-// CheckJSON returns a refusal for a JSON request that is too large to be built.
+// CheckJSON returns an error if a JSON request is too large to decode.
 func (l *Limiter) CheckJSON(method string, request []byte) error {
 	return l.check(method, request, (*listlimit.Schema).CountJSON)
 }
 
-// IsRefusal reports whether a request was refused before it was built.
+// IsRefusal reports whether err means that a request was rejected before decoding.
 func IsRefusal(err error) bool {
 	_, isRefused := errors.AsType[*refusedRequestError](err)
 	return isRefused
 }
 
-// refusedRequestError is returned for a request that was refused before it was built.
+// refusedRequestError is returned for a request that was rejected before decoding.
 type refusedRequestError struct{ error }
 
 func (e *refusedRequestError) Unwrap() error { return e.error }
 
-// counting is the method of listlimit.Schema for an encoding.
+// counting is listlimit.Schema.CountBinary or CountJSON.
 type counting func(*listlimit.Schema, []byte) listlimit.Result
 
-// check returns a *refusedRequestError for a request that is too large to be built.
+// check returns a *refusedRequestError if a request is too large to decode.
 func (l *Limiter) check(method string, request []byte, count counting) error {
 	if len(request) <= maxUncountedBytes {
 		return nil
@@ -105,7 +105,7 @@ func (l *Limiter) check(method string, request []byte, count counting) error {
 // schemaOf returns the schema of a method's requests.
 func (l *Limiter) schemaOf(method string) (*listlimit.Schema, error) {
 	if known, ok := l.schemas.Load(method); ok {
-		return known.(*listlimit.Schema), nil //nolint:errcheck // the map has no others
+		return known.(*listlimit.Schema), nil //nolint:errcheck // the only type in the map
 	}
 
 	name := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")

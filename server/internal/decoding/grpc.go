@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// Only the codec sees a gRPC request before it is built. But the codec doesn't know the method, and
-// the library answers each of its errors with INTERNAL at once. So the server decodes into a
-// receiver, which tells the codec the method, and takes its refusal back to the call.
+// Only the codec sees a gRPC request before it is decoded. But the codec doesn't know the method,
+// and grpc-go turns every codec error into INTERNAL. So the server decodes into a receiver, which
+// passes the method to the codec, and carries a rejection back to the call.
 
 // receiver decodes the requests of one call, one at a time.
 type receiver struct {
@@ -48,7 +48,7 @@ func (r *receiver) receive(into any) error {
 	return r.refusal
 }
 
-// check returns the refusal of an encoded request, or nil. It may overwrite parts of the request.
+// check returns an error if an encoded request is too large. It may overwrite parts of the request.
 func (r *receiver) check(request []byte) error {
 	err := r.limiter.check(r.method, request, (*listlimit.Schema).CountBinary)
 	if err == nil || r.method != consentv1.PermissionService_StreamCheck_FullMethodName {
@@ -65,7 +65,7 @@ func (l *Limiter) Codec() encoding.CodecV2 {
 	return limitingCodec{wire.NewCodec(), l.options.Pacer}
 }
 
-// limitingCodec is the codec of package wire, extended by receivers.
+// limitingCodec extends wire.Codec to decode into a receiver.
 type limitingCodec struct {
 	wire.Codec
 	pacer *pacer.Pacer
@@ -127,7 +127,7 @@ func (l *Limiter) LimitMethods(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 // limitUnary returns a handler that decodes its request through a receiver. It counts a check that
 // can't be decoded.
 func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
-	// A receiver and its bound method are pooled, because each would be an allocation of a check.
+	// The receiver and its bound method are pooled, to save two allocations per check.
 	type pooled struct {
 		receiver
 		bound func(any) error
@@ -198,12 +198,12 @@ type limitedStream struct {
 // RecvMsg decodes the next request, unless it is too large.
 func (s *limitedStream) RecvMsg(into any) error { return s.receiver.receive(into) }
 
-// StatsHandler returns a handler that shows h the received messages, instead of their receivers.
+// StatsHandler wraps h so that it sees the decoded messages instead of their receivers.
 func StatsHandler(h stats.Handler) stats.Handler { return payloadStats{h} }
 
 type payloadStats struct{ stats.Handler }
 
-// HandleRPC passes an event of a call on.
+// HandleRPC implements stats.Handler.
 func (h payloadStats) HandleRPC(ctx context.Context, event stats.RPCStats) {
 	if received, ok := event.(*stats.InPayload); ok {
 		if r, ok := received.Payload.(*receiver); ok {

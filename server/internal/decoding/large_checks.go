@@ -7,11 +7,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Many callers share a StreamCheck over gRPC, so a check that is too large has to fail alone. Its
-// lists are overwritten before the message is built. The check keeps its size and its tenant, and
-// the handler refuses it by them.
+// Many callers share a StreamCheck stream, so an oversized check must not fail the others. Its
+// lists are overwritten before the message is decoded. The check keeps its size and tenant, so the
+// handler still rejects it.
 
-// The numbers of fields in a StreamCheckRequest, and in a CheckRequest.
+// Field numbers in StreamCheckRequest and CheckRequest.
 const (
 	checkField, alsoField     protowire.Number = 2, 3
 	tenantField, subjectField protowire.Number = 1, 2
@@ -34,7 +34,7 @@ func blankOwnCheck(request []byte) {
 		return
 	}
 
-	// So long a name is no tenant's, and might leave no room for the subject.
+	// A name this long is invalid, and might leave no room for the subject.
 	tenant, _ := lastContent(check, tenantField)
 	if len(tenant) > limits.MaxCheckBytes/2 {
 		return

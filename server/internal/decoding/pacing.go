@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// maxUnpacedBytes is the size up to which each request is decoded at once.
+// maxUnpacedBytes is the size up to which requests are decoded without pacing.
 const maxUnpacedBytes = 8 << 10
 
 // mayBeJob reports whether a gRPC request is decoded with lower priority than checks.
@@ -22,7 +22,7 @@ func mayBeJob(method string, size int) bool {
 		method == consentv1.RecordService_ImportEvents_FullMethodName
 }
 
-// The numbers of fields in a BatchCheckRequest, a CheckSegmentRequest, and a SubjectList.
+// Field numbers in BatchCheckRequest, CheckSegmentRequest and SubjectList.
 const (
 	questionsField         protowire.Number = 2
 	subjectsField          protowire.Number = 2
@@ -65,8 +65,8 @@ func occursRarely(message []byte, field protowire.Number) bool {
 	return true
 }
 
-// decodingJob paces the decoding of a request. It needs a slot, because it would otherwise take the
-// processor that is kept for checks, for some 0.3 ms.
+// decodingJob paces the decoding of a request. It needs a pacer slot, because it would otherwise
+// occupy the CPU reserved for checks for about 0.3 ms.
 type decodingJob struct {
 	ctx       context.Context
 	pacer     *pacer.Pacer

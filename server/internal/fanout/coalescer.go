@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// closed is the channel of a follower that needn't wait.
+// closed is an already closed channel, for followers that don't need to wait.
 var closed = func() <-chan struct{} {
 	c := make(chan struct{})
 	close(c)
@@ -23,8 +23,7 @@ type round struct {
 	next  chan struct{} // closed when the next round begins, or the coalescer stops
 }
 
-// coalescer begins the rounds of a group. Its goroutine takes the place of the followers as the
-// only waiter of the log.
+// coalescer starts a group's rounds. Its goroutine waits on the log on behalf of all followers.
 type coalescer struct {
 	group   *Group
 	current atomic.Pointer[round]
@@ -35,7 +34,7 @@ type coalescer struct {
 	// Only the goroutine uses these fields.
 	position consent.Revision         // the log is read up to here
 	subjects int                      // the number of changed subjects since the current round
-	buf      []consent.ChangedSubject // reused memory
+	buf      []consent.ChangedSubject // scratch buffer
 }
 
 func startCoalescer(g *Group) *coalescer {

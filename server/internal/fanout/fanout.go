@@ -52,13 +52,13 @@ type Log interface {
 	ClusterBound() time.Duration
 }
 
-// Group is the followers of one log. It is safe for concurrent use.
+// Group is the set of followers of one log. It is safe for concurrent use.
 type Group struct {
 	log Log
 
 	mu        sync.Mutex // serializes the writers of the following fields
 	followers atomic.Int64
-	coalescer atomic.Pointer[coalescer] // nil up to MaxDirect followers
+	coalescer atomic.Pointer[coalescer] // nil with at most MaxDirect followers
 }
 
 // NewGroup returns a group without followers.
@@ -92,7 +92,7 @@ func (g *Group) interval() time.Duration {
 	)
 }
 
-// Follower is one change stream. Its methods are for one goroutine.
+// Follower is one change stream. It isn't safe for concurrent use.
 type Follower struct {
 	group    *Group
 	lastPing time.Time

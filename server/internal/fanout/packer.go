@@ -33,7 +33,7 @@ type Packer struct {
 
 // packedList is an immutable cache entry.
 type packedList struct {
-	buckets []uint32 // in the order of the log
+	buckets []uint32 // in log order
 	packed  Packed
 }
 

@@ -34,12 +34,12 @@ const (
 	// pingHeader asks a check stream for a blank line, see answerPing.
 	pingHeader = "Consentd-Ping"
 
-	// largeReply is the size from which a reply may not fit into the buffers of the connection.
+	// largeReply is the size above which a response may not fit in the connection's buffers.
 	largeReply = 64 << 10
 )
 
-// call is an HTTP request while a gRPC handler answers it. For a method with streams, the call is
-// the handler's grpc.ServerStream.
+// call is an HTTP request that is being served by a gRPC handler. For streaming methods, it
+// implements grpc.ServerStream.
 type call struct {
 	method   rpcmethod.Method
 	services Services
@@ -47,27 +47,27 @@ type call struct {
 
 	w               http.ResponseWriter
 	conn            *http.ResponseController
-	contentEncoding string // the request's header
+	contentEncoding string // the request's Content-Encoding header
 	isHTTP1         bool
 
 	reading  sync.Mutex            // held while a message of the request is read
 	message  []byte                // the request's only message, or nil once it is read
-	lines    *lineReader           // the request of a stream, or nil
-	fault    atomic.Pointer[error] // the first fault in the request
+	lines    *lineReader           // reads a streaming request; otherwise nil
+	fault    atomic.Pointer[error] // the first error in reading the request
 	owesPing bool                  // the client has sent pingHeader, and nothing is read yet
 
 	// isSingleList is set once the request has turned out to be a segment with one chunk. The
 	// status follows its only result at once, so both leave in one write.
 	isSingleList atomic.Bool
 
-	writing sync.Mutex // held while a message of a stream's reply is written
-	began   bool       // the reply has a message
-	ended   bool       // the reply is complete
-	line    []byte     // memory for the next line of the reply
+	writing sync.Mutex // held while a response message is written
+	began   bool       // a response message has been sent
+	ended   bool       // the response is complete
+	line    []byte     // buffer for the next response line
 }
 
-// serveCall answers a request by a gRPC method. It returns an error, and writes nothing, for a
-// request that it rejects before the call.
+// serveCall serves a request by calling a gRPC method. If it rejects the request before the call,
+// it writes nothing and returns an error.
 func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcmethod.Method) error {
 	if r.Method != http.MethodGet && !isDeclaredAsJSON(r, method) {
 		return errNotJSON
@@ -143,7 +143,7 @@ func (c *call) openBody(r *http.Request) error {
 	return nil
 }
 
-// callUnary calls a method with one request and one reply, which may be of package wire.
+// callUnary calls a unary method. The messages may have the types of package wire.
 func (g *Gateway) callUnary(
 	parent context.Context, method string, decode func(any) error,
 ) (reply any, err error) {
@@ -164,7 +164,7 @@ func (g *Gateway) callUnary(
 		return err
 	})
 
-	// After its deadline, a client of gRPC gets this error, whatever the server has replied.
+	// As in gRPC, an expired deadline takes precedence over the handler's result.
 	if ctx.Err() != nil {
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
@@ -197,9 +197,9 @@ func (g *Gateway) reportBegin(
 	}
 }
 
-// writeReply writes the only message of a reply.
+// writeReply writes a single-message response.
 func (c *call) writeReply(text []byte) {
-	text = append(text, '\n') // so that a terminal shows its prompt in the next line
+	text = append(text, '\n') // keeps a shell prompt on its own line
 	c.w.Header().Set("Content-Type", jsonType)
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 
@@ -212,7 +212,7 @@ func (c *call) writeReply(text []byte) {
 	_ = c.writeTimed(text)
 }
 
-// writeLine writes a line of a stream, until the deadline for writing.
+// writeLine writes one line of a stream, subject to the write deadline.
 func (c *call) writeLine(line []byte) error {
 	if !c.isSingleList.Load() {
 		return c.writeTimed(line)
@@ -223,7 +223,7 @@ func (c *call) writeLine(line []byte) error {
 	return err
 }
 
-// writeTimed writes until the deadline for writing.
+// writeTimed writes and flushes text, subject to the write deadline.
 func (c *call) writeTimed(text []byte) error {
 	if _, err := c.w.Write(text); err != nil {
 		return err
@@ -250,8 +250,8 @@ func (c *call) decodeNext(into any) error {
 		return err
 	}
 
-	// Questions in the usual form become messages of package wire at once. The limit is for gRPC's
-	// encoding, which is never longer than the JSON.
+	// Fast path: decode common checks directly into wire messages. The limit applies to the
+	// protobuf encoding, which is never longer than the JSON.
 	limit := limits.MaxMessageBytes
 	switch into.(type) {
 	case *wire.Question, *wire.Questions: // checkjson doesn't measure each check of a line
@@ -301,7 +301,7 @@ func (c *call) decodeByReflection(text []byte, into any) error {
 	return transcode(generated, into)
 }
 
-// faultError returns the error for the client if a message isn't the JSON of a request.
+// faultError converts a JSON decoding error to an error for the client.
 func (c *call) faultError(fault *strictjson.Fault, text []byte) error {
 	if err := checkUncompressed(c.contentEncoding, text); err != nil {
 		return err

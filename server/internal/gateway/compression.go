@@ -8,8 +8,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// compressions has the usual values of Content-Encoding, and the first bytes of such a body if
-// they are fixed.
+// compressions lists common Content-Encoding values, with their magic numbers if they have any.
 var compressions = []struct{ name, magic string }{
 	{"gzip", "\x1f\x8b"},
 	{"zstd", "\x28\xb5\x2f\xfd"},
@@ -34,8 +33,8 @@ func checkUncompressed(contentEncoding string, body []byte) error {
 		hasMagic := c.magic != "" && bytes.HasPrefix(body, []byte(c.magic))
 		if hasMagic || strings.Contains(declared, c.name) {
 			return httpError(consentv1.ErrorReason_NOT_JSON, "the request is compressed with "+
-				c.name+", which the HTTP API doesn't read: send plain JSON, without the header "+
-				"Content-Encoding")
+				c.name+", which the HTTP API doesn't support: send plain JSON, without a "+
+				"Content-Encoding header")
 		}
 	}
 	return nil

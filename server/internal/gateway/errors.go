@@ -17,19 +17,19 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// httpError returns an error of the HTTP API that no gRPC call has.
+// httpError returns an error that is specific to the HTTP API.
 func httpError(reason consentv1.ErrorReason, message string) error {
 	return rpcerror.NewStatus(reason, message).Err()
 }
 
-// The errors of the HTTP API. docs/errors.md lists them. None quotes the URL, which may have an id.
+// HTTP API errors, as listed in docs/errors.md. None quotes the URL, which may contain an id.
 var (
 	errUnknownPath = httpError(consentv1.ErrorReason_UNKNOWN_PATH,
 		"unknown path: GET /openapi.yaml lists all paths")
 	errWrongMethod = httpError(consentv1.ErrorReason_WRONG_METHOD,
-		"wrong method for this path: use the one in the header Allow")
+		"method not allowed for this path: see the Allow header")
 	errNotJSON = httpError(consentv1.ErrorReason_NOT_JSON,
-		"the request isn't declared as JSON: send the header Content-Type: application/json")
+		"unsupported content type: send the header Content-Type: application/json")
 	errForeignHost = httpError(consentv1.ErrorReason_FOREIGN_SITE,
 		"the header Host has a name that isn't this server's: use its address, localhost or a "+
 			"name in its TLS certificate, or start it with --http-allow-origin for the name")
@@ -37,13 +37,13 @@ var (
 		"the request comes from a page of another site: start the server with "+
 			"--http-allow-origin for the site if its pages may use it")
 	errBodyTooLarge = httpError(consentv1.ErrorReason_MESSAGE_TOO_LARGE,
-		"the request, or a line of a stream, is over 16 MiB: send several")
+		"request or stream line exceeds 16 MiB: split it into smaller ones")
 	errSlowBody = httpError(consentv1.ErrorReason_DEADLINE_EXCEEDED,
-		"the request didn't arrive within a minute: send less at a time")
+		"timed out after one minute reading the request: send smaller requests")
 	errCutBody = httpError(consentv1.ErrorReason_CANCELLED,
 		"the request is incomplete: send it again")
 	errPlainToken = httpError(consentv1.ErrorReason_UNAUTHENTICATED,
-		"the token came without TLS, so others may have read it: use https, and replace the "+
+		"the token was sent without TLS, so others may have read it: use https, and replace the "+
 			"token with 'consentd caller rotate'")
 )
 
@@ -68,13 +68,14 @@ func writeError(w http.ResponseWriter, err error) {
 		header.Set("Www-Authenticate", "Bearer")
 	}
 
-	// By the length, a client sees the end of the reply while its stream's request goes on.
+	// Content-Length lets a client detect the end of the response while it is still streaming its
+	// request.
 	header.Set("Content-Length", strconv.Itoa(len(text)))
 	w.WriteHeader(code)
 	_, _ = w.Write(text) // fails only if the client is gone
 }
 
-// httpStatus returns the status of HTTP for the reason of an error.
+// httpStatus returns the HTTP status code for an error.
 func httpStatus(err error) int {
 	// These two errors share their reasons with errors that aren't the client's fault.
 	switch {
@@ -89,8 +90,8 @@ func httpStatus(err error) int {
 		return known.HTTP
 	}
 
-	// A newer replica behind a sidecar may send an unknown reason. An error with the same code
-	// stands in.
+	// A newer replica behind a sidecar may send an unknown reason. Fall back to an error with the
+	// same gRPC code.
 	for i := range apierrors.Table {
 		if known := &apierrors.Table[i]; codes.Code(known.Code) == s.Code() {
 			return known.HTTP
@@ -99,8 +100,8 @@ func httpStatus(err error) int {
 	return http.StatusInternalServerError
 }
 
-// withKnownDetails removes the details whose type this version doesn't know. A newer replica behind
-// a sidecar may send them, and they have no JSON.
+// withKnownDetails removes details of unknown types, which can't be encoded as JSON. A newer
+// replica behind a sidecar may send them.
 func withKnownDetails(s *status.Status) *status.Status {
 	short := s.Proto()
 	short.Details = slices.DeleteFunc(short.GetDetails(), func(detail *anypb.Any) bool {
@@ -110,10 +111,10 @@ func withKnownDetails(s *status.Status) *status.Status {
 	return status.FromProto(short)
 }
 
-// refuseGRPC sets the headers of a gRPC reply. A client can't read JSON, and would report that
-// instead of the cause. By its code, a client with several addresses prefers the others.
+// refuseGRPC rejects a gRPC client with a gRPC status, because it would report a JSON response as a
+// protocol error. The status code makes a client with several addresses prefer the others.
 func refuseGRPC(header http.Header) {
-	const text = "this address has the HTTP API, not gRPC: use the one of --listen, not of " +
+	const text = "this address has the HTTP API, not gRPC: use the --listen address, not " +
 		"--http-listen"
 	reply := rpcerror.NewStatus(consentv1.ErrorReason_UNIMPLEMENTED, text).Proto()
 	reply.Code = int32(codes.FailedPrecondition)

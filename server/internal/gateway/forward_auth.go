@@ -14,20 +14,19 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// ForwardAuthPath answers reverse proxies that ask about a visitor before they pass the visitor's
-// request on: auth_request of nginx, ForwardAuth of Traefik, forward_auth of Caddy, and ext_authz
-// of Envoy.
+// ForwardAuthPath is the endpoint for the authorization subrequests of reverse proxies: nginx's
+// auth_request, Traefik's ForwardAuth, Caddy's forward_auth and Envoy's ext_authz.
 const ForwardAuthPath = "/v1/forward-auth"
 
-// checkMethod answers the question of a proxy.
+// checkMethod is the RPC that serves forward-auth requests.
 const checkMethod = consentv1.PermissionService_Check_FullMethodName
 
-// The headers between proxies, consentd and applications. Their names begin alike, so that one rule
-// of a proxy deletes them from the requests of visitors.
+// Headers exchanged by proxies, consentd and applications. They share a prefix, so that a single
+// proxy rule can strip them from visitors' requests.
 const (
 	SubjectHeader = "Consent-Subject" // from a proxy: the visitor's id
 	AllowedHeader = "Consent-Allowed" // the allowed permissions, or empty
-	ReasonHeader  = "Consent-Reason"  // the reason for each permission, or one why none is decided
+	ReasonHeader  = "Consent-Reason"  // one reason per permission, or a single error reason
 )
 
 // The reasons for which a visitor's id isn't looked up.
@@ -38,22 +37,21 @@ const (
 	subjectInvalid  = "SUBJECT_INVALID"
 )
 
-// forwardAuth is the question that a proxy's configuration has in the URL.
+// forwardAuth is the check that a proxy's configuration encodes in the URL.
 type forwardAuth struct {
 	tenant      string
 	permissions []string
-	cookie      string // with the id; empty for the SubjectHeader
-	enforce     bool   // a denial has the status 403
+	cookie      string // name of the id cookie; empty to use SubjectHeader
+	enforce     bool   // respond to a denial with 403
 }
 
-// serveForwardAuth answers with headers. A denial has the status 200, so that the page is shown
-// without the permission's purpose, or 403 with enforce. That is never a 5xx, after which some
-// proxies pass the request on. A fault in the URL is an error with either, because it may concern
-// enforce itself.
+// serveForwardAuth returns the decision in headers. A denial has status 200, so that the page is
+// served without the denied purpose, or 403 with enforce. It is never a 5xx, on which some proxies
+// fail open. An invalid URL is an error in both modes, because the mistake may be in enforce
+// itself.
 //
-// The visitor's own headers come along, so an Origin of another site is no reason for a refusal
-// here. The site guard's other rule applies, and the resource policy keeps pages of other sites
-// from learning the status.
+// Proxies forward the visitor's headers, so a foreign Origin is accepted here. The Host check still
+// applies, and Cross-Origin-Resource-Policy keeps other sites from learning the status.
 func (g *Gateway) serveForwardAuth(w http.ResponseWriter, r *http.Request) {
 	asked, err := readForwardAuth(r.URL.RawQuery)
 	if err != nil {
@@ -97,19 +95,19 @@ func readForwardAuth(query string) (*forwardAuth, error) {
 		case isRepeated || slices.Contains(given, ""):
 			return nil, rpcerror.Invalid(name, "must be in the URL once, with a value")
 		case name == "enforce" && !asked.enforce:
-			return nil, rpcerror.Invalid(name, "must be true, or left out")
+			return nil, rpcerror.Invalid(name, "must be true or omitted")
 		}
 	}
 
 	if n := len(asked.permissions); n == 0 || n > answers.MaxPermissions {
-		return nil, rpcerror.Invalid("permissions", "send 1 to %d, not %d",
+		return nil, rpcerror.Invalid("permissions", "expected 1 to %d, got %d",
 			answers.MaxPermissions, n)
 	}
 	return asked, nil
 }
 
-// askForVisitor returns the allowed permissions, and the reasons for all. After an error, none is
-// allowed, and its reason is the only one.
+// askForVisitor returns the allowed permissions, and a reason for every permission. On error, it
+// allows nothing, and returns only the error's reason.
 func (g *Gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, reasons []string) {
 	subject, fault := visitorID(r, asked.cookie)
 	if fault != "" {
@@ -142,7 +140,7 @@ func (g *Gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, r
 	return allowed, reasons
 }
 
-// check passes a question on as the call of an HTTP request.
+// check calls Check on behalf of an HTTP request.
 func (g *Gateway) check(
 	r *http.Request, question *consentv1.CheckRequest,
 ) (*consentv1.CheckResponse, error) {
@@ -171,8 +169,8 @@ func (g *Gateway) check(
 // person's opt-out would be missed.
 var encodedID = regexp.MustCompile(`%[0-9A-Fa-f]{2}|["\\]|=\?`)
 
-// visitorID returns the id in a request, or the reason why there is no certain one. A header with
-// commas may have been several.
+// visitorID returns the id in a request, or the reason why it is missing, invalid or ambiguous. A
+// value with commas may be several merged headers.
 func visitorID(r *http.Request, cookie string) (id, fault string) {
 	values := r.Header.Values(SubjectHeader)
 	if cookie != "" {

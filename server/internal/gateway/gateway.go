@@ -29,18 +29,18 @@ const (
 	// maxHeaderBytes is the limit of a request's headers. Proxies send all cookies of a visitor.
 	maxHeaderBytes = 64 << 10
 
-	// transferTimeout is the time for a client to send a whole request, except for a stream, and to
-	// read a reply or a line.
+	// transferTimeout is the timeout for reading a non-streaming request, and for writing a
+	// response or a line.
 	transferTimeout = time.Minute
 
 	idleTimeout = 3 * time.Minute
 )
 
-// Services are the services of the gRPC server. Methods have their full names.
+// Services provides access to the gRPC server's methods, by full method name.
 type Services interface {
-	// HasUnary reports whether the server has a method, and the method has no stream.
+	// HasUnary reports whether method is a registered unary method.
 	HasUnary(method string) bool
-	// CallUnary runs such a method behind the interceptors. decode fills in its request.
+	// CallUnary runs a unary method through the interceptors. decode fills in its request.
 	CallUnary(ctx context.Context, method string, decode func(any) error) (reply any, err error)
 	// CallStream runs any other method behind the interceptors, and refuses an unknown method.
 	CallStream(info *grpc.StreamServerInfo, stream grpc.ServerStream) error
@@ -48,7 +48,7 @@ type Services interface {
 	CheckSize(method string, request []byte) error
 	// CountRejected counts a request or a line that the gateway can't pass on to a method.
 	CountRejected(ctx context.Context, method string, err error)
-	// CountRejectedVisitor counts a request of forward auth without a usable id.
+	// CountRejectedVisitor counts a forward-auth request without a usable id.
 	CountRejectedVisitor(reason string)
 	// IsServing reports whether the server's health is SERVING.
 	IsServing(ctx context.Context) bool
@@ -56,9 +56,9 @@ type Services interface {
 	HandlePanic(ctx context.Context, value any) error
 }
 
-// Identity tells the gateway what the gRPC server makes of a connection.
+// Identity identifies connections the same way as the gRPC server.
 type Identity interface {
-	// AuthInfo returns the facts by which the interceptors identify the caller over TLS.
+	// AuthInfo returns the TLS information that the interceptors use to identify the caller.
 	AuthInfo(state *tls.ConnectionState) credentials.AuthInfo
 	// IsLocal reports whether the other end of a connection is on this machine.
 	IsLocal(addr net.Addr) bool
@@ -77,7 +77,7 @@ type Options struct {
 	Identity Identity
 	Logger   *slog.Logger
 
-	// AllowOrigins lists the sites whose pages may use the API, as https://shop.example.
+	// AllowOrigins lists the origins that may use the API, such as https://shop.example.
 	AllowOrigins []string
 	// Certificate is nil if the listener's certificate isn't known.
 	Certificate Certificate
@@ -85,7 +85,7 @@ type Options struct {
 	Stats stats.Handler
 }
 
-// Gateway answers HTTP requests by the methods of a gRPC server.
+// Gateway serves HTTP requests by calling the methods of a gRPC server.
 type Gateway struct {
 	listener net.Listener
 	services Services
@@ -145,7 +145,7 @@ func newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ConnContext:       withPeer,
 
-		// Other machines cause these errors, by ending a handshake for example.
+		// Clients cause these errors, for example by aborting a handshake.
 		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 	}
 }
@@ -167,7 +167,7 @@ func (g *Gateway) ShutDown(ctx context.Context) {
 
 	ctx, cancel := context.WithTimeout(ctx, limits.DrainGrace)
 	defer cancel()
-	_ = g.server.Shutdown(ctx) // Close cuts off the rest
+	_ = g.server.Shutdown(ctx) // Close aborts the remaining requests
 }
 
 // EndCalls refuses further calls, and waits for the handlers that are running. It does nothing for
@@ -178,7 +178,7 @@ func (g *Gateway) EndCalls() {
 	}
 }
 
-// TakesCalls reports whether EndCalls is yet to be called.
+// TakesCalls reports whether the gateway still accepts calls. See EndCalls.
 func (g *Gateway) TakesCalls() bool {
 	if !g.calls.TryRLock() {
 		return false
@@ -187,7 +187,7 @@ func (g *Gateway) TakesCalls() bool {
 	return true
 }
 
-// Close cuts off the requests that still run. It does nothing for a nil gateway.
+// Close aborts the requests in flight. It does nothing for a nil gateway.
 func (g *Gateway) Close() {
 	if g == nil {
 		return

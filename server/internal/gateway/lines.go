@@ -11,13 +11,13 @@ import (
 // lineBufferBytes is the largest buffer for a stream. Longer lines are read in pieces.
 const lineBufferBytes = 64 << 10
 
-// lineReader reads the request of a stream, which has a message in each line. Only hasArrived may
-// be called concurrently with other methods.
+// lineReader reads a streaming request, which has one message per line. Only hasArrived may be
+// called concurrently with other methods.
 type lineReader struct {
 	body     watchedBody
 	buffer   *bufio.Reader
-	number   int // of the line that was read last
-	messages int // the lines so far that weren't blank
+	number   int // number of the last line read
+	messages int // number of non-blank lines read
 }
 
 // newLineReader returns a reader of a body. The length is negative if it is unknown.

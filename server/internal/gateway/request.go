@@ -37,7 +37,7 @@ func isDeclaredAsJSON(r *http.Request, method rpcmethod.Method) bool {
 	return mediaType == jsonType || (method.ClientStreams && mediaType == linesType)
 }
 
-// withPeer adds the other end of a connection to the context of its requests, as gRPC does.
+// withPeer adds a connection's peer to the context of its requests, as gRPC does.
 func withPeer(ctx context.Context, conn net.Conn) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{Addr: conn.RemoteAddr(), LocalAddr: conn.LocalAddr()})
 }
@@ -160,11 +160,12 @@ func setField(request protoreflect.Message, name string, values []string) error 
 	fields := request.Descriptor().Fields()
 	field := cmp.Or(fields.ByTextName(name), fields.ByJSONName(name))
 	if field == nil {
-		names := "no others"
-		for i := range fields.Len() {
-			names = string(fields.Get(i).Name()) + ", " + names
+		names := make([]string, fields.Len())
+		for i := range names {
+			names[i] = string(fields.Get(i).Name())
 		}
-		return rpcerror.Invalid("URL", "unknown parameter: use %s", names)
+		return rpcerror.Invalid("URL", "unknown parameter (supported: %s)",
+			cmp.Or(strings.Join(names, ", "), "none"))
 	}
 
 	// A field is set already if the URL has it under both of its names, page_size and pageSize.
@@ -172,15 +173,15 @@ func setField(request protoreflect.Message, name string, values []string) error 
 	value := parseValue(field.Kind(), values[0])
 	if isRepeated || !value.IsValid() {
 		return rpcerror.Invalid(string(field.Name()),
-			"must be in the URL once, with a %s", field.Kind())
+			"must be in the URL once, with a value of type %s", field.Kind())
 	}
 
 	request.Set(field, value)
 	return nil
 }
 
-// parseValue reads a parameter of the URL. The result is invalid if the text isn't of that kind.
-// GET requests have no fields of other kinds than these.
+// parseValue parses a URL parameter, and returns an invalid Value if that fails. It supports only
+// the kinds that occur in GET requests.
 func parseValue(kind protoreflect.Kind, text string) protoreflect.Value {
 	switch kind {
 	case protoreflect.StringKind:

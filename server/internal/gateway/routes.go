@@ -17,13 +17,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// route answers one HTTP method of one path: with a gRPC method, or with a page of the gateway.
+// route serves one HTTP method of one path, with either a gRPC method or a built-in page.
 type route struct {
 	method rpcmethod.Method
 	page   http.HandlerFunc // nil for a gRPC method
 }
 
-// routeTable has the routes by path and HTTP method.
+// routeTable indexes the routes by path and HTTP method.
 type routeTable map[string]map[string]route
 
 // newRoutes returns the routes of the API, which are annotations in the protos.
@@ -117,14 +117,15 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // reject counts and answers a request that wasn't passed on to its method.
 func (g *Gateway) reject(w http.ResponseWriter, r *http.Request, err error) {
-	// Checks are sent by POST. A wrong HTTP method or a refused preflight is a lost check too.
+	// Look up the path's POST route, so that a wrong method or a rejected preflight also counts as
+	// a rejected check.
 	if target, found := g.routes[r.URL.Path][http.MethodPost]; found {
 		g.services.CountRejected(r.Context(), target.method.Name, err)
 	}
 	writeError(w, err)
 }
 
-// abortOnPanic logs a panic of the function that defers it, and has the connection closed.
+// abortOnPanic logs a panic and aborts the request. It must be deferred.
 func (g *Gateway) abortOnPanic(r *http.Request) {
 	if cause := recover(); cause != nil {
 		g.logger.LogAttrs(r.Context(), slog.LevelError, "HTTP request panicked",
@@ -133,8 +134,7 @@ func (g *Gateway) abortOnPanic(r *http.Request) {
 	}
 }
 
-// allowCrossOrigin sets the headers by which a browser lets the page of an allowed site read the
-// reply, and send the request after a preflight.
+// allowCrossOrigin sets the CORS headers for an allowed origin.
 func allowCrossOrigin(header http.Header, r *http.Request) {
 	header.Add("Vary", "Origin")
 	header.Set("Access-Control-Allow-Origin", r.Header.Get("Origin"))

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// callStream answers a request by a method with streams. It replies at the deadline of the call,
-// although the handler may wait for the client a moment longer.
+// callStream serves a request by calling a streaming method. It responds at the call's deadline,
+// even if the handler is still waiting for the client.
 func (g *Gateway) callStream(ctx context.Context, cancel context.CancelFunc, c *call) error {
 	if !g.calls.TryRLock() {
 		return rpcerror.ErrDraining
@@ -60,9 +60,9 @@ func (g *Gateway) callStream(ctx context.Context, cancel context.CancelFunc, c *
 // connection. Once the result is false, it stays false.
 func (c *call) hasUnreadRequest() bool { return c.lines != nil && !c.lines.hasArrived() }
 
-// beginReply decides whether the connection outlives the call, before the header is written. It
-// does if the whole request has been read, as that of a single list of any size has. Otherwise the
-// rest of the request could be taken for the connection's next request.
+// beginReply decides whether the connection can be reused, before the header is written. That
+// requires that the whole request has been read, which is the case for a single list of any size.
+// Otherwise the unread part could be mistaken for the next request.
 //
 // Reading short requests ahead of the handler would keep more connections. But it needs a size
 // limit and memory, and a client that waits for a result before it sends more would hang.
@@ -91,8 +91,8 @@ func (c *call) recoverTo(err *error) {
 	}
 }
 
-// discardRequest reads the rest of the request for a time. The deadline also ends a read in which
-// the handler is blocked.
+// discardRequest drains the rest of the request until a deadline. The deadline also unblocks a
+// handler that is reading.
 func (c *call) discardRequest() {
 	deadline := time.Now()
 	if c.isHTTP1 {
@@ -107,8 +107,8 @@ func (c *call) discardRequest() {
 	_, _ = io.Copy(io.Discard, c.lines.buffer)
 }
 
-// end completes the reply. A stream ends with the call's status, also after a success, because some
-// clients don't notice a cut connection.
+// end completes the response. A stream always ends with the call's status, even on success, because
+// some clients can't detect a truncated response.
 func (c *call) end(err error) {
 	if !c.writing.TryLock() {
 		// The handler is writing to a client that reads slowly. The deadline ends that write.
@@ -121,7 +121,7 @@ func (c *call) end(err error) {
 		c.beginReply()
 	}
 
-	// The handler may have taken a fault for the end of the request: see RecvMsg.
+	// RecvMsg may have reported a read error to the handler as io.EOF.
 	if fault := c.fault.Load(); fault != nil {
 		err = *fault
 	}
@@ -147,7 +147,7 @@ func (c *call) writeStatusLine(callErr error) {
 		var err error
 		text, err = checkjson.Options.Marshal(withKnownDetails(rpcerror.Status(callErr)).Proto())
 		if err != nil {
-			// A stream without its status counts as cut off.
+			// Clients treat a stream without a status as truncated.
 			return
 		}
 	}
@@ -165,8 +165,8 @@ func (*call) SendHeader(metadata.MD) error { return nil }
 
 func (*call) SetTrailer(metadata.MD) {}
 
-// RecvMsg reads a message of the request. A fault ends the request of a stream with replies, so
-// that the messages before it are still answered. Other methods, such as a restore, get the fault.
+// RecvMsg reads a request message. On a bidirectional stream, a read error is reported as io.EOF,
+// so that the earlier messages are still answered. Other methods, such as Restore, get the error.
 func (c *call) RecvMsg(into any) (err error) {
 	c.reading.Lock()
 	defer c.reading.Unlock()
@@ -177,7 +177,8 @@ func (c *call) RecvMsg(into any) (err error) {
 		c.answerPing()
 	}
 
-	// Nothing is read after a fault, or a restore could take the rest for the end of its file.
+	// Read errors are sticky. Otherwise a restore could mistake the remaining data for the end of
+	// its file.
 	var readErr error
 	if fault := c.fault.Load(); fault != nil {
 		readErr = *fault
@@ -225,7 +226,7 @@ func (c *call) noteSingleList() {
 	}
 }
 
-// SendMsg writes a message of the reply.
+// SendMsg writes a response message.
 func (c *call) SendMsg(message any) (err error) {
 	defer c.recoverTo(&err)
 
@@ -299,7 +300,7 @@ func (c *call) encodable(message any) (any, error) {
 		return message, nil
 
 	case *wire.Answers:
-		// A detail without JSON would end the stream for all checks.
+		// A detail that can't be encoded as JSON would end the stream for all checks.
 		for i := range message.List {
 			if answer := &message.List[i]; answer.Status != nil {
 				answer.Status = withKnownDetails(status.FromProto(answer.Status)).Proto()

@@ -1,4 +1,4 @@
-// Package limits has the limits that several stages of a request share, over gRPC and HTTP.
+// Package limits defines the sizes and timeouts shared by several stages of a request.
 package limits
 
 import (

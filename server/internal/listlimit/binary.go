@@ -12,7 +12,7 @@ func (s *Schema) CountBinary(data []byte) Result {
 	return Result{MinSize: len(data), Excess: c.excess()}
 }
 
-// binaryMessage counts the lists in a message, up to a fault in the encoding.
+// binaryMessage counts the lists in a message. It stops at the first encoding error.
 func (c *counter) binaryMessage(m *message, data []byte, lens *lengths) {
 	for len(data) > 0 {
 		number, wireType, n := protowire.ConsumeTag(data)
@@ -51,7 +51,7 @@ func (c *counter) binaryNested(f *field, content []byte, lens *lengths) {
 		return
 	}
 
-	// Each element of a list has lengths of its own: see lengths.
+	// Each list element tracks its lengths separately. See the lengths type.
 	if f.isList {
 		var own lengths
 		c.binaryMessage(f.message, content, &own)
@@ -77,7 +77,7 @@ func elementsIn(f *field, wireType protowire.Type, content []byte) int {
 	case wireType == unpacked:
 		return 1
 	case wireType != protowire.BytesType:
-		// A decoder takes a field with the wrong wire type for an unknown field.
+		// Decoders treat a field with the wrong wire type as unknown.
 		return 0
 	case unpacked == protowire.Fixed32Type:
 		return len(content) / 4

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// framing is the least size of a tag and a length in the binary encoding.
+	// framing is the minimum size of a tag and a length in the binary encoding.
 	framing = 2
-	// maxKeyBytes is more than the name of any field has.
+	// maxKeyBytes exceeds the length of every field name.
 	maxKeyBytes = 64
 	// unicodeEscape is the size of an escape such as \u0061.
 	unicodeEscape = 6
@@ -25,7 +25,7 @@ func (s *Schema) CountJSON(text []byte) Result {
 	return Result{MinSize: c.minSize, Excess: c.excess()}
 }
 
-// jsonCounter reads JSON leniently: commas and colons are blanks to it.
+// jsonCounter scans JSON leniently, treating commas and colons as whitespace.
 type jsonCounter struct {
 	counter
 	text    []byte
@@ -60,7 +60,7 @@ func (c *jsonCounter) object(m *message, lens *lengths) {
 
 		switch {
 		case f == nil:
-			// The key is unknown, or no string.
+			// The key is unknown, or isn't a string.
 			c.skipValue()
 		case !f.isList:
 			c.value(f, lens)
@@ -93,7 +93,7 @@ func (c *jsonCounter) value(f *field, lens *lengths) {
 		c.minSize += framing
 		c.nested(f, lens)
 	case first == '"' && isText:
-		// The binary encoding leaves out an empty text, unless it is an element of a list.
+		// The binary encoding omits an empty string, unless it is a list element.
 		size := minTextSize(c.quoted(), f.kind)
 		if size > 0 || f.isList {
 			c.minSize += framing + size
@@ -114,7 +114,7 @@ func (c *jsonCounter) nested(f *field, lens *lengths) {
 		return
 	}
 
-	// Each element of a list has lengths of its own: see lengths.
+	// Each list element tracks its lengths separately. See the lengths type.
 	if f.isList {
 		var own lengths
 		c.object(f.message, &own)
@@ -177,7 +177,7 @@ func (c *jsonCounter) quoted() []byte {
 	return rest[:min(end, len(rest))]
 }
 
-// minTextSize returns a lower bound of the bytes that the text of a string stands for.
+// minTextSize returns a lower bound on the decoded size of a JSON string.
 func minTextSize(quoted []byte, kind protoreflect.Kind) int {
 	plain, escapes := 0, 0
 	for {

@@ -1,6 +1,6 @@
-// Package listlimit counts the elements of a request's lists in its encoding, so that a request
-// that is too large can be refused before it is built. An empty element takes two or three bytes
-// to send, and up to a hundred times as much to build.
+// Package listlimit counts the list elements in an encoded request, so that an oversized request
+// can be rejected before it is decoded. An empty element takes two or three bytes on the wire, and
+// up to a hundred times as much once decoded.
 //
 // The package doesn't validate the encoding. It counts at least the elements that a decoder would
 // build before its first error, and leaves that error to the decoder. It allocates nothing for an
@@ -23,24 +23,24 @@ const (
 
 // Limit is the limit of a list field. The zero Limit allows any number of elements.
 type Limit struct {
-	Each  int // elements of one list
-	Total int // elements of all lists of this field in a request; 0 for no limit
+	Each  int // maximum elements per list
+	Total int // maximum elements of this field per request; 0 for no limit
 	// Slack is the number of elements beyond Each or Total that a request may have, in all lists of
 	// this field together. The request's handler refuses these elements.
 	Slack  int
-	Remedy string // what the caller can do
+	Remedy string // advice for the error message
 }
 
-// Schema has the fields and the limits of a type of request. It is safe for concurrent use.
+// Schema describes the fields and limits of a request type. It is safe for concurrent use.
 type Schema struct {
 	root  *message
-	lists []*field // by slot
+	lists []*field // indexed by field.slot
 }
 
-// message has the fields of a type of message. There are too few for a map to be faster.
+// message lists the fields of a message type. There are too few for a map to be faster.
 type message struct{ fields []*field }
 
-// field has the facts about a field that counting needs in both encodings.
+// field describes a field for counting in either encoding.
 type field struct {
 	name, jsonName string
 	number         protoreflect.FieldNumber
@@ -91,7 +91,7 @@ func (b *builder) message(descriptor protoreflect.MessageDescriptor) (*message, 
 
 func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err error) {
 	if descriptor.IsMap() {
-		return nil, fmt.Errorf("the entries of the map %s can't be counted: make it a list",
+		return nil, fmt.Errorf("unsupported map field %s: use a repeated field",
 			descriptor.FullName())
 	}
 	f = &field{
@@ -101,7 +101,7 @@ func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err 
 
 	if f.isList {
 		if len(b.lists) == maxLists {
-			return nil, fmt.Errorf("%s is one of over %d lists in a request: raise maxLists",
+			return nil, fmt.Errorf("%s exceeds the limit of %d list fields: raise maxLists",
 				descriptor.FullName(), maxLists)
 		}
 		f.slot = len(b.lists)
@@ -115,7 +115,7 @@ func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err 
 	return f, err
 }
 
-// Result has the counts of a request.
+// Result is the result of counting a request.
 type Result struct {
 	// MinSize is a lower bound of the request's size in the binary encoding, in bytes.
 	MinSize int
@@ -125,19 +125,18 @@ type Result struct {
 
 // Excess describes a list that is too long.
 type Excess struct {
-	Field   string // its path, as questions[3].also_known_as
-	Mistake string // with the limit and the remedy
+	Field   string // field path, such as questions[3].also_known_as
+	Mistake string // description, including the limit and the remedy
 }
 
-// lengths has the lengths of the lists in the request or in an element of a list, by slot. A nested
-// message that is no element shares its parent's lengths, because a decoder merges the message if
-// it occurs again.
+// lengths tracks the list lengths in the request or in a list element, indexed by slot. A singular
+// nested message shares its parent's lengths, because decoders merge its occurrences.
 type lengths [maxLists]int32
 
 // step is a part of the path from the request to a nested message.
 type step struct {
 	field *field
-	index int // in a list
+	index int // element index, if field is a list
 }
 
 // tally is the count of one list field in a whole request.
@@ -152,7 +151,7 @@ type tally struct {
 type counter struct {
 	schema  *Schema
 	tallies [maxLists]tally
-	path    []step  // of the current message
+	path    []step  // path of the current message
 	tooDeep *Excess // set once a message is nested too deeply
 }
 
@@ -199,7 +198,7 @@ func (c *counter) excess() *Excess {
 			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements, but the limit is %d: %s",
 				t.longest, limit.Each, limit.Remedy)}
 		case limit.Total > 0 && t.total > limit.Total+limit.Slack:
-			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements in all such lists, but "+
+			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements in total, but "+
 				"the limit is %d: send several requests", t.total, limit.Total)}
 		}
 	}

@@ -52,7 +52,7 @@ const (
 // Peer is another replica. The type is identical to server.Peer and cluster.Peer.
 type Peer = struct {
 	ID      string
-	Address string // of the peer port
+	Address string // address of the peer port
 }
 
 // ClientOptions configure a Client.
@@ -92,8 +92,8 @@ func (c *Client) Cover(ctx context.Context, leader Peer) (uint64, error) {
 	return response.GetIndex(), err
 }
 
-// Propose returns the outcomes of commands, from the leader. consent.ErrUnreached means that the
-// call can't have arrived. After any other error it may have.
+// Propose forwards commands to the leader, and returns their outcomes. consent.ErrUnreached means
+// that the call definitely didn't arrive. After any other error, it may have.
 func (c *Client) Propose(
 	ctx context.Context, leader Peer, commands [][]byte,
 ) (outcomes [][]byte, err error) {

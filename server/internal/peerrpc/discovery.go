@@ -77,7 +77,7 @@ func (s *discoveryService) Enrol(
 // checkKeyCheck validates the value by which replicas compare their pseudonym keys.
 func checkKeyCheck(check []byte) error {
 	if n := len(check); n == 0 || n > maxKeyCheck {
-		return rpcerror.Invalid("key_check", "send 1 to %d, not %d", maxKeyCheck, n)
+		return rpcerror.Invalid("key_check", "expected 1 to %d bytes, got %d", maxKeyCheck, n)
 	}
 	return nil
 }
@@ -104,8 +104,8 @@ func (c *Client) Enrol(
 	return callDiscovery(ctx, c, address, peerv1.DiscoveryServiceClient.Enrol, enrol)
 }
 
-// callDiscovery calls a replica's API on a new connection. Before there is a cluster, another
-// replica may soon have the same address.
+// callDiscovery calls a replica's API on a new connection. Connections aren't reused, because
+// addresses may move between replicas before a cluster is formed.
 func callDiscovery[Request, Response any](
 	ctx context.Context, c *Client, address string,
 	call peerMethod[peerv1.DiscoveryServiceClient, Request, Response], request Request,

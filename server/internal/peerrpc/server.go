@@ -1,4 +1,5 @@
-// Package peerrpc has both ends of the gRPC calls between replicas, apart from Raft's own messages.
+// Package peerrpc implements the client and server for gRPC calls between replicas, except for
+// Raft's own messages.
 //
 // Members of a cluster call each other's peer port, whose connections package cluster has
 // authenticated: see [Server]. Replicas without a common cluster know only each other's API
@@ -92,7 +93,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	named := prometheus.WrapRegistererWithPrefix(peerMetrics, o.Registerer)
 	for _, collector := range metrics.Collectors() {
 		if err := named.Register(collector); err != nil {
-			return nil, fmt.Errorf("server: registering metrics of the peers: %w", err)
+			return nil, fmt.Errorf("server: registering peer metrics: %w", err)
 		}
 	}
 	return s, nil
@@ -134,7 +135,7 @@ func peerInterceptor(metrics *telemetry.Calls, log *slog.Logger) grpc.UnaryServe
 		) (response any, err error) {
 			defer func() {
 				if value := recover(); value != nil {
-					tasks.LogPanic(ctx, log, "replica's call panicked", value,
+					tasks.LogPanic(ctx, log, "peer call panicked", value,
 						slog.String("method", info.FullMethod))
 					response, err = nil, toPeerStatus(apierrors.ErrInternal).Err()
 				}
@@ -149,7 +150,7 @@ func peerInterceptor(metrics *telemetry.Calls, log *slog.Logger) grpc.UnaryServe
 	}
 }
 
-// peerService implements PeerService by a Backend.
+// peerService adapts a Backend to PeerService.
 type peerService struct {
 	peerv1.UnimplementedPeerServiceServer
 	backend Backend
@@ -181,7 +182,7 @@ func (s *peerService) Propose(
 		return &peerv1.ProposeResponse{Outcomes: outcomes}, err
 	}
 
-	// The steps of a traced write go back with times since its arrival, because clocks may differ.
+	// Trace steps are timed relative to the request's arrival, because clocks may differ.
 	recorder := new(steps.Recorder)
 	began := time.Now()
 	outcomes, err := s.backend.Propose(steps.With(ctx, recorder), r.GetCommands())

@@ -54,7 +54,7 @@ func waitsEverywhere(r Write) bool {
 // Options configure a Waiter.
 type Options struct {
 	State     views.State
-	Views     *views.Loader // of the same state
+	Views     *views.Loader // must load its views from State
 	IsSidecar bool
 }
 
@@ -97,9 +97,8 @@ func (w *Waiter) Check(ctx context.Context, r Write) error {
 	return nil
 }
 
-// propagationTime returns the time from the commit of a write until it is in effect everywhere. It
-// takes the bound of the
-// cluster, because the local bound may be lower than that of another process.
+// propagationTime returns the time from a write's commit until it is in effect everywhere. It uses
+// the cluster's bound, because the local bound may be lower than another process's.
 func (w *Waiter) propagationTime() (time.Duration, error) {
 	bound := w.views.EverywhereWithin()
 	if bound <= 0 {
@@ -178,8 +177,8 @@ type revisionTimes struct {
 	list []revisionTime
 }
 
-// revisionTimeParts is the resolution of revisionTimes: its period is divided into so many
-// intervals, each with at most one element.
+// revisionTimeParts is the resolution of revisionTimes: the number of intervals per period, each
+// with at most one element.
 const revisionTimeParts = 32
 
 // add appends an element, unless the last element is recent. It removes the elements that are older

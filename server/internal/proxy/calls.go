@@ -206,14 +206,14 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 
 	last, err := m.forwardResponses(ctx, caller, replica, &upstream)
 	if err != nil {
-		// If the call was cancelled, the cause says more than the error that followed from it.
+		// If the call was canceled, the cause is more informative than the resulting error.
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	m.waitForWrite(ctx, last)
 	return nil
 }
 
-// forwardRequests forwards the caller's messages, and then the end of them.
+// forwardRequests forwards the caller's messages, and then closes the sending side.
 func (m *proxiedMethod) forwardRequests(
 	caller grpc.ServerStream, replica grpc.ClientStream, done *atomic.Bool,
 ) error {

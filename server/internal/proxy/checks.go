@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// Check has a replica decide a check. The view has to meet the check's consistency. Check returns
-// an error if the replica has ignored a part of the question, as an older version does.
+// Check forwards a check to a replica. The view must meet the check's consistency. It returns an
+// error if the replica ignored part of the request, as older versions do.
 func (p *Proxy) Check(
 	ctx context.Context, view consent.View, q *wire.Question,
 ) (*consentv1.CheckResponse, error) {
@@ -27,7 +27,7 @@ func (p *Proxy) Check(
 	return response, hasConsidered(response.GetConsidered(), q.AlsoKnownAs, q.Signals)
 }
 
-// Batch has a replica decide a whole batch. The view has to meet the batch's consistency.
+// Batch forwards a whole batch to a replica. The view must meet the batch's consistency.
 func (p *Proxy) Batch(
 	ctx context.Context, view consent.View, q *wire.BatchQuestions,
 ) (any, error) {
@@ -69,7 +69,7 @@ func correctItem(
 	}
 }
 
-// Explain has a replica explain a question.
+// Explain forwards an Explain call to a replica.
 func (p *Proxy) Explain(
 	ctx context.Context, r *consentv1.ExplainRequest,
 ) (*consentv1.ExplainResponse, error) {
@@ -98,7 +98,7 @@ func (p *Proxy) Explain(
 var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
 	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
 
-// hasConsidered returns an error if a replica's response doesn't consider all of a question.
+// hasConsidered returns an error if a replica ignored any of a check's aliases or signals.
 func hasConsidered(response *consentv1.Considered, alsoKnownAs []string, sent *wire.Signals) error {
 	if wire.ConsideredOf(response).Ignored(alsoKnownAs, sent) != nil {
 		return errNotConsidered

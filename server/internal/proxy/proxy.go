@@ -40,7 +40,7 @@ type Options struct {
 	// PlaintextUpstream is set if Upstream reaches other machines without TLS.
 	PlaintextUpstream bool
 
-	Views       *views.Loader // of the sidecar's own state
+	Views       *views.Loader // loads views of the sidecar's state
 	Gate        *auth.Gate
 	Propagation *propagation.Waiter
 	Tasks       *tasks.Group

@@ -43,7 +43,7 @@ func (p *Proxy) read(
 		return err
 	}
 
-	// A read goes on after a loss of writes. If it asks for a decision, the replica refuses it.
+	// Reads are still served after lost writes. The replica rejects those that need a decision.
 	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, response)
 }
 
@@ -158,8 +158,8 @@ func setAtLeast(r readRequest, revision string) {
 	message.Set(field, protoreflect.ValueOfMessage(consistency))
 }
 
-// adjustAge replaces a response's age by its age here and now, and adjusts its answers to that age.
-// For a response older than the bound, it returns consent.ErrStale.
+// adjustAge recomputes a response's age by the local clock, and adjusts its answers accordingly. It
+// returns consent.ErrStale if the response is older than the bound.
 func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began time.Time) error {
 	aged, ok := response.(hasAge)
 	if !ok {

@@ -46,7 +46,8 @@ const (
 	// maxHedgeDelay is the time after which the cache is tried for a chunk whose response is
 	// missing.
 	maxHedgeDelay = 100 * time.Millisecond
-	// forwardingBackoff is the time for which the cache comes first once it has beaten a replica.
+	// forwardingBackoff is how long the cache is preferred after it has answered faster than a
+	// replica.
 	forwardingBackoff = time.Second
 )
 
@@ -56,7 +57,7 @@ const duringChecksHeader = "consentd-during-checks"
 
 // errUnusableResponse is returned if the pipeline has failed, or has a response that can't be used.
 // It never reaches callers of the API.
-var errUnusableResponse = errors.New("the pipeline has no usable reply")
+var errUnusableResponse = errors.New("no usable response from the pipeline")
 
 // IsDuringChecks reports whether a segment comes from a sidecar that is answering checks.
 func IsDuringChecks(ctx context.Context) bool {
@@ -102,7 +103,7 @@ type segmentProxy struct {
 	received int
 }
 
-// queuedChunk is a message of the caller, or the error that ends the caller's messages.
+// queuedChunk is a message from the caller, or the error that ended its stream.
 type queuedChunk struct {
 	message wire.Chunk
 	ids     convert.IDList
@@ -110,7 +111,7 @@ type queuedChunk struct {
 	err     error
 
 	// These fields are set when the chunk is forwarded.
-	view     consent.View // the response has to be at least as new
+	view     consent.View // the response must be at least as new as this view
 	sentAt   time.Time
 	response *consentv1.CheckSegmentResponse // nil until it has arrived
 }
@@ -215,12 +216,12 @@ func (p *segmentProxy) answer(
 	return response, err
 }
 
-// answerForwarded is answer for a chunk in flight. Any response that isn't from the pipeline
-// cancels the pipeline, whose further responses could be older.
+// answerForwarded answers a chunk that is in flight. Answering from any other source cancels the
+// pipeline, whose later responses could be older.
 func (p *segmentProxy) answerForwarded(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
-	// In an outage the cache is usable only until the bound, so most of that time is left to it.
+	// During an outage, the cache is usable only until the bound expires, so hedge early.
 	age, _ := oldest.view.Age(p.now())
 	hedgeDelay := min(maxHedgeDelay, (oldest.view.Bound-age)/4)
 	pipelineErr := p.awaitResponse(ctx, oldest, hedgeDelay)
@@ -363,8 +364,8 @@ func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRe
 	}
 }
 
-// proxyChunk sends a chunk to a replica on a stream of its own, and to another replica if the
-// connection fails.
+// proxyChunk sends a chunk to a replica on a dedicated stream, and retries on another replica if
+// the connection fails.
 func (p *segmentProxy) proxyChunk(
 	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
 ) (*consentv1.CheckSegmentResponse, error) {

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ownChecks are the calls with the sidecar's own credential. The sidecar has checked the role of
-// its caller.
+// ownChecks are the methods that a sidecar calls with its own credentials, after authorizing the
+// caller itself.
 var ownChecks = map[string]bool{
 	consentv1.PermissionService_Check_FullMethodName:        true,
 	consentv1.PermissionService_BatchCheck_FullMethodName:   true,
@@ -58,7 +58,7 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
 			"--upstream-tls-cert")
 	case rpcerror.ReasonOf(err) != "":
-		// Only a status of the replica has a reason.
+		// Only statuses from the replica have a reason.
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -82,15 +82,15 @@ func upstreamConnectionError(method string, err error, sent bool) error {
 			"no replica can be reached ("+cause+"): try again in a moment")
 	case sent:
 		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection ended before the "+
-			"replica answered ("+cause+"), so the outcome is unknown: repeat the call, for a "+
-			"write with the same request id")
+			"replica answered ("+cause+"), so the outcome is unknown: retry the call, with the "+
+			"same request id if it is a write")
 	default:
 		return rpcerror.WithText(consent.ErrNotWritten,
 			"no replica can be reached ("+cause+"), so nothing was done: try again")
 	}
 }
 
-// setWaitFor changes a request, which belongs to the handler.
+// setWaitFor modifies a request in place. The handler owns the request.
 func setWaitFor(r propagation.Write, value consentv1.WaitFor) {
 	switch r := r.(type) {
 	case *consentv1.WriteEventsRequest:
@@ -114,7 +114,7 @@ func (p *Proxy) invoke(
 	})
 }
 
-// maxReadAttempts is how many replicas a read is sent to if connections fail before a response.
+// maxReadAttempts limits the attempts of a read whose connection fails before the response.
 const maxReadAttempts = 3
 
 // retryRead retries a read on another replica if its connection fails. Calls that may change

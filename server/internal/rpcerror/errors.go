@@ -16,7 +16,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 )
 
-// Errors with a text of the server's own. The text is public, so it has nothing of a request.
+// Errors with server-specific messages. The messages are public, so they contain no request data.
 var (
 	// ErrOverloaded is returned when more calls run than are admitted.
 	ErrOverloaded = WithText(consent.ErrOverloaded,
@@ -35,8 +35,8 @@ var (
 
 	// ErrUnlogged is returned for a read of a person's record that can't be logged.
 	ErrUnlogged = WithText(consent.ErrNotReady,
-		"this replica can't log who reads the record, so it refuses the call: "+
-			"ask another replica, and check the program that reads this replica's log")
+		"failed to write the audit log, so the read was rejected: "+
+			"try another replica, and check the process that reads this replica's log")
 
 	// ErrDraining ends open streams when the server drains.
 	ErrDraining = fmt.Errorf("the server is shutting down: %w", consent.ErrNotReady)
@@ -66,8 +66,8 @@ func UnknownPermission(name string) error { return Public(apierrors.UnknownPermi
 // ShortDeadlineError is returned for a write that has to be in effect everywhere, if the call's
 // deadline comes before that.
 type ShortDeadlineError struct {
-	Left  time.Duration // until the deadline
-	Takes time.Duration // until a write is in effect everywhere
+	Left  time.Duration // time until the deadline
+	Takes time.Duration // time until a write is in effect everywhere
 }
 
 func (e *ShortDeadlineError) Error() string {
@@ -79,7 +79,7 @@ func (e *ShortDeadlineError) Error() string {
 // violation is one invalid field of a request.
 type violation = errdetails.BadRequest_FieldViolation
 
-// IgnoreEOF returns nil for io.EOF, with which a caller ends its messages.
+// IgnoreEOF returns nil for io.EOF, which means that the caller has closed its side of the stream.
 func IgnoreEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil

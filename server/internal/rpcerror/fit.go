@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// A status travels in the headers. Many clients accept 8 KiB of headers, and report a call with
-// more as INTERNAL, without the details.
+// A status is sent in headers. Many clients accept only 8 KiB of headers, and report a larger
+// response as INTERNAL, without the details.
 const (
 	// MaxHeaderBytes is the largest size of a status in the headers. The rest of the 8 KiB is for
 	// the headers of gRPC and of proxies.
@@ -27,8 +27,8 @@ const (
 	// MaxMessageBytes is the size limit of an error's message.
 	MaxMessageBytes = 1 << 10
 
-	// The texts of a violation are cut to these sizes in a list that is too long, so that several
-	// violations fit.
+	// If a list of violations is too long, their strings are truncated to these sizes, so that more
+	// of them fit.
 	maxFieldBytes       = 128
 	maxDescriptionBytes = 384
 )
@@ -95,7 +95,7 @@ func hasRoom(s *statuspb.Status, detail *anypb.Any) bool {
 	return HeaderBytes(longer) <= MaxHeaderBytes
 }
 
-// omitLast replaces the last violations by one that has their number.
+// omitLast replaces the last violations with a single one that gives their count.
 func omitLast(all []*violation, omitted int) []*violation {
 	if omitted == 0 {
 		return all
@@ -112,8 +112,8 @@ func omitLast(all []*violation, omitted int) []*violation {
 	return append(slices.Clip(kept), omittedViolation(last.GetField(), omitted))
 }
 
-// omittedViolation returns a violation with the number of omitted faults. Its field is the list or
-// document that contains the given field.
+// omittedViolation returns a placeholder for omitted violations. Its field is the list or document
+// that contains the given field.
 func omittedViolation(field string, omitted int) *violation {
 	if end := strings.IndexAny(field, "[."); end > 0 {
 		field = field[:end]
@@ -124,7 +124,7 @@ func omittedViolation(field string, omitted int) *violation {
 // HeaderBytes returns the size of a status in the headers, as HTTP/2 counts it. One header has the
 // escaped message, and another the whole status in base64.
 func HeaderBytes(s *statuspb.Status) int {
-	const overhead = 32 // of each header
+	const overhead = 32 // per header
 
 	message := len("grpc-message") + overhead
 	for _, b := range []byte(s.GetMessage()) {
@@ -142,7 +142,7 @@ func HeaderBytes(s *statuspb.Status) int {
 // Truncate shortens a message to the limit for a status.
 func Truncate(text string) string { return truncateTo(MaxMessageBytes, text) }
 
-// truncateTo shortens a string to a number of bytes, between two characters.
+// truncateTo truncates a string to limit bytes at a rune boundary, and appends an ellipsis.
 func truncateTo(limit int, text string) string {
 	if len(text) <= limit {
 		return text

@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// MaxViolations is the number of invalid fields that the reply to one request lists.
+// MaxViolations is the maximum number of invalid fields listed in one response.
 const MaxViolations = 100
 
 // InvalidError is returned for a request with invalid fields. The zero value has none yet.
@@ -54,8 +54,8 @@ func (e *InvalidError) Add(part string, err error) bool {
 	return true
 }
 
-// PrefixField puts a part of the request before the invalid fields in an error. It returns other
-// errors unchanged.
+// PrefixField prepends part to the field paths in a validation error. It returns other errors
+// unchanged.
 func PrefixField(part string, err error) error {
 	var prefixed InvalidError
 	if prefixed.Add(part, err) {

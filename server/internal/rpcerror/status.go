@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// retryDelays are in the RetryInfo of errors. Most restores take some seconds to minutes.
+// retryDelays are the delays sent in google.rpc.RetryInfo. Most restores take seconds to minutes.
 var retryDelays = map[consentv1.ErrorReason]time.Duration{
 	consentv1.ErrorReason_OVERLOADED: 100 * time.Millisecond,
 	consentv1.ErrorReason_RESTORING:  5 * time.Second,
@@ -68,7 +68,7 @@ func policyStatus(err *consent.PolicyError) *status.Status {
 		faults = append(faults, &violation{Field: "document", Description: fault.String()})
 	}
 	return NewStatus(consentv1.ErrorReason_INVALID_POLICY,
-		"the policy can't be used: fix the faults listed in the details",
+		"invalid policy: fix the errors listed in the details",
 		&errdetails.BadRequest{FieldViolations: faults})
 }
 
@@ -212,5 +212,5 @@ func newStatusWithMetadata(
 	return detailed
 }
 
-// ReasonOf returns the reason in the status of an error, or "" if consentd hasn't made the status.
+// ReasonOf returns the reason in an error's status, or "" if the status didn't come from consentd.
 func ReasonOf(err error) string { return Reason(status.Convert(err)) }

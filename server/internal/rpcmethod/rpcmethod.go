@@ -16,7 +16,7 @@ type Method struct {
 	ServerStreams bool
 }
 
-// Of returns the method with a descriptor. It fails if the program lacks the method's messages.
+// Of returns the Method for a descriptor. It fails if the message types aren't registered.
 func Of(descriptor protoreflect.MethodDescriptor) (Method, error) {
 	input, err := protoregistry.GlobalTypes.FindMessageByName(descriptor.Input().FullName())
 	if err != nil {

@@ -55,8 +55,8 @@ func Write(ctx context.Context, records Writer, w consent.Write) (consent.WriteR
 	return complete(ctx, records, w, first)
 }
 
-// Explain returns the error of a rejected write, given the error of writing only its blocking
-// events, which may be nil. A consent.ErrStorageFull says whether these were recorded.
+// Explain returns the error for a rejected write. partialErr is the result of writing only its
+// blocking events. The message of a consent.ErrStorageFull says whether they were recorded.
 func Explain(rejection, partialErr error) error {
 	const subject = "Opt-outs and other blocking events"
 	isFull := errors.Is(rejection, consent.ErrStorageFull)
@@ -130,7 +130,7 @@ func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, 
 
 	// A single write lets an opt-out override a consent with a later time in two cases: the consent
 	// precedes it in the request, or is from the future. Such an opt-out is written again.
-	var latest consent.Time // of the remainder so far
+	var latest consent.Time // latest event time in the remainder so far
 	for i, e := range events {
 		hasOlderTime := e.Event.OccurredAt != 0 && e.Event.OccurredAt < latest
 		if !blocking.IsWhole(&e.Event) {

@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// Group has the goroutines that a server's handlers start. It is safe for concurrent use.
+// Group tracks the goroutines that a server's handlers start. It is safe for concurrent use.
 type Group struct {
 	log     *slog.Logger
 	running sync.WaitGroup
@@ -35,7 +35,7 @@ func NewGroup(log *slog.Logger) *Group {
 // Go runs f in a goroutine that may outlive its handler. f has to return when its call ends.
 func (g *Group) Go(f func()) { g.running.Go(f) }
 
-// Drain ends all calls of UntilDrained and WhileAllowed, and the context of Draining.
+// Drain unblocks all calls of UntilDrained and WhileAllowed, and cancels the Draining context.
 func (g *Group) Drain() { g.drain() }
 
 // Draining returns a context that ends when Drain is called.

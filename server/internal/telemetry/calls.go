@@ -1,9 +1,9 @@
-// Package telemetry has the Prometheus metrics of calls and decisions, and the load that a replica
-// reports in the cluster's status.
+// Package telemetry provides the Prometheus metrics for calls and decisions, and the load that a
+// replica reports in the cluster status.
 //
-// Every check updates these metrics, so an update takes no lock that processors would contend for,
-// and allocates nothing. The counters of decisions and check times are striped by processor, and
-// become metrics only when they are collected.
+// Every check updates these metrics, so an update takes no contended lock, and doesn't allocate.
+// The decision and latency counters are striped by CPU, and are converted to metrics only when
+// collected.
 //
 // Labels come from policies, registered services and the callers file, never from requests. So no
 // caller can create series, and no label contains a person's id.
@@ -34,10 +34,10 @@ var latencyBuckets = [...]float64{
 	250e-3, 1, 5,
 }
 
-// Calls has the metrics of the calls of one gRPC server, with the names of go-grpc-middleware,
-// which existing dashboards use. The middleware's own collector looks up labels five times per
-// call. Here the labels of each series are resolved once, at its first use. A method has over 20
-// series, and a sidecar gets calls of few methods.
+// Calls holds the RPC metrics of one gRPC server. It uses go-grpc-middleware's metric names, so
+// that existing dashboards work. That library's collector looks up labels five times per call,
+// whereas Calls resolves each series once. It does so on first use, because a method has over 20
+// series, and a sidecar sees few methods.
 type Calls struct {
 	started, handled *prometheus.CounterVec
 	received, sent   *prometheus.CounterVec
@@ -45,7 +45,7 @@ type Calls struct {
 	methods          map[methodName]*methodMetrics
 	unknown          *methodMetrics // for all unknown methods: callers can invent names
 	log              *slog.Logger   // for slow calls
-	untimed          []string       // services without logging of slow calls
+	untimed          []string       // services whose slow calls aren't logged
 	checks           *checkTimes
 	refused          *prometheus.CounterVec // failed writes, by reason
 }
@@ -66,8 +66,8 @@ func NewCalls(log *slog.Logger, untimed ...string) *Calls {
 	refused := newCounter("consentd_writes_refused_total",
 		"Total number of failed writes, imports and policy changes, by error reason.", "reason")
 
-	// The series for alerts begin at 0, because Prometheus detects no increase to the first value
-	// of a series.
+	// Series used in alerts start at 0, because Prometheus doesn't treat a series' first sample as
+	// an increase.
 	for _, reason := range []consentv1.ErrorReason{
 		consentv1.ErrorReason_STORAGE_FULL, consentv1.ErrorReason_NO_LEADER,
 		consentv1.ErrorReason_NOT_WRITTEN, consentv1.ErrorReason_OUTCOME_UNKNOWN,
@@ -181,7 +181,7 @@ func (m *Calls) Running() int64 {
 func counterValue(c prometheus.Counter) float64 {
 	var metric dto.Metric
 	if err := c.Write(&metric); err != nil {
-		return 0 // impossible for a counter of the library
+		return 0 // can't happen for a Prometheus counter
 	}
 	return metric.GetCounter().GetValue()
 }
@@ -215,10 +215,11 @@ type methodMetrics struct {
 	handled [codes.Unauthenticated + 1]atomic.Pointer[prometheus.Counter]
 }
 
-// lazySeries is a series that begins with its first use.
+// lazySeries is a series that is created on first use.
 type lazySeries[S any] struct{ atomic.Pointer[S] }
 
-// in returns the series with the labels in a vector. Both have to be the same in each call.
+// in returns the series of vector with the given labels. The arguments must be the same in every
+// call.
 func (l *lazySeries[S]) in(vector interface{ WithLabelValues(...string) S }, labels []string) S {
 	if series := l.Load(); series != nil {
 		return *series
@@ -237,7 +238,7 @@ func (m *methodMetrics) PostCall(err error, took time.Duration) {
 		code = codes.Unknown
 	}
 
-	// The series of a code begins with its first use.
+	// The series for a code is created on first use.
 	handled := m.handled[code].Load()
 	if handled == nil {
 		counter := m.all.handled.WithLabelValues(append([]string{code.String()}, m.labels...)...)

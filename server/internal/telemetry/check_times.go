@@ -13,10 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// checkTimes is a histogram of the time that checks took: single checks, and each question on a
-// shared stream. It is striped, because all processors answer checks.
+// checkTimes is a latency histogram for single and streamed checks. It is striped, because checks
+// run on all CPUs.
 type checkTimes [1 << countStripeBits]struct {
-	counts [len(latencyBuckets) + 1]atomic.Uint64 // the last one counts times above all buckets
+	counts [len(latencyBuckets) + 1]atomic.Uint64 // the last element is the overflow bucket
 	sum    atomic.Uint64                          // in nanoseconds
 }
 
@@ -46,7 +46,8 @@ func (t *checkTimes) read() (counts checkCounts, sum time.Duration) {
 	return counts, sum
 }
 
-// percentile returns the upper end of the bucket with a percentile, or 0 if there are no checks.
+// percentile returns the upper bound of the bucket that contains a percentile, or 0 if there are no
+// checks.
 func (c *checkCounts) percentile(percent uint64) time.Duration {
 	var total, below uint64
 	for _, n := range c {
@@ -63,7 +64,7 @@ func (c *checkCounts) percentile(percent uint64) time.Duration {
 		}
 	}
 
-	// The percentile is above all buckets, so the highest end has to do.
+	// The percentile is in the overflow bucket, so return the highest bound.
 	return time.Duration(latencyBuckets[len(latencyBuckets)-1] * float64(time.Second))
 }
 
@@ -95,9 +96,9 @@ type streamedChecks struct {
 	times *checkTimes
 
 	mu       sync.Mutex
-	received time.Time            // the arrival of the newest message
-	newest   []uint64             // its questions without an answer
-	earlier  map[uint64]time.Time // the arrivals of earlier questions without an answer
+	received time.Time            // arrival time of the newest message
+	newest   []uint64             // ids of that message's unanswered checks
+	earlier  map[uint64]time.Time // arrival times of older unanswered checks
 }
 
 // PostMsgReceive notes when the questions of a message have arrived.

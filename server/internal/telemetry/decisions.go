@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	maxCountedPermissions = 1024 // so many permissions get their own series
+	maxCountedPermissions = 1024 // maximum number of permissions with their own series
 	// otherPermissions is the label of all further permissions. It isn't a valid permission name.
 	otherPermissions = "(other)"
-	maxReasons       = 64 // more than exist
+	maxReasons       = 64 // upper bound on the number of reasons
 )
 
 // Decisions counts decisions by permission and reason. Counting takes a lookup in a
@@ -29,7 +29,7 @@ type Decisions struct {
 	adding       sync.Mutex
 }
 
-// reasonCounts are striped, because all processors may answer for the same permission.
+// reasonCounts are striped, because all CPUs may count the same permission.
 type reasonCounts [1 << countStripeBits][maxReasons]atomic.Uint64
 
 const countStripeBits = 4
@@ -159,7 +159,7 @@ func decisionLabel(allowed bool) string {
 	return strings.TrimPrefix(convert.Decision(allowed).String(), "DECISION_")
 }
 
-// IgnoredSignals counts and logs the answers that ignored a signal of their question.
+// IgnoredSignals counts and logs the answers that ignored a privacy signal in the request.
 type IgnoredSignals struct {
 	log    *slog.Logger
 	counts ignoredsignals.Counter
@@ -177,8 +177,8 @@ func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
 	}
 }
 
-// WarnOfVendors logs once that a tenant is asked about vendors without their registrations. The
-// signals may be nil.
+// WarnOfVendors logs a warning, once, if a check lists vendors but the tenant has no vendor
+// registrations. sent may be nil.
 func (c *IgnoredSignals) WarnOfVendors(t *consent.Tenant, sent *wire.Signals) {
 	if sent != nil && len(sent.Vendors) > 0 {
 		c.counts.WarnOfVendors(c.log, t)
@@ -201,10 +201,9 @@ func (c *IgnoredSignals) Collect(metrics chan<- prometheus.Metric) {
 	}
 }
 
-// Comparisons counts the decisions of shadow mode, on questions that applications have decided
-// themselves. The zero value is ready for use.
+// Comparisons counts the outcomes of shadow-mode comparisons. The zero value is ready for use.
 type Comparisons struct {
-	allowed, denied Decisions // by the application's own decision
+	allowed, denied Decisions // split by the application's decision
 	unanswered      atomic.Uint64
 }
 

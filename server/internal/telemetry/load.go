@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	loadWindow   = time.Minute      // the status describes the load during this time
-	loadInterval = 10 * time.Second // between two samples of the load
+	loadWindow   = time.Minute      // period over which the load is averaged
+	loadInterval = 10 * time.Second // sampling interval
 )
 
 // RequestCounter counts the requests of each caller since the start.
@@ -29,7 +29,7 @@ type LoadMonitor struct {
 	callers   RequestCounter
 
 	mu      sync.Mutex
-	samples []loadSample // the oldest first
+	samples []loadSample // oldest first
 }
 
 // NewLoadMonitor returns a monitor whose Sample has to be called periodically.
@@ -37,7 +37,7 @@ func NewLoadMonitor(calls *Calls, decisions *Decisions, callers RequestCounter) 
 	return &LoadMonitor{checks: calls.checks, decisions: decisions, callers: callers}
 }
 
-// loadSample has the counters at one time.
+// loadSample is a snapshot of the counters.
 type loadSample struct {
 	at        time.Time
 	checks    checkCounts
@@ -114,7 +114,7 @@ func callerRates(first, last map[string]float64, elapsed time.Duration) []*conse
 	return rates
 }
 
-// ratePerSecond rounds up to a tenth, so that only 0 means none.
+// ratePerSecond rounds up to a tenth, so that a low rate isn't reported as 0.
 func ratePerSecond(count float64, elapsed time.Duration) float64 {
 	return math.Ceil(10*count/elapsed.Seconds()) / 10
 }

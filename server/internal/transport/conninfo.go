@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// ConnInfo has what the handshake has established about the other end of a connection. It is safe
-// for concurrent use. Connections of a gRPC server without TLS have none, so the methods accept a
-// nil ConnInfo.
+// ConnInfo describes a connection's peer, as established by the handshake. It is safe for
+// concurrent use. A gRPC server without TLS creates none, so the methods accept a nil receiver.
 type ConnInfo struct {
 	credentials.CommonAuthInfo
 
@@ -30,7 +29,7 @@ type ConnInfo struct {
 // certificateOwner is the owner of a certificate, according to one version of the callers file.
 type certificateOwner struct {
 	list   *callers.List
-	caller *callers.Caller // nil for nobody
+	caller *callers.Caller // nil if no caller matches
 }
 
 // ConnInfoOf returns the ConnInfo of a call, which may be nil, and whether the caller is on this

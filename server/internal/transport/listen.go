@@ -66,13 +66,13 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 			"unix:///run/consentd.sock", path)
 	}
 
-	// The path may lead through links. If it can't be resolved, removeStale reports why.
+	// The path may contain symlinks. If it can't be resolved, removeStale reports why.
 	if target, err := userpath.Resolve(path); err == nil {
 		path = target.Path
 	}
 	if longest := len(syscall.RawSockaddrUnix{}.Path) - 1; len(path) > longest {
-		return nil, fmt.Errorf("the path of the unix socket has %d bytes, and the system allows "+
-			"%d: choose a shorter path", len(path), longest)
+		return nil, fmt.Errorf("unix socket path is too long (%d bytes, limit is %d): "+
+			"choose a shorter path", len(path), longest)
 	}
 
 	if err := removeStale(ctx, path); err != nil {
@@ -140,7 +140,7 @@ func (l *unixListener) Accept() (net.Conn, error) {
 
 		if _, err := os.Lstat(l.path); errors.Is(err, fs.ErrNotExist) {
 			if err := l.listen(); err != nil {
-				return nil, fmt.Errorf("making the unix socket that somebody removed: %w", err)
+				return nil, fmt.Errorf("recreating the deleted unix socket: %w", err)
 			}
 		}
 	}

@@ -23,11 +23,11 @@ var (
 
 	errPlaintextReplica = errors.New("the other replica doesn't use TLS, but this one does: set " +
 		"--tls-cert and --peer-tls-cert on all replicas")
-	errForeignTLS = errors.New("the other replica doesn't accept certificates of replicas: set " +
+	errForeignTLS = errors.New("the other replica doesn't accept peer certificates: set " +
 		"--peer-tls-cert, --peer-tls-key and --peer-tls-ca on all replicas")
 )
 
-// PeerTLS has the peer certificates of a replica. server.PeerTLS describes the methods.
+// PeerTLS provides a replica's peer certificates. See server.PeerTLS.
 type PeerTLS interface {
 	ServerTLS() *tls.Config
 	ClientTLS() *tls.Config
@@ -59,10 +59,10 @@ func (d ReplicaDialer) Dial(ctx context.Context, address string) (net.Conn, erro
 		return conn, nil
 	}
 
-	raw.Close() //nolint:errcheck // it is of no use any more
+	raw.Close() //nolint:errcheck // the connection is discarded
 	switch {
 	case err == nil:
-		// The other end has TLS but lacks the protocol, so it is no API address of a replica.
+		// The server supports TLS but not the protocol, so this isn't a replica's API address.
 		return nil, ErrWrongPort
 	case isRemoteTLSAlert(err):
 		return nil, fmt.Errorf("%w (%w)", errForeignTLS, err)

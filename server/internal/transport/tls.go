@@ -54,12 +54,12 @@ type TLS struct {
 	warnings *logs.Remote
 	now      func() time.Time
 
-	open    context.Context // until Close
+	open    context.Context // canceled by Close
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
 
 	mu    sync.Mutex
-	conns map[*tlsConn]*clientCerts // the connections whose other end has presented a certificate
+	conns map[*tlsConn]*clientCerts // connections with a client certificate
 }
 
 // clientCerts are the certificates that the other end of a connection has presented.
@@ -144,7 +144,7 @@ func (t *TLS) CertificateExpires() time.Time {
 	return t.certs.Current().Expires()
 }
 
-// Err returns why the newest content of the files isn't in use, or nil if it is.
+// Err returns the error from the last reload of the files, or nil.
 func (t *TLS) Err() error {
 	if t.certs == nil {
 		return nil
@@ -173,7 +173,7 @@ func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 		MinVersion: tls.VersionTLS12, GetConfigForClient: t.config,
 	})
 	if err := secured.HandshakeContext(context.Background()); err != nil {
-		conn.Close() //nolint:errcheck // it is of no use any more
+		conn.Close() //nolint:errcheck // the connection is discarded
 		t.warnOfHandshake(conn.RemoteAddr(), err)
 		return nil, nil, err
 	}
@@ -294,10 +294,10 @@ func (t *TLS) closeConns(verify func(*clientCerts) error) {
 	}
 	t.mu.Unlock()
 
-	// Closing a connection takes the lock. The error net.ErrClosed comes from TLS.Close, and is no
-	// reason for a warning.
+	// Closing a connection takes the lock. net.ErrClosed comes from TLS.Close, and isn't worth a
+	// warning.
 	for conn, err := range ended {
-		conn.Close() //nolint:errcheck // it is of no use any more
+		conn.Close() //nolint:errcheck // the connection is discarded
 		if !errors.Is(err, net.ErrClosed) {
 			t.warnings.Warn(conn.RemoteAddr(), "closed a connection: the caller's certificate is "+
 				"no longer valid", "error", err)

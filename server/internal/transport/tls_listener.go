@@ -35,7 +35,7 @@ type tlsListener struct {
 	config   *tls.Config
 	accepted chan net.Conn
 	start    sync.Once
-	open     context.Context // ends with the listener, and has the error of Accept as its cause
+	open     context.Context // canceled on close or failure; Accept returns the cause
 	stop     context.CancelCauseFunc
 }
 

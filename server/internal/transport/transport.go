@@ -1,5 +1,5 @@
-// Package transport has the connections of the API: listeners on TCP and unix sockets, TLS, and the
-// limits of a connection. Its result is a [ConnInfo] for each connection, from which package auth
+// Package transport implements the API's connections: TCP and unix socket listeners, TLS, and
+// connection limits. It produces a [ConnInfo] for each connection, from which package auth
 // identifies the caller.
 //
 // One address serves three kinds of clients:
@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	maxStreams      = 1024             // on one connection
+	maxStreams      = 1024             // per connection
 	minPingInterval = 10 * time.Second // clients that ping more often are disconnected
-	idlePing        = time.Minute      // between the server's pings, which detect dead connections
+	idlePing        = time.Minute      // server keepalive interval
 	idlePingTimeout = 20 * time.Second
 
 	// streamWindow is the flow control window of a stream in bytes. It is static, because the

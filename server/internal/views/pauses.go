@@ -24,7 +24,7 @@ func LostWrites(state State) error {
 // migrationReporter is a State that knows whether the replicas may have diverged after an
 // upgrade. A replica's node and a near cache implement it.
 type migrationReporter interface {
-	// Migrating returns a consent.ErrStale with the cause, or nil if checks don't pause for that.
+	// Migrating returns a consent.ErrStale with the cause, or nil if no migration suspends checks.
 	Migrating() error
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/consentd/consentd/server/internal/convert"
 )
 
-// State has the views of a replica or a sidecar. server.State describes the method.
+// State provides the views of a replica or a sidecar. See server.State.
 type State interface {
 	View(ctx context.Context, c consent.Consistency) (consent.View, error)
 }
@@ -62,7 +62,7 @@ const (
 
 // ErrWouldBlock is returned for a non-blocking check that would have to block. It never reaches
 // callers of the API.
-var ErrWouldBlock = errors.New("the answer isn't here yet")
+var ErrWouldBlock = errors.New("check would block")
 
 // View returns the newest view that meets the consistency, and may wait for it. It returns
 // consent.ErrNotReady if the process has no state yet.
