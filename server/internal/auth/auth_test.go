@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/transport"
@@ -118,6 +119,18 @@ func TestIdentify(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestMissingRoleError(t *testing.T) {
+	gate := newGate(Options{Callers: callers.Fixed(testCallers(t))})
+	_, err := gate.Authorize(tokenStream{token: "check"}.Context(),
+		consentv1.PermissionService_Explain_FullMethodName)
+
+	const want = `caller "check" lacks a role: this call requires read. ` +
+		"Try without --explain, --steps or --at"
+	if !errors.Is(err, apierrors.ErrPermissionDenied) || err.Error() != want {
+		t.Errorf("Authorize(Explain) = %v, want %q", err, want)
 	}
 }
 

@@ -76,8 +76,7 @@ func identifyByToken(list *callers.List, token string, isPrivate bool) (*callers
 
 	caller := list.ByToken(token)
 	if caller == nil {
-		return nil, fmt.Errorf("%w: unknown token: check the token file, or create a new token "+
-			"with 'consentd caller rotate'", errUnauthenticated)
+		return nil, errUnknownToken
 	}
 	return caller, nil
 }

@@ -16,9 +16,12 @@ import (
 
 var (
 	// errUnauthenticated is returned for a call without valid credentials.
-	errUnauthenticated = rpcerror.WithText(apierrors.ErrUnauthenticated, "the caller isn't known")
+	errUnauthenticated = rpcerror.WithText(apierrors.ErrUnauthenticated, "authentication failed")
+	// errUnknownToken is returned for a token that isn't in the callers file.
+	errUnknownToken = fmt.Errorf("%w: unknown token: check the token file, or create a new token "+
+		"with 'consentd caller rotate'", errUnauthenticated)
 	// errPermission is returned for a call that the caller's roles or tenants don't cover.
-	errPermission = rpcerror.WithText(apierrors.ErrPermissionDenied, "the caller may not do this")
+	errPermission = rpcerror.WithText(apierrors.ErrPermissionDenied, "permission denied")
 )
 
 // authorize returns the caller of a method, or an error if the caller may not call the method. The
@@ -60,8 +63,8 @@ func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, e
 
 // missingRoleError returns the error for a caller that has none of the roles for an action.
 func missingRoleError(caller *callers.Caller, action string, needs callers.Roles) error {
-	return fmt.Errorf("%w: caller %s has the roles %s, but %s requires %s",
-		errPermission, caller.Name, caller.Roles, action, orRoles(needs))
+	return apierrors.WithText(errPermission,
+		fmt.Sprintf("caller %q lacks a role: %s requires %s", caller.Name, action, orRoles(needs)))
 }
 
 // allowedInstead suggests an alternative call that the caller is authorized for, or returns "".
@@ -72,12 +75,11 @@ func allowedInstead(caller *callers.Caller, refusedMethod string) string {
 		consentv1.PermissionService_BatchCheck_FullMethodName,
 		consentv1.PermissionService_StreamCheck_FullMethodName:
 		if caller.Roles&callers.Read != 0 {
-			return "The role read allows the same answer with its explanation: " +
-				"'consentd check --explain', or the call Explain"
+			return "Try 'consentd check --explain' or the Explain RPC"
 		}
 	case consentv1.PermissionService_Explain_FullMethodName:
 		if caller.Roles&callers.Check != 0 {
-			return "The role check allows a check without --explain, --steps and --at"
+			return "Try without --explain, --steps or --at"
 		}
 	}
 	return ""
@@ -92,6 +94,10 @@ func orRoles(r callers.Roles) string {
 		return "record, refuse for blocking events, or erase for erasures"
 	}
 	return strings.Join(r.Names(), " or ")
+}
+
+func (g *Gate) countRefusal(caller string, needs callers.Roles) {
+	g.refused.WithLabelValues(caller, strings.Join(needs.Names(), "|")).Inc()
 }
 
 // refuse counts and logs a refused call. caller may be nil.
@@ -113,7 +119,7 @@ func (g *Gate) refuse(
 	if method == consentv1.PolicyService_PutPolicy_FullMethodName {
 		needs = callers.Policy
 	}
-	g.refused.WithLabelValues(name, strings.Join(needs.Names(), "|")).Inc()
+	g.countRefusal(name, needs)
 
 	if !g.logLimiter.Allow(name + " " + method) {
 		return

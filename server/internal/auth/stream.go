@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 )
 
@@ -96,6 +98,11 @@ func (s *Stream) reauthorize() error {
 		return nil
 	}
 
+	if _, err := s.call.gate.Authenticate(s.ctx); errors.Is(err, errUnknownToken) {
+		s.noteRevokedToken()
+		return rpcerror.Public(err)
+	}
+
 	current, err := s.call.gate.authorize(s.ctx, s.call.method)
 	if err != nil {
 		return err
@@ -107,6 +114,18 @@ func (s *Stream) reauthorize() error {
 	// The lookup applies a changed rate limit to the load that the stream already holds.
 	s.call.gate.loads.of(current)
 	return nil
+}
+
+// noteRevokedToken counts and logs a stream whose token was revoked after it was opened. That is
+// part of every token rotation, so it isn't a warning. A client that reconnects with the old token
+// still causes one.
+func (s *Stream) noteRevokedToken() {
+	gate, name, method := s.call.gate, s.call.caller.Name, s.call.method
+	gate.countRefusal("", methodAccess[method].roles)
+	if gate.logLimiter.Allow("revoked " + name + " " + method) {
+		gate.log.InfoContext(s.ctx, "closed a stream whose token was revoked",
+			"caller", name, "method", method)
+	}
 }
 
 // hasSameRights reports whether two versions of a caller have the same name, roles and tenants.
