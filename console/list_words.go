@@ -3,9 +3,9 @@ package console
 import (
 	"cmp"
 	"errors"
-	"regexp"
 	"strings"
 
+	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -124,7 +124,7 @@ func reasonOfRow(err error) string {
 	if !found {
 		return "UNREADABLE_ROW"
 	}
-	if strings.Contains(err.Error(), "formula without its result") {
+	if errors.Is(err, textfile.ErrUncalculated) {
 		return withoutResult
 	}
 	// The error is wrapped with the other row's location.
@@ -134,12 +134,13 @@ func reasonOfRow(err error) string {
 	return why.Reason()
 }
 
-// sheetName matches the part of a list's name that has the sheet.
-var sheetName = regexp.MustCompile(`, sheet "(.*)"`)
-
 // listTitle returns the display name of a file or sheet.
 func listTitle(name string, language int) string {
-	return sheetName.ReplaceAllString(name, [...]string{", sheet “$1”", ", Blatt „$1“"}[language])
+	file, sheet, rest, found := textfile.CutSheetLabel(name)
+	if !found {
+		return name
+	}
+	return file + phrase{", sheet “" + sheet + "”", ", Blatt „" + sheet + "“"}[language] + rest
 }
 
 // otherPurposes is part of the error for a table with rows for other purposes.

@@ -143,7 +143,7 @@ func wantFaults(t *testing.T, s *status.Status, field string, faults int) {
 		t.Fatalf("%d violations are told", len(all))
 	}
 	last := all[len(all)-1]
-	want := fmt.Sprintf("%d more faults follow", faults-len(all)+1)
+	want := fmt.Sprintf("%d more errors not shown", faults-len(all)+1)
 	if last.GetField() != field || !strings.Contains(last.GetDescription(), want) {
 		t.Errorf("the last of %d violations is %v, want %s: %s", len(all), last, field, want)
 	}

@@ -78,11 +78,27 @@ func (f Faults) Sorted(lastLine int) []Fault {
 	f = slices.Compact(f)
 	if len(f) > MaxFaults {
 		last := f[MaxFaults-1]
-		more := Fault{Line: last.Line, Column: last.Column,
-			Message: fmt.Sprintf("%d more faults follow: fix these first", len(f)-MaxFaults)}
+		more := Fault{Line: last.Line, Column: last.Column, Message: Omitted(len(f) - MaxFaults)}
 		f = append(f[:MaxFaults:MaxFaults], more)
 	}
 	return f
+}
+
+// omittedSuffix follows the count in the message for omitted errors.
+const omittedSuffix = " more errors not shown: fix these first"
+
+// Omitted returns the message that replaces the last n errors of a list.
+func Omitted(n int) string { return strconv.Itoa(n) + omittedSuffix }
+
+// ParseOmitted returns the count in a message from Omitted. The message may have a prefix, such as
+// "line 3: ".
+func ParseOmitted(message string) (n int, ok bool) {
+	before, found := strings.CutSuffix(message, omittedSuffix)
+	if !found {
+		return 0, false
+	}
+	n, err := strconv.Atoi(before[strings.LastIndexByte(before, ' ')+1:])
+	return n, err == nil
 }
 
 // Root parses a UTF-8 document, and returns its root. It rejects anchors, aliases, merges and tags,

@@ -288,7 +288,7 @@ func (r *Rows) readCells() (Row, error) {
 
 		style := r.styleOf(start.attribute("s"))
 		text, err := r.readCell(start.attribute("t"), style)
-		if err != nil && !errors.Is(err, errUncalculated) {
+		if err != nil && !errors.Is(err, textfile.ErrUncalculated) {
 			return row, err
 		}
 
@@ -354,9 +354,6 @@ func columnIndex(ref string) int {
 	return column - 1
 }
 
-var errUncalculated = errors.New("a cell holds a formula without its result: open the workbook " +
-	"in a spreadsheet, and save it again")
-
 // readCell returns the value of a cell, as it is displayed or was typed.
 func (r *Rows) readCell(kind string, style numberFormat) (string, error) {
 	value, formula, err := r.decoder.content("c")
@@ -365,7 +362,7 @@ func (r *Rows) readCell(kind string, style numberFormat) (string, error) {
 	}
 	if value == "" {
 		if formula && kind != "str" {
-			err = errUncalculated
+			err = textfile.ErrUncalculated
 		}
 		return "", err
 	}

@@ -2,14 +2,12 @@ package rpcerror
 
 import (
 	"encoding/base64"
-	"fmt"
-	"regexp"
 	"slices"
 	"sort"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/consentd/consentd/internal/yamldoc"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/status"
@@ -32,13 +30,6 @@ const (
 	maxFieldBytes       = 128
 	maxDescriptionBytes = 384
 )
-
-// moreFaults is the description of the violation that stands for the omitted ones. Errors of
-// policies use the same text.
-const moreFaults = "%d more faults follow: fix these first"
-
-// moreFaultsPattern finds the number in such a description.
-var moreFaultsPattern = regexp.MustCompile(`(\d+) more faults follow`)
 
 // FitHeaders shortens a status to the size that every client accepts. A long list of violations
 // keeps its beginning, and ends with the number of omitted violations.
@@ -104,10 +95,8 @@ func omitLast(all []*violation, omitted int) []*violation {
 	kept := all[:len(all)-omitted]
 
 	// The list may have been shortened before. Its last violation then stands for several.
-	if match := moreFaultsPattern.FindStringSubmatch(last.GetDescription()); match != nil {
-		if omittedBefore, err := strconv.Atoi(match[1]); err == nil {
-			omitted += omittedBefore - 1
-		}
+	if omittedBefore, ok := yamldoc.ParseOmitted(last.GetDescription()); ok {
+		omitted += omittedBefore - 1
 	}
 	return append(slices.Clip(kept), omittedViolation(last.GetField(), omitted))
 }
@@ -118,7 +107,7 @@ func omittedViolation(field string, omitted int) *violation {
 	if end := strings.IndexAny(field, "[."); end > 0 {
 		field = field[:end]
 	}
-	return &violation{Field: field, Description: fmt.Sprintf(moreFaults, omitted)}
+	return &violation{Field: field, Description: yamldoc.Omitted(omitted)}
 }
 
 // HeaderBytes returns the size of a status in the headers, as HTTP/2 counts it. One header has the

@@ -73,7 +73,7 @@ func TestOmittedFaultsAreCountedOnce(t *testing.T) {
 	once := omitLast(all, 50)
 	twice := omitLast(once, 11)
 	if n, last := len(twice), twice[len(twice)-1]; n != 41 || last.GetField() != "events" ||
-		!strings.HasPrefix(last.GetDescription(), "60 more faults follow") {
+		!strings.HasPrefix(last.GetDescription(), "60 more errors not shown") {
 		t.Errorf("%d violations, the last of which is %v", n, last)
 	}
 }

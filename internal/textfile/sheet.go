@@ -1,0 +1,33 @@
+package textfile
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+)
+
+// ErrUncalculated is the Record.Err of a spreadsheet row with a formula that has no stored result.
+var ErrUncalculated = errors.New("a cell contains an uncalculated formula: open the workbook " +
+	"in a spreadsheet application, and save it again")
+
+// sheetSeparator must not change, because answers files refer to lists by their labels.
+const sheetSeparator = ", sheet "
+
+// SheetLabel returns the name of a workbook's sheet, such as `list.xlsx, sheet "May"`.
+func SheetLabel(file, sheet string) string { return file + sheetSeparator + strconv.Quote(sheet) }
+
+// CutSheetLabel splits a name that begins with a SheetLabel. rest is the text after the label.
+func CutSheetLabel(name string) (file, sheet, rest string, found bool) {
+	file, _, found = strings.Cut(name, sheetSeparator+`"`)
+	if !found {
+		return name, "", "", false
+	}
+
+	rest = name[len(file)+len(sheetSeparator):]
+	quoted, err := strconv.QuotedPrefix(rest)
+	if err != nil {
+		return name, "", "", false
+	}
+	sheet, _ = strconv.Unquote(quoted) // QuotedPrefix has validated it
+	return file, sheet, rest[len(quoted):], true
+}
