@@ -115,7 +115,7 @@ var actions = []action{
 		Hint:   phrase{"A new consent, with its proof", "Eine neue Einwilligung mit Nachweis"},
 		Fields: []string{"wanted", "consent"},
 		Done:   phrase{"The consent is recorded", "Die Einwilligung ist erfasst"},
-		events: (*request).consentAgain,
+		events: (*request).resubscribe,
 	},
 	{
 		Name: actionConfirm, Title: phrase{"The person has confirmed it", "Die Person hat es bestätigt"},
@@ -182,7 +182,7 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 	}
 
 	span, err := r.parseTime(at)
-	if span.Start.After(time.Now().Add(clockError)) {
+	if span.Start.After(time.Now().Add(maxClockSkew)) {
 		r.wrong = "at"
 		err = errFuture
 	}
@@ -225,8 +225,8 @@ func timeIn(form url.Values) string {
 	return strings.TrimSpace(form.Get("at") + " " + form.Get("time"))
 }
 
-// clockError is the tolerated clock skew of a user's computer.
-const clockError = 5 * time.Minute
+// maxClockSkew is the tolerated clock skew of a user's computer.
+const maxClockSkew = 5 * time.Minute
 
 func list(e *consentv1.Event, err error) ([]*consentv1.Event, error) {
 	return []*consentv1.Event{e}, err

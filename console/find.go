@@ -31,22 +31,22 @@ func aboutPerson(p page) page {
 			return errNotFound
 		}
 		var id string
-		id, r.typed, _ = strings.Cut(opened, typedBehind)
+		id, r.typed, _ = strings.Cut(opened, inputSeparator)
 		r.who = person{id, "/people/" + sealed}
 		return p(r)
 	}
 }
 
-// typedBehind separates the id from the original search input in a sealed URL segment. It can't
+// inputSeparator separates the id from the original search input in a sealed URL segment. It can't
 // occur in an id.
-const typedBehind = "\x00"
+const inputSeparator = "\x00"
 
 // pathOf returns the URL path of a person's page. It includes the search input if that differs from
 // the id, so that the page can show how it was interpreted.
 func (r *request) pathOf(id, typed string) string {
-	id = strings.ReplaceAll(id, typedBehind, "")
+	id = strings.ReplaceAll(id, inputSeparator, "")
 	if !strings.EqualFold(id, typed) {
-		id += typedBehind + typed
+		id += inputSeparator + typed
 	}
 	return "/people/" + r.session.seal(id)
 }

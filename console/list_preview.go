@@ -19,7 +19,7 @@ type recordData struct {
 	listData
 	Part     string
 	Sequence int // number of earlier imports; detects a duplicate submission
-	Ways     []deniedWay
+	Ways     []deniedChannel
 
 	Changes          []listChange
 	Blocked          []string // the ids that a bought list blocks; "" for linked ids
@@ -34,8 +34,8 @@ type listChange struct {
 	KnowsOptedOut             bool   // false for older servers, which don't report OptedOut
 }
 
-// deniedWay is a channel, other than the list's, that people in the list opt out of.
-type deniedWay struct {
+// deniedChannel is a channel, other than the list's, that people in the list opt out of.
+type deniedChannel struct {
 	Way       string // such as "by phone"
 	People    int
 	IsUnknown bool // the policy has no permission for it
@@ -61,7 +61,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 	words := r.words(0)
 	data := recordData{
 		listData: r.describeCheck(&now), Part: part, Sequence: len(now.recorded),
-		Ways: deniedWays(words, now.result.others),
+		Ways: deniedChannels(words, now.result.others),
 	}
 	if part == recordOptOuts {
 		data.Consents = 0
@@ -72,12 +72,12 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 	return r.render(http.StatusOK, "list-record", data)
 }
 
-// deniedWays describes the opt-outs of other channels, given the people for each channel.
-func deniedWays(words *people.Renderer, byChannel map[string]peopleSet) (ways []deniedWay) {
+// deniedChannels describes the opt-outs of other channels, given the people for each channel.
+func deniedChannels(words *people.Renderer, byChannel map[string]peopleSet) (ways []deniedChannel) {
 	policy := words.Policy()
 	for _, channel := range slices.Sorted(maps.Keys(byChannel)) {
 		hasChannel := func(p consent.Permission) bool { return p.Channel == channel }
-		ways = append(ways, deniedWay{
+		ways = append(ways, deniedChannel{
 			Way:       words.Channel(channel),
 			People:    len(byChannel[channel]),
 			IsUnknown: policy != nil && !slices.ContainsFunc(policy.Permissions, hasChannel),

@@ -35,7 +35,7 @@ type outcome struct {
 	attempt chan struct{}
 	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
 	sent    time.Time
-	isAgain bool  // an attempt has failed
+	isRetry bool  // an attempt has failed
 	inDoubt bool  // an attempt may have written
 	err     error // error of the last attempt
 	// Reply is nil before the write has succeeded.
@@ -80,7 +80,7 @@ func (r *request) record(events []*consentv1.Event) error {
 	next := &outcome{person: r.who, action: a, RequestID: requestID, Events: events, sent: now}
 	if first := r.firstSent(); !first.IsZero() {
 		next.sent = first
-		next.isAgain = true
+		next.isRetry = true
 	}
 	kept, _ := r.session.outcomes.LoadOrStore(requestID, next)
 	o := kept.(*outcome) //nolint:errcheck // the only type in the map
@@ -148,7 +148,7 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 
 	o.attempt = ended
 	events := o.Events
-	if o.isAgain {
+	if o.isRetry {
 		events = datedDenials(events, o.sent)
 	}
 	ctx := context.WithoutCancel(r.Context())
@@ -170,7 +170,7 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 		}
 
 		o.err = err
-		o.isAgain = true
+		o.isRetry = true
 		o.attempt = nil
 		if err == nil {
 			o.Reply = reply

@@ -51,7 +51,7 @@ func (r *request) keepForm() (path string) {
 		return "/"
 	}
 	id, _ := ended.unseal(r.PathValue("person"))
-	id, _, _ = strings.Cut(id, typedBehind)
+	id, _, _ = strings.Cut(id, inputSeparator)
 	view := "change"
 	if r.PostForm.Has("confirmed") {
 		view = "preview"

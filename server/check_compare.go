@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	"golang.org/x/sync/errgroup"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 )
@@ -34,7 +34,7 @@ func (s *permissionService) Compare(
 	defer held.Release()
 
 	// If the view can't be loaded, the whole call fails instead of each comparison.
-	_, _, err = s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
+	_, _, err = s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), readview.Blocking)
 	if err != nil && !s.needsReplica(err, false) {
 		return nil, err
 	}
@@ -84,11 +84,11 @@ func (s *permissionService) compareAll(
 		loop.Pace()
 
 		var err error
-		differences[i], err = s.compare(ctx, r, own, views.NonBlocking)
-		if errors.Is(err, views.ErrWouldBlock) {
+		differences[i], err = s.compare(ctx, r, own, readview.NonBlocking)
+		if errors.Is(err, readview.ErrWouldBlock) {
 			waiting.Go(func() (err error) {
 				defer s.tasks.Recover(ctx, &err)
-				differences[i], err = s.compare(ctx, r, own, views.Blocking)
+				differences[i], err = s.compare(ctx, r, own, readview.Blocking)
 				return err
 			})
 		}
@@ -99,9 +99,10 @@ func (s *permissionService) compareAll(
 }
 
 // compare runs and counts one comparison. It returns nil if the decisions agree. The only error is
-// views.ErrWouldBlock.
+// readview.ErrWouldBlock.
 func (s *permissionService) compare(
-	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision, mode views.Mode,
+	ctx context.Context, r *consentv1.CompareRequest, own *consentv1.OwnDecision,
+	mode readview.Mode,
 ) (*consentv1.Difference, error) {
 	q := &wire.Question{
 		Tenant:       r.GetTenant(),
@@ -114,7 +115,7 @@ func (s *permissionService) compare(
 		Consistency:  r.GetConsistency(),
 	}
 	response, err := s.check(ctx, q, newResponse(q), mode, nil)
-	if errors.Is(err, views.ErrWouldBlock) {
+	if errors.Is(err, readview.ErrWouldBlock) {
 		return nil, err
 	}
 

@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
 // PastRecords is a Records that supports point-in-time reads. cluster.Node implements it.
@@ -43,7 +43,7 @@ func (s *permissionService) explainPast(
 	newest := &consentv1.Consistency{
 		Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
 	}
-	view, tenant, err := s.views.Tenant(ctx, r.GetTenant(), newest, views.Blocking)
+	view, tenant, err := s.views.Tenant(ctx, r.GetTenant(), newest, readview.Blocking)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 	"google.golang.org/grpc"
 )
 
@@ -43,7 +43,7 @@ func (s *permissionService) checkHandler() grpc.MethodHandler {
 	newQuestion := func() *wire.Question { return new(wire.Question) }
 	release := func(*wire.Question) {}
 	handle := func(ctx context.Context, q *wire.Question) (any, error) {
-		return s.check(ctx, q, newResponse(q), views.Blocking, nil)
+		return s.check(ctx, q, newResponse(q), readview.Blocking, nil)
 	}
 
 	const method = consentv1.PermissionService_Check_FullMethodName

@@ -8,9 +8,9 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/auth"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 )
 
@@ -47,7 +47,7 @@ type checkStream struct {
 	answers   wire.Answers
 	blocked   []deferredQuestion // questions that need a goroutine each
 	misses    *missGroup         // checks that wait only for cache misses
-	subjects  [limits.MaxStreamQuestions]string
+	subjects  [convert.MaxStreamQuestions]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
 	sendErr error      // first error from sending a deferred response
@@ -60,9 +60,9 @@ func (s *checkStream) run() error {
 			return err
 		}
 
-		if n := len(s.questions.List); n > limits.MaxStreamQuestions {
+		if n := len(s.questions.List); n > convert.MaxStreamQuestions {
 			return rpcerror.Invalid("also",
-				"too many checks in a message: got %d, limit is %d", n, limits.MaxStreamQuestions)
+				"too many checks in a message: got %d, limit is %d", n, convert.MaxStreamQuestions)
 		}
 		if s.questions.Deep {
 			return rpcerror.Invalid("also.also",
@@ -105,7 +105,8 @@ func (s *checkStream) prefetch() {
 	}
 
 	ctx := s.stream.Context()
-	_, tenant, err := s.service.views.Tenant(ctx, questions[0].Check.Tenant, nil, views.NonBlocking)
+	_, tenant, err := s.service.views.Tenant(
+		ctx, questions[0].Check.Tenant, nil, readview.NonBlocking)
 	if err != nil {
 		return
 	}
@@ -135,8 +136,8 @@ func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 		return
 	}
 
-	_, err = s.check(question, &answer.Check, views.NonBlocking, s.misses.records)
-	if errors.Is(err, views.ErrWouldBlock) {
+	_, err = s.check(question, &answer.Check, readview.NonBlocking, s.misses.records)
+	if errors.Is(err, readview.ErrWouldBlock) {
 		if s.tryDefer(question, held, errors.Is(err, errBatched)) {
 			s.answers.Drop()
 			return
@@ -185,7 +186,7 @@ func (s *checkStream) send(message any) error {
 
 // check decides a question. A panic becomes the error of this question only.
 func (s *checkStream) check(
-	question *wire.StreamQuestion, response *wire.Reply, mode views.Mode, misses answers.Batch,
+	question *wire.StreamQuestion, response *wire.Reply, mode readview.Mode, misses answers.Batch,
 ) (answer any, err error) {
 	ctx := s.stream.Context()
 	defer s.service.tasks.Recover(ctx, &err)

@@ -10,7 +10,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/auth"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 )
 
 // maxDeferredQuestions is the number of questions of one stream that may wait at the same time.
@@ -92,8 +92,9 @@ func (s *checkStream) answerMisses(group *missGroup) {
 		question := &group.questions[i]
 		answer := group.answers.Add(question.ID, resultCount(&question.Check))
 
-		_, err := s.check(&question.StreamQuestion, &answer.Check, views.NonBlocking, group.records)
-		if errors.Is(err, views.ErrWouldBlock) {
+		_, err := s.check(
+			&question.StreamQuestion, &answer.Check, readview.NonBlocking, group.records)
+		if errors.Is(err, readview.ErrWouldBlock) {
 			group.answers.Drop()
 			s.startBlocking(*question)
 			continue
@@ -110,7 +111,7 @@ func (s *checkStream) answerMisses(group *missGroup) {
 // answerBlocking sends the answer to one question. It may block.
 func (s *checkStream) answerBlocking(question *deferredQuestion) {
 	response, err := s.check(
-		&question.StreamQuestion, newResponse(&question.Check), views.Blocking, nil)
+		&question.StreamQuestion, newResponse(&question.Check), readview.Blocking, nil)
 	question.held.Release()
 
 	if proxied, ok := response.(*consentv1.CheckResponse); ok && err == nil {

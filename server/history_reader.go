@@ -5,13 +5,13 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/server/internal/convert"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 )
 
 // historyReader reads whole histories from a Records, page by page.
 type historyReader struct {
 	records Records
-	views   *views.Loader
+	views   *readview.Loader
 }
 
 // eachEvent calls visit for every event of a subject, starting with the given page.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -61,12 +61,12 @@ func TestHTTPErrors(t *testing.T) {
 		},
 		{
 			"too large for gRPC", "POST /v1/events",
-			`{"request_id": "` + strings.Repeat("a", limits.MaxMessageBytes) + `"}`,
+			`{"request_id": "` + strings.Repeat("a", transport.MaxMessageBytes) + `"}`,
 			"", "413 MESSAGE_TOO_LARGE",
 		},
 		{
 			"too large for a check", "POST /v1/check",
-			`{"subject": "` + strings.Repeat("a", limits.MaxCheckBytes) + `"}`,
+			`{"subject": "` + strings.Repeat("a", convert.MaxCheckBytes) + `"}`,
 			"", "413 MESSAGE_TOO_LARGE",
 		},
 		{"subject in the URL", "POST /v1/check?subject=anna", question, "", "400 INVALID_ARGUMENT"},

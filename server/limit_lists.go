@@ -4,7 +4,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/changefeed"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
@@ -17,7 +18,7 @@ const (
 	callSlack = 1000 // for a list whose handler refuses the whole call
 	rowSlack  = 5000 // for the events in the rows of an import
 	// itemSlack is for names, ids and vendors. No check within its size limit exceeds it.
-	itemSlack = limits.MaxCheckBytes
+	itemSlack = convert.MaxCheckBytes
 )
 
 // Limits that other packages enforce. A test compares them.
@@ -38,7 +39,7 @@ var (
 		Each: maxScopeNames, Slack: itemSlack, Remedy: "write several events",
 	}
 	chunkLimit = listlimit.Limit{
-		Each: limits.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
+		Each: convert.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
 	}
 	// unusualLimit is for lists that no handler limits, and that have a few elements in practice.
 	unusualLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
@@ -63,8 +64,8 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckQuestion.also_known_as":   aliasesLimit,
 
 	"consent.v1.StreamCheckRequest.also": {
-		Each: limits.MaxStreamQuestions - 1, Total: limits.MaxStreamQuestions - 1, Slack: callSlack,
-		Remedy: "send several messages",
+		Each: convert.MaxStreamQuestions - 1, Total: convert.MaxStreamQuestions - 1,
+		Slack: callSlack, Remedy: "send several messages",
 	},
 	"consent.v1.SubjectList.ids":     chunkLimit,
 	"consent.v1.SubjectList.lengths": chunkLimit,
@@ -110,7 +111,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	},
 	"consent.v1.WatchStart.tenants": unusualLimit,
 	"consent.v1.WatchFills.requests": {
-		Each: limits.MaxFills, Slack: callSlack, Remedy: "send several messages",
+		Each: changefeed.MaxFills, Slack: callSlack, Remedy: "send several messages",
 	},
 }
 

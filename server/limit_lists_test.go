@@ -16,8 +16,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
-	"github.com/consentd/consentd/server/internal/limits"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -113,7 +112,7 @@ func listsOfCalls(t *testing.T) map[string][]listPath {
 			for i := range file.Services().Len() {
 				methods := file.Services().Get(i).Methods()
 				for j := range methods.Len() {
-					name := must[rpcmethod.Method](t)(rpcmethod.Of(methods.Get(j))).Name
+					name := must[transport.Method](t)(transport.MethodOf(methods.Get(j))).Name
 					lists[name] = listsIn(methods.Get(j).Input(), nil)
 				}
 			}
@@ -140,7 +139,7 @@ func TestEveryListHasALimit(t *testing.T) {
 
 func TestEveryMethodHasASchema(t *testing.T) {
 	server := newRig(t).server
-	large := []byte("{}" + strings.Repeat(" ", limits.MaxCheckBytes))
+	large := []byte("{}" + strings.Repeat(" ", convert.MaxCheckBytes))
 
 	for name, service := range server.grpc.GetServiceInfo() {
 		for _, method := range service.Methods {
@@ -315,12 +314,12 @@ func TestLargeJSONIsRefusedCheaply(t *testing.T) {
 		{
 			"too many answers", batch,
 			`{"questions":` + jsonList(`{"permissions":`+jsonList(`""`, 64)+`}`, 10_000) + `}`,
-			"640000 elements in all such lists, but the limit is 100000",
+			"640000 elements in total, but the limit is 100000",
 		},
 		{
 			"a tree", explain,
 			`{"also":` + jsonList(`{"also":`+jsonList("{}", 900)+`}`, 900) + `}`,
-			"810900 elements in all such lists, but the limit is 999",
+			"810900 elements in total, but the limit is 999",
 		},
 		{
 			"a chain", stream,
@@ -381,7 +380,8 @@ func TestSlightExcessReachesHandler(t *testing.T) {
 
 	batch.Questions = append(batch.Questions, new(consentv1.CheckQuestion))
 	_, err := r.permissions.BatchCheck(background(t), batch)
-	if got := status.Convert(err).Message(); got != "questions: send 1 to 10000, not 10001" {
+	const want = "questions: expected 1 to 10000, got 10001"
+	if got := status.Convert(err).Message(); got != want {
 		t.Errorf("one question too many: %v", err)
 	}
 }

@@ -123,7 +123,7 @@ func TestProvenDiscovery(t *testing.T) {
 			server: &TLSOptions{Cert: api.Cert, Key: api.Key}},
 		{name: "certificates of the caller alone",
 			server: &TLSOptions{Cert: api.Cert, Key: api.Key},
-			client: PeersOptions{TLS: peerTLS(t, ca, "a")}, want: "doesn't accept certificates"},
+			client: PeersOptions{TLS: peerTLS(t, ca, "a")}, want: "accept peer certificates"},
 		{name: "a server without TLS", client: PeersOptions{TLS: peerTLS(t, ca, "a")}},
 		{name: "a server without TLS, which is required",
 			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true},

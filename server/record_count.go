@@ -6,8 +6,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
 // maxCountedIDs is the largest number of ids in a call of CountRecords.
@@ -20,7 +20,7 @@ func (s *recordService) CountRecords(
 	if n := len(r.GetSubjects()); n == 0 || n > maxCountedIDs {
 		return nil, rpcerror.Invalid("subjects", "expected 1 to %d, got %d", maxCountedIDs, n)
 	}
-	_, tenant, err := s.views.Tenant(ctx, r.GetTenant(), nil, views.Blocking)
+	_, tenant, err := s.views.Tenant(ctx, r.GetTenant(), nil, readview.Blocking)
 	if err != nil {
 		return nil, err
 	}

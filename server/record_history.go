@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 )
 
 // ListEvents returns a page of a subject's history.
@@ -26,7 +26,7 @@ func (s *recordService) ListEvents(
 		return nil, err
 	}
 
-	view, tenant, err := s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), views.Blocking)
+	view, tenant, err := s.views.Tenant(ctx, r.GetTenant(), r.GetConsistency(), readview.Blocking)
 	if err != nil {
 		return nil, err
 	}

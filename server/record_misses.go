@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/pacer"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 )
 
 // missList collects the cache misses of a small list on a sidecar.
@@ -33,7 +33,8 @@ func (r *recordReader) newMissList(isSmall bool) *missList {
 }
 
 // readBlock reads the available records of a block, and takes the other subjects out of the block.
-// It returns views.ErrWouldBlock for a missing record after the fetch, and for an uncacheable id.
+// It returns readview.ErrWouldBlock for a missing record after the fetch, and for an uncacheable
+// id.
 func (m *missList) readBlock(t *consent.Tenant, b *block) error {
 	kept := 0
 	for i, subject := range b.subjects[:b.used] {
@@ -46,7 +47,7 @@ func (m *missList) readBlock(t *consent.Tenant, b *block) error {
 		}
 
 		if !m.records.Add(t, id) {
-			return views.ErrWouldBlock
+			return readview.ErrWouldBlock
 		}
 		m.subjects = append(m.subjects, subject)
 		m.indexes = append(m.indexes, b.indexes[i])

@@ -8,9 +8,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
 // recordReader reads the records that checks are decided from, into pooled memory. It is safe for
@@ -20,13 +20,13 @@ type recordReader struct {
 	batchState BatchState      // state, if it supports batch reads; otherwise nil
 	cache      CacheState      // the state of a sidecar; nil on a replica
 	batcher    answers.Batcher // cache, if it supports batch fetches; otherwise nil
-	views      *views.Loader
+	views      *readview.Loader
 
 	persons sync.Pool // holds *person
 	blocks  sync.Pool // holds *block
 }
 
-func newRecordReader(o Options, loader *views.Loader, group *tasks.Group) *recordReader {
+func newRecordReader(o Options, loader *readview.Loader, group *tasks.Group) *recordReader {
 	r := &recordReader{
 		state:   o.State,
 		views:   loader,
@@ -42,7 +42,7 @@ func newRecordReader(o Options, loader *views.Loader, group *tasks.Group) *recor
 }
 
 // errBatched is returned for a non-blocking check whose missing records were added to its batch.
-var errBatched = fmt.Errorf("waiting for a batch fetch: %w", views.ErrWouldBlock)
+var errBatched = fmt.Errorf("waiting for a batch fetch: %w", readview.ErrWouldBlock)
 
 // person is a pooled answers.Person with memory for its records.
 type person struct {
@@ -66,7 +66,7 @@ func (r *recordReader) putPerson(p *person) {
 // that view exactly.
 func (r *recordReader) readPerson(
 	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
-	aliases []string, p *person, mode views.Mode,
+	aliases []string, p *person, mode readview.Mode,
 ) (consent.View, *consent.Tenant, error) {
 	for {
 		if field, problem := p.SetIDs(tenant.KeepsCase(), subject, aliases); problem != "" {
@@ -80,7 +80,7 @@ func (r *recordReader) readPerson(
 		var err error
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
 		switch {
-		case mode == views.Blocking:
+		case mode == readview.Blocking:
 			exact, err = answers.LookAll(ctx, r.cache, tenant, ids, records)
 		case p.misses == nil:
 			exact, err = heldRecords(r.cache, tenant, ids, records)
@@ -112,7 +112,7 @@ func (r *recordReader) readPerson(
 // The records are read one by one, so a write may come in between. They are consistent if none has
 // changed since the view. Otherwise they are read again, with a view that includes the change.
 func (r *recordReader) readReplica(
-	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode views.Mode,
+	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode readview.Mode,
 ) (err error) {
 	for {
 		for i, id := range p.IDs[:p.N] {
@@ -132,7 +132,7 @@ func (r *recordReader) readReplica(
 
 		at := view.Revision
 		at.Index = lastChange
-		if mode == views.Blocking {
+		if mode == readview.Blocking {
 			view, err = r.views.View(ctx, consent.Consistency{AtLeast: at})
 		} else {
 			view, err = r.views.LocalView(ctx, consent.Consistency{AtLeast: at})
@@ -147,13 +147,13 @@ func (r *recordReader) readReplica(
 }
 
 // heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
-// record isn't cached, or the tenant has changed, it returns views.ErrWouldBlock.
+// record isn't cached, or the tenant has changed, it returns readview.ErrWouldBlock.
 func heldRecords(
 	cache answers.Cache, t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
 	exact, cached := answers.HeldAll(cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
-		return consent.View{}, views.ErrWouldBlock
+		return consent.View{}, readview.ErrWouldBlock
 	}
 	return exact, nil
 }
@@ -205,7 +205,7 @@ func (b *block) add(subject string, index int) {
 }
 
 // readBlock reads the records of a block's subjects. If a sidecar lacks a record, the subject moves
-// to the block's misses. If that isn't possible, readBlock returns views.ErrWouldBlock.
+// to the block's misses. If that isn't possible, readBlock returns readview.ErrWouldBlock.
 func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *block) (err error) {
 	if r.batchState != nil {
 		return r.batchState.Records(ctx, t, b.subjects[:b.used], &b.Block)

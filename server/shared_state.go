@@ -12,10 +12,10 @@ import (
 	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/proxy"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/consentd/consentd/server/internal/telemetry"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
 // sharedState holds the options and components shared by all services' handlers.
@@ -25,7 +25,7 @@ type sharedState struct {
 	// The stages of a call.
 	gate        *auth.Gate
 	audit       *auth.AuditLog
-	views       *views.Loader
+	views       *readview.Loader
 	proxy       *proxy.Proxy // nil on a replica
 	propagation *propagation.Waiter
 	statuses    *statusMapper
@@ -46,10 +46,11 @@ type sharedState struct {
 
 // newSharedState wires up the components. The options must be validated, with defaults applied.
 func newSharedState(o Options) *sharedState {
+	loader := readview.NewLoader(readview.Options{State: o.State, Bounds: o.Records, Now: o.Now})
 	c := &sharedState{
 		Options:      o,
 		audit:        auth.NewAuditLog(o.Logger),
-		views:        views.NewLoader(views.Options{State: o.State, Bounds: o.Records, Now: o.Now}),
+		views:        loader,
 		statuses:     &statusMapper{state: o.State, ready: o.Ready, log: o.Logger},
 		tasks:        tasks.NewGroup(o.Logger),
 		pacer:        pacerOf(o.State),

@@ -8,8 +8,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -39,7 +39,7 @@ func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *
 
 	// A bare "not ready" or "stale" gets its cause, if the server knows the cause.
 	if result.Message() == consent.ErrNotReady.Error() {
-		if cause := cmp.Or(views.LostWrites(m.state), m.ready()); cause != nil {
+		if cause := cmp.Or(readview.LostWrites(m.state), m.ready()); cause != nil {
 			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
 		}
 	}
@@ -70,7 +70,7 @@ func (m *statusMapper) logInternalError(ctx context.Context, method string, err 
 
 // lossStatus returns the STALE status for lost writes, or nil.
 func (m *statusMapper) lossStatus() *status.Status {
-	loss := views.LostWrites(m.state)
+	loss := readview.LostWrites(m.state)
 	switch {
 	case loss == nil:
 		return nil
@@ -96,7 +96,7 @@ func (m *statusMapper) otherClusterStatus() *status.Status {
 // migrationStatus returns the STALE status for a migration, or nil. A partitioned server is stale
 // for a different reason, and may have missed the end of the migration.
 func (m *statusMapper) migrationStatus() *status.Status {
-	cause := views.Migrating(m.state)
+	cause := readview.Migrating(m.state)
 	if cause == nil || m.ready() != nil {
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/changefeed"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
@@ -226,7 +226,7 @@ func TestWatchFills(t *testing.T) {
 			t.Errorf("request %d: %v, want %v", i, got, want)
 		}
 	}
-	w.send(t, fills(make([]*consentv1.FillRequest, limits.MaxFills+1)...))
+	w.send(t, fills(make([]*consentv1.FillRequest, changefeed.MaxFills+1)...))
 	_, err := w.stream.Recv()
 	wantViolation(t, err, "fills")
 }

@@ -187,7 +187,7 @@ func TestSameRevisionAndPosition(t *testing.T) {
 		t.Errorf("with its time: %v, %v", e, err)
 	}
 	named.EventOccurredAt = protoevent.Timestamp(at)
-	wantError("kept it only as a proof")
+	wantError("retained only as proof")
 }
 
 // TestRetractionsAreNotImported: a list from another system can't name recorded events.

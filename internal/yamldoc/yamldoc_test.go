@@ -17,12 +17,12 @@ func TestRead(t *testing.T) {
 		{"a comment", "# soon\n", "no root"},
 		{"two documents", "a: 1\n---\nb: 1\n", "line 2: a second document"},
 		{"another encoding", "a: 1\r\nb: \xfc\n", "line 2: the document isn't UTF-8"},
-		{"an open brace", "a: {b: 1\nc: 1\n", "line 2: this isn't YAML"},
-		{"an open quote", "a: 1\nb: \"c\n", "this isn't YAML"},
-		{"a tab", "a:\n\tb: 1\n", "line 2: this isn't YAML, here or nearby: a tab indents"},
-		{"a tab among spaces", "a:\n  b: 1\n \tc: 1\n", "line 3: this isn't YAML, here or nearby: a tab"},
-		{"a tab that is right", "a: |\n  b\n  \tc\nd: 1\ne: 1\nf: [\n", "line 7: this isn't YAML, here or nearby: did"},
-		{"depth", strings.Repeat("[", 10_001), "line 1: this isn't YAML, here or nearby: exceeded"},
+		{"an open brace", "a: {b: 1\nc: 1\n", "line 2: invalid YAML"},
+		{"an open quote", "a: 1\nb: \"c\n", "invalid YAML"},
+		{"a tab", "a:\n\tb: 1\n", "line 2: invalid YAML near this line: tab used"},
+		{"a tab among spaces", "a:\n  b: 1\n \tc: 1\n", "line 3: invalid YAML near this line: tab"},
+		{"a tab that is right", "a: |\n  b\n  \tc\nd: 1\ne: 1\nf: [\n", "line 7: invalid YAML near this line: did"},
+		{"depth", strings.Repeat("[", 10_001), "line 1: invalid YAML near this line: exceeded"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root, fault := Read([]byte(tt.text))
@@ -50,8 +50,8 @@ func TestPairs(t *testing.T) {
 	for _, p := range pairs {
 		got = append(got, p.Key.Value+p.Value.Value+" "+p.Mistake)
 	}
-	want := "a1 |b2 |3 this key isn't a text: write a name|" +
-		`a4 the key "a" is already on line 1: keep one of the two`
+	want := "a1 |b2 |3 invalid key: use a string|" +
+		`a4 the key "a" is already on line 1: remove the duplicate`
 	if text := strings.Join(got, "|"); !ok || text != want {
 		t.Errorf("the pairs are %s, want %s", text, want)
 	}

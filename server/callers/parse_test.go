@@ -84,13 +84,13 @@ func TestRefusedFiles(t *testing.T) {
 	tests := []struct{ name, text, want string }{
 		{"nothing", "", "the file is empty"},
 		{"a comment", "# soon\n", "the file is empty"},
-		{"no key", "{}\n", `line 1: there is no key callers`},
+		{"no key", "{}\n", `line 1: missing key callers`},
 		{"another key", "caller: {}\n", `line 1: "caller" is unknown`},
 		{"a list", "callers:\n  - a\n", "line 2: callers isn't a mapping"},
 		{"tabs", "callers:\n\ta: {roles: [check]}\n",
-			"line 2: this isn't YAML, here or nearby: a tab indents"},
+			"line 2: invalid YAML near this line: tab used"},
 		{"another encoding", "callers: {} # M\xfcller\n", "line 1: the document isn't UTF-8"},
-		{"an open brace", "callers:\n  a: {roles: [check]\n", "this isn't YAML"},
+		{"an open brace", "callers:\n  a: {roles: [check]\n", "invalid YAML"},
 		{
 			"a misspelt role", "callers:\n  a:\n    certificate: a\n    roles: [check, reed]\n",
 			`line 4: a: unknown role "reed" (did you mean read?): choose from check, record`,
@@ -104,12 +104,12 @@ func TestRefusedFiles(t *testing.T) {
 		},
 		{
 			"a token in clear text", "callers:\n  a: {roles: check, token: cd_secret}\n",
-			"line 2: a: a token in clear text",
+			"line 2: a: plaintext tokens",
 		},
 		{
 			"a token in place of its hash",
 			"callers:\n  a: {roles: check, token_sha256: cd_secret}\n",
-			"line 2: a: this isn't a SHA-256",
+			"line 2: a: invalid token_sha256",
 		},
 		{
 			"neither token nor certificate", "callers:\n  a: {roles: check}\n",
@@ -136,12 +136,12 @@ func TestRefusedFiles(t *testing.T) {
 		{
 			"an operator of one tenant",
 			"callers:\n  a: {roles: operate, certificate: a, tenants: shop}\n",
-			"line 2: a: the role operate is about the whole cluster",
+			"line 2: a: role operate is cluster-wide",
 		},
 		{
 			"a backup of a tenant",
 			"callers:\n  a: {roles: back-up, certificate: a, tenants: shop}\n",
-			"line 2: a: the role back-up is about the whole cluster",
+			"line 2: a: role back-up is cluster-wide",
 		},
 		{"a name with a space", "callers:\n  a b: {}\n",
 			`line 2: "a b" is not a valid caller name`},

@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/signals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 )
 
 // Events returns the events that record the statement, each about one permission.
@@ -88,7 +88,7 @@ func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 
 	// Without a click time, the refusal may have happened at any time that day, so it is dated at
 	// the end of the day. A time before the string's day is ignored.
-	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-limits.ClockSkew
+	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-convert.ClockSkew
 	var recorded *consent.Event
 	switch {
 	case hasOwnTime && s.hasTimeOfClick():

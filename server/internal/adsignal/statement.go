@@ -33,7 +33,7 @@ import (
 	"github.com/consentd/consentd/internal/signals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -206,10 +206,10 @@ func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
 	}
 
 	switch at := protoevent.Time(r.GetOccurredAt()); {
-	case at > s.now+limits.ClockSkew:
+	case at > s.now+convert.ClockSkew:
 		return rpcerror.Invalid("occurred_at",
 			"%s is in the future: send the time of the person's answer", at)
-	case at < s.stringTime-limits.ClockSkew || at > s.stringTime+dayLength+limits.ClockSkew:
+	case at < s.stringTime-convert.ClockSkew || at > s.stringTime+dayLength+convert.ClockSkew:
 		return rpcerror.Invalid("occurred_at", "%s isn't on the day of the consent string, %s "+
 			"(UTC): send the time of the person's answer, or omit it",
 			at, s.tcString.At.Format(time.DateOnly))

@@ -27,7 +27,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -182,7 +182,7 @@ func (c *Call) Acquire(request any) (Reservation, error) {
 		// The consent string isn't decoded yet, and may have an opt-out.
 		return c.gate.admission.acquireAlways(), nil
 	case *wire.Question:
-		if err := limits.CheckSize(request.Size()); err != nil {
+		if err := convert.CheckSize(request.Size()); err != nil {
 			return Reservation{}, err
 		}
 	}
@@ -195,7 +195,7 @@ func (c *Call) AdmitQuestion(ctx context.Context, q *wire.Question) (Reservation
 	if err := c.authorizeMessage(ctx, q); err != nil {
 		return Reservation{}, err
 	}
-	if err := limits.CheckSize(q.Size()); err != nil {
+	if err := convert.CheckSize(q.Size()); err != nil {
 		return Reservation{}, err
 	}
 	if c.load != nil && c.exceedsRate(1) {

@@ -26,9 +26,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/fanout"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
-	"github.com/consentd/consentd/server/internal/views"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 )
@@ -50,7 +50,7 @@ type Policies interface {
 type Options struct {
 	Log      Log
 	Policies Policies
-	State    views.State // proves the freshness of pongs
+	State    readview.State // proves the freshness of pongs
 	Tasks    *tasks.Group
 	Pacer    *pacer.Pacer
 	Now      func() time.Time
@@ -62,7 +62,7 @@ type Service struct {
 
 	log      Log
 	policies Policies
-	state    views.State
+	state    readview.State
 	tasks    *tasks.Group
 	pacer    *pacer.Pacer
 	now      func() time.Time

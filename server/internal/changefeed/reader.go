@@ -13,13 +13,15 @@ import (
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/fanout"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
 const (
+	// MaxFills is the largest number of records that one message of a change stream may request.
+	MaxFills = 64
+
 	maxPings       = 16   // unanswered pings on a stream
 	maxFilledWords = 4096 // size of the largest record that a change stream returns: 32 KiB
 
@@ -297,13 +299,13 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
 	// After lost writes, the age goes in a separate field. Older near caches don't read that field,
 	// so the pong proves nothing to them.
-	if loss := views.LostWrites(r.service.state); loss != nil {
+	if loss := readview.LostWrites(r.service.state); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
 		return
 	}
 
 	// The same holds during a migration.
-	if cause := views.Migrating(r.service.state); cause != nil {
+	if cause := readview.Migrating(r.service.state); cause != nil {
 		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
 		return
 	}
@@ -316,9 +318,9 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.
 
 // sendRecords answers a request for records, after all changes up to their positions.
 func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
-	if n := len(fills.GetRequests()); n > limits.MaxFills {
+	if n := len(fills.GetRequests()); n > MaxFills {
 		return rpcerror.Invalid("fills",
-			"too many records requested: got %d, limit is %d", n, limits.MaxFills)
+			"too many records requested: got %d, limit is %d", n, MaxFills)
 	}
 	view, err := r.service.state.View(r.ctx, consent.Consistency{})
 	if err != nil {

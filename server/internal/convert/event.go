@@ -12,7 +12,6 @@ import (
 	"github.com/consentd/consentd/internal/protoevent"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -50,7 +49,7 @@ func subjectEvent(
 
 	// A time so far ahead comes from a wrong clock, so the event may be older than any opt-out. If
 	// it may allow something, it is treated like an event of 1970, and overrides no opt-out.
-	if event.OccurredAt > now+limits.ClockSkew && event.MayAllow() {
+	if event.OccurredAt > now+ClockSkew && event.MayAllow() {
 		event.OccurredAt = 1
 		event = event.WithPlausibleTime()
 	}

@@ -3,7 +3,6 @@ package convert
 import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -26,7 +25,7 @@ func IDs(list *consentv1.SubjectList, limit int) (IDList, error) {
 func ChunkIDs(message *wire.Chunk) (IDList, error) {
 	if message.Other == nil {
 		ids := IDList{packed: message.Packed, lengths: message.Lengths}
-		err := ids.validate(limits.MaxChunkIDs)
+		err := ids.validate(MaxChunkIDs)
 		return ids, err
 	}
 
@@ -35,7 +34,7 @@ func ChunkIDs(message *wire.Chunk) (IDList, error) {
 		return IDList{}, rpcerror.Invalid("subjects",
 			"missing: every message after the first must contain subjects")
 	}
-	return IDs(subjects, limits.MaxChunkIDs)
+	return IDs(subjects, MaxChunkIDs)
 }
 
 // validate checks the form of a list. The ids themselves are validated when they are normalized.

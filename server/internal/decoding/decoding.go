@@ -20,16 +20,17 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/checkcount"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
 // maxUncountedBytes is the size up to which a request is decoded without counting its lists. Valid
 // gRPC checks are never counted, and such a request takes no more memory than a valid batch.
-const maxUncountedBytes = limits.MaxCheckBytes
+const maxUncountedBytes = convert.MaxCheckBytes
 
 // Options configure a Limiter. All fields are required.
 type Options struct {
@@ -66,11 +67,11 @@ type refusedRequestError struct{ error }
 
 func (e *refusedRequestError) Unwrap() error { return e.error }
 
-// counting is listlimit.Schema.CountBinary or CountJSON.
-type counting func(*listlimit.Schema, []byte) listlimit.Result
+// countFunc is listlimit.Schema.CountBinary or CountJSON.
+type countFunc func(*listlimit.Schema, []byte) listlimit.Result
 
 // check returns a *refusedRequestError if a request is too large to decode.
-func (l *Limiter) check(method string, request []byte, count counting) error {
+func (l *Limiter) check(method string, request []byte, count countFunc) error {
 	if len(request) <= maxUncountedBytes {
 		return nil
 	}
@@ -81,13 +82,13 @@ func (l *Limiter) check(method string, request []byte, count counting) error {
 	}
 	counted := count(schema, request)
 
-	maxBytes, tooLarge := limits.MaxMessageBytes, rpcerror.Public(apierrors.ErrTooLarge)
+	maxBytes, tooLarge := transport.MaxMessageBytes, rpcerror.Public(apierrors.ErrTooLarge)
 	if method == consentv1.PermissionService_Check_FullMethodName {
-		maxBytes, tooLarge = limits.MaxCheckBytes, rpcerror.ErrCheckTooLarge
+		maxBytes, tooLarge = convert.MaxCheckBytes, rpcerror.ErrCheckTooLarge
 	}
 
 	// The size decides the reason, because clients split a request after MESSAGE_TOO_LARGE.
-	longList := counted.Excess
+	longList := counted.Violation
 	sizeFits := counted.MinSize <= maxBytes
 	switch {
 	case longList == nil && sizeFits:

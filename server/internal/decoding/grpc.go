@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
-	_ "google.golang.org/grpc/encoding/gzip" // decompresses up to limits.MaxMessageBytes
+	_ "google.golang.org/grpc/encoding/gzip" // decompresses up to transport.MaxMessageBytes
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/stats"
 )

@@ -3,7 +3,7 @@ package decoding
 import (
 	"iter"
 
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -17,7 +17,7 @@ const (
 	tenantField, subjectField protowire.Number = 1, 2
 )
 
-// blankLargeChecks overwrites the checks above limits.MaxCheckBytes in an encoded
+// blankLargeChecks overwrites the checks above convert.MaxCheckBytes in an encoded
 // StreamCheckRequest.
 func blankLargeChecks(request []byte) {
 	blankOwnCheck(request)
@@ -30,13 +30,13 @@ func blankLargeChecks(request []byte) {
 func blankOwnCheck(request []byte) {
 	// Several occurrences would be merged, and a later subject would make the check valid.
 	check, occurrences := lastContent(request, checkField)
-	if occurrences != 1 || len(check) <= limits.MaxCheckBytes {
+	if occurrences != 1 || len(check) <= convert.MaxCheckBytes {
 		return
 	}
 
 	// A name this long is invalid, and might leave no room for the subject.
 	tenant, _ := lastContent(check, tenantField)
-	if len(tenant) > limits.MaxCheckBytes/2 {
+	if len(tenant) > convert.MaxCheckBytes/2 {
 		return
 	}
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
@@ -33,7 +33,7 @@ func FuzzBlankLargeChecks(f *testing.F) {
 	f.Add([]byte{}, []byte{}, asked)
 	f.Add(asked, []byte{0xff}, []byte{3<<3 | 2, 0})
 	list := must[[]byte](f)(proto.Marshal(&consentv1.CheckRequest{
-		AlsoKnownAs: []string{string(make([]byte, limits.MaxCheckBytes))},
+		AlsoKnownAs: []string{string(make([]byte, convert.MaxCheckBytes))},
 	}))
 
 	f.Fuzz(func(t *testing.T, before, inCheck, after []byte) {

@@ -40,10 +40,10 @@ func isSmallList(method string, request []byte) bool {
 
 	switch method {
 	case consentv1.PermissionService_BatchCheck_FullMethodName:
-		return occursRarely(request, questionsField)
+		return fitsSmallList(request, questionsField)
 	case consentv1.PermissionService_CheckSegment_FullMethodName:
 		list, _ := lastContent(request, subjectsField)
-		if !occursRarely(list, idsField) {
+		if !fitsSmallList(list, idsField) {
 			return false
 		}
 		lengths, _ := lastContent(list, lengthsField)
@@ -53,8 +53,8 @@ func isSmallList(method string, request []byte) bool {
 	}
 }
 
-// occursRarely reports whether a repeated field has no more elements than a small list.
-func occursRarely(message []byte, field protowire.Number) bool {
+// fitsSmallList reports whether a repeated field has no more elements than a small list.
+func fitsSmallList(message []byte, field protowire.Number) bool {
 	elements := 0
 	for range contentsOf(message, field) {
 		elements++

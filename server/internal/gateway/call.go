@@ -17,9 +17,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/checkjson"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/stats"
@@ -41,7 +41,7 @@ const (
 // call is an HTTP request that is being served by a gRPC handler. For streaming methods, it
 // implements grpc.ServerStream.
 type call struct {
-	method   rpcmethod.Method
+	method   transport.Method
 	services Services
 	ctx      context.Context // the context of a stream's handler
 
@@ -68,7 +68,7 @@ type call struct {
 
 // serveCall serves a request by calling a gRPC method. If it rejects the request before the call,
 // it writes nothing and returns an error.
-func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcmethod.Method) error {
+func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method transport.Method) error {
 	if r.Method != http.MethodGet && !isDeclaredAsJSON(r, method) {
 		return errNotJSON
 	}
@@ -252,10 +252,10 @@ func (c *call) decodeNext(into any) error {
 
 	// Fast path: decode common checks directly into wire messages. The limit applies to the
 	// protobuf encoding, which is never longer than the JSON.
-	limit := limits.MaxMessageBytes
+	limit := transport.MaxMessageBytes
 	switch into.(type) {
 	case *wire.Question, *wire.Questions: // checkjson doesn't measure each check of a line
-		limit = limits.MaxCheckBytes
+		limit = convert.MaxCheckBytes
 	}
 	if len(text) <= limit && checkjson.Read(string(text), into) {
 		return nil
@@ -291,7 +291,7 @@ func (c *call) decodeByReflection(text []byte, into any) error {
 		}
 		return err
 	}
-	if proto.Size(generated) > limits.MaxMessageBytes {
+	if proto.Size(generated) > transport.MaxMessageBytes {
 		return rpcerror.Public(apierrors.ErrTooLarge)
 	}
 

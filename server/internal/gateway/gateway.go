@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/rawconn"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/stats"
@@ -24,7 +24,7 @@ import (
 const (
 	// MaxBodyBytes is the limit of a request, or of a line of a stream. JSON takes up to four times
 	// the bytes of the same message in gRPC.
-	MaxBodyBytes = 4 * limits.MaxMessageBytes
+	MaxBodyBytes = 4 * transport.MaxMessageBytes
 
 	// maxHeaderBytes is the limit of a request's headers. Proxies send all cookies of a visitor.
 	maxHeaderBytes = 64 << 10
@@ -139,7 +139,7 @@ func newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           handler,
 		Protocols:         protocols,
-		ReadHeaderTimeout: limits.HandshakeTimeout,
+		ReadHeaderTimeout: transport.HandshakeTimeout,
 		ReadTimeout:       transferTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
@@ -165,7 +165,7 @@ func (g *Gateway) ShutDown(ctx context.Context) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, limits.DrainGrace)
+	ctx, cancel := context.WithTimeout(ctx, transport.DrainGrace)
 	defer cancel()
 	_ = g.server.Shutdown(ctx) // Close aborts the remaining requests
 }

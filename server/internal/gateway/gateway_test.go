@@ -19,9 +19,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/openapi"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"go.yaml.in/yaml/v3"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/codes"
@@ -193,7 +192,7 @@ func TestSlowHeaders(t *testing.T) {
 	}
 
 	timeout := &g.server.ReadHeaderTimeout
-	if *timeout <= 0 || *timeout > limits.HandshakeTimeout {
+	if *timeout <= 0 || *timeout > transport.HandshakeTimeout {
 		t.Errorf("clients get %s for their headers", *timeout)
 	}
 	*timeout = time.Millisecond
@@ -217,7 +216,7 @@ func TestSlowHeaders(t *testing.T) {
 
 // TestUnknownDetailOnStream encodes an error that a sidecar passes on from a newer replica.
 func TestUnknownDetailOnStream(t *testing.T) {
-	c := call{method: rpcmethod.Method{ServerStreams: true}}
+	c := call{method: transport.Method{ServerStreams: true}}
 	failure := &statuspb.Status{Code: 14, Details: []*anypb.Any{{TypeUrl: "example.org/Future"}}}
 
 	line, err := c.encode(&wire.Answers{List: []wire.Answer{{ID: 7, Status: failure}}})

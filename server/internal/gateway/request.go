@@ -15,7 +15,7 @@ import (
 
 	"github.com/consentd/consentd/server/internal/checkjson"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -23,7 +23,7 @@ import (
 
 // isDeclaredAsJSON reports whether the header Content-Type fits a method's requests. That protects
 // the API from forms on other sites: browsers send JSON only after this server has allowed it.
-func isDeclaredAsJSON(r *http.Request, method rpcmethod.Method) bool {
+func isDeclaredAsJSON(r *http.Request, method transport.Method) bool {
 	contentType := r.Header.Get("Content-Type")
 	if contentType == jsonType {
 		// The usual header needs no parsing.

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/openapi"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -19,7 +19,7 @@ import (
 
 // route serves one HTTP method of one path, with either a gRPC method or a built-in page.
 type route struct {
-	method rpcmethod.Method
+	method transport.Method
 	page   http.HandlerFunc // nil for a gRPC method
 }
 
@@ -49,7 +49,7 @@ func newRoutes() (routeTable, error) {
 }
 
 func (t routeTable) addMethod(descriptor protoreflect.MethodDescriptor) error {
-	method, err := rpcmethod.Of(descriptor)
+	method, err := transport.MethodOf(descriptor)
 	if err != nil {
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/checkjson"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -98,7 +98,7 @@ func (c *call) discardRequest() {
 	if c.isHTTP1 {
 		// A client that still sends has to get the reply. Closing a connection with unread data
 		// would reset it.
-		deadline = deadline.Add(limits.DrainGrace)
+		deadline = deadline.Add(transport.DrainGrace)
 	}
 	_ = c.conn.SetReadDeadline(deadline)
 
@@ -112,7 +112,7 @@ func (c *call) discardRequest() {
 func (c *call) end(err error) {
 	if !c.writing.TryLock() {
 		// The handler is writing to a client that reads slowly. The deadline ends that write.
-		_ = c.conn.SetWriteDeadline(time.Now().Add(limits.DrainGrace))
+		_ = c.conn.SetWriteDeadline(time.Now().Add(transport.DrainGrace))
 		c.writing.Lock()
 	}
 	defer c.writing.Unlock()

@@ -9,7 +9,7 @@ import (
 func (s *Schema) CountBinary(data []byte) Result {
 	c := counter{schema: s}
 	c.binaryMessage(s.root, data, new(lengths))
-	return Result{MinSize: len(data), Excess: c.excess()}
+	return Result{MinSize: len(data), Violation: c.violation()}
 }
 
 // binaryMessage counts the lists in a message. It stops at the first encoding error.

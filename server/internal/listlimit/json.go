@@ -22,7 +22,7 @@ func (s *Schema) CountJSON(text []byte) Result {
 	if c.peek() == '{' {
 		c.object(s.root, new(lengths))
 	}
-	return Result{MinSize: c.minSize, Excess: c.excess()}
+	return Result{MinSize: c.minSize, Violation: c.violation()}
 }
 
 // jsonCounter scans JSON leniently, treating commas and colons as whitespace.

@@ -119,12 +119,12 @@ func (b *builder) field(descriptor protoreflect.FieldDescriptor) (f *field, err 
 type Result struct {
 	// MinSize is a lower bound of the request's size in the binary encoding, in bytes.
 	MinSize int
-	// Excess is a list that exceeds its limit by more than the slack, or nil.
-	Excess *Excess
+	// Violation is a list that exceeds its limit by more than the slack, or nil.
+	Violation *Violation
 }
 
-// Excess describes a list that is too long.
-type Excess struct {
+// Violation describes a list that is too long.
+type Violation struct {
 	Field   string // field path, such as questions[3].also_known_as
 	Mistake string // description, including the limit and the remedy
 }
@@ -151,8 +151,8 @@ type tally struct {
 type counter struct {
 	schema  *Schema
 	tallies [maxLists]tally
-	path    []step  // path of the current message
-	tooDeep *Excess // set once a message is nested too deeply
+	path    []step     // path of the current message
+	tooDeep *Violation // set once a message is nested too deeply
 }
 
 // add counts further elements of a list.
@@ -179,7 +179,7 @@ func (c *counter) enter(f *field, lens *lengths) bool {
 	}
 
 	if c.tooDeep == nil {
-		c.tooDeep = &Excess{c.path[0].field.name, fmt.Sprintf("nested over %d levels deep: put "+
+		c.tooDeep = &Violation{c.path[0].field.name, fmt.Sprintf("nested over %d levels deep: put "+
 			"all elements into the first list", maxDepth)}
 	}
 	return false
@@ -187,18 +187,18 @@ func (c *counter) enter(f *field, lens *lengths) bool {
 
 func (c *counter) leave() { c.path = c.path[:len(c.path)-1] }
 
-// excess returns the first list that exceeds its limit by more than the slack, or nil.
-func (c *counter) excess() *Excess {
+// violation returns the first list that exceeds its limit by more than the slack, or nil.
+func (c *counter) violation() *Violation {
 	for slot, f := range c.schema.lists {
 		t := &c.tallies[slot]
 		limit := f.limit
 
 		switch {
 		case limit.Each > 0 && t.surplus > limit.Slack:
-			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements, but the limit is %d: %s",
-				t.longest, limit.Each, limit.Remedy)}
+			return &Violation{pathOf(t.parents, f), fmt.Sprintf(
+				"%d elements, but the limit is %d: %s", t.longest, limit.Each, limit.Remedy)}
 		case limit.Total > 0 && t.total > limit.Total+limit.Slack:
-			return &Excess{pathOf(t.parents, f), fmt.Sprintf("%d elements in total, but "+
+			return &Violation{pathOf(t.parents, f), fmt.Sprintf("%d elements in total, but "+
 				"the limit is %d: send several requests", t.total, limit.Total)}
 		}
 	}

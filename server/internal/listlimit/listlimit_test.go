@@ -34,34 +34,35 @@ func TestExcess(t *testing.T) {
 		Limit{Each: 2, Total: 5, Slack: 1, Remedy: "send fewer"})
 	tests := []struct {
 		name, request string
-		want          *Excess
+		want          *Violation
 	}{
 		{"within the slack", `{"permissions": ["a", "b", "c"]}`, nil},
 		{
 			"beyond the slack", `{"also": [{}, {"signals": {"gppSid": [1, 2, 300, 4]}}]}`,
-			&Excess{"also[1].signals.gpp_sid", "4 elements, but the limit is 2: send fewer"},
+			&Violation{"also[1].signals.gpp_sid", "4 elements, but the limit is 2: send fewer"},
 		},
 		{
 			"lists share the slack",
 			`{"suppose": [{"linked": ["", "", ""]}, {"linked": ["", "", ""]}]}`,
-			&Excess{"suppose[0].linked", "3 elements, but the limit is 2: send fewer"},
+			&Violation{"suppose[0].linked", "3 elements, but the limit is 2: send fewer"},
 		},
 		{
 			"beyond the total",
 			`{"also": [{"also": [{"also": [{}, {}]}, {}]}, {"also": [{}]}]}`,
-			&Excess{"also[0].also[0].also", "7 elements in all such lists, but the limit is 5: " +
+			&Violation{"also[0].also[0].also", "7 elements in total, but the limit is 5: " +
 				"send several requests"},
 		},
 		{"brackets in a text", `{"subject": "\"[{,,,", "permissions": ["],\\", "a"]}`, nil},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got := schema.CountJSON([]byte(test.request)).Excess
+			got := schema.CountJSON([]byte(test.request)).Violation
 			if diff := cmp.Diff(test.want, got); diff != "" {
 				t.Errorf("JSON (-want +got):\n%s", diff)
 			}
 
-			got = schema.CountBinary(encode(t, new(consentv1.ExplainRequest), test.request)).Excess
+			encoded := encode(t, new(consentv1.ExplainRequest), test.request)
+			got = schema.CountBinary(encoded).Violation
 			if diff := cmp.Diff(test.want, got); diff != "" {
 				t.Errorf("binary (-want +got):\n%s", diff)
 			}
@@ -74,8 +75,8 @@ func TestMergedMessagesShareTheirLists(t *testing.T) {
 	request := new(consentv1.ExplainRequest)
 	once := encode(t, request, `{"signals": {"vendors": [1, 2]}}`)
 	result := schemaOf(t, request, Limit{Each: 3}).CountBinary(append(once, once...))
-	if result.Excess == nil || result.Excess.Field != "signals.vendors" {
-		t.Errorf("got %+v, want signals.vendors", result.Excess)
+	if result.Violation == nil || result.Violation.Field != "signals.vendors" {
+		t.Errorf("got %+v, want signals.vendors", result.Violation)
 	}
 }
 
@@ -147,7 +148,7 @@ func FuzzCountJSON(f *testing.F) {
 		longest, depth := longestList(request.ProtoReflect())
 
 		below := schemaOf(t, request, Limit{Each: longest - 1}).CountJSON(text)
-		if longest > 1 && below.Excess == nil {
+		if longest > 1 && below.Violation == nil {
 			t.Errorf("a list of %d elements was missed", longest)
 		}
 		if err != nil || depth > maxDepth {
@@ -155,8 +156,8 @@ func FuzzCountJSON(f *testing.F) {
 		}
 
 		exact := schemaOf(t, request, Limit{Each: max(longest, 1)}).CountJSON(text)
-		if exact.Excess != nil || exact.MinSize > proto.Size(request) {
-			t.Errorf("got %+v and %d bytes, want no excess and up to %d bytes", exact.Excess,
+		if exact.Violation != nil || exact.MinSize > proto.Size(request) {
+			t.Errorf("got %+v and %d bytes, want no excess and up to %d bytes", exact.Violation,
 				exact.MinSize, proto.Size(request))
 		}
 	})
@@ -179,7 +180,7 @@ func FuzzCountBinary(f *testing.F) {
 		longest, depth := longestList(request.ProtoReflect())
 
 		below := schemaOf(t, request, Limit{Each: longest - 1}).CountBinary(data)
-		if longest > 1 && below.Excess == nil {
+		if longest > 1 && below.Violation == nil {
 			t.Errorf("a list of %d elements was missed", longest)
 		}
 		if err != nil || depth > maxDepth {
@@ -190,8 +191,8 @@ func FuzzCountBinary(f *testing.F) {
 			t.Fatal(err)
 		}
 		exact := schemaOf(t, request, Limit{Each: max(longest, 1)}).CountBinary(data)
-		if exact.Excess != nil {
-			t.Errorf("got %+v, want no excess", exact.Excess)
+		if exact.Violation != nil {
+			t.Errorf("got %+v, want no excess", exact.Violation)
 		}
 	})
 }

@@ -23,10 +23,10 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/steps"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/consentd/consentd/server/internal/limits"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/consentd/consentd/server/internal/telemetry"
+	"github.com/consentd/consentd/server/internal/transport"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -71,11 +71,11 @@ func NewServer(o ServerOptions) (*Server, error) {
 	metrics := telemetry.NewCalls(slog.New(slog.DiscardHandler))
 	s := &Server{grpc: grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxPeerBytes),
-		grpc.MaxHeaderListSize(limits.MaxHeaderBytes),
+		grpc.MaxHeaderListSize(transport.MaxHeaderBytes),
 		grpc.MaxConcurrentStreams(maxPeerCalls),
 		grpc.StaticStreamWindowSize(peerWindow),
 		grpc.StaticConnWindowSize(peerWindow),
-		grpc.ConnectionTimeout(limits.HandshakeTimeout),
+		grpc.ConnectionTimeout(transport.HandshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime: peerPing / 2, PermitWithoutStream: true,
 		}),

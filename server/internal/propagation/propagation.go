@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
 // clockDriftParts divides the staleness bound to give a margin: clocks may drift by 1 %.
@@ -53,15 +53,15 @@ func waitsEverywhere(r Write) bool {
 
 // Options configure a Waiter.
 type Options struct {
-	State     views.State
-	Views     *views.Loader // must load its views from State
+	State     readview.State
+	Views     *readview.Loader // must load its views from State
 	IsSidecar bool
 }
 
 // Waiter delays the acknowledgements of writes. It is safe for concurrent use.
 type Waiter struct {
-	state     views.State
-	views     *views.Loader
+	state     readview.State
+	views     *readview.Loader
 	isSidecar bool
 
 	waiting atomic.Int64

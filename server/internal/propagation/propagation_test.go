@@ -10,7 +10,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 )
 
 const (
@@ -34,7 +34,7 @@ func (s *fakeState) ClusterBound() time.Duration { return s.bound }
 
 func newWaiter(isSidecar bool) (*Waiter, *fakeState) {
 	state := &fakeState{revision: consent.Revision{Epoch: 1, Index: 5}, bound: bound}
-	loader := views.NewLoader(views.Options{State: state, Now: time.Now})
+	loader := readview.NewLoader(readview.Options{State: state, Now: time.Now})
 	return NewWaiter(Options{State: state, Views: loader, IsSidecar: isSidecar}), state
 }
 

@@ -12,7 +12,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
@@ -54,7 +54,7 @@ func (p *Proxy) Services() ([]*grpc.ServiceDesc, error) {
 // proxiedMethod proxies the calls of one method.
 type proxiedMethod struct {
 	*Proxy
-	rpcmethod.Method
+	transport.Method
 	desc *grpc.StreamDesc
 }
 
@@ -69,7 +69,7 @@ func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error
 
 	service := &grpc.ServiceDesc{ServiceName: like.ServiceName, Metadata: like.Metadata}
 	for i := range methods.Len() {
-		method, err := rpcmethod.Of(methods.Get(i))
+		method, err := transport.MethodOf(methods.Get(i))
 		if err != nil {
 			return nil, err
 		}

@@ -29,8 +29,8 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/propagation"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/tasks"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 )
 
@@ -40,7 +40,7 @@ type Options struct {
 	// PlaintextUpstream is set if Upstream reaches other machines without TLS.
 	PlaintextUpstream bool
 
-	Views       *views.Loader // loads views of the sidecar's state
+	Views       *readview.Loader // loads views of the sidecar's state
 	Gate        *auth.Gate
 	Propagation *propagation.Waiter
 	Tasks       *tasks.Group
@@ -53,7 +53,7 @@ type Proxy struct {
 	upstream    grpc.ClientConnInterface
 	isPlaintext bool
 
-	views       *views.Loader
+	views       *readview.Loader
 	gate        *auth.Gate
 	propagation *propagation.Waiter
 	tasks       *tasks.Group

@@ -16,9 +16,9 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
-	"github.com/consentd/consentd/server/internal/views"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -61,11 +61,11 @@ func (s *fakeState) advance() { s.index.Add(1) }
 // loseReplicas stops the sidecar's proofs of freshness.
 func (s *fakeState) loseReplicas() { s.lostAt.Store(new(time.Now())) }
 
-func newProxy(state views.State, upstream grpc.ClientConnInterface) *Proxy {
+func newProxy(state readview.State, upstream grpc.ClientConnInterface) *Proxy {
 	log := slog.New(slog.DiscardHandler)
 	return New(Options{
 		Upstream: upstream,
-		Views:    views.NewLoader(views.Options{State: state, Now: time.Now}),
+		Views:    readview.NewLoader(readview.Options{State: state, Now: time.Now}),
 		Gate:     auth.NewGate(auth.Options{Capacity: 8192, Logger: log, Now: time.Now}),
 		Tasks:    tasks.NewGroup(log),
 		Pacer:    pacer.New(),

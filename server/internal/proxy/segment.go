@@ -11,10 +11,9 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/chunkstream"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -67,7 +66,7 @@ func IsDuringChecks(ctx context.Context) bool {
 // SegmentCache answers the chunks of one segment from a sidecar's cache.
 type SegmentCache interface {
 	// DecideLocally answers a chunk with some ids. If that needs a replica, it returns
-	// views.ErrWouldBlock, and a view that meets the segment's consistency.
+	// readview.ErrWouldBlock, and a view that meets the segment's consistency.
 	DecideLocally(
 		ctx context.Context, chunk *wire.Chunk, ids convert.IDList, isSmall bool,
 	) (*consentv1.CheckSegmentResponse, consent.View, error)
@@ -94,7 +93,7 @@ type segmentProxy struct {
 	inFlight int
 	// replica is nil without chunks in flight. An idle segment thus occupies none of the streams of
 	// the connection, which checks need too.
-	replica      *chunkstream.Stream
+	replica      *chunkStream
 	backoffUntil time.Time
 
 	// reading delivers the caller's next message. It is nil unless a goroutine reads ahead.
@@ -201,7 +200,7 @@ func (p *segmentProxy) answer(
 	defer held.Release()
 
 	if p.inFlight == 0 && p.shouldForward(oldest) {
-		if err := p.forward(ctx, oldest, views.Blocking); err != nil {
+		if err := p.forward(ctx, oldest, readview.Blocking); err != nil {
 			return nil, err
 		}
 	}
@@ -210,7 +209,7 @@ func (p *segmentProxy) answer(
 	}
 
 	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids, oldest.isSmall)
-	if errors.Is(err, views.ErrWouldBlock) {
+	if errors.Is(err, readview.ErrWouldBlock) {
 		return p.proxyChunk(ctx, view, oldest.message.Message())
 	}
 	return response, err
@@ -231,7 +230,7 @@ func (p *segmentProxy) answerForwarded(
 	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
 
 	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids, oldest.isSmall)
-	if !errors.Is(err, views.ErrWouldBlock) {
+	if !errors.Is(err, readview.ErrWouldBlock) {
 		if isLate {
 			p.backoffUntil = p.now().Add(forwardingBackoff)
 		}
@@ -294,7 +293,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 		if !p.shouldForward(c) {
 			return
 		}
-		if err := p.forward(ctx, c, views.NonBlocking); err != nil {
+		if err := p.forward(ctx, c, readview.NonBlocking); err != nil {
 			return
 		}
 	}
@@ -303,7 +302,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 	for _, c := range p.queue {
 		bytes += c.ids.Bytes()
 	}
-	hasRoom := len(p.queue) < chunkstream.Depth && bytes < maxPipelineBytes
+	hasRoom := len(p.queue) < pipelineDepth && bytes < maxPipelineBytes
 	if !hasRoom || p.reading != nil {
 		return
 	}
@@ -326,7 +325,7 @@ func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
 
 // forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has
 // no fresh view that meets the segment's consistency.
-func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.Mode) error {
+func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode readview.Mode) error {
 	// The replica may know a tenant that this sidecar doesn't follow.
 	view, _, err := p.views.Tenant(ctx, p.request.GetTenant(), p.request.GetConsistency(), mode)
 	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
@@ -341,7 +340,7 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.M
 		if p.pacer.HasChecks() {
 			ctx = metadata.AppendToOutgoingContext(ctx, duringChecksHeader, "1")
 		}
-		replica := chunkstream.New(ctx)
+		replica := newChunkStream(ctx)
 		first := p.firstMessage(view)
 		p.tasks.Go(func() { replica.Run(p.upstream, first) })
 		p.replica = replica

@@ -17,10 +17,9 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/chunkstream"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -81,7 +80,7 @@ func (r *segmentRig) DecideLocally(
 ) (*consentv1.CheckSegmentResponse, consent.View, error) {
 	view, _ := r.View(ctx, consent.Consistency{})
 	if !r.isCached {
-		return nil, view, views.ErrWouldBlock
+		return nil, view, readview.ErrWouldBlock
 	}
 	return &consentv1.CheckSegmentResponse{Subjects: uint32(ids.Len())}, view, nil
 }
@@ -264,7 +263,7 @@ func TestLargeChunksArePipelined(t *testing.T) {
 			t.Errorf("the stream asks for revision %q, want %q", replica.atLeast, r.revision(0))
 		}
 		for i, size := range sizes {
-			if got, want := len(replica.sizes), min(chunkstream.Depth, len(sizes)-i); got != want {
+			if got, want := len(replica.sizes), min(pipelineDepth, len(sizes)-i); got != want {
 				t.Fatalf("%d chunks are in flight after %d replies, want %d", got, i, want)
 			}
 			replica.answer(r.revision(0))
@@ -297,7 +296,7 @@ func TestSmallChunksKeepTheirPlace(t *testing.T) {
 func TestPipelineIsBoundedInBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, nothingCached)
-		for range chunkstream.Depth {
+		for range pipelineDepth {
 			r.requests <- chunkOf(maxPipelineBytes/2/64, strings.Repeat("a", 64))
 		}
 		if inFlight := len(r.stream(0).sizes); inFlight != 2 || len(r.requests) != 2 {

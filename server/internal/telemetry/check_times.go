@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/stripes"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -106,7 +106,7 @@ func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Durati
 	s.methodMetrics.PostMsgReceive(message, err, took)
 
 	questions, ok := message.(*wire.Questions)
-	if !ok || err != nil || len(questions.List) > limits.MaxStreamQuestions {
+	if !ok || err != nil || len(questions.List) > convert.MaxStreamQuestions {
 		return
 	}
 

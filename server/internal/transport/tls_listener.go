@@ -7,8 +7,6 @@ import (
 	"net"
 	"sync"
 	"time"
-
-	"github.com/consentd/consentd/server/internal/limits"
 )
 
 // Listener returns a listener for an HTTP server whose connections use TLS. Connections from this
@@ -99,7 +97,7 @@ func (l *tlsListener) detect(conn *tlsConn) {
 
 // peekInTime waits for a connection's first byte, until the timeout or the end of the listener.
 func (l *tlsListener) peekInTime(conn *tlsConn) error {
-	_ = conn.SetReadDeadline(time.Now().Add(limits.HandshakeTimeout)) // reading fails if this does
+	_ = conn.SetReadDeadline(time.Now().Add(HandshakeTimeout)) // reading fails if this does
 	keepOpen := context.AfterFunc(l.open, func() { _ = conn.Close() })
 
 	err := conn.peek()

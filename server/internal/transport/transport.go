@@ -14,10 +14,26 @@ package transport
 import (
 	"time"
 
-	"github.com/consentd/consentd/server/internal/limits"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
+)
+
+// Limits shared by the gRPC server, the HTTP gateway and the peer server.
+const (
+	// MaxMessageBytes is the size limit of a message, in gRPC's encoding.
+	MaxMessageBytes = 4 << 20
+
+	// MaxHeaderBytes is the size limit of the headers of a gRPC call.
+	MaxHeaderBytes = 8 << 10
+
+	// HandshakeTimeout is the time for a new connection to send its handshake or its headers.
+	HandshakeTimeout = 5 * time.Second
+
+	// DrainGrace is the time for the last responses to reach their callers, and for callers to
+	// learn that no new calls are taken. The gRPC library alone waits 6 s for an unresponsive
+	// client.
+	DrainGrace = time.Second
 )
 
 const (
@@ -38,12 +54,12 @@ const (
 // change streams may last for hours.
 func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.MaxRecvMsgSize(limits.MaxMessageBytes),
-		grpc.MaxHeaderListSize(limits.MaxHeaderBytes),
+		grpc.MaxRecvMsgSize(MaxMessageBytes),
+		grpc.MaxHeaderListSize(MaxHeaderBytes),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(streamWindow),
-		grpc.ConnectionTimeout(limits.HandshakeTimeout),
+		grpc.ConnectionTimeout(HandshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime: minPingInterval, PermitWithoutStream: true,
 		}),

@@ -10,9 +10,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// liftableReasons maps the denial reasons that resubscribing revokes to the kind of revocation. A
+// revocableReasons maps the denial reasons that resubscribing revokes to the kind of revocation. A
 // consent overrides most of them by itself, but not for permissions that don't rely on consent.
-var liftableReasons = map[consentv1.Reason]string{
+var revocableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_OBJECTED_MARKETING: "objection",
 	consentv1.Reason_REASON_OBJECTED:           "objection",
 	consentv1.Reason_REASON_WITHDRAWN:          "objection",
@@ -21,8 +21,8 @@ var liftableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_RESTRICTED:         "restriction",
 }
 
-// consentAgain returns a new consent, preceded by the events that revoke whatever blocks it.
-func (r *request) consentAgain() ([]*consentv1.Event, error) {
+// resubscribe returns a new consent, preceded by the events that revoke whatever blocks it.
+func (r *request) resubscribe() ([]*consentv1.Event, error) {
 	given, err := r.consentFromForm()
 	if err != nil {
 		return nil, err
@@ -30,12 +30,12 @@ func (r *request) consentAgain() ([]*consentv1.Event, error) {
 
 	// The preview determines the revocations, and stores them in the form for the final submission.
 	if r.PostFormValue("lifts") == "" {
-		if err := r.findLifts(given); err != nil {
+		if err := r.findRevocations(given); err != nil {
 			return nil, err
 		}
 		r.PostForm.Set("lifts", "found")
 	}
-	return r.withLifts(given), nil
+	return r.withRevocations(given), nil
 }
 
 // consentFromForm returns the consent in the form. Its proof must be complete.
@@ -65,9 +65,9 @@ func (r *request) consentFromForm() (*consentv1.Event, error) {
 	return given, nil
 }
 
-// findLifts adds a revocation to the form for each reason that would deny even a confirmed consent.
-// An answer has only one reason, so it repeats the dry run until no new reason appears.
-func (r *request) findLifts(given *consentv1.Event) error {
+// findRevocations adds a revocation to the form for each reason that would deny even a confirmed
+// consent. An answer has only one reason, so it repeats the dry run until no new reason appears.
+func (r *request) findRevocations(given *consentv1.Event) error {
 	confirmed := &consentv1.Event{
 		Subject: given.GetSubject(), Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
 		OccurredAt: given.GetOccurredAt(), Scope: given.GetScope(),
@@ -79,14 +79,14 @@ func (r *request) findLifts(given *consentv1.Event) error {
 	for isNew := true; isNew; {
 		isNew = false
 		reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
-			Events: append(r.withLifts(given), confirmed), ValidateOnly: true, Compare: true,
+			Events: append(r.withRevocations(given), confirmed), ValidateOnly: true, Compare: true,
 		})
 		if err != nil {
 			return err
 		}
 
 		for _, answer := range denied(reply, given) {
-			name := liftableReasons[answer.GetAfter().GetReason()]
+			name := revocableReasons[answer.GetAfter().GetReason()]
 			lift := name + " " + answer.GetPermission()
 			if name != "" && !slices.Contains(r.PostForm["lift"], lift) {
 				r.PostForm.Add("lift", lift)
@@ -97,8 +97,8 @@ func (r *request) findLifts(given *consentv1.Event) error {
 	return nil
 }
 
-// withLifts returns the form's revocation events, followed by the consent.
-func (r *request) withLifts(given *consentv1.Event) (events []*consentv1.Event) {
+// withRevocations returns the form's revocation events, followed by the consent.
+func (r *request) withRevocations(given *consentv1.Event) (events []*consentv1.Event) {
 	lifted := func(kind consentv1.EventKind, scope *consentv1.Scope) {
 		events = append(events, &consentv1.Event{
 			Subject: given.GetSubject(), Kind: kind, OccurredAt: given.GetOccurredAt(), Scope: scope,
@@ -174,7 +174,7 @@ func awaitsConfirmation(
 
 	// A consent with double opt-in overrides an earlier opt-out only once it is confirmed.
 	needsConfirmation := isConsent(event) && permission != nil && permission.DoubleOptIn
-	isOverridden := liftableReasons[reason] != "" || reason == consentv1.Reason_REASON_SUPPRESSED
+	isOverridden := revocableReasons[reason] != "" || reason == consentv1.Reason_REASON_SUPPRESSED
 	return needsConfirmation && isOverridden
 }
 
@@ -192,7 +192,7 @@ func (r *request) wishes(words *people.Renderer) (list []wish, err error) {
 	for _, a := range answers {
 		permission := words.Policy().Permission(a.Permission)
 		mayConsent := permission == nil || permission.HasBasis(consent.BasisConsent)
-		mayLift := liftableReasons[a.Usual.GetReason()] != ""
+		mayLift := revocableReasons[a.Usual.GetReason()] != ""
 		if a.Usual.GetAllowed() || (!mayConsent && !mayLift) {
 			continue
 		}

@@ -1,4 +1,4 @@
-package shortage_test
+package server
 
 import (
 	"context"
@@ -15,24 +15,23 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/test/testwait"
-	"github.com/consentd/consentd/server/internal/shortage"
 )
 
-// replica is a real replica with a simulated shortage.
-type replica struct {
+// fullReplica is a real replica with a simulated shortage.
+type fullReplica struct {
 	*cluster.Node
 	isFull      bool // it takes only blocking events
 	isExhausted bool // it takes nothing
 }
 
-func (r *replica) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (r *fullReplica) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
 	if r.isExhausted || r.isFull && !blocking.AreWhole(w.Events) {
 		return consent.WriteResult{}, consent.ErrStorageFull
 	}
 	return r.Node.Write(ctx, w)
 }
 
-func newReplica(t *testing.T) *replica {
+func newFullReplica(t *testing.T) *fullReplica {
 	t.Helper()
 	node, err := cluster.Open(t.Context(), cluster.Options{InMemory: true})
 	if err != nil {
@@ -42,18 +41,18 @@ func newReplica(t *testing.T) *replica {
 	testwait.For(t, "the replica", func() bool { return node.Ready() == nil })
 
 	if _, _, err := node.PutPolicy(t.Context(), consent.PolicyPut{
-		Tenant: "default", RequestID: newID(),
+		Tenant: "default", RequestID: newWriteID(),
 		Document: []byte("purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}"),
 	}); err != nil {
 		t.Fatal(err)
 	}
-	return &replica{Node: node}
+	return &fullReplica{Node: node}
 }
 
-func newID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
+func newWriteID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
 
-// event returns an event that is dated some time ago, or has no time for the age 0.
-func event(kind consent.EventKind, permission string, age time.Duration) consent.Event {
+// agedEvent returns an event that is dated some time ago, or has no time for the age 0.
+func agedEvent(kind consent.EventKind, permission string, age time.Duration) consent.Event {
 	e := consent.Event{
 		Kind: kind, Scope: consent.Scope{Permissions: []string{permission}},
 		Evidence: consent.Evidence{
@@ -66,8 +65,8 @@ func event(kind consent.EventKind, permission string, age time.Duration) consent
 	return e
 }
 
-func request(subject string, events ...consent.Event) consent.Write {
-	w := consent.Write{Tenant: "default", RequestID: newID()}
+func writeFor(subject string, events ...consent.Event) consent.Write {
+	w := consent.Write{Tenant: "default", RequestID: newWriteID()}
 	for _, e := range events {
 		w.Events = append(w.Events, consent.SubjectEvent{Subject: subject, Event: e})
 	}
@@ -75,9 +74,9 @@ func request(subject string, events ...consent.Event) consent.Write {
 }
 
 // mustWrite returns once the clock has passed the write, so that the next one gets a later stamp.
-func (r *replica) mustWrite(t *testing.T, w consent.Write) consent.WriteResult {
+func (r *fullReplica) mustWrite(t *testing.T, w consent.Write) consent.WriteResult {
 	t.Helper()
-	result, err := shortage.Write(t.Context(), r, w)
+	result, err := writeKeepingOptOuts(t.Context(), r, w)
 	if err != nil {
 		t.Fatalf("Write(%v) = %v", w.Events, err)
 	}
@@ -85,17 +84,17 @@ func (r *replica) mustWrite(t *testing.T, w consent.Write) consent.WriteResult {
 	return result
 }
 
-func (r *replica) waitForNextStamp(t *testing.T) {
+func (r *fullReplica) waitForNextStamp(t *testing.T) {
 	t.Helper()
 	now := consent.TimeOf(time.Now())
 	testwait.For(t, "the clock", func() bool { return consent.TimeOf(time.Now()) > now+1 })
 }
 
 // mustReject sends a write during a shortage, which then ends.
-func (r *replica) mustReject(t *testing.T, w consent.Write, message string) {
+func (r *fullReplica) mustReject(t *testing.T, w consent.Write, message string) {
 	t.Helper()
 	r.isFull = true
-	_, err := shortage.Write(t.Context(), r, w)
+	_, err := writeKeepingOptOuts(t.Context(), r, w)
 	r.isFull = false
 	if !errors.Is(err, consent.ErrStorageFull) || !strings.Contains(err.Error(), message) {
 		t.Fatalf("Write(%v) = %v, want ErrStorageFull with %q", w.Events, err, message)
@@ -103,7 +102,7 @@ func (r *replica) mustReject(t *testing.T, w consent.Write, message string) {
 	r.waitForNextStamp(t)
 }
 
-func (r *replica) allows(t *testing.T, subject, permission string) bool {
+func (r *fullReplica) allows(t *testing.T, subject, permission string) bool {
 	t.Helper()
 	view, err := r.View(t.Context(), consent.Consistency{Full: true})
 	if err != nil {
@@ -122,21 +121,21 @@ func (r *replica) allows(t *testing.T, subject, permission string) bool {
 // TestRetryEqualsSingleWrite sends a consent and a withdrawal in both orders, with all kinds of
 // times. The retry after a shortage has to give the answer of a write without a shortage.
 func TestRetryEqualsSingleWrite(t *testing.T) {
-	r := newReplica(t)
+	r := newFullReplica(t)
 	ages := []time.Duration{0, time.Minute, 2 * time.Minute, time.Hour, -time.Minute}
 	for _, consentAge := range ages {
 		for _, withdrawalAge := range ages {
 			events := []consent.Event{
-				event(consent.Granted, "ads", consentAge),
-				event(consent.Withdrawn, "ads", withdrawalAge),
+				agedEvent(consent.Granted, "ads", consentAge),
+				agedEvent(consent.Withdrawn, "ads", withdrawalAge),
 			}
 			for range 2 {
 				slices.Reverse(events)
 				name := fmt.Sprintf("%v first, consent %v and withdrawal %v ago",
 					events[0].Kind, consentAge, withdrawalAge)
-				r.mustWrite(t, request("single "+name, events...))
+				r.mustWrite(t, writeFor("single "+name, events...))
 
-				retried := request(name, events...)
+				retried := writeFor(name, events...)
 				r.mustReject(t, retried, "were recorded")
 				r.mustWrite(t, retried)
 
@@ -151,12 +150,13 @@ func TestRetryEqualsSingleWrite(t *testing.T) {
 
 // TestRetryKeepsLaterChoices lets Anna change her mind between two attempts of a request.
 func TestRetryKeepsLaterChoices(t *testing.T) {
-	r := newReplica(t)
-	banner := request("anna", event(consent.Granted, "stats", 0), event(consent.Refused, "ads", 0))
+	r := newFullReplica(t)
+	banner := writeFor("anna",
+		agedEvent(consent.Granted, "stats", 0), agedEvent(consent.Refused, "ads", 0))
 	r.mustReject(t, banner, "were recorded")
 	r.mustReject(t, banner, "were recorded")
-	r.mustWrite(t, request("anna",
-		event(consent.Granted, "ads", 0), event(consent.Withdrawn, "stats", 0)))
+	r.mustWrite(t, writeFor("anna",
+		agedEvent(consent.Granted, "ads", 0), agedEvent(consent.Withdrawn, "stats", 0)))
 
 	want := []consent.Effect{consent.Superseded, consent.Applied}
 	for range 2 {
@@ -168,19 +168,21 @@ func TestRetryKeepsLaterChoices(t *testing.T) {
 		t.Errorf("allowed: ads %v and stats %v, want true and false", ads, stats)
 	}
 
-	banner.Events[0].Event = event(consent.Granted, "ads", 0)
-	if _, err := shortage.Write(t.Context(), r, banner); !errors.Is(err, consent.ErrRequestReused) {
+	banner.Events[0].Event = agedEvent(consent.Granted, "ads", 0)
+	_, err := writeKeepingOptOuts(t.Context(), r, banner)
+	if !errors.Is(err, consent.ErrRequestReused) {
 		t.Errorf("Write(other events) = %v, want %v", err, consent.ErrRequestReused)
 	}
 }
 
 func TestRejectionSaysWhenNothingWasRecorded(t *testing.T) {
-	r := newReplica(t)
-	banner := request("anna", event(consent.Granted, "stats", 0), event(consent.Refused, "ads", 0))
+	r := newFullReplica(t)
+	banner := writeFor("anna",
+		agedEvent(consent.Granted, "stats", 0), agedEvent(consent.Refused, "ads", 0))
 
 	r.isExhausted = true
 	r.mustReject(t, banner, "were not recorded")
-	r.mustReject(t, request("anna", event(consent.Refused, "ads", 0)), "were not recorded")
+	r.mustReject(t, writeFor("anna", agedEvent(consent.Refused, "ads", 0)), "were not recorded")
 	r.isExhausted = false
 
 	r.mustWrite(t, banner)

@@ -1,13 +1,12 @@
-// Package rpcmethod describes gRPC methods for code that passes calls on without knowing their
-// types: the HTTP gateway, and the proxy of a sidecar.
-package rpcmethod
+package transport
 
 import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// Method is a method of a gRPC service.
+// Method describes a gRPC method, for code that forwards calls without knowing their types: the
+// HTTP gateway and a sidecar's proxy.
 type Method struct {
 	Name          string // such as /consent.v1.PermissionService/Check
 	Input         protoreflect.MessageType
@@ -16,8 +15,8 @@ type Method struct {
 	ServerStreams bool
 }
 
-// Of returns the Method for a descriptor. It fails if the message types aren't registered.
-func Of(descriptor protoreflect.MethodDescriptor) (Method, error) {
+// MethodOf returns the Method for a descriptor. It fails if the message types aren't registered.
+func MethodOf(descriptor protoreflect.MethodDescriptor) (Method, error) {
 	input, err := protoregistry.GlobalTypes.FindMessageByName(descriptor.Input().FullName())
 	if err != nil {
 		return Method{}, err

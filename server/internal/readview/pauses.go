@@ -1,4 +1,4 @@
-package views
+package readview
 
 import "github.com/consentd/consentd/consent"
 

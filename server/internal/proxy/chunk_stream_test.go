@@ -1,4 +1,4 @@
-package chunkstream
+package proxy
 
 import (
 	"context"
@@ -43,8 +43,8 @@ func (s hungStream) hang() error {
 // TestHungReplicaBlocksNobody relies on synctest, which fails on a deadlock and on a goroutine that
 // is left behind.
 func TestHungReplicaBlocksNobody(t *testing.T) {
-	cancelFull := func(s *Stream) {
-		for range Depth {
+	cancelFull := func(s *chunkStream) {
+		for range pipelineDepth {
 			s.Send(new(wire.Chunk))
 		}
 		s.Cancel()
@@ -52,18 +52,18 @@ func TestHungReplicaBlocksNobody(t *testing.T) {
 
 	for name, tt := range map[string]struct {
 		connects bool
-		end      func(*Stream)
+		end      func(*chunkStream)
 		takes    time.Duration
 	}{
 		"cancelled while connecting": {false, cancelFull, 0},
 		"cancelled while sending":    {true, cancelFull, 0},
-		"finished":                   {true, (*Stream).Finish, finishTimeout},
+		"finished":                   {true, (*chunkStream).Finish, finishTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				// The end of the caller's context doesn't end the stream.
 				ctx, cancel := context.WithCancel(t.Context())
-				s := New(ctx)
+				s := newChunkStream(ctx)
 				cancel()
 
 				go s.Run(hungReplica{connects: tt.connects}, new(consentv1.CheckSegmentRequest))

@@ -1,14 +1,4 @@
-// Package shortage records the blocking events of a write that the cluster rejects because its
-// memory or disk is nearly full, and completes that write when the caller retries it.
-//
-// The blocking events are written under the caller's request id. A retry during the shortage is
-// then idempotent, and a later retry of the whole write fails with consent.ErrRequestReused. That
-// error tells any replica to look for a partial write, and costs other writes nothing.
-//
-// The obvious way gives the blocking events a new id, and lets the retry write everything. But an
-// opt-out without a time would then get a later one, and cancel a consent that the person has given
-// in between. So the retry writes only the remainder, dated as if the first attempt had written it.
-package shortage
+package server
 
 import (
 	"context"
@@ -21,14 +11,27 @@ import (
 	"github.com/consentd/consentd/internal/blocking"
 )
 
-// Writer commits a write atomically.
-type Writer interface {
+// If the cluster rejects a write because its memory or disk is nearly full, the server still
+// records the write's blocking events. It completes the write when the caller retries.
+//
+// The blocking events are written under the caller's request id. A retry during the shortage is
+// then idempotent, and a later retry of the whole write fails with consent.ErrRequestReused. That
+// error tells any replica to look for a partial write, and costs other writes nothing.
+//
+// The obvious way gives the blocking events a new id, and lets the retry write everything. But an
+// opt-out without a time would then get a later one, and cancel a consent that the person has given
+// in between. So the retry writes only the remainder, dated as if the first attempt had written it.
+
+// eventWriter commits a write atomically.
+type eventWriter interface {
 	Write(ctx context.Context, w consent.Write) (consent.WriteResult, error)
 }
 
-// Write commits all events or none, except that it may commit only the blocking ones if it returns
-// consent.ErrStorageFull. The error then says whether it did.
-func Write(ctx context.Context, records Writer, w consent.Write) (consent.WriteResult, error) {
+// writeKeepingOptOuts commits all events or none, except that it may commit only the blocking ones
+// if it returns consent.ErrStorageFull. The error then says whether it did.
+func writeKeepingOptOuts(
+	ctx context.Context, records eventWriter, w consent.Write,
+) (consent.WriteResult, error) {
 	result, err := records.Write(ctx, w)
 	isFull := errors.Is(err, consent.ErrStorageFull)
 	if !isFull && !errors.Is(err, consent.ErrRequestReused) {
@@ -41,23 +44,24 @@ func Write(ctx context.Context, records Writer, w consent.Write) (consent.WriteR
 	case len(partial.Events) == 0:
 		return result, err
 	case blocking.AreWhole(w.Events):
-		return result, Explain(err, err)
+		return result, partialWriteError(err, err)
 	}
 
 	// If the id is in use, this writes nothing, and returns the result of the earlier attempt.
 	first, partialErr := records.Write(ctx, partial)
 	switch {
 	case isFull:
-		return result, Explain(err, partialErr)
+		return result, partialWriteError(err, partialErr)
 	case partialErr != nil:
 		return result, partialErr
 	}
-	return complete(ctx, records, w, first)
+	return completeWrite(ctx, records, w, first)
 }
 
-// Explain returns the error for a rejected write. partialErr is the result of writing only its
-// blocking events. The message of a consent.ErrStorageFull says whether they were recorded.
-func Explain(rejection, partialErr error) error {
+// partialWriteError returns the error for a rejected write. partialErr is the result of writing
+// only its blocking events. The message of a consent.ErrStorageFull says whether they were
+// recorded.
+func partialWriteError(rejection, partialErr error) error {
 	const subject = "Opt-outs and other blocking events"
 	isFull := errors.Is(rejection, consent.ErrStorageFull)
 	switch {
@@ -74,14 +78,14 @@ func Explain(rejection, partialErr error) error {
 	}
 }
 
-// complete writes the remainder of w. first is the result of writing its blocking events.
-func complete(
-	ctx context.Context, records Writer, w consent.Write, first consent.WriteResult,
+// completeWrite writes the remainder of w. first is the result of writing its blocking events.
+func completeWrite(
+	ctx context.Context, records eventWriter, w consent.Write, first consent.WriteResult,
 ) (consent.WriteResult, error) {
 	remainder, positions := remainderOf(w, first.Stamp)
 	second, err := records.Write(ctx, remainder)
 	if errors.Is(err, consent.ErrStorageFull) {
-		return second, Explain(err, nil)
+		return second, partialWriteError(err, nil)
 	}
 	if err != nil {
 		return second, err

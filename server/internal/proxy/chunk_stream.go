@@ -1,4 +1,4 @@
-package chunkstream
+package proxy
 
 import (
 	"context"
@@ -11,13 +11,13 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Depth is the maximum number of chunks in flight.
-const Depth = 4
+// pipelineDepth is the maximum number of chunks in flight.
+const pipelineDepth = 4
 
 // finishTimeout limits the wait for the replica's status after the last reply.
 const finishTimeout = time.Second
 
-// Stream is a sidecar's pipelined CheckSegment stream to one replica.
+// chunkStream is a sidecar's pipelined CheckSegment stream to one replica.
 //
 // A gRPC stream blocks while it connects, sends and receives. A sidecar can't block there: it reads
 // its caller's next chunks in the meantime, and answers from its cache if the replica is late. So
@@ -25,7 +25,7 @@ const finishTimeout = time.Second
 // the chunk in a separate call.
 //
 // Run needs a dedicated goroutine. One other goroutine may call the remaining methods.
-type Stream struct {
+type chunkStream struct {
 	ctx    context.Context //nolint:containedctx // the context of the stream
 	cancel context.CancelFunc
 
@@ -33,27 +33,27 @@ type Stream struct {
 	replies chan *consentv1.CheckSegmentResponse
 }
 
-// New returns a stream with the values of a context. The stream outlives the context, so the
-// caller has to call either Finish or Cancel.
-func New(ctx context.Context) *Stream {
-	s := &Stream{
-		chunks:  make(chan *wire.Chunk, Depth),
-		replies: make(chan *consentv1.CheckSegmentResponse, Depth),
+// newChunkStream returns a stream with the values of a context. The stream outlives the context, so
+// the caller has to call either Finish or Cancel.
+func newChunkStream(ctx context.Context) *chunkStream {
+	s := &chunkStream{
+		chunks:  make(chan *wire.Chunk, pipelineDepth),
+		replies: make(chan *consentv1.CheckSegmentResponse, pipelineDepth),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	return s
 }
 
-// Send queues a chunk, which must not change afterwards. It doesn't block if fewer than Depth
-// chunks are in flight.
-func (s *Stream) Send(chunk *wire.Chunk) { s.chunks <- chunk }
+// Send queues a chunk, which must not change afterwards. It doesn't block if fewer than
+// pipelineDepth chunks are in flight.
+func (s *chunkStream) Send(chunk *wire.Chunk) { s.chunks <- chunk }
 
 // Replies returns the replies in the order of the chunks. The channel is closed when the stream
 // has ended or failed.
-func (s *Stream) Replies() <-chan *consentv1.CheckSegmentResponse { return s.replies }
+func (s *chunkStream) Replies() <-chan *consentv1.CheckSegmentResponse { return s.replies }
 
 // Finish ends a stream without chunks in flight, so that the replica counts a successful call.
-func (s *Stream) Finish() {
+func (s *chunkStream) Finish() {
 	close(s.chunks)
 
 	timer := time.AfterFunc(finishTimeout, s.cancel)
@@ -61,10 +61,10 @@ func (s *Stream) Finish() {
 }
 
 // Cancel ends the stream at once, and drops the chunks in flight.
-func (s *Stream) Cancel() { s.cancel() }
+func (s *chunkStream) Cancel() { s.cancel() }
 
 // Run opens the stream with its first message, and returns when the stream has ended.
-func (s *Stream) Run(replicas grpc.ClientConnInterface, first *consentv1.CheckSegmentRequest) {
+func (s *chunkStream) Run(replicas grpc.ClientConnInterface, first *consentv1.CheckSegmentRequest) {
 	var sender sync.WaitGroup
 	defer sender.Wait()
 	defer s.cancel()
@@ -81,7 +81,7 @@ func (s *Stream) Run(replicas grpc.ClientConnInterface, first *consentv1.CheckSe
 }
 
 // send sends the first message and the queued chunks. An error also ends receive.
-func (s *Stream) send(stream grpc.ClientStream, first *consentv1.CheckSegmentRequest) {
+func (s *chunkStream) send(stream grpc.ClientStream, first *consentv1.CheckSegmentRequest) {
 	if err := stream.SendMsg(first); err != nil {
 		return
 	}
@@ -103,7 +103,7 @@ func (s *Stream) send(stream grpc.ClientStream, first *consentv1.CheckSegmentReq
 }
 
 // receive queues the replies until the stream ends.
-func (s *Stream) receive(stream consentv1.PermissionService_CheckSegmentClient) {
+func (s *chunkStream) receive(stream consentv1.PermissionService_CheckSegmentClient) {
 	for {
 		reply, err := stream.Recv()
 		if err != nil {

@@ -1,10 +1,10 @@
-// Package views loads the view that a call is answered from: the newest state, with the time at
+// Package readview loads the view that a call is answered from: the newest state, with the time at
 // which it was last proven to be current.
 //
 // A [Loader] applies the consistency of a request, and finds its tenant. It doesn't guarantee that
 // the view is fresh, because a view ages while it is used. A handler loads the view, reads its
 // records, reads the clock, and only then tests the age.
-package views
+package readview
 
 import (
 	"cmp"
