@@ -214,7 +214,7 @@ var errFuture = &mistakeError{
 	"Diese Zeit liegt in der Zukunft: bitte eine frühere wählen",
 }
 
-// mistake returns the error for a mistake in a field, which the form then marks.
+// mistake returns a validation error, and marks the field as invalid.
 func (r *request) mistake(field, english, german string) error {
 	r.wrong = field
 	return &mistakeError{english, german}

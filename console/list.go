@@ -98,7 +98,7 @@ type rejectedRow struct {
 	Detail string // in English
 }
 
-// readList says how a file or sheet was read.
+// readList describes how a file or sheet was read.
 type readList struct {
 	Name string
 	*lists.Schema

@@ -26,7 +26,7 @@ const (
 	maxShownTexts  = 50  // cell values per shared answer
 )
 
-// listResult says who on a list may be contacted.
+// listResult is the result of checking a list.
 type listResult struct {
 	audit.Summary
 	People int // number of people with a decision

@@ -20,7 +20,7 @@ var addedColumns = [2][4]string{
 // fileNames are the suffixes of the downloads' file names.
 var fileNames = map[string]phrase{"allowed": {"allowed", "erlaubt"}, "all": {"all", "alle"}}
 
-// remedies say what can be done about a denial.
+// remedies contains the localized advice for each remedy.
 var remedies = map[consentv1.Remedy]phrase{
 	consentv1.Remedy_REMEDY_ATTACH_PROOF: {
 		"Record the proof, if there is one.", "Nachweis erfassen, falls es ihn gibt.",
@@ -62,7 +62,7 @@ func remedyOf(isAllowed bool, remedy consentv1.Remedy) phrase {
 		phrase{"Nothing. Don't contact them for this.", "Nichts. Dafür nicht kontaktieren."})
 }
 
-// rowProblems say why a row can't be used, by lists.RowError.Reason.
+// rowProblems contains the localized message for each lists.RowError.Reason.
 var rowProblems = map[string]phrase{
 	"NO_SUBJECT": {"No usable address is in the row", "In der Zeile steht keine brauchbare Adresse"},
 	"UNUSABLE_SUBJECT": {

@@ -157,7 +157,7 @@ func (r *listRow) answer(words *people.Renderer, language int) []string {
 	}
 }
 
-// reasonWords says why an answer is allowed or denied.
+// reasonWords returns the localized explanation of a reason.
 func reasonWords(words *people.Renderer, reason consentv1.Reason) string {
 	answer := &consentv1.Answer{Reason: reason}
 	return words.Answer(people.Answer{Usual: answer, Widest: answer}).Why

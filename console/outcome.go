@@ -192,7 +192,7 @@ func (o *outcome) write(
 	})
 }
 
-// mayBeRecorded reports whether an attempt is running, or may have written without a reply.
+// mayBeRecorded reports whether an attempt is running, or may have written without a response.
 func (o *outcome) mayBeRecorded() bool {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -222,7 +222,7 @@ func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 	return dated
 }
 
-// serverClock estimates the time of the servers from their replies. This machine's clock may be
+// serverClock estimates the time of the servers from their responses. This machine's clock may be
 // behind, and would place an opt-out before the consent that it ends. If servers differ, the latest
 // time applies for the same reason.
 type serverClock struct {
@@ -231,7 +231,7 @@ type serverClock struct {
 	askedAt time.Time // taken before the request, so that the estimate is never early
 }
 
-// now returns the zero time before the first reply.
+// now returns the zero time before the first response.
 func (c *serverClock) now() time.Time {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// callerService implements CallerService, which tells a caller its name and roles.
+// callerService implements CallerService, which returns a caller's name and roles.
 type callerService struct {
 	consentv1.UnimplementedCallerServiceServer
 	*sharedState

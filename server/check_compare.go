@@ -14,7 +14,7 @@ import (
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 )
 
-// maxOwnDecisions is the largest number of an application's decisions in one call of Compare.
+// maxOwnDecisions limits the decisions in one Compare call.
 const maxOwnDecisions = 1000
 
 // Compare implements shadow mode: it compares an application's decisions with consentd's, and

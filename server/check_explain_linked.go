@@ -24,7 +24,7 @@ type GroupRecords interface {
 	) (map[consent.Pseudonym]consent.Record, error)
 }
 
-// linkedID is an id that the subject of a question is linked with.
+// linkedID is an id that the subject of a request is linked with.
 type linkedID struct {
 	pseudonym consent.Pseudonym
 	record    consent.Record // includes the blocking events of the request's aliases

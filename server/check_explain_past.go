@@ -96,7 +96,7 @@ func (s *permissionService) explainPast(
 	return response, nil
 }
 
-// pastTimeOf validates a question about the past, and returns its time.
+// pastTimeOf validates a point-in-time request, and returns its time.
 func (s *permissionService) pastTimeOf(
 	r *consentv1.ExplainRequest, view consent.View,
 ) (consent.Time, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// maxSupposed is the largest number of hypothetical events in a question.
+// maxSupposed is the largest number of hypothetical events in a request.
 const maxSupposed = 100
 
 // supposedRecord returns the subject's record, including the hypothetical events of the request.

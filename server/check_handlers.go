@@ -50,8 +50,8 @@ func (s *permissionService) checkHandler() grpc.MethodHandler {
 	return newUnaryHandler(s, method, newQuestion, release, handle)
 }
 
-// batchCheckHandler returns a handler that pools its requests. Nothing uses the questions of a
-// batch after the call.
+// batchCheckHandler returns a handler that pools its requests. No reference to a request outlives
+// its call.
 func (s *permissionService) batchCheckHandler() grpc.MethodHandler {
 	pool := sync.Pool{New: func() any { return new(wire.BatchQuestions) }}
 	newQuestions := func() *wire.BatchQuestions {
@@ -67,7 +67,7 @@ func (s *permissionService) batchCheckHandler() grpc.MethodHandler {
 }
 
 // newUnaryHandler returns the equivalent of a generated handler, for a method that takes a *Q and
-// returns any message. It releases the question after the call.
+// returns any message. It releases the request after the call.
 func newUnaryHandler[Q any](
 	s *permissionService, fullMethod string, newQuestion func() *Q, release func(*Q),
 	handle func(context.Context, *Q) (any, error),

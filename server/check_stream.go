@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc"
 )
 
-// streamCheck answers the checks of many callers on one stream. A question with local data is
-// answered by the goroutine that reads the stream: it takes about a microsecond, less than a
-// switch to another goroutine. A question that may block is deferred to another goroutine, so that
-// later questions can overtake it. A message costs several times as much as a check, so questions
-// that arrive in one message are answered in one message, and their cache misses in a second one.
+// streamCheck answers the checks of many callers on one stream. A check with local data is answered
+// by the goroutine that reads the stream: it takes about a microsecond, less than a switch to
+// another goroutine. A check that may block is deferred to another goroutine, so that later checks
+// can overtake it. A message costs several times as much as a check, so checks that arrive in one
+// message are answered in one message, and their cache misses in a second one.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	checks := checkStream{
 		service: s,
@@ -32,7 +32,7 @@ func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	return errors.Join(rpcerror.IgnoreEOF(err), checks.sendErr)
 }
 
-// checkStream is the state of one call of StreamCheck.
+// checkStream is the state of one StreamCheck call.
 type checkStream struct {
 	service *permissionService
 	stream  grpc.ServerStream
@@ -45,7 +45,7 @@ type checkStream struct {
 	// These fields belong to the reading goroutine, and are empty between two messages.
 	questions wire.Questions
 	answers   wire.Answers
-	blocked   []deferredQuestion // questions that need a goroutine each
+	blocked   []deferredQuestion // checks that need a goroutine each
 	misses    *missGroup         // checks that wait only for cache misses
 	subjects  [convert.MaxStreamQuestions]string
 
@@ -78,12 +78,12 @@ func (s *checkStream) run() error {
 }
 
 // answerMessage sends one message with the answers that need no waiting. Then it starts the
-// goroutines for the other questions.
+// goroutines for the other checks.
 func (s *checkStream) answerMessage() error {
 	s.misses = s.service.getMissGroup()
 	s.prefetch()
 
-	// The goroutines start even if the send fails, because they release their questions' capacity.
+	// The goroutines start even if the send fails, because they release their checks' capacity.
 	defer s.startDeferred()
 	for i := range s.questions.List {
 		s.answerOrDefer(&s.questions.List[i])
@@ -95,8 +95,8 @@ func (s *checkStream) answerMessage() error {
 	return s.send(&s.answers)
 }
 
-// prefetch loads the cache lines of the records that the questions of a message need. It is only an
-// optimization: it covers the tenant of the first question, and ids that are already normalized.
+// prefetch loads the cache lines of the records that the checks of a message need. It is only an
+// optimization: it covers the tenant of the first check, and ids that are already normalized.
 func (s *checkStream) prefetch() {
 	questions := s.questions.List
 	hasOneID := len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0
@@ -127,7 +127,7 @@ func (s *checkStream) prefetch() {
 	s.service.reader.cache.Foresee(tenant, subjects)
 }
 
-// answerOrDefer adds the answer to a question, or defers a question that may block.
+// answerOrDefer adds the answer to a check, or defers a check that may block.
 func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 	answer := s.answers.Add(question.ID, resultCount(&question.Check))
 	held, err := s.admit(question)
@@ -184,7 +184,7 @@ func (s *checkStream) send(message any) error {
 	return s.stream.SendMsg(message)
 }
 
-// check decides a question. A panic becomes the error of this question only.
+// check runs one check. A panic fails only that check.
 func (s *checkStream) check(
 	question *wire.StreamQuestion, response *wire.Reply, mode readview.Mode, misses answers.Batch,
 ) (answer any, err error) {
@@ -193,7 +193,7 @@ func (s *checkStream) check(
 	return s.service.check(ctx, &question.Check, response, mode, misses)
 }
 
-// admit validates a question, and acquires capacity for it.
+// admit validates a check, and acquires capacity for it.
 func (s *checkStream) admit(question *wire.StreamQuestion) (held auth.Reservation, err error) {
 	if question.None {
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")

@@ -13,17 +13,16 @@ import (
 	"github.com/consentd/consentd/server/internal/readview"
 )
 
-// maxDeferredQuestions is the number of questions of one stream that may wait at the same time.
-// Further questions are refused at once, because waiting for a slot would block the questions that
-// can be answered immediately.
+// maxDeferredQuestions limits the waiting checks per stream. Excess checks are rejected
+// immediately, because waiting for a slot would block the checks that can be answered locally.
 const maxDeferredQuestions = 1024
 
 // missTimeout limits how long a slow fetch delays the other misses of its message. The fetch
 // continues after the timeout, and the check that needs the record joins it.
 const missTimeout = 20 * time.Millisecond
 
-// deferredQuestion is a question of a stream that waits for a record, a revision or a replica. It
-// was admitted once, and holds its capacity and a slot until it is answered.
+// deferredQuestion is a streamed check that waits for a record, a revision or a replica. It was
+// admitted once, and holds its capacity and a slot until it is answered.
 type deferredQuestion struct {
 	wire.StreamQuestion
 	held auth.Reservation
@@ -59,7 +58,7 @@ func (s *permissionService) putMissGroup(group *missGroup) {
 }
 
 // startDeferred starts one goroutine for the cache misses of a message, and one for each of its
-// other deferred questions.
+// other deferred checks.
 func (s *checkStream) startDeferred() {
 	for _, question := range s.blocked {
 		s.startBlocking(question)
@@ -108,7 +107,7 @@ func (s *checkStream) answerMisses(group *missGroup) {
 	}
 }
 
-// answerBlocking sends the answer to one question. It may block.
+// answerBlocking sends the answer to one check. It may block.
 func (s *checkStream) answerBlocking(question *deferredQuestion) {
 	response, err := s.check(
 		&question.StreamQuestion, newResponse(&question.Check), readview.Blocking, nil)
@@ -130,7 +129,7 @@ func (s *checkStream) answerBlocking(question *deferredQuestion) {
 	s.sendDeferred(&wire.Answers{List: []wire.Answer{answer}}, 1)
 }
 
-// sendDeferred sends a message with the answers to some deferred questions, and frees their slots.
+// sendDeferred sends a message with the answers to deferred checks, and frees their slots.
 func (s *checkStream) sendDeferred(message any, questions int) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()

@@ -186,7 +186,7 @@ func (s *clusterService) FinalizeUpgrade(
 
 // TenantRemover is a Cluster that can remove tenants.
 type TenantRemover interface {
-	// RemoveTenant erases a page of a tenant's subjects, or counts the data of a tenant.
+	// RemoveTenant erases a page of a tenant's subjects, or counts the tenant's data.
 	RemoveTenant(
 		ctx context.Context, r *consentv1.RemoveTenantRequest,
 	) (*consentv1.RemoveTenantResponse, error)

@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// undosPerCall limits the subjects of one call of UndoImport.
+// undosPerCall limits the subjects per UndoImport call.
 const undosPerCall = 16_384
 
 // ImportUndoer is a Records that can undo imports.

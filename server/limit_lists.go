@@ -45,7 +45,7 @@ var (
 	unusualLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
 )
 
-// listLimits has the limit of each list in a request of package consent.v1.
+// listLimits contains the limit of each list in a request of package consent.v1.
 var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckRequest.permissions":   permissionsLimit,
 	"consent.v1.CheckRequest.also_known_as": aliasesLimit,

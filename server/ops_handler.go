@@ -17,8 +17,8 @@ type OpsOptions struct {
 	LogLevel  *slog.LevelVar // the level that /debug/settings changes; nil for none
 	Logger    *slog.Logger   // logs changes of the settings; nil for none
 
-	// Callers restricts access: the role operate gets metrics, settings and profiles, and the role
-	// observe gets metrics. nil disables authentication.
+	// Callers restricts access: the operate role may access metrics, settings and profiles, and the
+	// observe role only metrics. nil disables authentication.
 	Callers *callers.File
 }
 

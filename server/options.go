@@ -30,8 +30,8 @@ type Options struct {
 	// State can't. State has to be a CacheState then, and Records, Policies and Cluster have to be
 	// nil.
 	Upstream grpc.ClientConnInterface
-	// PlaintextUpstream is set if Upstream reaches other machines without TLS. Tokens of callers
-	// aren't passed on then.
+	// PlaintextUpstream is set if Upstream reaches other machines without TLS. In that case,
+	// callers' tokens aren't forwarded.
 	PlaintextUpstream bool
 
 	// Ready returns nil while calls can be answered. Health follows it. Default: always ready.

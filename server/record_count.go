@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// maxCountedIDs is the largest number of ids in a call of CountRecords.
+// maxCountedIDs limits the ids in a CountRecords call.
 const maxCountedIDs = 1000
 
 // CountRecords returns how many of the given ids have a record. Invalid ids are skipped.

@@ -71,7 +71,7 @@ func (s *recordService) ListEvents(
 // pageRetractions connects the events of a page with their retractions, which may be on other
 // pages. Both maps are nil for a subject without retractions.
 type pageRetractions struct {
-	// retractionOf has the effective retraction of each retracted event.
+	// retractionOf contains the effective retraction of each retracted event.
 	retractionOf map[consent.EventID]*consent.Event
 	// named contains the targets of the retractions on the page. A value is nil if the event is
 	// gone.

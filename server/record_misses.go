@@ -21,7 +21,7 @@ type missList struct {
 
 	subjects []string
 	indexes  []int // each subject's position in its batch or chunk
-	persons  []int // the positions of the questions with aliases or signals
+	persons  []int // the positions of the checks with aliases or signals
 }
 
 // newMissList returns nil unless the list is small and the server is a sidecar.

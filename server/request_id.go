@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// areIdempotent reports whether a write of some events may be executed twice.
+// areIdempotent reports whether a write of the given events may be executed twice.
 func areIdempotent(events []consent.SubjectEvent) bool {
 	return !slices.ContainsFunc(events, func(e consent.SubjectEvent) bool {
 		return !e.Event.IsSafeToRepeat()

@@ -85,7 +85,7 @@ func newSharedState(o Options) *sharedState {
 
 // untimedServices returns the services whose slow calls aren't logged.
 func untimedServices(o Options) []string {
-	// Membership changes take long by nature.
+	// Membership changes are expected to be slow.
 	untimed := []string{consentv1.ClusterService_ServiceDesc.ServiceName}
 
 	// The replicas log the slow calls that a sidecar proxies.

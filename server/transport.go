@@ -46,14 +46,14 @@ type TLSOptions struct {
 	// Cert and Key are the server's certificate and private key. Without them, only replicas can
 	// connect over TLS.
 	Cert, Key string
-	// ClientCA has the CAs that verify the certificates of callers. Without it, callers
-	// aren't asked for a certificate.
+	// ClientCA contains the CAs that verify the certificates of callers. Without it, callers aren't
+	// asked for a certificate.
 	ClientCA string
 	// Replicas authenticates other replicas, which look for a cluster at the API's address. With
 	// nil, replicas aren't authenticated there.
 	Replicas PeerTLS
 	Logger   *slog.Logger     // nil disables logging
-	Now      func() time.Time // for the validity of certificates. Default: time.Now
+	Now      func() time.Time // clock for certificate validation. Default: time.Now
 }
 
 // TLS secures the connections of a server with TLS 1.3, or with TLS 1.2 for callers that lack it,

@@ -24,7 +24,7 @@ type Fault struct {
 	Message string
 }
 
-// Error returns one line for each fault.
+// Error returns one line for each problem.
 func (e *FileError) Error() string {
 	lines := make([]string, len(e.Faults))
 	for i, f := range e.Faults {
@@ -103,7 +103,7 @@ func (p *parser) eachPair(node *yaml.Node, title string, visit func(key, value *
 	}
 }
 
-// resolve returns the node that an alias stands for.
+// resolve returns the node that an alias refers to.
 func resolve(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias

@@ -42,7 +42,7 @@ const dayLength = consent.Time(24 * time.Hour / time.Millisecond)
 
 // Statement is a person's choices in one RecordSignal call.
 type Statement struct {
-	answers []permissionAnswer // in the order of the policy
+	answers []permissionAnswer // in policy order
 	ignored wire.SignalSet
 	now     consent.Time
 	// occurredAt is the caller's timestamp, clamped to now, or 0 if there is none.

@@ -17,7 +17,7 @@ import (
 
 const (
 	questionsPerUnit = 256 // number of batch checks that weigh as much as one call
-	backupWeight     = 40  // a backup weighs as much as a batch of 10,000 questions
+	backupWeight     = 40  // a backup weighs as much as a batch of 10,000 checks
 )
 
 // admission limits the load of running calls. A call beyond the capacity is refused at once,
@@ -76,9 +76,9 @@ func (a *admission) acquireBackup() (Reservation, error) {
 	return a.reserve(nil, min(backupWeight, half), a.capacity)
 }
 
-// reserve admits a call if its weight fits into the capacity. It also refuses a caller whose calls
-// hold more than is free. So a single caller can use half of the capacity, several callers get
-// equal shares, and a further caller always finds room.
+// reserve admits a call if its weight fits in the capacity. It also rejects a caller that already
+// holds more than is free. So a single caller can use half of the capacity, several callers get
+// equal shares, and there is always room for a new caller.
 func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reservation, error) {
 	// The weight is added first, and taken back after a refusal. That needs no lock.
 	held := Reservation{admission: a, caller: caller, weight: weight}
@@ -205,8 +205,8 @@ func isBlocking(kind consentv1.EventKind) bool {
 	return kind > 0 && kind <= math.MaxUint8 && consent.EventKind(kind).IsDenial()
 }
 
-// requestsIn returns the number of requests in a message, and whether they are checks. Each
-// question, id, event and row is a request.
+// requestsIn returns the number of requests in a message, and whether they are checks. Each check,
+// id, event and row is a request.
 func requestsIn(message any) (requests int, areChecks bool) {
 	switch message := message.(type) {
 	case *wire.Question:

@@ -131,7 +131,7 @@ var (
 		errUnauthenticated)
 )
 
-// authenticateReplica returns nil if a call of DiscoveryService comes from a replica.
+// authenticateReplica returns nil if a DiscoveryService call comes from a replica.
 func authenticateReplica(ctx context.Context) error {
 	info, local := transport.ConnInfoOf(ctx)
 	switch {

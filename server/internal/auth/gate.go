@@ -112,7 +112,7 @@ func (g *Gate) Authorize(ctx context.Context, method string) (Call, error) {
 	return g.newCall(method, caller), nil
 }
 
-// StreamCheckCall returns the call of StreamCheck that a handler's context belongs to.
+// StreamCheckCall returns the StreamCheck call that a handler's context belongs to.
 func (g *Gate) StreamCheckCall(ctx context.Context) Call {
 	return g.newCall(consentv1.PermissionService_StreamCheck_FullMethodName, callerOf(ctx))
 }
@@ -189,8 +189,8 @@ func (c *Call) Acquire(request any) (Reservation, error) {
 	return c.gate.admission.acquire(c.load)
 }
 
-// AdmitQuestion is Check and Acquire for one question of StreamCheck. Many requests share that
-// stream, so a refusal must fail only its question. The stream has counted the question already.
+// AdmitQuestion is Check and Acquire for one check of StreamCheck. Many requests share that stream,
+// so a refusal must fail only its check. The stream has counted the check already.
 func (c *Call) AdmitQuestion(ctx context.Context, q *wire.Question) (Reservation, error) {
 	if err := c.authorizeMessage(ctx, q); err != nil {
 		return Reservation{}, err
@@ -204,7 +204,7 @@ func (c *Call) AdmitQuestion(ctx context.Context, q *wire.Question) (Reservation
 	return c.gate.admission.acquire(c.load)
 }
 
-// exceedsRate applies the caller's rate limit to some checks, and counts a refusal.
+// exceedsRate charges checks against the caller's rate limit, and counts a rejection.
 func (c *Call) exceedsRate(checks int) bool {
 	// delay tests for a limit too, but a caller without a limit shouldn't pay for the clock.
 	if c.load.maxChecks.Load() == 0 || c.load.delay(c.gate.now(), checks) == 0 {

@@ -62,7 +62,7 @@ func (s *Stream) countRequests(message any) error {
 	requests, areChecks := requestsIn(message)
 	s.call.load.requests.Add(float64(requests))
 
-	// Only checks have a rate limit. StreamCheck applies it to each question itself.
+	// Only checks have a rate limit. StreamCheck applies it to each check itself.
 	isShared := s.call.method == consentv1.PermissionService_StreamCheck_FullMethodName
 	if !areChecks || isShared {
 		return nil
@@ -130,7 +130,7 @@ func (s *Stream) noteRevokedToken() {
 
 // hasSameRights reports whether two versions of a caller have the same name, roles and tenants.
 func hasSameRights(a, b *callers.Caller) bool {
-	// A nil list means all tenants, but slices.Equal doesn't tell it from an empty list.
+	// A nil list means all tenants, but slices.Equal doesn't distinguish it from an empty list.
 	sameTenants := slices.Equal(a.Tenants, b.Tenants) && (a.Tenants == nil) == (b.Tenants == nil)
 	return a.Name == b.Name && a.Roles == b.Roles && sameTenants
 }

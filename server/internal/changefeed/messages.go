@@ -46,7 +46,7 @@ func (r *reader) reset(reason consentv1.WatchResetReason) error {
 	return r.sendReset(reason, r.filterTenants(&newest))
 }
 
-// sendReset sends a reset with the policies of some tenants, in parts if they are large.
+// sendReset sends a reset with the policies of the given tenants, in parts if they are large.
 func (r *reader) sendReset(
 	reason consentv1.WatchResetReason, tenants []*consent.Tenant,
 ) error {

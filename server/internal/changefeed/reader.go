@@ -68,7 +68,7 @@ type ping struct {
 	id         uint64
 	receivedAt time.Time
 	view       *consent.View // nil until it is loaded
-	err        error         // from loading the view
+	err        error         // error from loading the view
 }
 
 // follows reports whether the near cache follows a tenant.

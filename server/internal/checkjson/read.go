@@ -46,7 +46,7 @@ type reader struct {
 
 // These are the proto field names of each message. Other spellings fall back to protojson.
 var (
-	// batchedFields are the fields of a question in a batch. A single question has two more.
+	// batchedFields are the fields of a check in a batch. A single check has two more.
 	batchedFields = []string{
 		"subject", "permissions", "also_known_as", "signals", "similar_goods", "subject_type",
 	}
@@ -56,7 +56,7 @@ var (
 		"questions", "permissions", "similar_goods", "subject_type", "tenant", "consistency",
 	}
 
-	// nestedFields are the fields of a question in "also". Deeper nesting is left to protojson.
+	// nestedFields are the fields of a check in "also". Deeper nesting is left to protojson.
 	nestedFields = []string{"correlation_id", "check"}
 	streamFields = slices.Concat(nestedFields, []string{"also"})
 
@@ -83,9 +83,9 @@ func (r *reader) question(q *wire.Question) {
 	})
 }
 
-// streamQuestion appends a question of a stream to the list, and then the questions nested in it.
+// streamQuestion appends a check of a stream to the list, and then the checks nested in it.
 func (r *reader) streamQuestion(q *wire.Questions, fields []string) {
-	// Nested questions may move the list in memory, so the question is addressed by its index.
+	// Nested checks may move the list in memory, so the check is addressed by its index.
 	index := len(q.List)
 	q.List = append(q.List, wire.StreamQuestion{None: true})
 
@@ -143,7 +143,7 @@ func (r *reader) batch(q *wire.BatchQuestions) {
 	})
 }
 
-// chunk reads a message of a segment: the question, or a list of ids.
+// chunk reads a message of a segment: its definition, or a list of ids.
 func (r *reader) chunk(c *wire.Chunk) {
 	c.Reset()
 

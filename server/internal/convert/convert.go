@@ -74,7 +74,7 @@ func Decision(allowed bool) consentv1.Decision {
 	return consentv1.Decision_DECISION_DENY
 }
 
-// obligationSets has a shared list for each set of obligations.
+// obligationSets maps each set of obligations to a shared slice.
 var obligationSets = [...][]consentv1.Obligation{
 	0:                  nil,
 	consent.LogUse:     {consentv1.Obligation_OBLIGATION_LOG_USE},
@@ -97,8 +97,8 @@ func Subject(id string, t *consent.Tenant) (string, error) {
 	return normalized, nil
 }
 
-// CheckableSubject normalizes the id of a question. Unlike Subject, it also refuses an id
-// that comes from an unset variable.
+// CheckableSubject normalizes the id of a check. Unlike Subject, it also refuses an id that comes
+// from an unset variable.
 func CheckableSubject(id string, keepCase bool) (string, error) {
 	normalized, problem := consent.CheckableSubject(id, keepCase)
 	if problem != "" {
@@ -107,7 +107,7 @@ func CheckableSubject(id string, keepCase bool) (string, error) {
 	return normalized, nil
 }
 
-// Permissions returns the permissions of a question, or the batch's if it names none.
+// Permissions returns the permissions of a check, or the batch's if it names none.
 func Permissions(q *wire.BatchQuestions, one *wire.Question) []string {
 	if len(one.Permissions) > 0 {
 		return one.Permissions

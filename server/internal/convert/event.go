@@ -182,7 +182,7 @@ func keepConfirmed(e *consent.Event, policy *consent.Policy) error {
 	return nil
 }
 
-// howToConfirm says how a subject confirms an address for a kind of channel.
+// howToConfirm describes how a subject confirms an address for a kind of channel.
 func howToConfirm(k consent.Kind) string {
 	switch k {
 	case consent.KindEmail:

@@ -50,8 +50,8 @@ func (p Pages) Token(last any) string {
 	return base64.RawURLEncoding.EncodeToString(raw)
 }
 
-// Parse decodes the last element of the previous page. An empty token stands for the first
-// page, and changes nothing.
+// Parse decodes the last element of the previous page. An empty token means the first page, and
+// changes nothing.
 func (p Pages) Parse(token string, last any) error {
 	if token == "" {
 		return nil

@@ -26,11 +26,11 @@ type receiver struct {
 	limiter *Limiter
 	method  string
 	ctx     context.Context // the call's context
-	decode  func(any) error // the library's function, which calls limitingCodec.Unmarshal
+	decode  func(any) error // grpc-go's function, which calls limitingCodec.Unmarshal
 
 	into    any   // the message that is being decoded
 	refusal error // why the codec has refused the message, or nil
-	failure error // why the library couldn't read or decode the message, or nil
+	failure error // why grpc-go couldn't read or decode the message, or nil
 
 	job decodingJob // paces the current request; it is kept here to save an allocation
 }
@@ -84,7 +84,7 @@ func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return c.Codec.Unmarshal(data, r.into)
 	}
 
-	// The copy isn't pooled, because the library's pool has no buffers between 32 KiB and 1 MiB.
+	// The copy isn't pooled, because grpc-go's pool has no buffers between 32 KiB and 1 MiB.
 	whole := data.Materialize()
 	r.refusal = r.check(whole)
 	if r.refusal != nil {

@@ -85,7 +85,7 @@ func (j *decodingJob) begin(method string, request []byte) {
 		// An import takes no slot, because its opt-outs mustn't wait behind segments.
 	case method == consentv1.PermissionService_BatchCheck_FullMethodName:
 		// A batch with long consent strings may still be a check. So it waits for a slot only once
-		// its decoder has found many questions, and calls Pace.
+		// its decoder has found many items, and calls Pace.
 		j.needsSlot = true
 	default:
 		j.loop = j.pacer.BeginUnlessBusy(j.ctx)

@@ -1,9 +1,9 @@
 // Package fanout bounds the CPU time that a replica spends on its change streams, the followers.
 //
-// A message costs far more CPU time than the changes in it, and each follower needs a message of
-// its own. With a message for each entry, the cost would grow with followers times writes. So many
-// followers get their changes in rounds. A round wakes all followers, and the next round begins no
-// earlier than one interval later. The interval grows with the number of followers.
+// A message costs far more CPU time than the changes in it, and each follower needs a separate
+// message. With a message for each entry, the cost would grow with followers times writes. With
+// many followers, changes are therefore sent in rounds. A round wakes all followers, and the next
+// round begins no earlier than one interval later. The interval grows with the number of followers.
 //
 // A round only wakes followers. Each follower reads the log from its own position, and may do so at
 // any time. So a round can't lose or reorder a change, and never waits for a follower.

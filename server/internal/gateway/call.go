@@ -57,7 +57,7 @@ type call struct {
 	owesPing bool                  // the client has sent pingHeader, and nothing is read yet
 
 	// isSingleList is set once the request has turned out to be a segment with one chunk. The
-	// status follows its only result at once, so both leave in one write.
+	// status follows its only result immediately, so both are sent in one write.
 	isSingleList atomic.Bool
 
 	writing sync.Mutex // held while a response message is written
@@ -105,7 +105,8 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method trans
 	return nil
 }
 
-// answerUnary calls a unary method and writes its reply. It writes nothing if it returns an error.
+// answerUnary calls a unary method and writes its response. It writes nothing if it returns an
+// error.
 func (g *Gateway) answerUnary(ctx context.Context, c *call) error {
 	reply, err := g.callUnary(ctx, c.method.Name, c.decodeNext)
 	if err != nil {
@@ -203,7 +204,7 @@ func (c *call) writeReply(text []byte) {
 	c.w.Header().Set("Content-Type", jsonType)
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 
-	// A small reply fits into the buffers, so a client that doesn't read can't block it.
+	// A small response fits into the buffers, so a client that doesn't read can't block it.
 	if len(text) <= largeReply {
 		_, _ = c.w.Write(text) // fails only if the client is gone
 		return

@@ -47,7 +47,7 @@ var (
 			"token with 'consentd caller rotate'")
 )
 
-// writeError replies with an error as google.rpc.Status.
+// writeError writes an error response as a google.rpc.Status.
 func writeError(w http.ResponseWriter, err error) {
 	s := rpcerror.Status(err)
 	code := httpStatus(err)

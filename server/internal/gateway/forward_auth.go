@@ -194,7 +194,7 @@ func visitorID(r *http.Request, cookie string) (id, fault string) {
 }
 
 // cookieValues returns each value of a cookie. http.Request.Cookies would leave out values with
-// invalid characters, which the application may read all the same.
+// invalid characters, which the application may still accept.
 func cookieValues(r *http.Request, name string) []string {
 	var values []string
 	for pair := range strings.SplitSeq(strings.Join(r.Header["Cookie"], ";"), ";") {

@@ -46,7 +46,7 @@ type Services interface {
 	CallStream(info *grpc.StreamServerInfo, stream grpc.ServerStream) error
 	// CheckSize returns an error for a request in JSON that is too large to be decoded.
 	CheckSize(method string, request []byte) error
-	// CountRejected counts a request or a line that the gateway can't pass on to a method.
+	// CountRejected counts a request or a line that the gateway can't dispatch to a method.
 	CountRejected(ctx context.Context, method string, err error)
 	// CountRejectedVisitor counts a forward-auth request without a usable id.
 	CountRejectedVisitor(reason string)
@@ -170,8 +170,8 @@ func (g *Gateway) ShutDown(ctx context.Context) {
 	_ = g.server.Shutdown(ctx) // Close aborts the remaining requests
 }
 
-// EndCalls refuses further calls, and waits for the handlers that are running. It does nothing for
-// a nil gateway.
+// EndCalls rejects new calls, and waits for the handlers that are running. It does nothing for a
+// nil gateway.
 func (g *Gateway) EndCalls() {
 	if g != nil {
 		g.endCalls.Do(g.calls.Lock)

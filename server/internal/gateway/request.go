@@ -119,7 +119,7 @@ func (g *Gateway) callMetadata(r *http.Request) (metadata.MD, error) {
 	return md, nil
 }
 
-// isPrivate reports whether nobody could read a request in transit: it came over TLS, or from this
+// isPrivate reports whether a request was safe from eavesdropping: it came over TLS, or from this
 // machine.
 func (g *Gateway) isPrivate(r *http.Request) bool {
 	if r.TLS != nil {

@@ -115,7 +115,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// reject counts and answers a request that wasn't passed on to its method.
+// reject counts and answers a request that wasn't dispatched to its method.
 func (g *Gateway) reject(w http.ResponseWriter, r *http.Request, err error) {
 	// Look up the path's POST route, so that a wrong method or a rejected preflight also counts as
 	// a rejected check.

@@ -96,7 +96,7 @@ func (c *call) recoverTo(err *error) {
 func (c *call) discardRequest() {
 	deadline := time.Now()
 	if c.isHTTP1 {
-		// A client that still sends has to get the reply. Closing a connection with unread data
+		// A client that still sends has to get the response. Closing a connection with unread data
 		// would reset it.
 		deadline = deadline.Add(transport.DrainGrace)
 	}
@@ -218,7 +218,8 @@ func (c *call) answerPing() {
 	}
 }
 
-// noteSingleList sets isSingleList if the request has ended after a question and one chunk.
+// noteSingleList sets isSingleList if the request has ended after the segment's definition and one
+// chunk.
 func (c *call) noteSingleList() {
 	isSegment := c.method.Name == consentv1.PermissionService_CheckSegment_FullMethodName
 	if isSegment && c.lines.messages == 2 && c.lines.isExhausted() {
@@ -265,7 +266,7 @@ func (c *call) SendMsg(message any) (err error) {
 	return nil
 }
 
-// encode returns the JSON of a message, as a line if the reply is a stream. The result is valid
+// encode returns the JSON of a message, as a line if the response is a stream. The result is valid
 // until the next call.
 func (c *call) encode(message any) ([]byte, error) {
 	if _, isPing := message.(ping); isPing {

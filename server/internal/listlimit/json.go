@@ -203,7 +203,7 @@ func minTextSize(quoted []byte, kind protoreflect.Kind) int {
 	return max(plain-2, 0) * 3 / 4
 }
 
-// byKey returns the field for the text of a key, or nil.
+// byKey returns the field for a raw JSON key, or nil.
 func (m *message) byKey(quoted []byte) *field {
 	var buffer [maxKeyBytes]byte
 	key := quoted

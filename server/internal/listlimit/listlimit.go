@@ -155,7 +155,7 @@ type counter struct {
 	tooDeep *Violation // set once a message is nested too deeply
 }
 
-// add counts further elements of a list.
+// add adds elements to a list's count.
 func (c *counter) add(f *field, lens *lengths, elements int) {
 	length := int(lens[f.slot]) + elements
 	lens[f.slot] = int32(length) //nolint:gosec // no request has 2 GiB

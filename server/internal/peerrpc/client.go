@@ -29,9 +29,9 @@ const (
 	maxPeerBytes = 16 << 20
 
 	// peerWindow is the flow control window of streams and connections between replicas. It is
-	// static, because the library's dynamic window sends a ping with nearly every message of a
-	// quiet connection. It holds the largest message, and is as large as the library's dynamic
-	// window can grow, so it doesn't limit throughput on a slow link.
+	// static, because grpc-go's dynamic window sends a ping with nearly every message of a quiet
+	// connection. It holds the largest message, and is as large as grpc-go's dynamic window can
+	// grow, so it doesn't limit throughput on a slow link.
 	peerWindow = maxPeerBytes
 
 	// peerConnectTime is the timeout for a connection, including the round trips of the handshakes
@@ -43,8 +43,8 @@ const (
 	firstPeerBackoff = 50 * time.Millisecond
 	lastPeerBackoff  = time.Second
 
-	// peerPing is the interval of keepalive pings, which detect dead connections. The library
-	// permits no shorter interval.
+	// peerPing is the interval of keepalive pings, which detect dead connections. grpc-go permits
+	// no shorter interval.
 	peerPing        = 10 * time.Second
 	peerPingTimeout = 2 * time.Second
 )
@@ -193,7 +193,7 @@ func newConn(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, er
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return dial(ctx)
 		}),
-		// The library adds no TLS, because dial secures the connection if it has to be secure.
+		// grpc-go adds no TLS, because dial secures the connection if it has to be secure.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{

@@ -15,7 +15,7 @@ import (
 	"github.com/consentd/consentd/server/internal/transport"
 )
 
-// maxKeyCheck is the size limit of the field key_check, in bytes.
+// maxKeyCheck is the size limit of the key_check field, in bytes.
 const maxKeyCheck = 64
 
 // Discovery answers replicas that look for a cluster. server.Discovery describes the methods.
@@ -125,8 +125,8 @@ func callDiscovery[Request, Response any](
 	return response, nil
 }
 
-// fromDiscoveryStatus is fromPeerStatus with a short message for a failed connection, because the
-// library's message is long.
+// fromDiscoveryStatus is fromPeerStatus with a short message for a failed connection, because
+// grpc-go's message is long.
 func fromDiscoveryStatus(statusErr error) error {
 	err := fromPeerStatus(statusErr)
 	cause := apierrors.ConnectionCause(err.Error())

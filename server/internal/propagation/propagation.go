@@ -167,10 +167,10 @@ func (w *Waiter) NoteRevision() {
 // revisionTime is a time at which the state had reached a revision.
 type revisionTime struct {
 	revision consent.Revision
-	at       time.Time // with a monotonic reading
+	at       time.Time // includes a monotonic clock reading
 }
 
-// revisionTimes has the times of recent revisions, oldest first. Every write in a state was
+// revisionTimes contains the times of recent revisions, oldest first. Every write in a state was
 // committed before the time of its revision.
 type revisionTimes struct {
 	mu   sync.Mutex

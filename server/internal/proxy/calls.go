@@ -95,7 +95,7 @@ func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error
 
 // handle is the grpc.MethodHandler of a unary method.
 func (m *proxiedMethod) handle(
-	_ any, ctx context.Context, decode func(any) error, //nolint:revive // the library's order
+	_ any, ctx context.Context, decode func(any) error, //nolint:revive // grpc-go's order
 	interceptor grpc.UnaryServerInterceptor,
 ) (any, error) {
 	request := m.Input.New().Interface()

@@ -44,9 +44,9 @@ func (p *Proxy) Batch(
 	return response, err
 }
 
-// correctItem makes the item of an older replica safe to use. The item fails if the replica
-// has ignored a part of the question. A failed item gets a result for each permission, which
-// replicas of the first release leave out.
+// correctItem makes the item of an older replica safe to use. The item fails if the replica has
+// ignored a part of the request. A failed item gets a result for each permission, which replicas of
+// the first release leave out.
 func correctItem(
 	item *consentv1.BatchCheckItem, q *wire.BatchQuestions, asked *wire.Question,
 ) {

@@ -14,7 +14,7 @@ import (
 // pipelineDepth is the maximum number of chunks in flight.
 const pipelineDepth = 4
 
-// finishTimeout limits the wait for the replica's status after the last reply.
+// finishTimeout limits the wait for the replica's status after the last response.
 const finishTimeout = time.Second
 
 // chunkStream is a sidecar's pipelined CheckSegment stream to one replica.
@@ -48,7 +48,7 @@ func newChunkStream(ctx context.Context) *chunkStream {
 // pipelineDepth chunks are in flight.
 func (s *chunkStream) Send(chunk *wire.Chunk) { s.chunks <- chunk }
 
-// Replies returns the replies in the order of the chunks. The channel is closed when the stream
+// Replies returns the responses in the order of the chunks. The channel is closed when the stream
 // has ended or failed.
 func (s *chunkStream) Replies() <-chan *consentv1.CheckSegmentResponse { return s.replies }
 
@@ -102,7 +102,7 @@ func (s *chunkStream) send(stream grpc.ClientStream, first *consentv1.CheckSegme
 	}
 }
 
-// receive queues the replies until the stream ends.
+// receive queues the responses until the stream ends.
 func (s *chunkStream) receive(stream consentv1.PermissionService_CheckSegmentClient) {
 	for {
 		reply, err := stream.Recv()

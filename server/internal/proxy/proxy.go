@@ -9,7 +9,7 @@
 //
 // The age of a response is measured by the local clock, from before the request was sent. A
 // response older than the local staleness bound is STALE. If an older replica has ignored a part of
-// a question, the answer is UPGRADE_REPLICAS.
+// a request, the answer is UPGRADE_REPLICAS.
 //
 // # Credentials
 //

@@ -184,9 +184,9 @@ func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began tim
 	return nil
 }
 
-// adjustAnswers replaces a response's staleness bound by the local bound. It subtracts the
-// elapsed time from each cache_for, and limits cache_for to the time that is left of the bound. It
-// also sets the field allowed, which older replicas leave out.
+// adjustAnswers replaces a response's staleness bound by the local bound. It subtracts the elapsed
+// time from each cache_for, and limits cache_for to the time that is left of the bound. It also
+// sets the "allowed" field, which older replicas leave out.
 func adjustAnswers(response proto.Message, bound, elapsed, left time.Duration) {
 	adjustResults := func(results []*consentv1.CheckResult) {
 		for _, result := range results {

@@ -65,7 +65,7 @@ func IsDuringChecks(ctx context.Context) bool {
 
 // SegmentCache answers the chunks of one segment from a sidecar's cache.
 type SegmentCache interface {
-	// DecideLocally answers a chunk with some ids. If that needs a replica, it returns
+	// DecideLocally answers a chunk from the cache. If that needs a replica, it returns
 	// readview.ErrWouldBlock, and a view that meets the segment's consistency.
 	DecideLocally(
 		ctx context.Context, chunk *wire.Chunk, ids convert.IDList, isSmall bool,
@@ -88,7 +88,7 @@ type segmentProxy struct {
 	caller  grpc.ServerStream
 	cache   SegmentCache
 
-	// queue has the unanswered chunks, oldest first. The first inFlight of them are forwarded.
+	// queue contains the unanswered chunks, oldest first. The first inFlight of them are forwarded.
 	queue    []*queuedChunk
 	inFlight int
 	// replica is nil without chunks in flight. An idle segment thus occupies none of the streams of

@@ -49,8 +49,7 @@ func NewLoader(o Options) *Loader {
 	return &Loader{state: o.State, bounds: o.Bounds, now: o.Now}
 }
 
-// Mode says whether a check may block: for a state newer than the local state, for a record that
-// isn't cached, and for a replica.
+// Mode specifies whether a check may block on a newer state, a cache miss or a replica.
 type Mode bool
 
 const (

@@ -117,9 +117,9 @@ func namesNoSubject(kind error) bool {
 	return slices.ContainsFunc(harmless, func(target error) bool { return errors.Is(kind, target) })
 }
 
-// embeddedStatus returns the gRPC status that an error wraps. It is a replica's reply to a proxied
-// call, or an error of the gRPC library. The library has sent the caller its own status already,
-// but metrics and log use the returned one.
+// embeddedStatus returns the gRPC status that an error wraps. It is a replica's response to a
+// proxied call, or an error of the gRPC library. The library has sent the caller its own status
+// already, but metrics and log use the returned one.
 func embeddedStatus(err error) (s *status.Status, ok bool) {
 	var wrapper interface{ GRPCStatus() *status.Status }
 	if !errors.As(err, &wrapper) {
@@ -143,11 +143,11 @@ func libraryStatus(s *status.Status) (withReason *status.Status, ok bool) {
 		return Status(apierrors.ErrUnknownService), true
 
 	case codes.InvalidArgument:
-		// Of the library's services, only server reflection validates requests.
+		// Of grpc-go's services, only server reflection validates requests.
 		return Status(Invalid("message_request", "not a request for server reflection")), true
 
 	case codes.ResourceExhausted:
-		// The library has no separate code for a message above the size limit.
+		// grpc-go has no separate code for a message above the size limit.
 		isTooLarge := strings.Contains(s.Message(), "larger than max") ||
 			strings.Contains(s.Message(), "message too large")
 		if isTooLarge {
@@ -184,7 +184,7 @@ func Reason(s *status.Status) string {
 	return ""
 }
 
-// NewStatus returns a status with a reason's code and google.rpc.ErrorInfo, and further details.
+// NewStatus returns a status with a reason's code and google.rpc.ErrorInfo, and additional details.
 func NewStatus(
 	reason consentv1.ErrorReason, message string, more ...protoadapt.MessageV1,
 ) *status.Status {
@@ -206,7 +206,7 @@ func newStatusWithMetadata(
 	plain := status.New(codes.Code(apierrors.For(reason).Code), message)
 	detailed, err := plain.WithDetails(details...)
 	if err != nil {
-		// A detail can't be encoded. Code and message are better than no reply.
+		// A detail can't be encoded, so return only the code and the message.
 		return plain
 	}
 	return detailed

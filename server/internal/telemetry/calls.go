@@ -43,8 +43,8 @@ type Calls struct {
 	received, sent   *prometheus.CounterVec
 	seconds          *prometheus.HistogramVec
 	methods          map[methodName]*methodMetrics
-	unknown          *methodMetrics // for all unknown methods: callers can invent names
-	log              *slog.Logger   // for slow calls
+	unknown          *methodMetrics // shared by all unknown methods, to bound cardinality
+	log              *slog.Logger   // logs slow calls
 	untimed          []string       // services whose slow calls aren't logged
 	checks           *checkTimes
 	refused          *prometheus.CounterVec // failed writes, by reason
@@ -114,7 +114,7 @@ func (m *Calls) Resolve(services map[string]grpc.ServiceInfo) {
 	m.methods[methodName{}] = m.unknown
 }
 
-// grpcTypeOf returns a method's value of the label grpc_type.
+// grpcTypeOf returns the grpc_type label for a method.
 func grpcTypeOf(method grpc.MethodInfo) interceptors.GRPCType {
 	switch {
 	case method.IsClientStream && method.IsServerStream:
@@ -145,7 +145,7 @@ func (m *Calls) newMethod(kind interceptors.GRPCType, service, method string) *m
 
 // ServerReporter implements interceptors.ServerReportable. It counts the start of a call, and
 // returns its reporter. All calls of a method share one reporter. Only a StreamCheck gets its own,
-// which remembers the open questions.
+// which remembers the open checks.
 func (m *Calls) ServerReporter(
 	ctx context.Context, call interceptors.CallMeta,
 ) (interceptors.Reporter, context.Context) {
@@ -211,7 +211,7 @@ type methodMetrics struct {
 	started, received, sent lazySeries[prometheus.Counter]
 	seconds                 lazySeries[prometheus.Observer]
 
-	// handled has a counter for each status code that a call has ended with.
+	// handled contains one counter per status code, created on first use.
 	handled [codes.Unauthenticated + 1]atomic.Pointer[prometheus.Counter]
 }
 

@@ -20,7 +20,7 @@ type checkTimes [1 << countStripeBits]struct {
 	sum    atomic.Uint64                          // in nanoseconds
 }
 
-// observe counts some checks that each took the same time.
+// observe records a number of checks with the same duration.
 func (t *checkTimes) observe(checks int, took time.Duration) {
 	bucket := 0
 	for bucket < len(latencyBuckets) && took.Seconds() > latencyBuckets[bucket] {
@@ -88,9 +88,9 @@ func (t *checkTimes) Collect(metrics chan<- prometheus.Metric) {
 	metrics <- prometheus.MustNewConstHistogram(checkTimesDesc, total, sum.Seconds(), atMost)
 }
 
-// streamedChecks measures the questions of one shared stream, from their arrival until the answer
-// is sent. It finds the question of an answer by its id. Nearly all answers to a message are sent
-// together, in the order of the questions, so only late answers need a map.
+// streamedChecks measures the checks of one shared stream, from their arrival until the answer is
+// sent. It finds the check of an answer by its id. Nearly all answers to a message are sent
+// together, in the order of the checks, so only late answers need a map.
 type streamedChecks struct {
 	*methodMetrics
 	times *checkTimes
@@ -101,7 +101,7 @@ type streamedChecks struct {
 	earlier  map[uint64]time.Time // arrival times of older unanswered checks
 }
 
-// PostMsgReceive notes when the questions of a message have arrived.
+// PostMsgReceive notes when the checks of a message have arrived.
 func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Duration) {
 	s.methodMetrics.PostMsgReceive(message, err, took)
 
@@ -113,7 +113,7 @@ func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Durati
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// The unanswered questions of the previous message keep their own time of arrival.
+	// The unanswered checks of the previous message keep their own time of arrival.
 	for _, id := range s.newest {
 		if s.earlier == nil {
 			s.earlier = map[uint64]time.Time{}
@@ -128,7 +128,7 @@ func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Durati
 	}
 }
 
-// PostMsgSend measures the questions that a message answers.
+// PostMsgSend measures the checks that a message answers.
 func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration) {
 	s.methodMetrics.PostMsgSend(message, err, took)
 
@@ -137,7 +137,7 @@ func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration)
 	case *wire.Answers:
 		answers = message.List
 	case *consentv1.StreamCheckResponse:
-		// A sidecar passes on the answer of a replica.
+		// This is a response that a sidecar proxied from a replica.
 		answers = []wire.Answer{{ID: message.GetCorrelationId()}}
 	}
 
@@ -145,7 +145,7 @@ func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration)
 	defer s.mu.Unlock()
 	now := time.Now()
 
-	// Answers to the newest message are matched in the order of its questions.
+	// Answers to the newest message are matched in the order of its checks.
 	asked := len(s.newest)
 	s.newest = slices.DeleteFunc(s.newest, func(id uint64) bool {
 		if len(answers) == 0 || answers[0].ID != id {

@@ -17,7 +17,8 @@ import (
 
 const (
 	maxCountedPermissions = 1024 // maximum number of permissions with their own series
-	// otherPermissions is the label of all further permissions. It isn't a valid permission name.
+	// otherPermissions is the label of the permissions beyond that limit. It isn't a valid
+	// permission name.
 	otherPermissions = "(other)"
 	maxReasons       = 64 // upper bound on the number of reasons
 )
@@ -137,7 +138,7 @@ func (d *Decisions) Collect(metrics chan<- prometheus.Metric) {
 	d.collect(metrics, decisionsDesc)
 }
 
-// collect sends a metric with the labels decision, reason and permission, and further labels.
+// collect sends a metric with the labels decision, reason and permission, and additional labels.
 func (d *Decisions) collect(
 	metrics chan<- prometheus.Metric, desc *prometheus.Desc, further ...string,
 ) {
@@ -168,7 +169,7 @@ type IgnoredSignals struct {
 // NewIgnoredSignals returns a counter that logs its warnings to a logger.
 func NewIgnoredSignals(log *slog.Logger) *IgnoredSignals { return &IgnoredSignals{log: log} }
 
-// Add counts the signals that some results ignored.
+// Add counts the signals that the given results ignored.
 func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
 	for i := range results {
 		if r := &results[i]; r.IgnoredSignals != 0 {
@@ -207,7 +208,7 @@ type Comparisons struct {
 	unanswered      atomic.Uint64
 }
 
-// Add counts consentd's decision on a question that the application has allowed or denied.
+// Add counts consentd's decision on a check that the application has allowed or denied.
 func (c *Comparisons) Add(ownAllows bool, permission string, r consent.Reason) {
 	if ownAllows {
 		c.allowed.Add(permission, r)

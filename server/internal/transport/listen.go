@@ -86,7 +86,8 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 	return l, nil
 }
 
-// unixListener recreates its socket if the file is removed, since nobody could connect any more.
+// unixListener recreates its socket if the file is removed, because clients could no longer
+// connect.
 type unixListener struct {
 	path string
 
@@ -119,7 +120,7 @@ func (l *unixListener) listen() error {
 	// The file belongs to the new socket now, so closing the old socket must not remove it.
 	if l.UnixListener != nil {
 		l.SetUnlinkOnClose(false)
-		_ = l.UnixListener.Close() // nobody can reach it any more
+		_ = l.UnixListener.Close() // it is no longer reachable
 	}
 	l.UnixListener = listener
 	return nil

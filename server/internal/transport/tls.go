@@ -27,8 +27,8 @@ var (
 		"--tls-cert and --tls-key, or connect without TLS")
 )
 
-// cipherSuites has the suites that RFC 9325 recommends for TLS 1.2, and ChaCha20. TLS 1.3 has its
-// own suites.
+// cipherSuites contains the suites that RFC 9325 recommends for TLS 1.2, and ChaCha20. TLS 1.3 has
+// its own suites.
 var cipherSuites = []uint16{
 	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -214,7 +214,7 @@ func (t *TLS) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	return config, nil
 }
 
-// callerConfig returns the configuration for a caller with one of the protocols.
+// callerConfig returns the configuration for a caller, offering the given ALPN protocols.
 func (t *TLS) callerConfig(hello *tls.ClientHelloInfo, protocols ...string) (*tls.Config, error) {
 	if t.certs == nil {
 		return nil, errNoCertificate

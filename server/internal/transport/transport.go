@@ -42,16 +42,16 @@ const (
 	idlePing        = time.Minute      // server keepalive interval
 	idlePingTimeout = 20 * time.Second
 
-	// streamWindow is the flow control window of a stream in bytes. It is static, because the
-	// library's dynamic window sends a ping with nearly every message of a quiet connection. With a
-	// round trip of 50 ms, an import still reaches 20 MB/s.
+	// streamWindow is the flow control window of a stream in bytes. It is static, because grpc-go's
+	// dynamic window sends a ping with nearly every message of a quiet connection. With a round
+	// trip of 50 ms, an import still reaches 20 MB/s.
 	streamWindow = 1 << 20
 )
 
-// ConnectionLimits returns the options for the API's gRPC server. They replace the library's
-// defaults: unlimited streams, 16 MiB of headers, and two minutes for the handshake. A connection
-// that reaches its maximum age takes no new calls, but isn't closed, because imports, backups and
-// change streams may last for hours.
+// ConnectionLimits returns the options for the API's gRPC server. They replace grpc-go's defaults:
+// unlimited streams, 16 MiB of headers, and two minutes for the handshake. A connection that
+// reaches its maximum age takes no new calls, but isn't closed, because imports, backups and change
+// streams may last for hours.
 func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.MaxRecvMsgSize(MaxMessageBytes),
@@ -69,6 +69,6 @@ func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
 	}
 }
 
-// WasSent reports whether a finished call may have reached a replica. The library fills in the peer
-// of a call as soon as it has a connection for the call, before the first byte.
+// WasSent reports whether a finished call may have reached a replica. grpc-go fills in the peer of
+// a call as soon as it has a connection for the call, before the first byte.
 func WasSent(replica *peer.Peer) bool { return replica.Addr != nil || replica.AuthInfo != nil }
