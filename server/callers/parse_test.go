@@ -85,7 +85,7 @@ func TestRefusedFiles(t *testing.T) {
 		{"nothing", "", "the file is empty"},
 		{"a comment", "# soon\n", "the file is empty"},
 		{"no key", "{}\n", `line 1: missing key callers`},
-		{"another key", "caller: {}\n", `line 1: "caller" is unknown`},
+		{"another key", "caller: {}\n", `line 1: unknown key "caller"`},
 		{"a list", "callers:\n  - a\n", "line 2: callers isn't a mapping"},
 		{"tabs", "callers:\n\ta: {roles: [check]}\n",
 			"line 2: invalid YAML near this line: tab used"},
