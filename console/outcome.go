@@ -26,20 +26,21 @@ type outcome struct {
 	*action
 	RequestID string
 
-	// mutex is for the fields below.
+	// mutex protects the fields below.
 	mutex sync.Mutex
-	// Events are as in the form, where an opt-out of now has no time. Once written, all have one.
+	// Events are the form's events. An opt-out that takes effect now has no timestamp until it is
+	// written.
 	Events []*consentv1.Event
 	// attempt is closed at the end of the current attempt to write. It is nil if there is none.
 	attempt chan struct{}
 	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
 	sent    time.Time
-	isAgain bool  // an attempt has failed
+	isRetry bool  // an attempt has failed
 	inDoubt bool  // an attempt may have written
-	err     error // of the last attempt
+	err     error // error of the last attempt
 	// Reply is nil before the write has succeeded.
 	Reply *consentv1.WriteEventsResponse
-	// Receipt is that of an erasure. It is nil if the caller may not read.
+	// Receipt is the erasure receipt. It is nil if the caller lacks the read role.
 	Receipt *people.Receipt
 }
 
@@ -52,7 +53,7 @@ func (o *outcome) Done() phrase {
 	return o.action.Done
 }
 
-// record writes the events of a form once, and goes to the page with the outcome.
+// record writes a form's events exactly once, and redirects to the outcome page.
 func (r *request) record(events []*consentv1.Event) error {
 	requestID := r.PostFormValue("request_id")
 	if _, err := uuid.Parse(requestID); err != nil {
@@ -79,12 +80,12 @@ func (r *request) record(events []*consentv1.Event) error {
 	next := &outcome{person: r.who, action: a, RequestID: requestID, Events: events, sent: now}
 	if first := r.firstSent(); !first.IsZero() {
 		next.sent = first
-		next.isAgain = true
+		next.isRetry = true
 	}
 	kept, _ := r.session.outcomes.LoadOrStore(requestID, next)
-	o := kept.(*outcome) //nolint:errcheck // it holds nothing else
+	o := kept.(*outcome) //nolint:errcheck // the only type in the map
 
-	// The write goes on if the browser leaves, or has to be told that there is no answer yet.
+	// The write continues if the browser disconnects, or the page times out.
 	select {
 	case <-o.begin(r):
 	case <-r.Context().Done():
@@ -92,7 +93,7 @@ func (r *request) record(events []*consentv1.Event) error {
 	return r.showAttempt(o)
 }
 
-// showAttempt answers a form by how far its write has come.
+// showAttempt responds to a form according to the state of its write.
 func (r *request) showAttempt(o *outcome) error {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -117,12 +118,12 @@ func (r *request) showAttempt(o *outcome) error {
 		}))
 	}
 
-	// The form keeps the time of its first sending, because another session may send it again.
+	// The form keeps the time of its first submission, because another session may resubmit it.
 	if !o.sent.IsZero() {
 		r.PostForm.Set("sent", o.sent.Format(time.RFC3339Nano))
 	}
 	if o.attempt != nil {
-		// The write goes on.
+		// The write is still in progress.
 		return &client.WriteError{
 			RequestID: o.RequestID, Unknown: true, Err: errors.New("no answer yet"),
 		}
@@ -130,7 +131,8 @@ func (r *request) showAttempt(o *outcome) error {
 	return o.err
 }
 
-// begin starts an attempt to write, unless one runs or succeeded. The channel is closed at its end.
+// begin starts a write attempt, unless one is running or has succeeded. The returned channel is
+// closed when the attempt ends.
 func (o *outcome) begin(r *request) <-chan struct{} {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -146,14 +148,15 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 
 	o.attempt = ended
 	events := o.Events
-	if o.isAgain {
+	if o.isRetry {
 		events = datedDenials(events, o.sent)
 	}
 	ctx := context.WithoutCancel(r.Context())
 	go func() {
 		reply, receipt, err := o.write(ctx, r, events)
 		if errors.Is(err, consent.ErrRequestReused) {
-			// The first attempt, whose opt-outs had no time, has written after all.
+			// The first attempt was committed after all. Resend its original events to get the
+			// result.
 			reply, receipt, err = o.write(ctx, r, o.Events)
 		}
 
@@ -167,7 +170,7 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 		}
 
 		o.err = err
-		o.isAgain = true
+		o.isRetry = true
 		o.attempt = nil
 		if err == nil {
 			o.Reply = reply
@@ -189,21 +192,21 @@ func (o *outcome) write(
 	})
 }
 
-// mayBeRecorded reports whether an attempt is running, or may have written without a reply.
+// mayBeRecorded reports whether an attempt is running, or may have written without a response.
 func (o *outcome) mayBeRecorded() bool {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
 	return o.attempt != nil || o.inDoubt
 }
 
-// firstSent returns when a form was first sent that is sent again, or the zero time.
+// firstSent returns when a resubmitted form was first submitted, or the zero time.
 func (r *request) firstSent() time.Time {
 	at, _ := time.Parse(time.RFC3339Nano, r.PostFormValue("sent")) // zero if there is an error
 	return at
 }
 
-// datedDenials returns events in which each blocking event without a time has one. Erasures stay
-// without a time, because they are for everything until they are done.
+// datedDenials returns the events with at as the timestamp of each undated blocking event. Erasures
+// stay undated, because they must cover everything up to the time they are executed.
 func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 	if at.IsZero() {
 		return events
@@ -219,16 +222,16 @@ func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 	return dated
 }
 
-// serverClock estimates the time of the servers from their replies. This machine's clock may be
+// serverClock estimates the time of the servers from their responses. This machine's clock may be
 // behind, and would place an opt-out before the consent that it ends. If servers differ, the latest
 // time applies for the same reason.
 type serverClock struct {
 	mutex   sync.Mutex
 	stamp   time.Time
-	askedAt time.Time // before the stamp, so that the estimate is never early
+	askedAt time.Time // taken before the request, so that the estimate is never early
 }
 
-// now returns the zero time before the first reply.
+// now returns the zero time before the first response.
 func (c *serverClock) now() time.Time {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
@@ -238,7 +241,7 @@ func (c *serverClock) now() time.Time {
 	return c.stamp.Add(time.Since(c.askedAt))
 }
 
-// update takes the stamp of a reply, and when the server was asked for it.
+// update records a response's timestamp, and the local time at which its request was sent.
 func (c *serverClock) update(stamp *timestamppb.Timestamp, askedAt time.Time) {
 	if stamp == nil {
 		return
@@ -251,7 +254,7 @@ func (c *serverClock) update(stamp *timestamppb.Timestamp, askedAt time.Time) {
 	}
 }
 
-// write sends a write. The receipt is that of an erasure, if the caller may read.
+// write sends a write. For an erasure, it also returns the receipt if the caller has the read role.
 func (r *request) write(
 	ctx context.Context, write *consentv1.WriteEventsRequest,
 ) (reply *consentv1.WriteEventsResponse, receipt *people.Receipt, err error) {
@@ -295,7 +298,7 @@ func showOutcome(r *request) error {
 		*outcome
 		Words   *people.Renderer
 		Missing []missing
-		// Unconfirmed are the fields for the confirmation that is missing.
+		// Unconfirmed is the query string that prefills the confirmation form.
 		Unconfirmed template.URL
 		New         *person // the person's new address
 		Entries     []people.EventText
@@ -308,7 +311,7 @@ func showOutcome(r *request) error {
 		data.New = &person{linked, r.pathOf(linked, linked)}
 	}
 
-	// A failed read is no error here, because the events are recorded in any case.
+	// Ignore read errors, because the events are already recorded.
 	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil {
 		data.Denied = len(file.Subjects[0].Denied)
 	}

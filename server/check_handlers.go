@@ -6,7 +6,7 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 	"google.golang.org/grpc"
 )
 
@@ -43,15 +43,15 @@ func (s *permissionService) checkHandler() grpc.MethodHandler {
 	newQuestion := func() *wire.Question { return new(wire.Question) }
 	release := func(*wire.Question) {}
 	handle := func(ctx context.Context, q *wire.Question) (any, error) {
-		return s.check(ctx, q, newResponse(q), views.Blocking, nil)
+		return s.check(ctx, q, newResponse(q), readview.Blocking, nil)
 	}
 
 	const method = consentv1.PermissionService_Check_FullMethodName
 	return newUnaryHandler(s, method, newQuestion, release, handle)
 }
 
-// batchCheckHandler returns a handler that pools its requests. Nothing uses the questions of a
-// batch after the call.
+// batchCheckHandler returns a handler that pools its requests. No reference to a request outlives
+// its call.
 func (s *permissionService) batchCheckHandler() grpc.MethodHandler {
 	pool := sync.Pool{New: func() any { return new(wire.BatchQuestions) }}
 	newQuestions := func() *wire.BatchQuestions {
@@ -67,7 +67,7 @@ func (s *permissionService) batchCheckHandler() grpc.MethodHandler {
 }
 
 // newUnaryHandler returns the equivalent of a generated handler, for a method that takes a *Q and
-// returns any message. It releases the question after the call.
+// returns any message. It releases the request after the call.
 func newUnaryHandler[Q any](
 	s *permissionService, fullMethod string, newQuestion func() *Q, release func(*Q),
 	handle func(context.Context, *Q) (any, error),

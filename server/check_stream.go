@@ -8,17 +8,17 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/auth"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 )
 
-// streamCheck answers the checks of many callers on one stream. A question with local data is
-// answered by the goroutine that reads the stream: it takes about a microsecond, less than a
-// switch to another goroutine. A question that may block is deferred to another goroutine, so that
-// later questions can overtake it. A message costs several times as much as a check, so questions
-// that arrive in one message are answered in one message, and their cache misses in a second one.
+// streamCheck answers the checks of many callers on one stream. A check with local data is answered
+// by the goroutine that reads the stream: it takes about a microsecond, less than a switch to
+// another goroutine. A check that may block is deferred to another goroutine, so that later checks
+// can overtake it. A message costs several times as much as a check, so checks that arrive in one
+// message are answered in one message, and their cache misses in a second one.
 func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	checks := checkStream{
 		service: s,
@@ -32,25 +32,25 @@ func (s *permissionService) streamCheck(_ any, stream grpc.ServerStream) error {
 	return errors.Join(rpcerror.IgnoreEOF(err), checks.sendErr)
 }
 
-// checkStream is the state of one call of StreamCheck.
+// checkStream is the state of one StreamCheck call.
 type checkStream struct {
 	service *permissionService
 	stream  grpc.ServerStream
 	call    auth.Call
 
-	// Each deferred question holds an element of slots. async has their goroutines.
+	// slots is a semaphore that limits the deferred checks. async tracks their goroutines.
 	slots chan struct{}
 	async sync.WaitGroup
 
 	// These fields belong to the reading goroutine, and are empty between two messages.
 	questions wire.Questions
 	answers   wire.Answers
-	blocked   []deferredQuestion // questions that need a goroutine each
-	misses    *missGroup         // questions that only lack records
-	subjects  [limits.MaxStreamQuestions]string
+	blocked   []deferredQuestion // checks that need a goroutine each
+	misses    *missGroup         // checks that wait only for cache misses
+	subjects  [convert.MaxStreamQuestions]string
 
 	sendMu  sync.Mutex // gRPC permits one concurrent sender
-	sendErr error      // the first error in sending the answer to a deferred question
+	sendErr error      // first error from sending a deferred response
 }
 
 // run answers messages until the stream ends.
@@ -60,13 +60,13 @@ func (s *checkStream) run() error {
 			return err
 		}
 
-		if n := len(s.questions.List); n > limits.MaxStreamQuestions {
+		if n := len(s.questions.List); n > convert.MaxStreamQuestions {
 			return rpcerror.Invalid("also",
-				"%d questions in a message: send at most %d", n, limits.MaxStreamQuestions)
+				"too many checks in a message: got %d, limit is %d", n, convert.MaxStreamQuestions)
 		}
 		if s.questions.Deep {
 			return rpcerror.Invalid("also.also",
-				"nested too deeply: put all further questions into the first one")
+				"nested too deeply: put all additional checks in the top-level also field")
 		}
 
 		if err := s.answerMessage(); err != nil {
@@ -78,12 +78,12 @@ func (s *checkStream) run() error {
 }
 
 // answerMessage sends one message with the answers that need no waiting. Then it starts the
-// goroutines for the other questions.
+// goroutines for the other checks.
 func (s *checkStream) answerMessage() error {
 	s.misses = s.service.getMissGroup()
 	s.prefetch()
 
-	// The goroutines start even if the send fails, because they release their questions' capacity.
+	// The goroutines start even if the send fails, because they release their checks' capacity.
 	defer s.startDeferred()
 	for i := range s.questions.List {
 		s.answerOrDefer(&s.questions.List[i])
@@ -95,8 +95,8 @@ func (s *checkStream) answerMessage() error {
 	return s.send(&s.answers)
 }
 
-// prefetch loads the cache lines of the records that the questions of a message need. It is only an
-// optimization: it covers the tenant of the first question, and ids that are already normalized.
+// prefetch loads the cache lines of the records that the checks of a message need. It is only an
+// optimization: it covers the tenant of the first check, and ids that are already normalized.
 func (s *checkStream) prefetch() {
 	questions := s.questions.List
 	hasOneID := len(questions) == 1 && len(questions[0].Check.AlsoKnownAs) == 0
@@ -105,7 +105,8 @@ func (s *checkStream) prefetch() {
 	}
 
 	ctx := s.stream.Context()
-	_, tenant, err := s.service.views.Tenant(ctx, questions[0].Check.Tenant, nil, views.NonBlocking)
+	_, tenant, err := s.service.views.Tenant(
+		ctx, questions[0].Check.Tenant, nil, readview.NonBlocking)
 	if err != nil {
 		return
 	}
@@ -126,7 +127,7 @@ func (s *checkStream) prefetch() {
 	s.service.reader.cache.Foresee(tenant, subjects)
 }
 
-// answerOrDefer adds the answer to a question, or defers a question that may block.
+// answerOrDefer adds the answer to a check, or defers a check that may block.
 func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 	answer := s.answers.Add(question.ID, resultCount(&question.Check))
 	held, err := s.admit(question)
@@ -135,8 +136,8 @@ func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 		return
 	}
 
-	_, err = s.check(question, &answer.Check, views.NonBlocking, s.misses.records)
-	if errors.Is(err, views.ErrWouldBlock) {
+	_, err = s.check(question, &answer.Check, readview.NonBlocking, s.misses.records)
+	if errors.Is(err, readview.ErrWouldBlock) {
 		if s.tryDefer(question, held, errors.Is(err, errBatched)) {
 			s.answers.Drop()
 			return
@@ -147,7 +148,7 @@ func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 	s.setError(answer, err)
 }
 
-// tryDefer keeps a question and its capacity for later. It returns false if no slot is free.
+// tryDefer queues a check along with its reservation. It returns false if no slot is free.
 func (s *checkStream) tryDefer(
 	question *wire.StreamQuestion, held auth.Reservation, isBatched bool,
 ) bool {
@@ -183,16 +184,16 @@ func (s *checkStream) send(message any) error {
 	return s.stream.SendMsg(message)
 }
 
-// check decides a question. A panic becomes the error of this question only.
+// check runs one check. A panic fails only that check.
 func (s *checkStream) check(
-	question *wire.StreamQuestion, response *wire.Reply, mode views.Mode, misses answers.Batch,
+	question *wire.StreamQuestion, response *wire.Reply, mode readview.Mode, misses answers.Batch,
 ) (answer any, err error) {
 	ctx := s.stream.Context()
 	defer s.service.tasks.Recover(ctx, &err)
 	return s.service.check(ctx, &question.Check, response, mode, misses)
 }
 
-// admit validates a question, and acquires capacity for it.
+// admit validates a check, and acquires capacity for it.
 func (s *checkStream) admit(question *wire.StreamQuestion) (held auth.Reservation, err error) {
 	if question.None {
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")

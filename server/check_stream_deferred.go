@@ -10,26 +10,25 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/auth"
-	"github.com/consentd/consentd/server/internal/views"
+	"github.com/consentd/consentd/server/internal/readview"
 )
 
-// maxDeferredQuestions is the number of questions of one stream that may wait at the same time.
-// Further questions are refused at once, because waiting for a slot would block the questions that
-// can be answered immediately.
+// maxDeferredQuestions limits the waiting checks per stream. Excess checks are rejected
+// immediately, because waiting for a slot would block the checks that can be answered locally.
 const maxDeferredQuestions = 1024
 
-// missTimeout limits how long a late record delays the other misses of its message. The request
-// goes on, and the check that needs the record joins it.
+// missTimeout limits how long a slow fetch delays the other misses of its message. The fetch
+// continues after the timeout, and the check that needs the record joins it.
 const missTimeout = 20 * time.Millisecond
 
-// deferredQuestion is a question of a stream that waits for a record, a revision or a replica. It
-// was admitted once, and holds its capacity and a slot until it is answered.
+// deferredQuestion is a streamed check that waits for a record, a revision or a replica. It was
+// admitted once, and holds its capacity and a slot until it is answered.
 type deferredQuestion struct {
 	wire.StreamQuestion
 	held auth.Reservation
 }
 
-// missGroup has the questions of one message whose records a sidecar lacks. It is pooled.
+// missGroup collects the checks of one message that missed a sidecar's cache. It is pooled.
 type missGroup struct {
 	questions []deferredQuestion
 	records   answers.Batch // nil unless the server is a sidecar
@@ -59,7 +58,7 @@ func (s *permissionService) putMissGroup(group *missGroup) {
 }
 
 // startDeferred starts one goroutine for the cache misses of a message, and one for each of its
-// other deferred questions.
+// other deferred checks.
 func (s *checkStream) startDeferred() {
 	for _, question := range s.blocked {
 		s.startBlocking(question)
@@ -77,13 +76,13 @@ func (s *checkStream) startBlocking(question deferredQuestion) {
 	s.async.Go(func() { s.answerBlocking(&question) })
 }
 
-// answerMisses fetches the records of some questions, and sends their answers in one message. A
-// question whose record is late, or has changed since it was read, goes on in its own goroutine.
+// answerMisses fetches a group's records, and sends the answers in one message. A check whose
+// record is late, or has changed since it was read, continues in its own goroutine.
 func (s *checkStream) answerMisses(group *missGroup) {
 	defer s.service.putMissGroup(group)
 	ctx, cancel := context.WithTimeout(s.stream.Context(), missTimeout)
 	defer cancel()
-	_ = s.service.tasks.Try(ctx, func() error { // after a panic, each question goes on alone
+	_ = s.service.tasks.Try(ctx, func() error { // after a panic, each check fetches separately
 		group.records.Fetch(ctx)
 		return nil
 	})
@@ -92,8 +91,9 @@ func (s *checkStream) answerMisses(group *missGroup) {
 		question := &group.questions[i]
 		answer := group.answers.Add(question.ID, resultCount(&question.Check))
 
-		_, err := s.check(&question.StreamQuestion, &answer.Check, views.NonBlocking, group.records)
-		if errors.Is(err, views.ErrWouldBlock) {
+		_, err := s.check(
+			&question.StreamQuestion, &answer.Check, readview.NonBlocking, group.records)
+		if errors.Is(err, readview.ErrWouldBlock) {
 			group.answers.Drop()
 			s.startBlocking(*question)
 			continue
@@ -107,10 +107,10 @@ func (s *checkStream) answerMisses(group *missGroup) {
 	}
 }
 
-// answerBlocking sends the answer to one question. It may block.
+// answerBlocking sends the answer to one check. It may block.
 func (s *checkStream) answerBlocking(question *deferredQuestion) {
 	response, err := s.check(
-		&question.StreamQuestion, newResponse(&question.Check), views.Blocking, nil)
+		&question.StreamQuestion, newResponse(&question.Check), readview.Blocking, nil)
 	question.held.Release()
 
 	if proxied, ok := response.(*consentv1.CheckResponse); ok && err == nil {
@@ -129,7 +129,7 @@ func (s *checkStream) answerBlocking(question *deferredQuestion) {
 	s.sendDeferred(&wire.Answers{List: []wire.Answer{answer}}, 1)
 }
 
-// sendDeferred sends a message with the answers to some deferred questions, and frees their slots.
+// sendDeferred sends a message with the answers to deferred checks, and frees their slots.
 func (s *checkStream) sendDeferred(message any, questions int) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()

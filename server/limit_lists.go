@@ -4,7 +4,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/changefeed"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
@@ -12,12 +13,12 @@ import (
 // Package decoding counts the lists of a large request against the table in this file, before it
 // builds the request. The handlers enforce the exact limits.
 
-// The slack of lists: see listlimit.Limit. Each is about a megabyte once it is built.
+// Slack values: see listlimit.Limit. Each amounts to about a megabyte once decoded.
 const (
 	callSlack = 1000 // for a list whose handler refuses the whole call
 	rowSlack  = 5000 // for the events in the rows of an import
 	// itemSlack is for names, ids and vendors. No check within its size limit exceeds it.
-	itemSlack = limits.MaxCheckBytes
+	itemSlack = convert.MaxCheckBytes
 )
 
 // Limits that other packages enforce. A test compares them.
@@ -26,10 +27,10 @@ const (
 	maxVendors    = 1000
 )
 
-// Limits that several lists have.
+// Limits shared by several lists.
 var (
 	permissionsLimit = listlimit.Limit{
-		Each: answers.MaxPermissions, Slack: itemSlack, Remedy: "send several questions",
+		Each: answers.MaxPermissions, Slack: itemSlack, Remedy: "send several checks",
 	}
 	aliasesLimit = listlimit.Limit{
 		Each: answers.MaxFurtherIDs, Slack: itemSlack, Remedy: "send only ids of this person",
@@ -38,20 +39,20 @@ var (
 		Each: maxScopeNames, Slack: itemSlack, Remedy: "write several events",
 	}
 	chunkLimit = listlimit.Limit{
-		Each: limits.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
+		Each: convert.MaxChunkIDs, Slack: callSlack, Remedy: "split the ids into several messages",
 	}
 	// unusualLimit is for lists that no handler limits, and that have a few elements in practice.
 	unusualLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
 )
 
-// listLimits has the limit of each list in a request of package consent.v1.
+// listLimits contains the limit of each list in a request of package consent.v1.
 var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckRequest.permissions":   permissionsLimit,
 	"consent.v1.CheckRequest.also_known_as": aliasesLimit,
 	"consent.v1.Signals.gpp_sid":            unusualLimit,
 	"consent.v1.Signals.vendors": {
 		Each: maxVendors, Total: maxBatchVendors, Slack: itemSlack,
-		Remedy: "send several questions",
+		Remedy: "send several checks",
 	},
 
 	"consent.v1.BatchCheckRequest.questions": {
@@ -63,8 +64,8 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.CheckQuestion.also_known_as":   aliasesLimit,
 
 	"consent.v1.StreamCheckRequest.also": {
-		Each: limits.MaxStreamQuestions - 1, Total: limits.MaxStreamQuestions - 1, Slack: callSlack,
-		Remedy: "send several messages",
+		Each: convert.MaxStreamQuestions - 1, Total: convert.MaxStreamQuestions - 1,
+		Slack: callSlack, Remedy: "send several messages",
 	},
 	"consent.v1.SubjectList.ids":     chunkLimit,
 	"consent.v1.SubjectList.lengths": chunkLimit,
@@ -72,7 +73,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.ExplainRequest.permissions":   permissionsLimit,
 	"consent.v1.ExplainRequest.also_known_as": aliasesLimit,
 	"consent.v1.ExplainRequest.suppose": {
-		Each: maxSupposed, Slack: callSlack, Remedy: "suppose fewer events",
+		Each: maxSupposed, Slack: callSlack, Remedy: "send fewer events",
 	},
 	"consent.v1.ExplainRequest.also": {
 		Each: maxExplanations - 1, Total: maxExplanations - 1, Slack: callSlack,
@@ -106,11 +107,11 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	},
 
 	"consent.v1.JoinClusterRequest.peers": {
-		Each: maxPeers, Slack: callSlack, Remedy: "name fewer replicas",
+		Each: maxPeers, Slack: callSlack, Remedy: "list fewer replicas",
 	},
 	"consent.v1.WatchStart.tenants": unusualLimit,
 	"consent.v1.WatchFills.requests": {
-		Each: limits.MaxFills, Slack: callSlack, Remedy: "send several messages",
+		Each: changefeed.MaxFills, Slack: callSlack, Remedy: "send several messages",
 	},
 }
 

@@ -6,21 +6,21 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
-// maxCountedIDs is the largest number of ids in a call of CountRecords.
+// maxCountedIDs limits the ids in a CountRecords call.
 const maxCountedIDs = 1000
 
-// CountRecords returns how many of some ids have a record. An unusable id has none.
+// CountRecords returns how many of the given ids have a record. Invalid ids are skipped.
 func (s *recordService) CountRecords(
 	ctx context.Context, r *consentv1.CountRecordsRequest,
 ) (*consentv1.CountRecordsResponse, error) {
 	if n := len(r.GetSubjects()); n == 0 || n > maxCountedIDs {
-		return nil, rpcerror.Invalid("subjects", "send 1 to %d, not %d", maxCountedIDs, n)
+		return nil, rpcerror.Invalid("subjects", "expected 1 to %d, got %d", maxCountedIDs, n)
 	}
-	_, tenant, err := s.views.Tenant(ctx, r.GetTenant(), nil, views.Blocking)
+	_, tenant, err := s.views.Tenant(ctx, r.GetTenant(), nil, readview.Blocking)
 	if err != nil {
 		return nil, err
 	}

@@ -8,25 +8,25 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
 // recordReader reads the records that checks are decided from, into pooled memory. It is safe for
 // concurrent use.
 type recordReader struct {
 	state      State
-	batchState BatchState      // the state if it reads several records at once, and otherwise nil
+	batchState BatchState      // state, if it supports batch reads; otherwise nil
 	cache      CacheState      // the state of a sidecar; nil on a replica
-	batcher    answers.Batcher // the cache if it has batches, and otherwise nil
-	views      *views.Loader
+	batcher    answers.Batcher // cache, if it supports batch fetches; otherwise nil
+	views      *readview.Loader
 
 	persons sync.Pool // holds *person
 	blocks  sync.Pool // holds *block
 }
 
-func newRecordReader(o Options, loader *views.Loader, group *tasks.Group) *recordReader {
+func newRecordReader(o Options, loader *readview.Loader, group *tasks.Group) *recordReader {
 	r := &recordReader{
 		state:   o.State,
 		views:   loader,
@@ -42,13 +42,13 @@ func newRecordReader(o Options, loader *views.Loader, group *tasks.Group) *recor
 }
 
 // errBatched is returned for a non-blocking check whose missing records were added to its batch.
-var errBatched = fmt.Errorf("the records are in a batch: %w", views.ErrWouldBlock)
+var errBatched = fmt.Errorf("waiting for a batch fetch: %w", readview.ErrWouldBlock)
 
 // person is a pooled answers.Person with memory for its records.
 type person struct {
 	answers.Person
 	buffers [1 + answers.MaxFurtherIDs]consent.Buffer
-	misses  answers.Batch // has or collects the records that a sidecar lacks; may be nil
+	misses  answers.Batch // collects and serves a sidecar's cache misses; may be nil
 }
 
 func (r *recordReader) getPerson() *person {
@@ -61,12 +61,12 @@ func (r *recordReader) putPerson(p *person) {
 	r.persons.Put(p)
 }
 
-// readPerson reads the records of a subject and its aliases, all of one state. It returns a
-// view that is as new as the given view or newer, and its tenant. On a sidecar the records are
-// exactly of that view.
+// readPerson reads a consistent snapshot of the records of a subject and its aliases. It returns a
+// view that is at least as new as the given one, and its tenant. On a sidecar, the records match
+// that view exactly.
 func (r *recordReader) readPerson(
 	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
-	aliases []string, p *person, mode views.Mode,
+	aliases []string, p *person, mode readview.Mode,
 ) (consent.View, *consent.Tenant, error) {
 	for {
 		if field, problem := p.SetIDs(tenant.KeepsCase(), subject, aliases); problem != "" {
@@ -80,7 +80,7 @@ func (r *recordReader) readPerson(
 		var err error
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
 		switch {
-		case mode == views.Blocking:
+		case mode == readview.Blocking:
 			exact, err = answers.LookAll(ctx, r.cache, tenant, ids, records)
 		case p.misses == nil:
 			exact, err = heldRecords(r.cache, tenant, ids, records)
@@ -109,10 +109,10 @@ func (r *recordReader) readPerson(
 
 // readReplica reads a person's records on a replica, after the view was loaded.
 //
-// The records are read one by one, so a write may come in between. They are of one state if none
-// has changed after the view. Otherwise they are read again, after a view with that change.
+// The records are read one by one, so a write may come in between. They are consistent if none has
+// changed since the view. Otherwise they are read again, with a view that includes the change.
 func (r *recordReader) readReplica(
-	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode views.Mode,
+	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode readview.Mode,
 ) (err error) {
 	for {
 		for i, id := range p.IDs[:p.N] {
@@ -122,7 +122,7 @@ func (r *recordReader) readReplica(
 			}
 		}
 		if p.N == 1 {
-			return nil // a single record is of one state, which is as new as the view or newer
+			return nil // a single record is always consistent, and at least as new as the view
 		}
 
 		lastChange := answers.LastChange(p.Records[:p.N])
@@ -132,7 +132,7 @@ func (r *recordReader) readReplica(
 
 		at := view.Revision
 		at.Index = lastChange
-		if mode == views.Blocking {
+		if mode == readview.Blocking {
 			view, err = r.views.View(ctx, consent.Consistency{AtLeast: at})
 		} else {
 			view, err = r.views.LocalView(ctx, consent.Consistency{AtLeast: at})
@@ -147,13 +147,13 @@ func (r *recordReader) readReplica(
 }
 
 // heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
-// record isn't cached, or the tenant has changed, it returns views.ErrWouldBlock.
+// record isn't cached, or the tenant has changed, it returns readview.ErrWouldBlock.
 func heldRecords(
 	cache answers.Cache, t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
 	exact, cached := answers.HeldAll(cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
-		return consent.View{}, views.ErrWouldBlock
+		return consent.View{}, readview.ErrWouldBlock
 	}
 	return exact, nil
 }
@@ -205,7 +205,7 @@ func (b *block) add(subject string, index int) {
 }
 
 // readBlock reads the records of a block's subjects. If a sidecar lacks a record, the subject moves
-// to the block's misses. If that isn't possible, readBlock returns views.ErrWouldBlock.
+// to the block's misses. If that isn't possible, readBlock returns readview.ErrWouldBlock.
 func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *block) (err error) {
 	if r.batchState != nil {
 		return r.batchState.Records(ctx, t, b.subjects[:b.used], &b.Block)

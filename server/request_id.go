@@ -10,15 +10,15 @@ import (
 	"github.com/google/uuid"
 )
 
-// areIdempotent reports whether a write of some events may be executed twice.
+// areIdempotent reports whether a write of the given events may be executed twice.
 func areIdempotent(events []consent.SubjectEvent) bool {
 	return !slices.ContainsFunc(events, func(e consent.SubjectEvent) bool {
 		return !e.Event.IsSafeToRepeat()
 	})
 }
 
-// requestID returns the caller's request id, or a new id. With anyUUID, the caller's id needs no
-// time.
+// requestID returns the caller's request id, or a new one. Unless anyUUID is set, the caller's id
+// must be a UUIDv7.
 func (c *sharedState) requestID(
 	ctx context.Context, text string, anyUUID bool,
 ) (consent.RequestID, error) {

@@ -12,20 +12,20 @@ import (
 	"github.com/consentd/consentd/server/internal/checkcount"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/proxy"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/consentd/consentd/server/internal/telemetry"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
-// sharedState has the options and the components that the handlers of all services share.
+// sharedState holds the options and components shared by all services' handlers.
 type sharedState struct {
 	Options
 
 	// The stages of a call.
 	gate        *auth.Gate
 	audit       *auth.AuditLog
-	views       *views.Loader
+	views       *readview.Loader
 	proxy       *proxy.Proxy // nil on a replica
 	propagation *propagation.Waiter
 	statuses    *statusMapper
@@ -44,12 +44,13 @@ type sharedState struct {
 	load         *telemetry.LoadMonitor
 }
 
-// newSharedState connects the components for valid options with their defaults.
+// newSharedState wires up the components. The options must be validated, with defaults applied.
 func newSharedState(o Options) *sharedState {
+	loader := readview.NewLoader(readview.Options{State: o.State, Bounds: o.Records, Now: o.Now})
 	c := &sharedState{
 		Options:      o,
 		audit:        auth.NewAuditLog(o.Logger),
-		views:        views.NewLoader(views.Options{State: o.State, Bounds: o.Records, Now: o.Now}),
+		views:        loader,
 		statuses:     &statusMapper{state: o.State, ready: o.Ready, log: o.Logger},
 		tasks:        tasks.NewGroup(o.Logger),
 		pacer:        pacerOf(o.State),
@@ -84,7 +85,7 @@ func newSharedState(o Options) *sharedState {
 
 // untimedServices returns the services whose slow calls aren't logged.
 func untimedServices(o Options) []string {
-	// Membership changes take long by nature.
+	// Membership changes are expected to be slow.
 	untimed := []string{consentv1.ClusterService_ServiceDesc.ServiceName}
 
 	// The replicas log the slow calls that a sidecar proxies.
@@ -94,7 +95,8 @@ func untimedServices(o Options) []string {
 	return untimed
 }
 
-// pacedState is a State with bulk work of its own, such as snapshots. A replica's node is one.
+// pacedState is a State that paces its own bulk work, such as snapshots. cluster.Node implements
+// it.
 type pacedState interface {
 	Pacer() *pacer.Pacer
 }
@@ -134,7 +136,7 @@ func (c *sharedState) logReads(ctx context.Context, t *consent.Tenant, subjects 
 	caller := consent.CallerOf(ctx)
 	pseudonyms, ok := c.Records.(Pseudonyms)
 	if caller == "" || !ok {
-		return nil // a line needs an authenticated caller, and must not contain an id
+		return nil // audit lines need an authenticated caller and a pseudonym
 	}
 
 	for _, subject := range subjects {

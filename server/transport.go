@@ -33,10 +33,10 @@ func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener,
 	return transport.Listen(ctx, address, transport.ListenOptions(o))
 }
 
-// PeerTLS has the certificates with which replicas authenticate each other. cluster.PeerMux
+// PeerTLS provides the certificates with which replicas authenticate each other. cluster.PeerMux
 // implements it.
 type PeerTLS interface {
-	// ServerTLS returns the configuration for the server's side of a connection that begins now.
+	// ServerTLS returns the server-side configuration for a new connection.
 	ServerTLS() *tls.Config
 	// ClientTLS returns the configuration for the client's side.
 	ClientTLS() *tls.Config
@@ -47,14 +47,14 @@ type TLSOptions struct {
 	// Cert and Key are the server's certificate and private key. Without them, only replicas can
 	// connect over TLS.
 	Cert, Key string
-	// ClientCA has the CAs that verify the certificates of callers. Without it, callers
-	// aren't asked for a certificate.
+	// ClientCA contains the CAs that verify the certificates of callers. Without it, callers aren't
+	// asked for a certificate.
 	ClientCA string
 	// Replicas authenticates other replicas, which look for a cluster at the API's address. With
 	// nil, replicas aren't authenticated there.
 	Replicas PeerTLS
 	Logger   *slog.Logger     // nil disables logging
-	Now      func() time.Time // for the validity of certificates. Default: time.Now
+	Now      func() time.Time // clock for certificate validation. Default: time.Now
 }
 
 // TLS secures the connections of a server with TLS 1.3, or with TLS 1.2 for callers that lack it,
@@ -88,7 +88,7 @@ func (t *TLS) Close() { t.tls.Close() }
 // if there is none.
 func (t *TLS) CertificateExpires() time.Time { return t.tls.CertificateExpires() }
 
-// Err returns why the newest content of the files isn't in use, or nil if it is.
+// Err returns the error from the last reload of the files, or nil.
 func (t *TLS) Err() error { return t.tls.Err() }
 
 // Listener returns a listener for an HTTP server whose connections use TLS. Connections from this

@@ -76,8 +76,7 @@ func identifyByToken(list *callers.List, token string, isPrivate bool) (*callers
 
 	caller := list.ByToken(token)
 	if caller == nil {
-		return nil, fmt.Errorf("%w: unknown token: check the token file, or create a new token "+
-			"with 'consentd caller rotate'", errUnauthenticated)
+		return nil, errUnknownToken
 	}
 	return caller, nil
 }
@@ -109,7 +108,7 @@ func bearerToken(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	if len(headers) > 1 {
-		return "", fmt.Errorf("%w: %d authorization headers: send one", errUnauthenticated,
+		return "", fmt.Errorf("%w: got %d authorization headers: send one", errUnauthenticated,
 			len(headers))
 	}
 
@@ -132,7 +131,7 @@ var (
 		errUnauthenticated)
 )
 
-// authenticateReplica returns nil if a call of DiscoveryService comes from a replica.
+// authenticateReplica returns nil if a DiscoveryService call comes from a replica.
 func authenticateReplica(ctx context.Context) error {
 	info, local := transport.ConnInfoOf(ctx)
 	switch {

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -9,15 +10,16 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
 )
 
-// Stream is a stream that refuses the messages that its caller may not send. The questions of
-// StreamCheck are checked one by one instead: see Call.AdmitQuestion.
+// Stream is a server stream that authorizes each received message. StreamCheck authorizes each
+// check separately instead: see Call.AdmitQuestion.
 type Stream struct {
 	grpc.ServerStream
 	call Call
-	ctx  context.Context // with the caller
+	ctx  context.Context // carries the caller
 }
 
 // Stream returns the stream for the handler of a streaming call.
@@ -60,7 +62,7 @@ func (s *Stream) countRequests(message any) error {
 	requests, areChecks := requestsIn(message)
 	s.call.load.requests.Add(float64(requests))
 
-	// Only checks have a rate limit. StreamCheck applies it to each question itself.
+	// Only checks have a rate limit. StreamCheck applies it to each check itself.
 	isShared := s.call.method == consentv1.PermissionService_StreamCheck_FullMethodName
 	if !areChecks || isShared {
 		return nil
@@ -96,6 +98,11 @@ func (s *Stream) reauthorize() error {
 		return nil
 	}
 
+	if _, err := s.call.gate.Authenticate(s.ctx); errors.Is(err, errUnknownToken) {
+		s.noteRevokedToken()
+		return rpcerror.Public(err)
+	}
+
 	current, err := s.call.gate.authorize(s.ctx, s.call.method)
 	if err != nil {
 		return err
@@ -109,9 +116,21 @@ func (s *Stream) reauthorize() error {
 	return nil
 }
 
+// noteRevokedToken counts and logs a stream whose token was revoked after it was opened. That is
+// part of every token rotation, so it isn't a warning. A client that reconnects with the old token
+// still causes one.
+func (s *Stream) noteRevokedToken() {
+	gate, name, method := s.call.gate, s.call.caller.Name, s.call.method
+	gate.countRefusal("", methodAccess[method].roles)
+	if gate.logLimiter.Allow("revoked " + name + " " + method) {
+		gate.log.InfoContext(s.ctx, "closed a stream whose token was revoked",
+			"caller", name, "method", method)
+	}
+}
+
 // hasSameRights reports whether two versions of a caller have the same name, roles and tenants.
 func hasSameRights(a, b *callers.Caller) bool {
-	// A nil list means all tenants, but slices.Equal doesn't tell it from an empty list.
+	// A nil list means all tenants, but slices.Equal doesn't distinguish it from an empty list.
 	sameTenants := slices.Equal(a.Tenants, b.Tenants) && (a.Tenants == nil) == (b.Tenants == nil)
 	return a.Name == b.Name && a.Roles == b.Roles && sameTenants
 }

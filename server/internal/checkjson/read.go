@@ -1,6 +1,6 @@
-// Package checkjson reads the questions of checks from JSON, and writes their replies, without
-// building the generated messages. It knows the forms that clients usually send. Package strictjson
-// reads all other forms, and finds the mistakes in invalid JSON.
+// Package checkjson decodes check requests from JSON and encodes their responses, without building
+// the generated messages. It is a fast path for the forms that clients usually send. Package
+// strictjson handles all other forms, and diagnoses invalid JSON.
 package checkjson
 
 import (
@@ -16,8 +16,8 @@ import (
 )
 
 // Read decodes a *wire.Question, *wire.Questions, *wire.BatchQuestions or *wire.Chunk, whose
-// strings may then share the memory of the text. It returns false, with an unusable question, if
-// protojson has to read the text. That is so for all text that protojson refuses.
+// strings may alias text. If it returns false, the result is invalid, and the caller must fall back
+// to protojson. It returns false for all input that protojson rejects.
 func Read(text string, question any) bool {
 	r := reader{left: text}
 	switch question := question.(type) {
@@ -44,10 +44,9 @@ type reader struct {
 	slow bool
 }
 
-// These lists have the fields of the messages, by their names in the protos. Other spellings are
-// left to protojson.
+// These are the proto field names of each message. Other spellings fall back to protojson.
 var (
-	// batchedFields are the fields of a question in a batch. A single question has two more.
+	// batchedFields are the fields of a check in a batch. A single check has two more.
 	batchedFields = []string{
 		"subject", "permissions", "also_known_as", "signals", "similar_goods", "subject_type",
 	}
@@ -57,7 +56,7 @@ var (
 		"questions", "permissions", "similar_goods", "subject_type", "tenant", "consistency",
 	}
 
-	// nestedFields are the fields of a question in "also". Deeper nesting is left to protojson.
+	// nestedFields are the fields of a check in "also". Deeper nesting is left to protojson.
 	nestedFields = []string{"correlation_id", "check"}
 	streamFields = slices.Concat(nestedFields, []string{"also"})
 
@@ -84,9 +83,9 @@ func (r *reader) question(q *wire.Question) {
 	})
 }
 
-// streamQuestion appends a question of a stream to the list, and then the questions nested in it.
+// streamQuestion appends a check of a stream to the list, and then the checks nested in it.
 func (r *reader) streamQuestion(q *wire.Questions, fields []string) {
-	// Nested questions may move the list in memory, so the question is addressed by its index.
+	// Nested checks may move the list in memory, so the check is addressed by its index.
 	index := len(q.List)
 	q.List = append(q.List, wire.StreamQuestion{None: true})
 
@@ -103,7 +102,7 @@ func (r *reader) streamQuestion(q *wire.Questions, fields []string) {
 	})
 }
 
-// batchedField reads a field that a question in a batch has too.
+// batchedField reads one of the batchedFields.
 func (r *reader) batchedField(q *wire.Question, field string) {
 	switch field {
 	case "subject":
@@ -144,7 +143,7 @@ func (r *reader) batch(q *wire.BatchQuestions) {
 	})
 }
 
-// chunk reads a message of a segment: the question, or a list of ids.
+// chunk reads a message of a segment: its definition, or a list of ids.
 func (r *reader) chunk(c *wire.Chunk) {
 	c.Reset()
 
@@ -158,10 +157,10 @@ func (r *reader) chunk(c *wire.Chunk) {
 			}
 		case "subjects":
 			r.object(subjectListFields, func(string) { r.packedIDs(c) })
-			r.require(len(c.Lengths) > 0) // an empty chunk can't say that it has a list
+			r.require(len(c.Lengths) > 0) // wire.Chunk can't represent an empty list
 		}
 	})
-	r.require(fields == 1) // the fields exclude each other
+	r.require(fields == 1) // the fields are a oneof
 }
 
 // packedIDs reads a list of ids into one string, so that no id needs an allocation.
@@ -223,7 +222,7 @@ func (r *reader) signals() *wire.Signals {
 func (r *reader) consistency() *consentv1.Consistency {
 	c := new(consentv1.Consistency)
 	r.object(consistencyFields, func(field string) {
-		r.require(c.Requirement == nil) // the fields exclude each other
+		r.require(c.Requirement == nil) // the fields are a oneof
 		switch field {
 		case "minimize_latency":
 			c.Requirement = &consentv1.Consistency_MinimizeLatency{MinimizeLatency: r.bool()}
@@ -335,7 +334,7 @@ func (r *reader) bool() bool {
 	return isTrue
 }
 
-// number reads an integer that isn't negative.
+// number reads a non-negative integer.
 func (r *reader) number() int32 {
 	r.skipSpace()
 	n := r.digits()

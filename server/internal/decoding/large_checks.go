@@ -3,21 +3,21 @@ package decoding
 import (
 	"iter"
 
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Many callers share a StreamCheck over gRPC, so a check that is too large has to fail alone. Its
-// lists are overwritten before the message is built. The check keeps its size and its tenant, and
-// the handler refuses it by them.
+// Many callers share a StreamCheck stream, so an oversized check must not fail the others. Its
+// lists are overwritten before the message is decoded. The check keeps its size and tenant, so the
+// handler still rejects it.
 
-// The numbers of fields in a StreamCheckRequest, and in a CheckRequest.
+// Field numbers in StreamCheckRequest and CheckRequest.
 const (
 	checkField, alsoField     protowire.Number = 2, 3
 	tenantField, subjectField protowire.Number = 1, 2
 )
 
-// blankLargeChecks overwrites the checks above limits.MaxCheckBytes in an encoded
+// blankLargeChecks overwrites the checks above convert.MaxCheckBytes in an encoded
 // StreamCheckRequest.
 func blankLargeChecks(request []byte) {
 	blankOwnCheck(request)
@@ -30,13 +30,13 @@ func blankLargeChecks(request []byte) {
 func blankOwnCheck(request []byte) {
 	// Several occurrences would be merged, and a later subject would make the check valid.
 	check, occurrences := lastContent(request, checkField)
-	if occurrences != 1 || len(check) <= limits.MaxCheckBytes {
+	if occurrences != 1 || len(check) <= convert.MaxCheckBytes {
 		return
 	}
 
-	// So long a name is no tenant's, and might leave no room for the subject.
+	// A name this long is invalid, and might leave no room for the subject.
 	tenant, _ := lastContent(check, tenantField)
-	if len(tenant) > limits.MaxCheckBytes/2 {
+	if len(tenant) > convert.MaxCheckBytes/2 {
 		return
 	}
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// maxUnpacedBytes is the size up to which each request is decoded at once.
+// maxUnpacedBytes is the size up to which requests are decoded without pacing.
 const maxUnpacedBytes = 8 << 10
 
 // mayBeJob reports whether a gRPC request is decoded with lower priority than checks.
@@ -22,7 +22,7 @@ func mayBeJob(method string, size int) bool {
 		method == consentv1.RecordService_ImportEvents_FullMethodName
 }
 
-// The numbers of fields in a BatchCheckRequest, a CheckSegmentRequest, and a SubjectList.
+// Field numbers in BatchCheckRequest, CheckSegmentRequest and SubjectList.
 const (
 	questionsField         protowire.Number = 2
 	subjectsField          protowire.Number = 2
@@ -40,10 +40,10 @@ func isSmallList(method string, request []byte) bool {
 
 	switch method {
 	case consentv1.PermissionService_BatchCheck_FullMethodName:
-		return occursRarely(request, questionsField)
+		return fitsSmallList(request, questionsField)
 	case consentv1.PermissionService_CheckSegment_FullMethodName:
 		list, _ := lastContent(request, subjectsField)
-		if !occursRarely(list, idsField) {
+		if !fitsSmallList(list, idsField) {
 			return false
 		}
 		lengths, _ := lastContent(list, lengthsField)
@@ -53,8 +53,8 @@ func isSmallList(method string, request []byte) bool {
 	}
 }
 
-// occursRarely reports whether a repeated field has no more elements than a small list.
-func occursRarely(message []byte, field protowire.Number) bool {
+// fitsSmallList reports whether a repeated field has no more elements than a small list.
+func fitsSmallList(message []byte, field protowire.Number) bool {
 	elements := 0
 	for range contentsOf(message, field) {
 		elements++
@@ -65,8 +65,8 @@ func occursRarely(message []byte, field protowire.Number) bool {
 	return true
 }
 
-// decodingJob paces the decoding of a request. It needs a slot, because it would otherwise take the
-// processor that is kept for checks, for some 0.3 ms.
+// decodingJob paces the decoding of a request. It needs a pacer slot, because it would otherwise
+// occupy the CPU reserved for checks for about 0.3 ms.
 type decodingJob struct {
 	ctx       context.Context
 	pacer     *pacer.Pacer
@@ -85,7 +85,7 @@ func (j *decodingJob) begin(method string, request []byte) {
 		// An import takes no slot, because its opt-outs mustn't wait behind segments.
 	case method == consentv1.PermissionService_BatchCheck_FullMethodName:
 		// A batch with long consent strings may still be a check. So it waits for a slot only once
-		// its decoder has found many questions, and calls Pace.
+		// its decoder has found many items, and calls Pace.
 		j.needsSlot = true
 	default:
 		j.loop = j.pacer.BeginUnlessBusy(j.ctx)

@@ -1,9 +1,9 @@
 // Package fanout bounds the CPU time that a replica spends on its change streams, the followers.
 //
-// A message costs far more CPU time than the changes in it, and each follower needs a message of
-// its own. With a message for each entry, the cost would grow with followers times writes. So many
-// followers get their changes in rounds. A round wakes all followers, and the next round begins no
-// earlier than one interval later. The interval grows with the number of followers.
+// A message costs far more CPU time than the changes in it, and each follower needs a separate
+// message. With a message for each entry, the cost would grow with followers times writes. With
+// many followers, changes are therefore sent in rounds. A round wakes all followers, and the next
+// round begins no earlier than one interval later. The interval grows with the number of followers.
 //
 // A round only wakes followers. Each follower reads the log from its own position, and may do so at
 // any time. So a round can't lose or reorder a change, and never waits for a follower.
@@ -52,13 +52,13 @@ type Log interface {
 	ClusterBound() time.Duration
 }
 
-// Group is the followers of one log. It is safe for concurrent use.
+// Group is the set of followers of one log. It is safe for concurrent use.
 type Group struct {
 	log Log
 
 	mu        sync.Mutex // serializes the writers of the following fields
 	followers atomic.Int64
-	coalescer atomic.Pointer[coalescer] // nil up to MaxDirect followers
+	coalescer atomic.Pointer[coalescer] // nil with at most MaxDirect followers
 }
 
 // NewGroup returns a group without followers.
@@ -92,7 +92,7 @@ func (g *Group) interval() time.Duration {
 	)
 }
 
-// Follower is one change stream. Its methods are for one goroutine.
+// Follower is one change stream. It isn't safe for concurrent use.
 type Follower struct {
 	group    *Group
 	lastPing time.Time

@@ -17,9 +17,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/checkjson"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/stats"
@@ -34,41 +34,41 @@ const (
 	// pingHeader asks a check stream for a blank line, see answerPing.
 	pingHeader = "Consentd-Ping"
 
-	// largeReply is the size from which a reply may not fit into the buffers of the connection.
+	// largeReply is the size above which a response may not fit in the connection's buffers.
 	largeReply = 64 << 10
 )
 
-// call is an HTTP request while a gRPC handler answers it. For a method with streams, the call is
-// the handler's grpc.ServerStream.
+// call is an HTTP request that is being served by a gRPC handler. For streaming methods, it
+// implements grpc.ServerStream.
 type call struct {
-	method   rpcmethod.Method
+	method   transport.Method
 	services Services
 	ctx      context.Context // the context of a stream's handler
 
 	w               http.ResponseWriter
 	conn            *http.ResponseController
-	contentEncoding string // the request's header
+	contentEncoding string // the request's Content-Encoding header
 	isHTTP1         bool
 
 	reading  sync.Mutex            // held while a message of the request is read
 	message  []byte                // the request's only message, or nil once it is read
-	lines    *lineReader           // the request of a stream, or nil
-	fault    atomic.Pointer[error] // the first fault in the request
+	lines    *lineReader           // reads a streaming request; otherwise nil
+	fault    atomic.Pointer[error] // the first error in reading the request
 	owesPing bool                  // the client has sent pingHeader, and nothing is read yet
 
 	// isSingleList is set once the request has turned out to be a segment with one chunk. The
-	// status follows its only result at once, so both leave in one write.
+	// status follows its only result immediately, so both are sent in one write.
 	isSingleList atomic.Bool
 
-	writing sync.Mutex // held while a message of a stream's reply is written
-	began   bool       // the reply has a message
-	ended   bool       // the reply is complete
-	line    []byte     // memory for the next line of the reply
+	writing sync.Mutex // held while a response message is written
+	began   bool       // a response message has been sent
+	ended   bool       // the response is complete
+	line    []byte     // buffer for the next response line
 }
 
-// serveCall answers a request by a gRPC method. It returns an error, and writes nothing, for a
-// request that it rejects before the call.
-func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcmethod.Method) error {
+// serveCall serves a request by calling a gRPC method. If it rejects the request before the call,
+// it writes nothing and returns an error.
+func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method transport.Method) error {
 	if r.Method != http.MethodGet && !isDeclaredAsJSON(r, method) {
 		return errNotJSON
 	}
@@ -105,7 +105,8 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request, method rpcme
 	return nil
 }
 
-// answerUnary calls a unary method and writes its reply. It writes nothing if it returns an error.
+// answerUnary calls a unary method and writes its response. It writes nothing if it returns an
+// error.
 func (g *Gateway) answerUnary(ctx context.Context, c *call) error {
 	reply, err := g.callUnary(ctx, c.method.Name, c.decodeNext)
 	if err != nil {
@@ -143,7 +144,7 @@ func (c *call) openBody(r *http.Request) error {
 	return nil
 }
 
-// callUnary calls a method with one request and one reply, which may be of package wire.
+// callUnary calls a unary method. The messages may have the types of package wire.
 func (g *Gateway) callUnary(
 	parent context.Context, method string, decode func(any) error,
 ) (reply any, err error) {
@@ -164,7 +165,7 @@ func (g *Gateway) callUnary(
 		return err
 	})
 
-	// After its deadline, a client of gRPC gets this error, whatever the server has replied.
+	// As in gRPC, an expired deadline takes precedence over the handler's result.
 	if ctx.Err() != nil {
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
@@ -197,13 +198,13 @@ func (g *Gateway) reportBegin(
 	}
 }
 
-// writeReply writes the only message of a reply.
+// writeReply writes a single-message response.
 func (c *call) writeReply(text []byte) {
-	text = append(text, '\n') // so that a terminal shows its prompt in the next line
+	text = append(text, '\n') // keeps a shell prompt on its own line
 	c.w.Header().Set("Content-Type", jsonType)
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 
-	// A small reply fits into the buffers, so a client that doesn't read can't block it.
+	// A small response fits into the buffers, so a client that doesn't read can't block it.
 	if len(text) <= largeReply {
 		_, _ = c.w.Write(text) // fails only if the client is gone
 		return
@@ -212,7 +213,7 @@ func (c *call) writeReply(text []byte) {
 	_ = c.writeTimed(text)
 }
 
-// writeLine writes a line of a stream, until the deadline for writing.
+// writeLine writes one line of a stream, subject to the write deadline.
 func (c *call) writeLine(line []byte) error {
 	if !c.isSingleList.Load() {
 		return c.writeTimed(line)
@@ -223,7 +224,7 @@ func (c *call) writeLine(line []byte) error {
 	return err
 }
 
-// writeTimed writes until the deadline for writing.
+// writeTimed writes and flushes text, subject to the write deadline.
 func (c *call) writeTimed(text []byte) error {
 	if _, err := c.w.Write(text); err != nil {
 		return err
@@ -250,12 +251,12 @@ func (c *call) decodeNext(into any) error {
 		return err
 	}
 
-	// Questions in the usual form become messages of package wire at once. The limit is for gRPC's
-	// encoding, which is never longer than the JSON.
-	limit := limits.MaxMessageBytes
+	// Fast path: decode common checks directly into wire messages. The limit applies to the
+	// protobuf encoding, which is never longer than the JSON.
+	limit := transport.MaxMessageBytes
 	switch into.(type) {
 	case *wire.Question, *wire.Questions: // checkjson doesn't measure each check of a line
-		limit = limits.MaxCheckBytes
+		limit = convert.MaxCheckBytes
 	}
 	if len(text) <= limit && checkjson.Read(string(text), into) {
 		return nil
@@ -291,7 +292,7 @@ func (c *call) decodeByReflection(text []byte, into any) error {
 		}
 		return err
 	}
-	if proto.Size(generated) > limits.MaxMessageBytes {
+	if proto.Size(generated) > transport.MaxMessageBytes {
 		return rpcerror.Public(apierrors.ErrTooLarge)
 	}
 
@@ -301,7 +302,7 @@ func (c *call) decodeByReflection(text []byte, into any) error {
 	return transcode(generated, into)
 }
 
-// faultError returns the error for the client if a message isn't the JSON of a request.
+// faultError converts a JSON decoding error to an error for the client.
 func (c *call) faultError(fault *strictjson.Fault, text []byte) error {
 	if err := checkUncompressed(c.contentEncoding, text); err != nil {
 		return err

@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 )
 
 // clockDriftParts divides the staleness bound to give a margin: clocks may drift by 1 %.
@@ -53,15 +53,15 @@ func waitsEverywhere(r Write) bool {
 
 // Options configure a Waiter.
 type Options struct {
-	State     views.State
-	Views     *views.Loader // of the same state
+	State     readview.State
+	Views     *readview.Loader // must load its views from State
 	IsSidecar bool
 }
 
 // Waiter delays the acknowledgements of writes. It is safe for concurrent use.
 type Waiter struct {
-	state     views.State
-	views     *views.Loader
+	state     readview.State
+	views     *readview.Loader
 	isSidecar bool
 
 	waiting atomic.Int64
@@ -97,9 +97,8 @@ func (w *Waiter) Check(ctx context.Context, r Write) error {
 	return nil
 }
 
-// propagationTime returns the time from the commit of a write until it is in effect everywhere. It
-// takes the bound of the
-// cluster, because the local bound may be lower than that of another process.
+// propagationTime returns the time from a write's commit until it is in effect everywhere. It uses
+// the cluster's bound, because the local bound may be lower than another process's.
 func (w *Waiter) propagationTime() (time.Duration, error) {
 	bound := w.views.EverywhereWithin()
 	if bound <= 0 {
@@ -168,18 +167,18 @@ func (w *Waiter) NoteRevision() {
 // revisionTime is a time at which the state had reached a revision.
 type revisionTime struct {
 	revision consent.Revision
-	at       time.Time // with a monotonic reading
+	at       time.Time // includes a monotonic clock reading
 }
 
-// revisionTimes has the times of recent revisions, oldest first. Every write in a state was
+// revisionTimes contains the times of recent revisions, oldest first. Every write in a state was
 // committed before the time of its revision.
 type revisionTimes struct {
 	mu   sync.Mutex
 	list []revisionTime
 }
 
-// revisionTimeParts is the resolution of revisionTimes: its period is divided into so many
-// intervals, each with at most one element.
+// revisionTimeParts is the resolution of revisionTimes: the number of intervals per period, each
+// with at most one element.
 const revisionTimeParts = 32
 
 // add appends an element, unless the last element is recent. It removes the elements that are older

@@ -12,7 +12,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/rpcmethod"
+	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
@@ -54,7 +54,7 @@ func (p *Proxy) Services() ([]*grpc.ServiceDesc, error) {
 // proxiedMethod proxies the calls of one method.
 type proxiedMethod struct {
 	*Proxy
-	rpcmethod.Method
+	transport.Method
 	desc *grpc.StreamDesc
 }
 
@@ -69,7 +69,7 @@ func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error
 
 	service := &grpc.ServiceDesc{ServiceName: like.ServiceName, Metadata: like.Metadata}
 	for i := range methods.Len() {
-		method, err := rpcmethod.Of(methods.Get(i))
+		method, err := transport.MethodOf(methods.Get(i))
 		if err != nil {
 			return nil, err
 		}
@@ -95,7 +95,7 @@ func (p *Proxy) proxiedService(like *grpc.ServiceDesc) (*grpc.ServiceDesc, error
 
 // handle is the grpc.MethodHandler of a unary method.
 func (m *proxiedMethod) handle(
-	_ any, ctx context.Context, decode func(any) error, //nolint:revive // the library's order
+	_ any, ctx context.Context, decode func(any) error, //nolint:revive // grpc-go's order
 	interceptor grpc.UnaryServerInterceptor,
 ) (any, error) {
 	request := m.Input.New().Interface()
@@ -206,14 +206,14 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 
 	last, err := m.forwardResponses(ctx, caller, replica, &upstream)
 	if err != nil {
-		// If the call was cancelled, the cause says more than the error that followed from it.
+		// If the call was canceled, the cause is more informative than the resulting error.
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	m.waitForWrite(ctx, last)
 	return nil
 }
 
-// forwardRequests forwards the caller's messages, and then the end of them.
+// forwardRequests forwards the caller's messages, and then closes the sending side.
 func (m *proxiedMethod) forwardRequests(
 	caller grpc.ServerStream, replica grpc.ClientStream, done *atomic.Bool,
 ) error {

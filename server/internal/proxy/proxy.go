@@ -9,7 +9,7 @@
 //
 // The age of a response is measured by the local clock, from before the request was sent. A
 // response older than the local staleness bound is STALE. If an older replica has ignored a part of
-// a question, the answer is UPGRADE_REPLICAS.
+// a request, the answer is UPGRADE_REPLICAS.
 //
 // # Credentials
 //
@@ -29,8 +29,8 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/propagation"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/tasks"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 )
 
@@ -40,7 +40,7 @@ type Options struct {
 	// PlaintextUpstream is set if Upstream reaches other machines without TLS.
 	PlaintextUpstream bool
 
-	Views       *views.Loader // of the sidecar's own state
+	Views       *readview.Loader // loads views of the sidecar's state
 	Gate        *auth.Gate
 	Propagation *propagation.Waiter
 	Tasks       *tasks.Group
@@ -53,7 +53,7 @@ type Proxy struct {
 	upstream    grpc.ClientConnInterface
 	isPlaintext bool
 
-	views       *views.Loader
+	views       *readview.Loader
 	gate        *auth.Gate
 	propagation *propagation.Waiter
 	tasks       *tasks.Group

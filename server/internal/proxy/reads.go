@@ -43,7 +43,7 @@ func (p *Proxy) read(
 		return err
 	}
 
-	// A read goes on after a loss of writes. If it asks for a decision, the replica refuses it.
+	// Reads are still served after lost writes. The replica rejects those that need a decision.
 	return p.readAt(ctx, p.views.DespiteLoss(view), method, r, response)
 }
 
@@ -158,8 +158,8 @@ func setAtLeast(r readRequest, revision string) {
 	message.Set(field, protoreflect.ValueOfMessage(consistency))
 }
 
-// adjustAge replaces a response's age by its age here and now, and adjusts its answers to that age.
-// For a response older than the bound, it returns consent.ErrStale.
+// adjustAge recomputes a response's age by the local clock, and adjusts its answers accordingly. It
+// returns consent.ErrStale if the response is older than the bound.
 func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began time.Time) error {
 	aged, ok := response.(hasAge)
 	if !ok {
@@ -184,9 +184,9 @@ func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began tim
 	return nil
 }
 
-// adjustAnswers replaces a response's staleness bound by the local bound. It subtracts the
-// elapsed time from each cache_for, and limits cache_for to the time that is left of the bound. It
-// also sets the field allowed, which older replicas leave out.
+// adjustAnswers replaces a response's staleness bound by the local bound. It subtracts the elapsed
+// time from each cache_for, and limits cache_for to the time that is left of the bound. It also
+// sets the "allowed" field, which older replicas leave out.
 func adjustAnswers(response proto.Message, bound, elapsed, left time.Duration) {
 	adjustResults := func(results []*consentv1.CheckResult) {
 		for _, result := range results {

@@ -11,10 +11,9 @@ import (
 	"github.com/consentd/consentd/internal/answers"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/chunkstream"
 	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/views"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -46,7 +45,8 @@ const (
 	// maxHedgeDelay is the time after which the cache is tried for a chunk whose response is
 	// missing.
 	maxHedgeDelay = 100 * time.Millisecond
-	// forwardingBackoff is the time for which the cache comes first once it has beaten a replica.
+	// forwardingBackoff is how long the cache is preferred after it has answered faster than a
+	// replica.
 	forwardingBackoff = time.Second
 )
 
@@ -56,7 +56,7 @@ const duringChecksHeader = "consentd-during-checks"
 
 // errUnusableResponse is returned if the pipeline has failed, or has a response that can't be used.
 // It never reaches callers of the API.
-var errUnusableResponse = errors.New("the pipeline has no usable reply")
+var errUnusableResponse = errors.New("no usable response from the pipeline")
 
 // IsDuringChecks reports whether a segment comes from a sidecar that is answering checks.
 func IsDuringChecks(ctx context.Context) bool {
@@ -65,8 +65,8 @@ func IsDuringChecks(ctx context.Context) bool {
 
 // SegmentCache answers the chunks of one segment from a sidecar's cache.
 type SegmentCache interface {
-	// DecideLocally answers a chunk with some ids. If that needs a replica, it returns
-	// views.ErrWouldBlock, and a view that meets the segment's consistency.
+	// DecideLocally answers a chunk from the cache. If that needs a replica, it returns
+	// readview.ErrWouldBlock, and a view that meets the segment's consistency.
 	DecideLocally(
 		ctx context.Context, chunk *wire.Chunk, ids convert.IDList, isSmall bool,
 	) (*consentv1.CheckSegmentResponse, consent.View, error)
@@ -88,12 +88,12 @@ type segmentProxy struct {
 	caller  grpc.ServerStream
 	cache   SegmentCache
 
-	// queue has the unanswered chunks, oldest first. The first inFlight of them are forwarded.
+	// queue contains the unanswered chunks, oldest first. The first inFlight of them are forwarded.
 	queue    []*queuedChunk
 	inFlight int
 	// replica is nil without chunks in flight. An idle segment thus occupies none of the streams of
 	// the connection, which checks need too.
-	replica      *chunkstream.Stream
+	replica      *chunkStream
 	backoffUntil time.Time
 
 	// reading delivers the caller's next message. It is nil unless a goroutine reads ahead.
@@ -102,7 +102,7 @@ type segmentProxy struct {
 	received int
 }
 
-// queuedChunk is a message of the caller, or the error that ends the caller's messages.
+// queuedChunk is a message from the caller, or the error that ended its stream.
 type queuedChunk struct {
 	message wire.Chunk
 	ids     convert.IDList
@@ -110,7 +110,7 @@ type queuedChunk struct {
 	err     error
 
 	// These fields are set when the chunk is forwarded.
-	view     consent.View // the response has to be at least as new
+	view     consent.View // the response must be at least as new as this view
 	sentAt   time.Time
 	response *consentv1.CheckSegmentResponse // nil until it has arrived
 }
@@ -200,7 +200,7 @@ func (p *segmentProxy) answer(
 	defer held.Release()
 
 	if p.inFlight == 0 && p.shouldForward(oldest) {
-		if err := p.forward(ctx, oldest, views.Blocking); err != nil {
+		if err := p.forward(ctx, oldest, readview.Blocking); err != nil {
 			return nil, err
 		}
 	}
@@ -209,18 +209,18 @@ func (p *segmentProxy) answer(
 	}
 
 	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids, oldest.isSmall)
-	if errors.Is(err, views.ErrWouldBlock) {
+	if errors.Is(err, readview.ErrWouldBlock) {
 		return p.proxyChunk(ctx, view, oldest.message.Message())
 	}
 	return response, err
 }
 
-// answerForwarded is answer for a chunk in flight. Any response that isn't from the pipeline
-// cancels the pipeline, whose further responses could be older.
+// answerForwarded answers a chunk that is in flight. Answering from any other source cancels the
+// pipeline, whose later responses could be older.
 func (p *segmentProxy) answerForwarded(
 	ctx context.Context, oldest *queuedChunk,
 ) (*consentv1.CheckSegmentResponse, error) {
-	// In an outage the cache is usable only until the bound, so most of that time is left to it.
+	// During an outage, the cache is usable only until the bound expires, so hedge early.
 	age, _ := oldest.view.Age(p.now())
 	hedgeDelay := min(maxHedgeDelay, (oldest.view.Bound-age)/4)
 	pipelineErr := p.awaitResponse(ctx, oldest, hedgeDelay)
@@ -230,7 +230,7 @@ func (p *segmentProxy) answerForwarded(
 	isLate := errors.Is(pipelineErr, context.DeadlineExceeded)
 
 	response, view, err := p.cache.DecideLocally(ctx, &oldest.message, oldest.ids, oldest.isSmall)
-	if !errors.Is(err, views.ErrWouldBlock) {
+	if !errors.Is(err, readview.ErrWouldBlock) {
 		if isLate {
 			p.backoffUntil = p.now().Add(forwardingBackoff)
 		}
@@ -293,7 +293,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 		if !p.shouldForward(c) {
 			return
 		}
-		if err := p.forward(ctx, c, views.NonBlocking); err != nil {
+		if err := p.forward(ctx, c, readview.NonBlocking); err != nil {
 			return
 		}
 	}
@@ -302,7 +302,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 	for _, c := range p.queue {
 		bytes += c.ids.Bytes()
 	}
-	hasRoom := len(p.queue) < chunkstream.Depth && bytes < maxPipelineBytes
+	hasRoom := len(p.queue) < pipelineDepth && bytes < maxPipelineBytes
 	if !hasRoom || p.reading != nil {
 		return
 	}
@@ -325,7 +325,7 @@ func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
 
 // forward sends the first queued chunk that isn't in flight. It returns an error if the sidecar has
 // no fresh view that meets the segment's consistency.
-func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.Mode) error {
+func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode readview.Mode) error {
 	// The replica may know a tenant that this sidecar doesn't follow.
 	view, _, err := p.views.Tenant(ctx, p.request.GetTenant(), p.request.GetConsistency(), mode)
 	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
@@ -340,7 +340,7 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode views.M
 		if p.pacer.HasChecks() {
 			ctx = metadata.AppendToOutgoingContext(ctx, duringChecksHeader, "1")
 		}
-		replica := chunkstream.New(ctx)
+		replica := newChunkStream(ctx)
 		first := p.firstMessage(view)
 		p.tasks.Go(func() { replica.Run(p.upstream, first) })
 		p.replica = replica
@@ -363,8 +363,8 @@ func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRe
 	}
 }
 
-// proxyChunk sends a chunk to a replica on a stream of its own, and to another replica if the
-// connection fails.
+// proxyChunk sends a chunk to a replica on a dedicated stream, and retries on another replica if
+// the connection fails.
 func (p *segmentProxy) proxyChunk(
 	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
 ) (*consentv1.CheckSegmentResponse, error) {

@@ -9,18 +9,18 @@ import (
 	"github.com/consentd/consentd/internal/stripes"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/consentd/consentd/server/internal/limits"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// checkTimes is a histogram of the time that checks took: single checks, and each question on a
-// shared stream. It is striped, because all processors answer checks.
+// checkTimes is a latency histogram for single and streamed checks. It is striped, because checks
+// run on all CPUs.
 type checkTimes [1 << countStripeBits]struct {
-	counts [len(latencyBuckets) + 1]atomic.Uint64 // the last one counts times above all buckets
+	counts [len(latencyBuckets) + 1]atomic.Uint64 // the last element is the overflow bucket
 	sum    atomic.Uint64                          // in nanoseconds
 }
 
-// observe counts some checks that each took the same time.
+// observe records a number of checks with the same duration.
 func (t *checkTimes) observe(checks int, took time.Duration) {
 	bucket := 0
 	for bucket < len(latencyBuckets) && took.Seconds() > latencyBuckets[bucket] {
@@ -46,7 +46,8 @@ func (t *checkTimes) read() (counts checkCounts, sum time.Duration) {
 	return counts, sum
 }
 
-// percentile returns the upper end of the bucket with a percentile, or 0 if there are no checks.
+// percentile returns the upper bound of the bucket that contains a percentile, or 0 if there are no
+// checks.
 func (c *checkCounts) percentile(percent uint64) time.Duration {
 	var total, below uint64
 	for _, n := range c {
@@ -63,7 +64,7 @@ func (c *checkCounts) percentile(percent uint64) time.Duration {
 		}
 	}
 
-	// The percentile is above all buckets, so the highest end has to do.
+	// The percentile is in the overflow bucket, so return the highest bound.
 	return time.Duration(latencyBuckets[len(latencyBuckets)-1] * float64(time.Second))
 }
 
@@ -87,32 +88,32 @@ func (t *checkTimes) Collect(metrics chan<- prometheus.Metric) {
 	metrics <- prometheus.MustNewConstHistogram(checkTimesDesc, total, sum.Seconds(), atMost)
 }
 
-// streamedChecks measures the questions of one shared stream, from their arrival until the answer
-// is sent. It finds the question of an answer by its id. Nearly all answers to a message are sent
-// together, in the order of the questions, so only late answers need a map.
+// streamedChecks measures the checks of one shared stream, from their arrival until the answer is
+// sent. It finds the check of an answer by its id. Nearly all answers to a message are sent
+// together, in the order of the checks, so only late answers need a map.
 type streamedChecks struct {
 	*methodMetrics
 	times *checkTimes
 
 	mu       sync.Mutex
-	received time.Time            // the arrival of the newest message
-	newest   []uint64             // its questions without an answer
-	earlier  map[uint64]time.Time // the arrivals of earlier questions without an answer
+	received time.Time            // arrival time of the newest message
+	newest   []uint64             // ids of that message's unanswered checks
+	earlier  map[uint64]time.Time // arrival times of older unanswered checks
 }
 
-// PostMsgReceive notes when the questions of a message have arrived.
+// PostMsgReceive notes when the checks of a message have arrived.
 func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Duration) {
 	s.methodMetrics.PostMsgReceive(message, err, took)
 
 	questions, ok := message.(*wire.Questions)
-	if !ok || err != nil || len(questions.List) > limits.MaxStreamQuestions {
+	if !ok || err != nil || len(questions.List) > convert.MaxStreamQuestions {
 		return
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// The unanswered questions of the previous message keep their own time of arrival.
+	// The unanswered checks of the previous message keep their own time of arrival.
 	for _, id := range s.newest {
 		if s.earlier == nil {
 			s.earlier = map[uint64]time.Time{}
@@ -127,7 +128,7 @@ func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Durati
 	}
 }
 
-// PostMsgSend measures the questions that a message answers.
+// PostMsgSend measures the checks that a message answers.
 func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration) {
 	s.methodMetrics.PostMsgSend(message, err, took)
 
@@ -136,7 +137,7 @@ func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration)
 	case *wire.Answers:
 		answers = message.List
 	case *consentv1.StreamCheckResponse:
-		// A sidecar passes on the answer of a replica.
+		// This is a response that a sidecar proxied from a replica.
 		answers = []wire.Answer{{ID: message.GetCorrelationId()}}
 	}
 
@@ -144,7 +145,7 @@ func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration)
 	defer s.mu.Unlock()
 	now := time.Now()
 
-	// Answers to the newest message are matched in the order of its questions.
+	// Answers to the newest message are matched in the order of its checks.
 	asked := len(s.newest)
 	s.newest = slices.DeleteFunc(s.newest, func(id uint64) bool {
 		if len(answers) == 0 || answers[0].ID != id {

@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	maxCountedPermissions = 1024 // so many permissions get their own series
-	// otherPermissions is the label of all further permissions. It isn't a valid permission name.
+	maxCountedPermissions = 1024 // maximum number of permissions with their own series
+	// otherPermissions is the label of the permissions beyond that limit. It isn't a valid
+	// permission name.
 	otherPermissions = "(other)"
-	maxReasons       = 64 // more than exist
+	maxReasons       = 64 // upper bound on the number of reasons
 )
 
 // Decisions counts decisions by permission and reason. Counting takes a lookup in a
@@ -29,7 +30,7 @@ type Decisions struct {
 	adding       sync.Mutex
 }
 
-// reasonCounts are striped, because all processors may answer for the same permission.
+// reasonCounts are striped, because all CPUs may count the same permission.
 type reasonCounts [1 << countStripeBits][maxReasons]atomic.Uint64
 
 const countStripeBits = 4
@@ -137,7 +138,7 @@ func (d *Decisions) Collect(metrics chan<- prometheus.Metric) {
 	d.collect(metrics, decisionsDesc)
 }
 
-// collect sends a metric with the labels decision, reason and permission, and further labels.
+// collect sends a metric with the labels decision, reason and permission, and additional labels.
 func (d *Decisions) collect(
 	metrics chan<- prometheus.Metric, desc *prometheus.Desc, further ...string,
 ) {
@@ -159,7 +160,7 @@ func decisionLabel(allowed bool) string {
 	return strings.TrimPrefix(convert.Decision(allowed).String(), "DECISION_")
 }
 
-// IgnoredSignals counts and logs the answers that ignored a signal of their question.
+// IgnoredSignals counts and logs the answers that ignored a privacy signal in the request.
 type IgnoredSignals struct {
 	log    *slog.Logger
 	counts ignoredsignals.Counter
@@ -168,7 +169,7 @@ type IgnoredSignals struct {
 // NewIgnoredSignals returns a counter that logs its warnings to a logger.
 func NewIgnoredSignals(log *slog.Logger) *IgnoredSignals { return &IgnoredSignals{log: log} }
 
-// Add counts the signals that some results ignored.
+// Add counts the signals that the given results ignored.
 func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
 	for i := range results {
 		if r := &results[i]; r.IgnoredSignals != 0 {
@@ -177,8 +178,8 @@ func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
 	}
 }
 
-// WarnOfVendors logs once that a tenant is asked about vendors without their registrations. The
-// signals may be nil.
+// WarnOfVendors logs a warning, once, if a check lists vendors but the tenant has no vendor
+// registrations. sent may be nil.
 func (c *IgnoredSignals) WarnOfVendors(t *consent.Tenant, sent *wire.Signals) {
 	if sent != nil && len(sent.Vendors) > 0 {
 		c.counts.WarnOfVendors(c.log, t)
@@ -201,14 +202,13 @@ func (c *IgnoredSignals) Collect(metrics chan<- prometheus.Metric) {
 	}
 }
 
-// Comparisons counts the decisions of shadow mode, on questions that applications have decided
-// themselves. The zero value is ready for use.
+// Comparisons counts the outcomes of shadow-mode comparisons. The zero value is ready for use.
 type Comparisons struct {
-	allowed, denied Decisions // by the application's own decision
+	allowed, denied Decisions // split by the application's decision
 	unanswered      atomic.Uint64
 }
 
-// Add counts consentd's decision on a question that the application has allowed or denied.
+// Add counts consentd's decision on a check that the application has allowed or denied.
 func (c *Comparisons) Add(ownAllows bool, permission string, r consent.Reason) {
 	if ownAllows {
 		c.allowed.Add(permission, r)

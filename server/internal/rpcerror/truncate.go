@@ -2,14 +2,12 @@ package rpcerror
 
 import (
 	"encoding/base64"
-	"fmt"
-	"regexp"
 	"slices"
 	"sort"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/consentd/consentd/internal/yamldoc"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/status"
@@ -17,8 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// A status travels in the headers. Many clients accept 8 KiB of headers, and report a call with
-// more as INTERNAL, without the details.
+// A status is sent in headers. Many clients accept only 8 KiB of headers, and report a larger
+// response as INTERNAL, without the details.
 const (
 	// MaxHeaderBytes is the largest size of a status in the headers. The rest of the 8 KiB is for
 	// the headers of gRPC and of proxies.
@@ -27,18 +25,11 @@ const (
 	// MaxMessageBytes is the size limit of an error's message.
 	MaxMessageBytes = 1 << 10
 
-	// The texts of a violation are cut to these sizes in a list that is too long, so that several
-	// violations fit.
+	// If a list of violations is too long, their strings are truncated to these sizes, so that more
+	// of them fit.
 	maxFieldBytes       = 128
 	maxDescriptionBytes = 384
 )
-
-// moreFaults is the description of the violation that stands for the omitted ones. Errors of
-// policies use the same text.
-const moreFaults = "%d more faults follow: fix these first"
-
-// moreFaultsPattern finds the number in such a description.
-var moreFaultsPattern = regexp.MustCompile(`(\d+) more faults follow`)
 
 // FitHeaders shortens a status to the size that every client accepts. A long list of violations
 // keeps its beginning, and ends with the number of omitted violations.
@@ -95,7 +86,7 @@ func hasRoom(s *statuspb.Status, detail *anypb.Any) bool {
 	return HeaderBytes(longer) <= MaxHeaderBytes
 }
 
-// omitLast replaces the last violations by one that has their number.
+// omitLast replaces the last violations with a single one that gives their count.
 func omitLast(all []*violation, omitted int) []*violation {
 	if omitted == 0 {
 		return all
@@ -104,27 +95,25 @@ func omitLast(all []*violation, omitted int) []*violation {
 	kept := all[:len(all)-omitted]
 
 	// The list may have been shortened before. Its last violation then stands for several.
-	if match := moreFaultsPattern.FindStringSubmatch(last.GetDescription()); match != nil {
-		if omittedBefore, err := strconv.Atoi(match[1]); err == nil {
-			omitted += omittedBefore - 1
-		}
+	if omittedBefore, ok := yamldoc.ParseOmitted(last.GetDescription()); ok {
+		omitted += omittedBefore - 1
 	}
 	return append(slices.Clip(kept), omittedViolation(last.GetField(), omitted))
 }
 
-// omittedViolation returns a violation with the number of omitted faults. Its field is the list or
-// document that contains the given field.
+// omittedViolation returns a placeholder for omitted violations. Its field is the list or document
+// that contains the given field.
 func omittedViolation(field string, omitted int) *violation {
 	if end := strings.IndexAny(field, "[."); end > 0 {
 		field = field[:end]
 	}
-	return &violation{Field: field, Description: fmt.Sprintf(moreFaults, omitted)}
+	return &violation{Field: field, Description: yamldoc.Omitted(omitted)}
 }
 
 // HeaderBytes returns the size of a status in the headers, as HTTP/2 counts it. One header has the
 // escaped message, and another the whole status in base64.
 func HeaderBytes(s *statuspb.Status) int {
-	const overhead = 32 // of each header
+	const overhead = 32 // per header
 
 	message := len("grpc-message") + overhead
 	for _, b := range []byte(s.GetMessage()) {
@@ -142,7 +131,7 @@ func HeaderBytes(s *statuspb.Status) int {
 // Truncate shortens a message to the limit for a status.
 func Truncate(text string) string { return truncateTo(MaxMessageBytes, text) }
 
-// truncateTo shortens a string to a number of bytes, between two characters.
+// truncateTo truncates a string to limit bytes at a rune boundary, and appends an ellipsis.
 func truncateTo(limit int, text string) string {
 	if len(text) <= limit {
 		return text

@@ -1,10 +1,10 @@
-// Package views loads the view that a call is answered from: the newest state, with the time at
+// Package readview loads the view that a call is answered from: the newest state, with the time at
 // which it was last proven to be current.
 //
 // A [Loader] applies the consistency of a request, and finds its tenant. It doesn't guarantee that
 // the view is fresh, because a view ages while it is used. A handler loads the view, reads its
 // records, reads the clock, and only then tests the age.
-package views
+package readview
 
 import (
 	"cmp"
@@ -18,7 +18,7 @@ import (
 	"github.com/consentd/consentd/server/internal/convert"
 )
 
-// State has the views of a replica or a sidecar. server.State describes the method.
+// State provides the views of a replica or a sidecar. See server.State.
 type State interface {
 	View(ctx context.Context, c consent.Consistency) (consent.View, error)
 }
@@ -49,8 +49,7 @@ func NewLoader(o Options) *Loader {
 	return &Loader{state: o.State, bounds: o.Bounds, now: o.Now}
 }
 
-// Mode says whether a check may block: for a state newer than the local state, for a record that
-// isn't cached, and for a replica.
+// Mode specifies whether a check may block on a newer state, a cache miss or a replica.
 type Mode bool
 
 const (
@@ -62,7 +61,7 @@ const (
 
 // ErrWouldBlock is returned for a non-blocking check that would have to block. It never reaches
 // callers of the API.
-var ErrWouldBlock = errors.New("the answer isn't here yet")
+var ErrWouldBlock = errors.New("check would block")
 
 // View returns the newest view that meets the consistency, and may wait for it. It returns
 // consent.ErrNotReady if the process has no state yet.

@@ -3,23 +3,24 @@ package console
 import (
 	"cmp"
 	"errors"
-	"regexp"
 	"strings"
 
+	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// addedColumns are the columns with the answers. The last one has the reasons' names.
+// addedColumns are the headers of the answer columns, by language. The last column contains the
+// reason code.
 var addedColumns = [2][4]string{
 	{"allowed", "why", "what you can do", "reason"},
 	{"erlaubt", "warum", "was möglich ist", "reason"},
 }
 
-// fileNames end the names of the downloads.
+// fileNames are the suffixes of the downloads' file names.
 var fileNames = map[string]phrase{"allowed": {"allowed", "erlaubt"}, "all": {"all", "alle"}}
 
-// remedies say what can be done about a denial.
+// remedies contains the localized advice for each remedy.
 var remedies = map[consentv1.Remedy]phrase{
 	consentv1.Remedy_REMEDY_ATTACH_PROOF: {
 		"Record the proof, if there is one.", "Nachweis erfassen, falls es ihn gibt.",
@@ -61,7 +62,7 @@ func remedyOf(isAllowed bool, remedy consentv1.Remedy) phrase {
 		phrase{"Nothing. Don't contact them for this.", "Nichts. Dafür nicht kontaktieren."})
 }
 
-// rowProblems say why a row can't be used, by lists.RowError.Reason.
+// rowProblems contains the localized message for each lists.RowError.Reason.
 var rowProblems = map[string]phrase{
 	"NO_SUBJECT": {"No usable address is in the row", "In der Zeile steht keine brauchbare Adresse"},
 	"UNUSABLE_SUBJECT": {
@@ -96,10 +97,10 @@ var rowProblems = map[string]phrase{
 	},
 }
 
-// leftOutRow is the reason of rows that an answer has left out.
+// leftOutRow is the reason for rows that the user has excluded.
 const leftOutRow = "LEFT_OUT"
 
-// Causes that lists.RowError.Reason doesn't tell.
+// Causes that lists.RowError.Reason doesn't distinguish.
 const (
 	otherRow      = "OTHER_ROW"
 	withoutResult = "FORMULA_WITHOUT_RESULT"
@@ -123,27 +124,30 @@ func reasonOfRow(err error) string {
 	if !found {
 		return "UNREADABLE_ROW"
 	}
-	if strings.Contains(err.Error(), "formula without its result") {
+	if errors.Is(err, textfile.ErrUncalculated) {
 		return withoutResult
 	}
-	if !strings.HasPrefix(err.Error(), why.Error()) { // it names the other row
+	// The error is wrapped with the other row's location.
+	if !strings.HasPrefix(err.Error(), why.Error()) {
 		return otherRow
 	}
 	return why.Reason()
 }
 
-// sheetName matches the part of a list's name that has the sheet.
-var sheetName = regexp.MustCompile(`, sheet "(.*)"`)
-
-// listTitle returns the name of a file or sheet for pages.
+// listTitle returns the display name of a file or sheet.
 func listTitle(name string, language int) string {
-	return sheetName.ReplaceAllString(name, [...]string{", sheet “$1”", ", Blatt „$1“"}[language])
+	file, sheet, rest, found := textfile.CutSheetLabel(name)
+	if !found {
+		return name
+	}
+	return file + phrase{", sheet “" + sheet + "”", ", Blatt „" + sheet + "“"}[language] + rest
 }
 
 // otherPurposes is part of the error for a table with rows for other purposes.
 const otherPurposes = "holds other purposes"
 
-// fileProblems say why a list can't be read, by a part of the error's text.
+// fileProblems maps substrings of package lists' errors to localized messages. The first match
+// wins.
 var fileProblems = []struct {
 	error string
 	text  phrase

@@ -1,0 +1,33 @@
+package convert
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/server/internal/rpcerror"
+)
+
+const (
+	// MaxCheckBytes is the size limit of a single check, in gRPC's encoding.
+	MaxCheckBytes = 64 << 10
+
+	// MaxChunkIDs is the largest number of ids in one message of a segment.
+	MaxChunkIDs = 100_000
+
+	// MaxStreamQuestions is the largest number of checks in one message of StreamCheck. It bounds
+	// the delay of the first answer by the last check.
+	MaxStreamQuestions = 64
+
+	// ClockSkew is the permitted difference between the clocks of callers and replicas.
+	ClockSkew = consent.Time(5 * time.Minute / time.Millisecond)
+)
+
+// CheckSize enforces the size limit of a single check. The gRPC server has only one limit for all
+// methods.
+func CheckSize(bytes int) error {
+	if bytes > MaxCheckBytes {
+		return fmt.Errorf("%d bytes: %w", bytes, rpcerror.ErrCheckTooLarge)
+	}
+	return nil
+}
