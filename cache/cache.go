@@ -1,6 +1,9 @@
-// Package cache holds records of subjects beside an application, never staler than promised. A
-// publisher feeds it a stream of changes, and the cache requests missing records. It answers only
-// with a record that is exact at the revision that the publisher has reached.
+// Package cache implements the bounded-staleness record cache of sidecars and in-process clients. A
+// publisher feeds it a stream of changes, and the cache fetches missing records. It returns a
+// record only if that is exact at the revision that the publisher has reached.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package cache
 
 import (
@@ -18,8 +21,8 @@ import (
 
 // Options configure a cache.
 type Options struct {
-	// MaxBytes limits the memory of the cache, everything included: DefaultBytes for 0, at least
-	// MinBytes and at most MostBytes.
+	// MaxBytes limits the cache's total memory. It must be between MinBytes and MostBytes, or 0 for
+	// DefaultBytes.
 	MaxBytes int64
 	// Fill returns the record of one subject. At most one call runs for each subject, in the
 	// goroutine of the first caller that needs the record.
@@ -34,13 +37,13 @@ const (
 	// MinBytes is the lower limit of Options.MaxBytes: 8 MiB for the invalidation table, and as
 	// much for records.
 	MinBytes = 16 << 20
-	// MostBytes is the upper limit of Options.MaxBytes. Larger values are taken for a mistake.
+	// MostBytes is the upper limit of Options.MaxBytes.
 	MostBytes = 1 << 40
 )
 
 // FillRequest identifies the record that Options.Fill returns.
 type FillRequest struct {
-	Tenant, Subject string           // the subject is its id after normalization
+	Tenant, Subject string           // Subject is the normalized id
 	AtLeast         consent.Revision // the minimum position, and the epoch
 }
 
@@ -95,7 +98,7 @@ type FillResult struct {
 // change overtook, isn't valid by 4 and is retried. A fill of another epoch is discarded. These
 // cases cost only time, and the staleness bound limits that.
 //
-// Freshness is up to the caller: it loads the View first, and reads the clock last.
+// The caller must check freshness, by loading the View first and reading the clock last.
 type Cache struct {
 	fillFunc func(context.Context, FillRequest) (FillResult, error)
 	now      func() time.Time
@@ -103,7 +106,7 @@ type Cache struct {
 	hasher   hasher
 
 	snapshot atomic.Pointer[snapshot]
-	// clocks belongs to the publisher. Snapshots have it from the next proof on.
+	// clocks is owned by the publisher, and published by the next Prove.
 	clocks *consent.Clocks
 
 	l1    l1Table
@@ -117,23 +120,24 @@ type Cache struct {
 	syncPoints syncPoints
 
 	storeMu sync.RWMutex    // read-locked while an entry is added to store; locked by Close
-	ctx     context.Context // ends when the cache is closed
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
 }
 
 // New returns an empty cache that waits for its first Reset, or an error for invalid options.
 func New(o Options) (*Cache, error) {
 	if o.Fill == nil {
-		return nil, errors.New("Options.Fill is missing: set the function that loads records")
+		return nil, errors.New("missing Options.Fill: set it to a function that loads records")
 	}
 
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultBytes)
 	if o.MaxBytes < MinBytes {
-		return nil, fmt.Errorf("%d bytes for the cache: it needs at least %d", o.MaxBytes, MinBytes)
+		return nil, fmt.Errorf("invalid cache size %d: must be at least %d bytes",
+			o.MaxBytes, MinBytes)
 	}
 	if o.MaxBytes > MostBytes {
-		return nil, fmt.Errorf("%d bytes for the cache: it can take at most %d", o.MaxBytes,
-			MostBytes)
+		return nil, fmt.Errorf("invalid cache size %d: must be at most %d bytes",
+			o.MaxBytes, MostBytes)
 	}
 	return newCache(o, consent.Buckets)
 }
@@ -190,7 +194,7 @@ func init() {
 	}
 }
 
-// resize changes the limit for the memory of the cache. The tables keep their initial sizes.
+// resize changes the cache's memory limit. The tables keep their initial sizes.
 func (c *Cache) resize(maxBytes int64) {
 	c.storeMu.Lock()
 	defer c.storeMu.Unlock()
@@ -229,7 +233,7 @@ type Stats struct {
 	Fills     uint64 // records requested by Options.Fill
 	Evictions uint64 // records removed to make room for others
 	Rejected  uint64 // records that the admission policy rejected
-	Bytes     int64  // the memory in use, everything included
+	Bytes     int64  // total memory in use
 	Entries   int64
 }
 

@@ -14,12 +14,12 @@ import (
 // which keeps the slots of ristretto's maps small. The words hold no pointers, so the garbage
 // collector doesn't scan them:
 //
-//	word 0   tag 40 | spare words behind the record 8 | words 16
+//	word 0   tag 40 | spare words after the record 8 | words 16
 //	word 1   position 44 | bucket 20
 //	the rest is the record; none for an unknown subject
 //
-// The tag depends on the subject and the epoch. Together with the hash it tells subjects apart by
-// 104 bits. An entry is immutable. The zero entry is no entry.
+// The tag depends on the subject and the epoch. Together with the hash, it identifies a subject
+// with 104 bits. An entry is immutable. The zero value represents a miss.
 type entry struct{ first *uint64 }
 
 const (
@@ -54,7 +54,7 @@ func newEntry(k key, filled FillResult) entry {
 // which aren't part of the hash, XOR the epoch.
 func (k key) tag(epoch uint64) uint64 { return (k.second ^ epoch) << tagShift }
 
-// words returns the entry's words, which were allocated together. The first has their number.
+// words returns all words of the entry. The first one contains the count.
 func (e entry) words() []uint64 { return unsafe.Slice(e.first, *e.first&(1<<lengthBits-1)) }
 
 // bytes returns the size of the entry's allocation.
@@ -94,8 +94,8 @@ func (e entry) replaces(other entry) bool {
 	return !sameTag || e.position() >= other.position()
 }
 
-// key identifies a subject of a tenant within this process by a keyed 128-bit hash. Nobody outside
-// can construct two ids that collide, and equal ids of two tenants have different keys.
+// key identifies a tenant's subject within this process by a keyed 128-bit hash. An attacker can't
+// construct colliding ids, and equal ids of two tenants have different keys.
 type key struct{ first, second uint64 }
 
 // hasher computes keys: SipHash-2-4-128 of the id, with a random secret for each cache.
@@ -115,9 +115,9 @@ func (h hasher) key(tenant uint32, subject string) key {
 	return key{first + uint64(tenant)<<32, second}
 }
 
-// hash returns the 64-bit hash by which ristretto and the L1 table know a key. Its last byte
-// selects one of ristretto's 256 maps. The spread is uneven, so that the maps don't all double at
-// the same time.
+// hash returns the 64-bit hash that ristretto and the L1 table use for a key. Its low byte selects
+// one of ristretto's 256 maps, and is deliberately skewed, so that the maps don't all double at the
+// same time.
 func (k key) hash() uint64 { return k.first&^0xff | spread(k.second>>48) }
 
 // spread maps 16 uniform bits to a byte, along a parabola. The greatest byte is about twice as

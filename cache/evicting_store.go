@@ -7,8 +7,7 @@ import (
 	"github.com/dgraph-io/ristretto/v2"
 )
 
-// evictingStore is a ristretto cache, which decides which entries to keep, with exact accounting of
-// its memory.
+// evictingStore wraps a ristretto cache with exact memory accounting.
 type evictingStore struct {
 	*ristretto.Cache[uint64, entry]
 	doorkeeper doorkeeper
@@ -22,9 +21,8 @@ type evictingStore struct {
 }
 
 const (
-	// entryOverhead is ristretto's memory for an entry beside the entry itself: 64 bytes for a slot
-	// in a map of values and 18 in a map of costs, in maps that are between two fifths and four
-	// fifths full. TestMemoryStaysWithinLimit measures it.
+	// entryOverhead is ristretto's memory overhead per entry: 64 bytes in a value map and 18 in a
+	// cost map, at load factors between 0.4 and 0.8. TestMemoryStaysWithinLimit measures it.
 	entryOverhead = 158
 	// typicalEntryBytes is the size of an entry with four consents, with its overhead.
 	typicalEntryBytes = 96 + entryOverhead
@@ -47,7 +45,7 @@ const (
 	bufferItems = 64
 )
 
-// newEvictingStore returns a store that takes maxBytes at most, everything included.
+// newEvictingStore returns a store that uses at most maxBytes in total.
 func newEvictingStore(maxBytes int64) (*evictingStore, error) {
 	entries := maxBytes / typicalEntryBytes
 	s := &evictingStore{doorkeeper: make(doorkeeper, floorPowerOfTwo(entries*4))}
@@ -70,9 +68,9 @@ func newEvictingStore(maxBytes int64) (*evictingStore, error) {
 	return s, err
 }
 
-// resize changes the limit of the store, and empties a store that exceeds it. Evictions wouldn't
-// do, because they happen only when entries are added, and Go's maps never shrink. No entry may be
-// added meanwhile.
+// resize changes the store's limit, and clears a store that exceeds it. Eviction isn't enough,
+// because it happens only on insertion, and Go maps never shrink. resize must not run concurrently
+// with put.
 func (s *evictingStore) resize(maxBytes int64) {
 	s.Wait() // Clear would report queued entries as removed
 	s.UpdateMaxCost(max(maxBytes-s.fixedBytes, minEntryBytes))

@@ -6,7 +6,7 @@ import (
 )
 
 // l1Table is a table of hot entries in front of ristretto, whose Get takes longer than the rest of
-// a lookup. Each subject has two neighbouring slots, which it shares with other subjects. Entries
+// a lookup. Each subject has two neighboring slots, which it shares with other subjects. Entries
 // from the table are validated like entries from ristretto, so an outdated entry costs only time.
 //
 // One lookup in 32 bypasses the table, so that ristretto's policy still samples the accesses to hot
@@ -14,7 +14,7 @@ import (
 // otherwise one time in 64: hot entries get in soon, and cold entries seldom evict them.
 type l1Table struct {
 	slots []slot
-	shift int  // a key's first word, shifted right by this, is the number of its slot
+	shift int  // key.first >> shift is the slot index
 	eager bool // for tests: no lookup bypasses the table, and each found entry is promoted
 }
 
@@ -29,7 +29,7 @@ const (
 	// At 65,536 slots the table still fits the CPU's cache. It takes a fortieth of the memory
 	// at most.
 	maxL1Slots     = 1 << 16
-	bytesPerL1Slot = 4 << 10 // the bytes of Options.MaxBytes for which there is one slot
+	bytesPerL1Slot = 4 << 10 // one slot per this many bytes of Options.MaxBytes
 
 	// l1SlotBytes is the memory of one slot: the slot itself, and an average share of entries that
 	// ristretto has already evicted. Entries above maxL1Entry bytes aren't promoted, so the table

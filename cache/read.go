@@ -31,7 +31,7 @@ func (c *Cache) Get(
 	return snap.view, found.record(), nil
 }
 
-// Record returns the record of Get without its View.
+// Record is like Get, but doesn't return the View.
 func (c *Cache) Record(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (consent.Record, error) {
@@ -39,7 +39,7 @@ func (c *Cache) Record(
 	return r, err
 }
 
-// Peek returns a subject's record like Get if the cache holds it, and never requests it.
+// Peek is like Get, but never fetches a missing record.
 func (c *Cache) Peek(
 	t *consent.Tenant, subject string,
 ) (view consent.View, record consent.Record, held bool) {
@@ -58,7 +58,7 @@ func (c *Cache) lookup(tenant *consent.Tenant, k key) (*snapshot, entry) {
 	snap := c.snapshot.Load()
 	c.syncPoints.at("snapshot loaded")
 
-	// In another epoch, the tenant's numbers may mean something else.
+	// Tenant and name numbers are valid only within their epoch.
 	if snap.revision().Epoch == tenant.Epoch {
 		if !c.l1.bypasses(n) {
 			hot := c.l1.get(k)
@@ -101,7 +101,7 @@ func (c *Cache) stored(snap *snapshot, k key, counters *stripe, n uint64) entry 
 func (c *Cache) fetch(
 	ctx context.Context, tenant *consent.Tenant, subject string, k key,
 ) (*snapshot, entry, error) {
-	// The waiting also ends when the cache is closed, and after the staleness bound.
+	// Stop waiting when the cache is closed, or after the staleness bound.
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	stopWatching := context.AfterFunc(c.ctx, func() { end(consent.ErrNotReady) })
@@ -127,7 +127,7 @@ func (c *Cache) fetch(
 			// The record comes from a replica that is ahead of the change stream.
 			err = c.waitNext(ctx, snap)
 		} else {
-			// There is no record yet, or a change has overtaken it.
+			// The record hasn't been fetched yet, or was invalidated during the fill.
 			request := FillRequest{Tenant: tenant.Name, Subject: subject, AtLeast: snap.revision()}
 			filled, err = c.singleflight.do(ctx, k, tenant.Epoch,
 				func() (entry, error) { return c.fill(ctx, request, k) })
@@ -135,7 +135,7 @@ func (c *Cache) fetch(
 
 		switch {
 		case err != nil && ctx.Err() != nil:
-			// The cause says more than the error of a canceled fill.
+			// The cause is more specific than the error of a canceled fill.
 			return nil, entry{}, context.Cause(ctx)
 		case err != nil:
 			return nil, entry{}, err
@@ -173,16 +173,15 @@ func (c *Cache) fill(ctx context.Context, request FillRequest, k key) (entry, er
 	return filled, nil
 }
 
-// Add caches a record that was requested in a batch, or that arrived after Options.Fill had
-// returned. As any record, it is used only at revisions at which it is exact. Add returns an error,
-// and caches nothing, for an invalid result, and consent.ErrNotReady if the request's epoch is
-// over.
+// Add caches a record that was fetched in a batch, or that arrived after Options.Fill had returned.
+// Like any record, it is used only at revisions at which it is exact. Add returns an error for an
+// invalid result, and consent.ErrNotReady if the request's epoch has ended.
 func (c *Cache) Add(request FillRequest, result FillResult) error {
 	if err := c.checkFill(request.AtLeast, &result); err != nil {
 		return err
 	}
 
-	// The number of a tenant holds only within an epoch.
+	// A tenant's number is valid only within an epoch.
 	tenant := c.snapshot.Load().view.Tenants[request.Tenant]
 	if tenant == nil || tenant.Epoch != result.Revision.Epoch {
 		return consent.ErrNotReady
@@ -202,9 +201,9 @@ func (c *Cache) checkFill(atLeast consent.Revision, result *FillResult) error {
 	case result.Revision.Index < atLeast.Index:
 		return &consent.StaleError{Reached: result.Revision}
 	case len(result.Record) > maxRecord:
-		return fmt.Errorf("filled with a record of %d words, which is too long", len(result.Record))
+		return fmt.Errorf("invalid fill result: record of %d words is too long", len(result.Record))
 	case result.Revision.Index > maxPosition || int(result.Bucket) >= c.buckets:
-		return fmt.Errorf("filled from position %d, bucket %d, which is out of range",
+		return fmt.Errorf("invalid fill result: position %d or bucket %d is out of range",
 			result.Revision.Index, result.Bucket)
 	default:
 		return nil
@@ -305,7 +304,7 @@ func (c *Cache) Prefetch(t *consent.Tenant, subjects []string) {
 		keys[i] = c.hasher.key(t.Number, subject)
 	}
 
-	// The slots.
+	// Prefetch the slots.
 	for i := range subjects {
 		c.l1.slots[keys[i].first>>c.l1.shift].hash.Load()
 	}
@@ -313,15 +312,15 @@ func (c *Cache) Prefetch(t *consent.Tenant, subjects []string) {
 		entries[i] = c.l1.get(keys[i])
 	}
 
-	// The entries.
+	// Prefetch the entries.
 	for i := range subjects {
 		if e := entries[i]; e.first != nil {
 			atomic.LoadUint64(e.first)
 		}
 	}
 
-	// The positions in the invalidation table. An entry is added only after the first Reset, so the
-	// table has its bucket.
+	// Prefetch the invalidation positions. Entries are added only after the first Reset, so the
+	// table has all buckets.
 	invalidations := c.snapshot.Load().invalidations
 	for i := range subjects {
 		if e := entries[i]; e.first != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // snapshot is the replicated state that the change stream has reached, and its freshness proof. It
-// is immutable, except that the positions in its invalidation table go on growing.
+// is immutable, except that the positions in its invalidation table keep growing.
 type snapshot struct {
 	view          consent.View // always has a Head; FreshAsOf is zero before the first proof
 	invalidations *invalidations
@@ -56,16 +56,16 @@ func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
 	c.publish(&snapshot{view: view, invalidations: newInvalidations(at, c.buckets)})
 }
 
-// Advance applies all changes after the last position up to this one: the buckets of the changed
-// subjects, each below consent.Buckets, and the tenants that are new or have another policy. It
-// ignores a position that was already reached.
+// Advance applies all changes up to position: the buckets of the changed subjects, each below
+// consent.Buckets, and the tenants that are new or have a new policy. It ignores a position that
+// was already reached.
 func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Tenant) {
 	previous := c.snapshot.Load()
 	if position <= previous.revision().Index {
 		return
 	}
 
-	// The changes come first. Otherwise a reader of the new snapshot could use an outdated record.
+	// Invalidate before publishing, or a reader of the new snapshot could use a stale record.
 	previous.invalidations.record(buckets, position)
 	c.syncPoints.at("invalidated")
 
@@ -102,15 +102,15 @@ func (c *Cache) Prove(asOf time.Time, bound time.Duration) {
 	c.publish(&snapshot{view: view, invalidations: previous.invalidations})
 }
 
-// SyncClock sets the offset of the cluster's clocks from the local one: the cluster's time was in
-// the interval then, at some moment since asked, which must carry a monotonic reading. From the
-// next proof on, decisions use the cluster's time. The publisher calls it.
+// SyncClock sets the offset between the cluster's clocks and the local one. then is the cluster's
+// time, sampled at some point after asked, which must carry a monotonic reading. The offset takes
+// effect with the next Prove. Only the publisher may call SyncClock.
 func (c *Cache) SyncClock(asked time.Time, then consent.Interval) {
 	now := c.now()
 	wall := consent.TimeOf(now)
 	ahead := func(t consent.Time) time.Duration { return time.Duration(t-wall) * time.Millisecond }
 
-	// The cluster's clocks may have been read right after asked, and have run since.
+	// Add the round trip to the upper bound, because the sample may be as old as asked.
 	c.clocks = &consent.Clocks{
 		At:       now,
 		Earliest: ahead(then.Earliest),
@@ -134,7 +134,7 @@ func (c *Cache) Wait(ctx context.Context, r consent.Revision) error {
 	for {
 		snap := c.snapshot.Load()
 		reached := snap.revision()
-		hasStarted := reached != consent.Revision{} // before the first Reset, any epoch may come
+		hasStarted := reached != consent.Revision{} // any epoch is possible before the first Reset
 		switch {
 		case reached.Epoch == r.Epoch && reached.Index >= r.Index:
 			return nil
@@ -192,7 +192,7 @@ func newInvalidations(start consent.Revision, buckets int) *invalidations {
 	return &invalidations{start: start, last: make([]atomic.Uint64, buckets)}
 }
 
-// record notes that records of some buckets have changed up to a position.
+// record marks the buckets as changed at position.
 func (i *invalidations) record(buckets []uint32, position uint64) {
 	for _, bucket := range buckets {
 		i.last[bucket].Store(position)

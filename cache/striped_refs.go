@@ -22,7 +22,7 @@ const (
 	stripeCount = 1 << stripeBits
 )
 
-// stripe has the counters of some goroutines, on cache lines of their own.
+// stripe is one shard of the counters, padded to avoid false sharing.
 type stripe struct {
 	lookups, missed    atomic.Uint64
 	acquired, released atomic.Uint64

@@ -5,8 +5,8 @@ package cache
 // syncPointsEnabled reports whether sync points do anything.
 const syncPointsEnabled = false
 
-// syncPoints are places where a test stops a reader or the publisher, to run others first. Only
-// builds with the race detector have them.
+// syncPoints let a test pause a reader or the publisher to force an interleaving. They are no-ops
+// except in builds with the race detector.
 type syncPoints struct{}
 
 func (syncPoints) at(string) {}

@@ -9,7 +9,7 @@ import (
 // Purposes is a set of purposes: bit 1 stands for purpose 1, and so on.
 type Purposes uint32
 
-// PurposesOf returns the set of some purposes. It ignores numbers that no purpose has.
+// PurposesOf returns the set of the given purposes. It ignores ids that are out of range.
 func PurposesOf(ids ...int) (p Purposes) {
 	for _, id := range ids {
 		if id >= 1 && id <= purposeCount {
@@ -39,9 +39,9 @@ const consentOnly Purposes = 1<<1 | 1<<3 | 1<<4 | 1<<5 | 1<<6
 // Vendor is the registration of a vendor in the Global Vendor List.
 type Vendor struct {
 	ID       int
-	Consent  Purposes // pursued by consent
-	Interest Purposes // pursued by legitimate interest
-	Flexible Purposes // of these, the publisher may demand the other basis
+	Consent  Purposes // purposes based on consent
+	Interest Purposes // purposes based on legitimate interest
+	Flexible Purposes // purposes for which the publisher may require the other basis
 }
 
 // Basis is the basis on which a purpose may be pursued, or the reason why it may not. The zero
@@ -52,11 +52,11 @@ type Basis uint8
 const (
 	Refused       Basis = iota // the person didn't agree, or objected
 	ByConsent                  // the person agreed
-	ByInterest                 // the person was told, and didn't object
+	ByInterest                 // the person was informed, and didn't object
 	Unregistered               // the vendor doesn't pursue this purpose
 	Undisclosed                // the vendor wasn't shown to the person
 	Restricted                 // the publisher doesn't allow it, although the person agreed
-	VendorRefused              // the person agreed to the purpose, and not to the vendor
+	VendorRefused              // the person agreed to the purpose, but not to the vendor
 )
 
 // Allows reports whether the purpose may be pursued.
@@ -69,7 +69,7 @@ func (c *Consent) VendorBasis(v *Vendor, purpose int) Basis {
 		return Undisclosed
 	}
 
-	var harmless Restriction // it demands the registered basis
+	var harmless Restriction // the restriction that only requires the registered basis
 	switch {
 	case v.Consent.Has(purpose):
 		harmless = NeedsConsent
@@ -96,7 +96,7 @@ func (c *Consent) VendorBasis(v *Vendor, purpose int) Basis {
 		agreedToVendor = c.vendorInterests.has(v.ID)
 	}
 
-	// The person's answers come first: Restricted says that the person agreed.
+	// Check the person's choices first, because Restricted implies that they agreed.
 	switch {
 	case !agreedToPurpose:
 		return Refused
@@ -136,7 +136,7 @@ func (r Restriction) applyTo(registered Basis, isFlexible bool) (basis Basis, re
 	case NeedsInterest:
 		demanded = ByInterest
 	default:
-		// The publisher forbids the purpose, or has two rules that exclude each other.
+		// The publisher forbids the purpose, or has conflicting restrictions.
 		return registered, true
 	}
 
@@ -159,31 +159,29 @@ func (c *Consent) PublisherBasis(purpose int) Basis {
 	}
 }
 
-// Errors of strings that can be read, and whose consents aren't valid.
+// Errors for well-formed strings whose consents aren't valid.
 var (
-	ErrGlobal      = errors.New("tcf: the answers aren't for one site or app")
-	ErrTooOld      = errors.New("tcf: the answers are older than 13 months: ask again")
+	ErrGlobal      = errors.New("tcf: the string isn't service-specific: global scope is unsupported")
+	ErrTooOld      = errors.New("tcf: the string is older than 13 months: ask for consent again")
 	ErrFuture      = errors.New("tcf: the string is dated more than a day ahead: check the clocks")
-	ErrPolicy      = errors.New("tcf: the dialog followed a policy that was over by then")
-	ErrUndisclosed = errors.New(
-		"tcf: the list of the vendors that were shown is missing, which is required since TCF 2.3",
-	)
+	ErrPolicy      = errors.New("tcf: the string uses an outdated TCF policy version: update the CMP")
+	ErrUndisclosed = errors.New("tcf: missing disclosed vendors segment (required since TCF 2.3)")
 )
 
-// MaxLead is how far ahead the time of a valid string may be: clocks differ, and so do the days of
-// time zones.
+// MaxLead is how far in the future a valid string may be dated, to allow for clock skew and time
+// zones.
 const MaxLead = 24 * time.Hour
 
-// maxMonths is how long answers count: the framework wants people to be asked again after that.
+// maxMonths is the lifetime of a consent, after which the TCF requires asking again.
 const maxMonths = 13
 
-// The days from which newer rules apply.
+// The effective dates of newer TCF rules.
 var (
 	policy4Since    = time.Date(2023, time.October, 1, 0, 0, 0, 0, time.UTC)
 	disclosureSince = time.Date(2026, time.March, 1, 0, 0, 0, 0, time.UTC)
 )
 
-// Expiry returns the instant from which the consents in the string are too old.
+// Expiry returns when the string's consents expire.
 func (c *Consent) Expiry() time.Time { return c.Updated().AddDate(0, maxMonths, 0) }
 
 // Valid returns nil if the consents in the string are valid at a time. An opt-out applies in any

@@ -3,14 +3,14 @@ package tcf
 import "strings"
 
 const (
-	// MaxBytes is the length of the longest string that is read. Real ones have less than half.
+	// MaxBytes is the maximum length of a string. Real strings are less than half as long.
 	MaxBytes = 8 << 10
 
-	charBits = 6 // of one character of base64url
+	charBits = 6 // bits per base64url character
 	invalid  = 0xff
 )
 
-// charValues has the value of each character of base64url.
+// charValues is the base64url decoding table.
 var charValues = func() (values [256]byte) {
 	for i := range values {
 		values[i] = invalid
@@ -26,11 +26,11 @@ var charValues = func() (values [256]byte) {
 // its characters are valid.
 type segment string
 
-// newSegment checks the characters of a part. Some encoders append padding characters.
+// newSegment validates a segment's characters, and strips the padding that some encoders add.
 func newSegment(text string) (segment, error) {
 	text = strings.TrimRight(text, "=")
 
-	// The values are combined without a branch for each. Only an invalid one has all bits set.
+	// OR the values together to avoid branches. Only an invalid character sets all bits.
 	var all byte
 	rest, v := text, &charValues
 	for ; len(rest) >= 8; rest = rest[8:] {
@@ -62,7 +62,7 @@ func (s segment) read(at, bits int) uint64 {
 // quadBits is the number of bits in four characters.
 const quadBits = 4 * charBits
 
-// quad returns the bits of four characters from an index on. Beyond the end they are zeros.
+// quad returns the bits of the four characters at index, padded with zeros past the end.
 func (s segment) quad(index int) uint64 {
 	if index+4 <= len(s) {
 		return quadOf(string(s[index : index+4]))
@@ -87,7 +87,7 @@ func quadOf(four string) uint64 {
 // bit returns one bit. Beyond the end of the segment it is false.
 func (s segment) bit(at int) bool { return s.digit(uint(at)) == 1 } //nolint:gosec // see digit
 
-// digit is bit as a number. A negative offset that was converted is beyond the end.
+// digit is like bit, but returns 0 or 1. A negative offset wraps around, and reads as 0.
 func (s segment) digit(at uint) uint64 {
 	char := at / charBits
 	if char >= uint(len(s)) {
@@ -96,7 +96,7 @@ func (s segment) digit(at uint) uint64 {
 	return uint64(charValues[s[char]]) >> ((char*charBits + charBits - 1 - at) % 8) & 1
 }
 
-// listed returns the bit of a number from 1 to n, of which the first is at an offset.
+// listed tests the bit for number in an n-bit field at offset at. Numbers start at 1.
 func (s segment) listed(at, n, number int) bool {
 	return number >= 1 && number <= n && s.bit(at+number-1)
 }

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Canada is the section of a GPP string for Canada. It is like a TC string, with express consent in
-// the place of consent, and implied consent in the place of legitimate interest. The framework has
-// no purpose 1 there, so its bits are always 0.
+// Canada is the Canadian section of a GPP string. It resembles a TC string, with express consent
+// instead of consent, and implied consent instead of legitimate interest. The Canadian framework
+// has no purpose 1, so its bits are always 0.
 type Canada struct {
 	core           segment
 	vendorsExpress vendorSet
@@ -43,7 +43,7 @@ func (g *GPP) Canada() (c Canada, found bool, err error) {
 	return c, true, err
 }
 
-// ParseCanada reads the text of the section for Canada.
+// ParseCanada parses the Canadian section of a GPP string.
 func ParseCanada(text string) (c Canada, err error) {
 	text, _, _ = strings.Cut(text, ".")
 	core, err := newSegment(text)
@@ -56,7 +56,7 @@ func ParseCanada(text string) (c Canada, err error) {
 		return c, ErrSection
 	}
 
-	// Older dialogs write ranges of vendors as in a TC string. Only one of the two forms fits.
+	// Older CMPs encode vendor ranges as in a TC string. Only one of the two encodings parses.
 	for _, isFibonacci := range [...]bool{true, false} {
 		c = Canada{core: core}
 		if c.readVendors(isFibonacci) {
@@ -66,8 +66,8 @@ func ParseCanada(text string) (c Canada, err error) {
 	return Canada{}, ErrTruncated
 }
 
-// readVendors reads the sets of vendors and the restrictions, with ranges in one of the two forms.
-// It reports whether that form fits the text.
+// readVendors reads the vendor sets and restrictions with the given range encoding, and reports
+// whether that succeeded.
 func (c *Canada) readVendors(isFibonacci bool) (fits bool) {
 	in := cursor{segment: c.core}
 	in.skip(canadaVendorsAt)
@@ -85,10 +85,10 @@ func (c *Canada) readVendors(isFibonacci bool) (fits bool) {
 // Express reports whether the person agreed to a purpose.
 func (c Canada) Express(purpose int) bool { return c.core.listed(expressAt, purposeCount, purpose) }
 
-// Implied reports whether the person was told of a purpose, and didn't object.
+// Implied reports whether the person was informed of a purpose, and didn't object.
 func (c Canada) Implied(purpose int) bool { return c.core.listed(impliedAt, purposeCount, purpose) }
 
-// Allows reports whether a vendor may pursue a purpose, by the person's answers to both and by the
+// Allows reports whether a vendor may pursue a purpose, given the person's choices and the
 // publisher's restrictions.
 func (c *Canada) Allows(vendor, purpose int) bool {
 	rules := c.restrictions.of(purpose, vendor)

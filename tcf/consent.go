@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// Errors of strings that can't be read.
+// Errors for malformed strings.
 var (
 	ErrEmpty     = errors.New("tcf: the string is empty")
-	ErrTooLong   = errors.New("tcf: the string has more than 8 KiB")
-	ErrCharacter = errors.New("tcf: the string has a character that isn't of base64url, as a " +
-		"space or an escape of URLs: send it decoded")
-	ErrVersion   = errors.New("tcf: the string isn't of version 2: it has to begin with C")
-	ErrTruncated = errors.New("tcf: the string ends too soon")
-	ErrSegment   = errors.New("tcf: the string has a part twice, or one that doesn't belong there")
+	ErrTooLong   = errors.New("tcf: the string is longer than 8 KiB")
+	ErrCharacter = errors.New("tcf: invalid base64url character, such as a space or a URL " +
+		"escape: send the string URL-decoded")
+	ErrVersion   = errors.New("tcf: unsupported TC string version: expected version 2 (prefix C)")
+	ErrTruncated = errors.New("tcf: the string is truncated")
+	ErrSegment   = errors.New("tcf: the string has a duplicate or unknown segment")
 )
 
 // The offsets of the core's fields, in bits.
@@ -51,8 +51,8 @@ const (
 	customPurposesAt = segmentTypeBits + 2*purposeCount
 )
 
-// Consent is a TC string: what a person answered to a consent dialog, and what the publisher allows
-// its vendors. It refers to the string that it was parsed from.
+// Consent is a parsed TC string: a person's choices in a consent dialog, and the publisher's
+// restrictions on vendors. It references the input string.
 type Consent struct {
 	core            segment
 	vendorConsents  indexedSet
@@ -64,8 +64,8 @@ type Consent struct {
 	customPurposes  int
 }
 
-// Parse reads a TC string with all its segments. It returns an error for a string that is cut or
-// wrong anywhere. Valid returns whether the string counts.
+// Parse parses a TC string with all its segments. It returns an error if any part is truncated or
+// malformed. Use Valid to check whether its consents apply.
 func Parse(text string) (c Consent, err error) {
 	switch {
 	case text == "":
@@ -99,7 +99,7 @@ func Parse(text string) (c Consent, err error) {
 	return c, nil
 }
 
-// parseSegment reads a segment behind the core. A segment that is used may occur only once.
+// parseSegment parses a segment after the core. A segment type that is used must not repeat.
 func (c *Consent) parseSegment(text string) error {
 	part, err := newSegment(text)
 	if err != nil {
@@ -147,26 +147,26 @@ func (c *Consent) read(at, bits int) uint64 {
 	return c.core.read(at, bits)
 }
 
-// time returns a time in tenths of a second.
+// time decodes the timestamp at an offset.
 func (c *Consent) time(at int) time.Time { return timeOf(c.read(at, timeBits)) }
 
-// timeOf converts tenths of seconds since 1970.
+// timeOf converts deciseconds since the Unix epoch.
 func timeOf(tenths uint64) time.Time {
-	return time.UnixMilli(int64(tenths) * 100).UTC() //nolint:gosec // of 36 bits
+	return time.UnixMilli(int64(tenths) * 100).UTC() //nolint:gosec // 36 bits at most
 }
 
-// Created returns when the string was made. Newer strings have the time of Updated.
+// Created returns when the string was created. In newer strings, it equals Updated.
 func (c *Consent) Created() time.Time { return c.time(createdAt) }
 
 // Updated returns when the person's answers last changed. It is rounded down to the day.
 func (c *Consent) Updated() time.Time { return c.time(updatedAt) }
 
-// CMP returns the id and version of the consent dialog's software, and the number of the screen.
+// CMP returns the id and version of the consent management platform, and its screen number.
 func (c *Consent) CMP() (id, version, screen int) {
 	return c.number(cmpAt, 12), c.number(cmpVersionAt, 12), c.number(screenAt, 6)
 }
 
-// Code is a code of two letters, as of a language or a country.
+// Code is a two-letter language or country code.
 type Code [2]byte
 
 // String returns the letters.
@@ -190,14 +190,15 @@ func (c *Consent) ListVersion() int { return c.number(listVersionAt, 12) }
 // PolicyVersion returns the version of the framework's policy: 4 for TCF 2.2.
 func (c *Consent) PolicyVersion() int { return c.number(policyVersionAt, 6) }
 
-// IsServiceSpecific reports whether the answers are for one site or app. All valid strings are.
+// IsServiceSpecific reports whether the string applies to a single site or app, as all valid
+// strings do.
 func (c *Consent) IsServiceSpecific() bool { return c.core.bit(serviceAt) }
 
-// HasCustomTexts reports whether the dialog had texts of its own.
+// HasCustomTexts reports whether the dialog used non-standard texts.
 func (c *Consent) HasCustomTexts() bool { return c.core.bit(customTextsAt) }
 
-// OneTreatment reports whether purpose 1 wasn't asked, because the publisher's country needs no
-// consent for it.
+// OneTreatment reports whether purpose 1 wasn't disclosed, because the publisher's country requires
+// no consent for it.
 func (c *Consent) OneTreatment() bool { return c.core.bit(oneTreatmentAt) }
 
 // Feature reports whether the person agreed to a special feature: 1 is precise location, 2 scanning
@@ -209,7 +210,8 @@ func (c *Consent) PurposeConsent(purpose int) bool {
 	return c.core.listed(consentsAt, purposeCount, purpose)
 }
 
-// PurposeInterest reports whether the person was told of a legitimate interest, and didn't object.
+// PurposeInterest reports whether a purpose's legitimate interest was disclosed, and the person
+// didn't object.
 func (c *Consent) PurposeInterest(purpose int) bool {
 	return c.core.listed(interestsAt, purposeCount, purpose)
 }
@@ -217,19 +219,19 @@ func (c *Consent) PurposeInterest(purpose int) bool {
 // VendorConsent reports whether the person agreed to a vendor.
 func (c *Consent) VendorConsent(id int) bool { return c.vendorConsents.has(id) }
 
-// VendorInterest reports whether the person was told of a vendor's legitimate interests, and didn't
-// object to the vendor.
+// VendorInterest reports whether a vendor's legitimate interest was disclosed, and the person
+// didn't object.
 func (c *Consent) VendorInterest(id int) bool { return c.vendorInterests.has(id) }
 
-// Restriction returns what the publisher allows a vendor for a purpose.
+// Restriction returns the publisher's restrictions for a purpose and a vendor.
 func (c *Consent) Restriction(purpose, vendor int) Restriction {
 	return c.restrictions.of(purpose, vendor)
 }
 
-// ListsDisclosed reports whether the string lists the vendors that were shown.
+// ListsDisclosed reports whether the string has a disclosed vendors segment.
 func (c *Consent) ListsDisclosed() bool { return c.hasDisclosed }
 
-// Disclosed reports whether the string lists a vendor as shown.
+// Disclosed reports whether the string lists a vendor as disclosed.
 func (c *Consent) Disclosed(vendor int) bool { return c.disclosed.has(vendor) }
 
 // HasPublisher reports whether the string has answers for the publisher's own purposes.
@@ -240,8 +242,8 @@ func (c *Consent) PublisherConsent(purpose int) bool {
 	return c.publisher.listed(segmentTypeBits, purposeCount, purpose)
 }
 
-// PublisherInterest reports whether the person was told of a legitimate interest of the publisher
-// itself, and didn't object.
+// PublisherInterest reports whether the publisher's own legitimate interest was disclosed, and the
+// person didn't object.
 func (c *Consent) PublisherInterest(purpose int) bool {
 	return c.publisher.listed(segmentTypeBits+purposeCount, purposeCount, purpose)
 }

@@ -2,9 +2,11 @@
 // Consent Framework, and the Global Privacy Platform's strings with sections for the EU, Canada and
 // the states of the US.
 //
-// Strings are read in place: parsing and every question allocate nothing. Parse checks the whole
-// string, so the methods of its result can't fail. What a string doesn't say reads as refused.
+// Strings are read in place, so parsing and lookups don't allocate. Parse validates the whole
+// string, so the methods of its result can't fail. Anything that a string omits reads as refused.
 //
-// The package decides nothing by itself about a person who opted out elsewhere: see package
-// consent.
+// The package doesn't consider opt-outs that were recorded elsewhere: see package consent.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package tcf

@@ -13,23 +13,22 @@ const (
 	SectionEU        Section = 2 // a TC string
 	SectionCanada    Section = 5
 	SectionUSPrivacy Section = 6
-	SectionUS        Section = 7  // the national section; those of states follow up to 27
-	sectionMaryland  Section = 24 // the first without a version of its own
+	SectionUS        Section = 7  // the national section; state sections are 8 to 27
+	sectionMaryland  Section = 24 // the first section without a version field
 	lastStateSection Section = 27
 )
 
 // Errors of GPP strings.
 var (
-	ErrGPPVersion = errors.New("tcf: the string isn't a GPP string of version 1: it has to begin " +
-		"with DB")
-	// ErrHeader is returned for another number of sections than the header lists.
-	ErrHeader = errors.New("tcf: the header of the GPP string doesn't fit its sections")
+	ErrGPPVersion = errors.New("tcf: unsupported GPP version: expected version 1 (prefix DB)")
+	// ErrHeader is returned if the number of sections doesn't match the header.
+	ErrHeader = errors.New("tcf: the GPP header doesn't match the number of sections")
 )
 
 // GPP is a string of the Global Privacy Platform. It refers to the string that it was parsed from.
 type GPP struct {
 	header   segment
-	sections string // without the header
+	sections string // the input after the header
 }
 
 const (
@@ -119,15 +118,15 @@ func (g *GPP) ranges() idRanges {
 	return in.takeIDRanges()
 }
 
-// idRanges reads ranges of ids in Fibonacci code. Each range is written as the distance from the
-// last id, and a group has the distance to its own last one as well.
+// idRanges reads Fibonacci-coded id ranges. A range's first id is an offset from the previous id,
+// and a group adds the offset of its last id.
 type idRanges struct {
 	in          cursor
-	left        int // number of ranges
-	first, last int // of the current range
+	left        int // remaining ranges
+	first, last int // bounds of the current range
 }
 
-// takeIDRanges reads the number of ranges, and returns them without reading on.
+// takeIDRanges consumes the number of ranges, and returns an iterator over them.
 func (c *cursor) takeIDRanges() idRanges {
 	count := c.take(countBits)
 	return idRanges{in: *c, left: count}
@@ -150,7 +149,7 @@ func (r *idRanges) next() bool {
 	return !r.in.short
 }
 
-// maxPlaces limits a number in Fibonacci code, far above all ids.
+// maxPlaces limits the length of a Fibonacci-coded number, well beyond any real id.
 const maxPlaces = 24
 
 // takeFibonacci reads a number in Fibonacci code. The places have the values 1, 2, 3, 5, 8 and so

@@ -1,10 +1,10 @@
 package tcf
 
-// idRange is a range of vendor ids, with its last one. It is empty if that is below the first.
+// idRange is an inclusive range of vendor ids. It is empty if last < first.
 type idRange struct{ first, last uint32 }
 
-// rangeReader decodes the ranges of a set of vendors. Most of a string's time goes into that, so it
-// works in batches, whose loop keeps its state in registers.
+// rangeReader decodes the ranges of a vendor set. That dominates parsing time, so it works in
+// batches, whose loop keeps its state in registers.
 type rangeReader struct {
 	cursor
 	left        int // number of ranges that aren't decoded yet
@@ -20,7 +20,7 @@ func (s *vendorSet) readRanges() rangeReader {
 	}
 }
 
-// next decodes the next batch, and reports whether there is one. A truncated batch is none.
+// next decodes the next batch. It returns false at the end, or if the batch is truncated.
 func (r *rangeReader) next() bool {
 	if r.left == 0 {
 		return false
@@ -45,7 +45,7 @@ func (r *rangeReader) decodeFixed() {
 	r.n = min(r.left, len(r.batch))
 	s := r.segment
 
-	// The highest bits of the buffer are the next ones. next is the first character behind them.
+	// The buffer is consumed from its high bits. next is the first character that isn't buffered.
 	next := r.at/charBits + 4
 	skipped := r.at % charBits
 	buffer := s.quad(next-4) << (wordBits - quadBits + skipped)
@@ -55,7 +55,7 @@ func (r *rangeReader) decodeFixed() {
 	for i := range batch {
 		for ; buffered < groupBits; next, buffered = next+4, buffered+quadBits {
 			var quad uint64
-			if next+4 <= len(s) { // this saves a call
+			if next+4 <= len(s) { // inlined fast path of s.quad
 				quad = quadOf(string(s[next : next+4]))
 			} else {
 				quad = s.quad(next)
@@ -88,7 +88,7 @@ func (r *rangeReader) decodeFibonacci() {
 	}
 
 	for r.n = 0; ranges.next(); r.n++ {
-		// The sum of 4,095 distances of 24 places has 30 bits.
+		// The sum of 4,095 offsets of at most maxPlaces digits fits into 30 bits.
 		r.batch[r.n] = idRange{uint32(ranges.first), uint32(ranges.last)} //nolint:gosec // as above
 	}
 	r.cursor = ranges.in

@@ -13,14 +13,14 @@ type Registration struct {
 	// Deleted is the time from which the vendor may pursue no purpose, or zero.
 	Deleted time.Time
 
-	// Since has, by purpose, the version of the list from which the vendor has had the purpose on
-	// its current basis. FlexibleSince has the version from which the purpose has been flexible.
-	// Both are 0 if no earlier registration is known.
+	// Since holds, per purpose, the list version in which the vendor registered it with its current
+	// basis. FlexibleSince holds the version in which it became flexible. Both are 0 if no earlier
+	// registration is known.
 	Since, FlexibleSince [12]uint16
 }
 
-// AsOf returns the part of the registration that applies to a string which names a version of the
-// list. The person never saw what the vendor registered later.
+// AsOf returns the part of the registration that applies to a string with the given list version.
+// The person never saw what the vendor registered later.
 func (r *Registration) AsOf(listVersion int) Vendor {
 	v := r.Vendor
 	for purpose := range r.Since {
@@ -35,7 +35,8 @@ func (r *Registration) AsOf(listVersion int) Vendor {
 	return v
 }
 
-// gains returns a bit for each purpose that has a version, and the newest of the versions.
+// gains returns a bitset of the purposes with a Since or FlexibleSince, and the newest such
+// version.
 func (r *Registration) gains() (purposes, newest uint16) {
 	for purpose := range r.Since {
 		if version := max(r.Since[purpose], r.FlexibleSince[purpose]); version > 0 {
@@ -53,22 +54,23 @@ func (r *Registration) IsDeleted(now time.Time) bool {
 
 // Registry holds entries of the Global Vendor List. It is immutable.
 type Registry struct {
-	// Both tables are indexed by id. A request reads dozens of vendors, so their purposes have a
-	// small table of their own.
+	// Both tables are indexed by id. A request reads dozens of vendors, so their purposes are kept
+	// in a separate, compact table.
 	purposes []byBasis
 	details  []details
 
 	deletions []int64 // ascending, in Unix milliseconds
-	// gainers are the vendors that have versions, by id. lastGain is the newest of these versions.
+	// gainers holds the vendors with a Since or FlexibleSince, by id. lastGain is the newest such
+	// version.
 	gainers  map[int]*Registration
 	lastGain uint16
-	// onlyByConsent are the purposes that no vendor has registered on legitimate interest. A
-	// publisher's demand for consent changes nothing about them.
+	// onlyByConsent holds the purposes that no vendor has registered under legitimate interest, so
+	// a NeedsConsent restriction on them has no effect.
 	onlyByConsent Purposes
 }
 
-// byBasis has a set of purposes for consent in its low half, and one for legitimate interest in its
-// high half.
+// byBasis packs two sets of purposes: consent in the low 32 bits, and legitimate interest in the
+// high 32 bits.
 type byBasis uint64
 
 func byBasisOf(consent, interest Purposes) byBasis {
@@ -86,14 +88,14 @@ const notDeleted Purposes = 1
 type details struct {
 	flexible Purposes
 	isListed bool
-	gained   uint16 // the purposes that have versions
+	gained   uint16 // purposes with a Since or FlexibleSince
 	deleted  int64  // in Unix milliseconds, or never
 }
 
 const never = math.MaxInt64
 
-// NewRegistry returns the registry of some vendors. It ignores ids that no consent string can name.
-// If an id occurs twice, the last entry applies.
+// NewRegistry returns a registry of the given vendors. It ignores ids that a consent string can't
+// encode. If an id occurs twice, the last entry wins.
 func NewRegistry(vendors []Registration) *Registry {
 	isValid := func(id int) bool { return id >= 1 && id < 1<<idBits }
 	last := 0
@@ -171,10 +173,10 @@ func (r *Registry) NextDeletion(now time.Time) (time.Time, bool) {
 	return time.UnixMilli(r.deletions[next]).UTC(), true
 }
 
-// AllowedByRegistry returns the vendors of a list of this string for which VendorBasis allows all
-// of some purposes, with their entries in a registry as of the string's ListVersion. Vendors that
-// are unlisted, or deleted by now, aren't allowed. Like VendorBasis, it doesn't consider whether
-// the string is valid.
+// AllowedByRegistry returns the vendors in l for which VendorBasis allows all the given purposes,
+// using their registrations as of the string's ListVersion. l must come from c.Vendors. Unlisted
+// and deleted vendors aren't allowed. Like VendorBasis, it doesn't check whether the string is
+// valid.
 func (c *Consent) AllowedByRegistry(
 	l *VendorList, r *Registry, purposes Purposes, now time.Time,
 ) Positions {
@@ -233,8 +235,8 @@ func (c *Consent) removeLaterGains(
 	}
 }
 
-// allowsAsOf reports whether a vendor that is allowed today is also allowed as of an older list,
-// for some purposes that have versions.
+// allowsAsOf reports whether a currently allowed vendor is also allowed for the given purposes as
+// of an older list version.
 func (c *Consent) allowsAsOf(v *Registration, version int, purposes, restricted Purposes) bool {
 	for purpose := range purposes.All {
 		switch {
@@ -254,8 +256,8 @@ func (c *Consent) allowsAsOf(v *Registration, version int, purposes, restricted 
 func (r *Registry) addAllowed(
 	allowed *Positions, l *VendorList, needed Purposes, accepted byBasis,
 ) {
-	// The index has a bit each for the person's consent to a vendor and for its interest. These
-	// bits are as good as random, so branches on them would be mispredicted.
+	// The table is indexed by a vendor's consent bit and interest bit. These bits are effectively
+	// random, so branches on them would be mispredicted.
 	const consentHalf = 1<<32 - 1
 	acceptedFor := [4]byBasis{0, accepted & consentHalf, accepted &^ consentHalf, accepted}
 
@@ -312,7 +314,7 @@ func (c *Consent) removeRestricted(
 	}
 }
 
-// purposesAt returns a field of the core with a bit for each purpose.
+// purposesAt decodes the core's purpose bitfield at an offset.
 func (c *Consent) purposesAt(at int) Purposes {
 	field := uint32(c.read(at, purposeCount)) //nolint:gosec // 24 bits
 	return Purposes(bits.Reverse32(field) >> (32 - purposeCount - 1))

@@ -20,7 +20,7 @@ func FirstPositions(n int) (p Positions) {
 	return p
 }
 
-// add adds the positions from first on, up to and without end.
+// add adds the positions in [first, end).
 func (p *Positions) add(first, end int) { setBits(p[:], first, end) }
 
 // Add adds a position.
@@ -117,9 +117,9 @@ func (s *vendorSet) addAmong(found *Positions, ids []uint32) {
 	}
 }
 
-// amongBits is among for up to 64 vendors of a set with a bit for each.
+// amongBits implements among for a bitfield-encoded set and up to 64 ids.
 func (s *vendorSet) amongBits(ids []uint32) (found uint64) {
-	in, before, last := s.in, uint(s.at-1), uint(s.last) //nolint:gosec // behind a header
+	in, before, last := s.in, uint(s.at-1), uint(s.last) //nolint:gosec // at is positive
 	for i, id := range ids {
 		if uint(id) > last {
 			break
@@ -145,17 +145,17 @@ func (s *indexedSet) addAmong(found *Positions, ids []uint32) {
 	}
 }
 
-// words returns the number of words that the positions of a list take.
+// words returns the number of bitset words needed for a list.
 func words(ids []uint32) int { return (len(ids) + wordBits - 1) / wordBits }
 
-// seek returns the position of the first id that is at least least. Ranges are mostly ascending, so
-// that it is near the position from.
+// seek returns the position of the first id >= least. from is a hint: ranges usually ascend, so the
+// result is usually just after it.
 func seek(ids []uint32, from int, least uint32) int {
 	if from > 0 && ids[from-1] >= least {
 		from = 0
 	}
 
-	// Most lists are short. Long ones are searched in strides, so that no string makes this slow.
+	// Most lists are short. Long ones are searched in strides, to bound the worst case.
 	const stride = 32
 	for from+stride < len(ids) && ids[from+stride] < least {
 		from += stride
@@ -183,7 +183,7 @@ func (r *restricted) of(at int) (rules Restriction) {
 	return rules
 }
 
-// among is of for an ascending list of vendors.
+// among returns a purpose's restrictions for an ascending list of vendors.
 func (r *restrictions) among(purpose int, ids []uint32) (found restricted) {
 	r.about(purpose, func(kind Restriction, vendors vendorSet) {
 		switch kind {
@@ -198,13 +198,13 @@ func (r *restrictions) among(purpose int, ids []uint32) (found restricted) {
 	return found
 }
 
-// VendorList has the answers of a TC string to a list of vendors.
+// VendorList holds a TC string's choices for a list of vendors.
 type VendorList struct {
 	ids                 []uint32
-	consents, interests Positions // without the vendors that weren't shown
+	consents, interests Positions // undisclosed vendors are excluded
 }
 
-// Vendors returns the answers to up to MaxVendors vendors, whose ids are ascending and above 0.
+// Vendors returns the choices for up to MaxVendors vendors. The ids must be positive and ascending.
 func (c *Consent) Vendors(ids []uint32) (l VendorList) {
 	l.ids = ids
 	c.vendorConsents.addAmong(&l.consents, ids)
@@ -222,10 +222,10 @@ func (c *Consent) Vendors(ids []uint32) (l VendorList) {
 	return l
 }
 
-// AllowedVendors returns the vendors of a list of this string that may pursue all of some purposes,
-// whatever the basis that they are registered with. So a purpose that can rest on legitimate
-// interest has to be allowed on both bases, unless the publisher demands consent. Like VendorBasis,
-// it doesn't consider whether the string is valid.
+// AllowedVendors returns the vendors in l that may pursue all the given purposes, regardless of
+// their registered basis. A purpose that supports legitimate interest must therefore be allowed on
+// both bases, unless the publisher requires consent. l must come from c.Vendors. Like VendorBasis,
+// it doesn't check whether the string is valid.
 func (c *Consent) AllowedVendors(l *VendorList, purposes Purposes) Positions {
 	allowed := l.consents
 	for purpose := range purposes.All {
@@ -251,9 +251,9 @@ func (c *Consent) AllowedVendors(l *VendorList, purposes Purposes) Positions {
 	return allowed
 }
 
-// StrictestVendor returns two registrations of a vendor: for all purposes by consent, and by
-// legitimate interest where that is possible. AllowedVendors has a vendor if VendorBasis allows all
-// purposes with both.
+// StrictestVendor returns two registrations for a vendor: one with consent for all purposes, and
+// one with legitimate interest wherever possible. AllowedVendors includes a vendor if VendorBasis
+// allows all purposes under both.
 func StrictestVendor(id int) [2]Vendor {
 	const all = allPurposes
 	return [...]Vendor{
@@ -262,8 +262,8 @@ func StrictestVendor(id int) [2]Vendor {
 	}
 }
 
-// AllowedVendors is Allows for an ascending list of up to MaxVendors vendors, and for all of some
-// purposes.
+// AllowedVendors returns the vendors for which Allows is true for all the given purposes. ids must
+// be ascending, with at most MaxVendors elements.
 func (c *Canada) AllowedVendors(ids []uint32, purposes Purposes) Positions {
 	allowed := FirstPositions(len(ids))
 	express := c.vendorsExpress.among(ids)

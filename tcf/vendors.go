@@ -1,11 +1,11 @@
 package tcf
 
-// vendorSet is a set of vendors in a segment: a bit for each, or ranges of ids. Ranges are compared
-// with an id and never expanded, because a short string can name hundreds of millions of ids.
+// vendorSet is a set of vendors in a segment, encoded as a bitfield or as id ranges. Ranges are
+// never expanded, because a short string can cover hundreds of millions of ids.
 type vendorSet struct {
 	in          segment
-	at          int // of the first bit or range
-	last        int // the largest id with a bit
+	at          int // bit offset of the bitfield or the first range
+	last        int // maximum vendor id in the header
 	ranges      int // number of ranges
 	isRange     bool
 	isFibonacci bool // the ranges are written as in the header of a GPP string
@@ -16,7 +16,7 @@ const (
 	countBits = 12
 )
 
-// takeVendorSet reads a set of vendors, and reports whether its ranges end with its last id.
+// takeVendorSet reads a vendor set, and reports whether its ranges end at its declared maximum id.
 func (c *cursor) takeVendorSet(set *vendorSet, isFibonacci bool) bool {
 	c.takeVendorHeader(set, isFibonacci)
 	if !set.isRange {
@@ -32,7 +32,7 @@ func (c *cursor) takeVendorSet(set *vendorSet, isFibonacci bool) bool {
 	return last == set.last
 }
 
-// takeVendorHeader reads a set of vendors up to its first range. A set of bits is read whole.
+// takeVendorHeader reads a vendor set up to its first range. A bitfield is consumed entirely.
 func (c *cursor) takeVendorHeader(set *vendorSet, isFibonacci bool) {
 	*set = vendorSet{in: c.segment, isFibonacci: isFibonacci}
 	set.last = c.take(idBits)
@@ -68,16 +68,15 @@ func (s *vendorSet) has(id int) bool {
 // about 1,500, and adds some 150 a year.
 const indexedIDs = 2560
 
-// indexedSet is a set of vendors of a TC string. A request looks vendors up for each purpose, so
-// ranges are decoded only once, into a bitmap. Larger ids than that holds are searched in the
-// string.
+// indexedSet is a vendor set of a TC string. A request looks up vendors for each purpose, so ranges
+// are decoded once, into a bitmap. Ids beyond the bitmap are searched in the string.
 type indexedSet struct {
 	vendorSet
 	inRanges [indexedIDs / wordBits]uint64
 }
 
-// takeVendors reads a set of vendors of a TC string into an empty set. Its ranges needn't end with
-// its last id.
+// takeVendors reads a TC string's vendor set into an empty set. Its ranges needn't end at the
+// declared maximum id.
 func (c *cursor) takeVendors(set *indexedSet) {
 	c.takeVendorHeader(&set.vendorSet, false)
 	if !set.isRange {
@@ -97,7 +96,7 @@ func (c *cursor) takeVendors(set *indexedSet) {
 	c.at, c.short = in.at, c.short || in.short
 }
 
-// setBits sets the bits from first on, up to and without end.
+// setBits sets the bits in [first, end).
 func setBits(words []uint64, first, end int) {
 	for first < end {
 		stop := min(end, first/wordBits*wordBits+wordBits)
@@ -113,18 +112,17 @@ func (s *indexedSet) has(id int) bool {
 	return s.vendorSet.has(id)
 }
 
-// restrictions are what a publisher allows vendors, by purpose.
+// restrictions holds a publisher's restrictions on vendors, by purpose.
 type restrictions struct {
 	in segment
 	// byPurpose is an index, so that only the restrictions that a request needs are decoded.
-	// Numbers that no purpose has share slot 0.
+	// Out-of-range purposes share slot 0.
 	byPurpose [purposeCount + 1]struct {
 		at    int32 // the offset of the first restriction
 		n     int16
 		kinds Restriction
 	}
-	// The vendors of each restriction are written as in the section for Canada, and not as ranges
-	// alone.
+	// In the Canadian section, each restriction has a full vendor set instead of bare ranges.
 	isCanada, isFibonacci bool
 }
 
@@ -140,8 +138,8 @@ func slotOf(purpose int) int {
 	return purpose
 }
 
-// takeRestrictions reads the restrictions into r, which has only their form. It reports whether
-// that form fits the text.
+// takeRestrictions reads the restrictions into r, whose encoding flags must already be set. It
+// reports whether the input matches that encoding.
 func (c *cursor) takeRestrictions(r *restrictions) (fits bool) {
 	r.in = c.segment
 	for n := c.take(countBits); n > 0 && !c.short; n-- {
@@ -149,7 +147,7 @@ func (c *cursor) takeRestrictions(r *restrictions) (fits bool) {
 		purpose, kind := c.takeRestrictionHeader()
 		slot := &r.byPurpose[slotOf(purpose)]
 		if slot.n == 0 {
-			slot.at = int32(at) //nolint:gosec // 4,095 restrictions are shorter
+			slot.at = int32(at) //nolint:gosec // 4,095 restrictions fit into 2^31 bits
 		}
 		slot.n++
 		slot.kinds |= kind
@@ -173,7 +171,7 @@ func (r *restrictions) kindsOf(purpose int) Restriction {
 	return r.byPurpose[slotOf(purpose)].kinds
 }
 
-// about calls yield for each restriction of a purpose.
+// about calls yield for each restriction on a purpose.
 func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors vendorSet)) {
 	slot := slotOf(purpose)
 	c := cursor{segment: r.in, at: int(r.byPurpose[slot].at)}
@@ -206,8 +204,8 @@ type Restriction uint8
 // The restrictions.
 const (
 	NotAllowed    Restriction = 1 << iota // the vendor may not pursue the purpose
-	NeedsConsent                          // only by consent
-	NeedsInterest                         // only by legitimate interest
+	NeedsConsent                          // consent is required
+	NeedsInterest                         // legitimate interest is required
 )
 
 func (r *restrictions) of(purpose, vendor int) (found Restriction) {

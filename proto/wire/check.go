@@ -29,13 +29,13 @@ type Question struct {
 	size int
 }
 
-// Size returns the encoded size of a decoded question.
+// Size returns the encoded size of a decoded request.
 func (q *Question) Size() int { return q.size }
 
-// MaxSize returns an upper bound for the encoded size of the question within Questions.
+// MaxSize returns an upper bound on the request's encoded size within Questions.
 func (q *Question) MaxSize() int {
 	const framing = 11 + 2*6 // an id, and two tags and lengths
-	const numbers = 2 + 11   // similar goods and the type of the subject
+	const numbers = 2 + 11   // SimilarGoods and SubjectType
 	most := framing + numbers + fieldSize(len(q.Tenant)) + fieldSize(len(q.Subject))
 	for _, texts := range [][]string{q.Permissions, q.AlsoKnownAs} {
 		for _, text := range texts {
@@ -46,7 +46,7 @@ func (q *Question) MaxSize() int {
 		most += fieldSize(proto.Size(q.Consistency))
 	}
 	if s := q.Signals; s != nil {
-		const rest = 2 + 3*6 // of numbers, tags and lengths
+		const rest = 2 + 3*6 // GPC, and three tags with their lengths
 		most += rest + fieldSize(len(s.TCString)) + fieldSize(len(s.GPP)) + 10*len(s.GPPSID) +
 			5*len(s.Vendors)
 	}
@@ -103,8 +103,7 @@ func (q *Question) read(text string) error {
 	return err
 }
 
-// setWhole completes a question by the message from which it was read, which may have unknown
-// fields.
+// setWhole records the request's encoded size, and keeps m if it has unknown fields.
 func (q *Question) setWhole(m *consentv1.CheckRequest, size int) {
 	q.size = size
 	if HasUnknown(m) {
@@ -112,7 +111,7 @@ func (q *Question) setWhole(m *consentv1.CheckRequest, size int) {
 	}
 }
 
-// readFast reports whether it has decoded the question. It appends the permissions to names.
+// readFast tries to decode the request on the fast path. It appends the permissions to names.
 func (q *Question) readFast(text string, names *[]string) bool {
 	r := fieldReader{left: text}
 	first := len(*names)
@@ -141,7 +140,7 @@ func (q *Question) readFast(text string, names *[]string) bool {
 		}
 	}
 
-	// The capacity is limited, so that an append can't overwrite the next question's permissions.
+	// Limit the capacity, so that an append can't overwrite the next request's permissions.
 	q.Permissions = (*names)[first:len(*names):len(*names)]
 	return !r.slow
 }
@@ -154,7 +153,7 @@ type Reply struct {
 	Age           time.Duration
 	Considered    Considered
 
-	StalenessBound time.Duration // 0 in the replies of older servers
+	StalenessBound time.Duration // 0 from older servers
 }
 
 // Result is a CheckResult: an answer or an error status.
@@ -163,7 +162,7 @@ type Result struct {
 	Status     *statuspb.Status
 	Answered   bool
 
-	IgnoredSignals SignalSet // here, it fills a gap and takes no room
+	IgnoredSignals SignalSet // placed here to fill struct padding
 
 	Decision    consentv1.Decision
 	Reason      consentv1.Reason
@@ -171,16 +170,16 @@ type Result struct {
 	Obligations Obligations
 	NextChange  time.Time // zero for none
 	CacheFor    time.Duration
-	Rare        *Rare // nil for none of its fields
+	Rare        *Rare // nil if none of its fields is set
 }
 
-// Rare has the fields that few answers have, so that the others are smaller.
+// Rare holds the rarely set fields of an answer, to keep Result small.
 type Rare struct {
-	AllowedVendors []uint32  // those of the question's vendors that are allowed
-	MayAskFrom     time.Time // since when the person may be asked for consent; zero for never
+	AllowedVendors []uint32  // the allowed subset of the requested vendors
+	MayAskFrom     time.Time // when the person may be asked for consent; zero for never
 }
 
-// SetRare returns the rare fields, to be set.
+// SetRare returns r.Rare, and allocates it if necessary.
 func (r *Result) SetRare() *Rare {
 	if r.Rare == nil {
 		r.Rare = new(Rare)
@@ -188,10 +187,10 @@ func (r *Result) SetRare() *Rare {
 	return r.Rare
 }
 
-// Obligations is a set, with one bit for each obligation's number.
+// Obligations is a bitset, indexed by the obligations' enum values.
 type Obligations uint64
 
-// UnknownObligation stands for every obligation without a bit of its own in the set.
+// UnknownObligation represents all obligations that have no dedicated bit.
 const UnknownObligation Obligations = 1
 
 func (o Obligations) with(n consentv1.Obligation) Obligations {
@@ -208,14 +207,14 @@ func (r *Reply) append(b []byte) ([]byte, error) {
 	return appendStalenessBound(b, r.StalenessBound), err
 }
 
-// appendReplyMeta appends the fields that all replies have, with the same numbers.
+// appendReplyMeta appends the fields that all responses share.
 func appendReplyMeta(b []byte, revision string, policyVersion int64, age time.Duration) []byte {
 	b = appendString(b, 2, revision)
 	b = appendVarint(b, 3, uint64(policyVersion)) //nolint:gosec // as in protobuf
 	return appendDuration(b, 4, age)
 }
 
-// stalenessBoundField has the same number in the replies to a check and to a batch.
+// stalenessBoundField is the field number in both CheckResponse and BatchCheckResponse.
 const stalenessBoundField = 6
 
 func appendStalenessBound(b []byte, bound time.Duration) []byte {
@@ -226,12 +225,12 @@ func (r *fieldReader) stalenessBound() time.Duration {
 	return FromMillis(uint32(r.varint())) //nolint:gosec // as in protobuf
 }
 
-// ToMillis converts a staleness bound for a reply. It rounds down.
+// ToMillis converts a staleness bound to milliseconds for a response, rounding down.
 func ToMillis(bound time.Duration) uint32 {
 	return uint32(min(max(bound.Milliseconds(), 0), math.MaxUint32)) //nolint:gosec // it fits
 }
 
-// FromMillis converts the staleness bound of a reply.
+// FromMillis converts a response's staleness bound to a duration.
 func FromMillis(bound uint32) time.Duration { return time.Duration(bound) * time.Millisecond }
 
 // append encodes the result: its permission, and either a status or the answer.
@@ -298,7 +297,7 @@ func (r *Reply) read(text string) error {
 	return err
 }
 
-// readFast reports whether it has decoded the reply. It appends the results to a list.
+// readFast tries to decode the response on the fast path. It appends to results.
 func (r *Reply) readFast(text string, results *[]Result) bool {
 	p := fieldReader{left: text}
 	first := len(*results)
@@ -318,7 +317,7 @@ func (r *Reply) readFast(text string, results *[]Result) bool {
 	return !p.slow
 }
 
-// meta decodes a field that all replies have, with the same number.
+// meta decodes one of the fields that all responses share.
 func (r *fieldReader) meta(tag byte, revision *string, policyVersion *int64, age *time.Duration) {
 	switch tag {
 	case 2<<3 | bytesType:
@@ -337,7 +336,7 @@ func (r *fieldReader) result(results *[]Result) {
 	*results = append(*results, Result{})
 	result := &(*results)[len(*results)-1]
 
-	// An answer and a status exclude each other. The generated code settles which one applies.
+	// Answer and status are mutually exclusive. If both occur, fall back to the generated code.
 	fields := fieldReader{left: r.lengthDelimited()}
 	for fields.more() {
 		switch fields.tag() {

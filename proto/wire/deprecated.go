@@ -5,7 +5,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Asked is one question of several.
+// Asked is the former name of StreamQuestion.
 //
 // Deprecated: use StreamQuestion.
 type Asked = StreamQuestion
@@ -20,9 +20,9 @@ type BatchQuestion = Question
 // Deprecated: use MaxSize.
 func (q *Question) Most() int { return q.MaxSize() }
 
-// Set replaces the reply by the content of a message, or by nothing if that is invalid.
+// Set replaces r with the content of m, or clears r if m is invalid.
 //
-// Deprecated: decode a reply by Codec.
+// Deprecated: use Codec to decode a response.
 func (r *Reply) Set(m *consentv1.CheckResponse) {
 	text, err := proto.Marshal(m)
 	if err != nil || r.read(string(text)) != nil {

@@ -120,7 +120,7 @@ type fieldReader struct {
 	left  string
 	slow  bool
 	field byte   // number of the current field
-	seen  uint32 // bits of the fields for which once was called
+	seen  uint32 // bitset of the fields passed to once
 }
 
 // more reports whether there is another field.
@@ -200,12 +200,12 @@ func (r *fieldReader) require(condition bool) {
 	}
 }
 
-// message decodes a nested message by the generated code.
+// message decodes a nested message with the generated code.
 func (r *fieldReader) message(m proto.Message) {
 	r.require(proto.Unmarshal([]byte(r.lengthDelimited()), m) == nil && !HasUnknown(m))
 }
 
-// nested decodes a field with a message of the generated code.
+// nested decodes the current field into a new generated message.
 func nested[M any, P interface {
 	*M
 	proto.Message

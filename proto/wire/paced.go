@@ -10,19 +10,19 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Pacer lets other work go first while a large message is decoded or encoded.
+// Pacer yields to other work while a large message is decoded or encoded.
 type Pacer interface {
-	// Pace is called between the parts of a message. A part takes some ten microseconds.
+	// Pace is called between the parts of a message. A part takes about ten microseconds.
 	Pace()
 }
 
 // The sizes of a part.
 const (
-	partItems = 128     // questions or items of a batch
-	partBytes = 2 << 10 // of a message that the generated code decodes
+	partItems = 128     // items per part of a batch
+	partBytes = 2 << 10 // bytes per part of a generated message
 )
 
-// unpaced is the Pacer of messages that have none.
+// unpaced is a Pacer that does nothing.
 type unpaced struct{}
 
 func (unpaced) Pace() {}
@@ -39,7 +39,7 @@ func UnmarshalPaced(data []byte, into any, p Pacer) error {
 	case proto.Message:
 		return unmarshalInParts(data, m, p)
 	default:
-		return fmt.Errorf("%T can't be decoded in parts", into)
+		return fmt.Errorf("unsupported type %T for paced decoding", into)
 	}
 }
 
@@ -84,8 +84,9 @@ func parts(data []byte, p Pacer) iter.Seq[[]byte] {
 	}
 }
 
-// partSize returns the size of the leading fields that fit into a part, or that of a larger first
-// field. A malformed field takes the rest with it, so that the generated code returns the error.
+// partSize returns the size of the leading fields that fit into a part, or of the first field if
+// that is larger. At a malformed field it returns len(data), so that the generated code reports the
+// error.
 func partSize(data []byte) (size int) {
 	for size < len(data) {
 		_, _, fieldSize := protowire.ConsumeField(data[size:])
@@ -100,8 +101,8 @@ func partSize(data []byte) (size int) {
 	return size
 }
 
-// nestedMessage returns the message that a part with one large field belongs in, and the field's
-// content. It returns nil for other parts, and for an element of a list.
+// nestedMessage returns the target and the content of a part that consists of one large message
+// field. It returns nil for other parts, including elements of repeated fields.
 func nestedMessage(part []byte, of protoreflect.Message) (nested proto.Message, content []byte) {
 	number, wireType, tagSize := protowire.ConsumeTag(part)
 	if len(part) <= partBytes || tagSize < 0 || wireType != protowire.BytesType {

@@ -20,9 +20,8 @@ type Signals struct {
 	GPP    string
 	GPPSID []int32 // the sections of GPP that are in force, as in regs.gpp_sid; nil for all
 	GPC    bool    // Global Privacy Control: the header Sec-GPC is 1
-	// Vendors are up to 1,000 vendors of the IAB's Global Vendor List, such as the bidders of an ad
-	// exchange, to ask about; nil for none. All are denied if the policy's own vendor is. They are
-	// read faster in ascending order.
+	// Vendors optionally lists up to 1,000 Global Vendor List ids to check, such as the bidders of
+	// an ad exchange. All are denied if the policy's own vendor is. Ascending order is faster.
 	Vendors []uint32
 }
 
@@ -47,7 +46,7 @@ func (s *Signals) Message() *consentv1.Signals {
 	}
 }
 
-// signals decodes the field of a question.
+// signals decodes a request's Signals field.
 func (r *fieldReader) signals() *Signals {
 	r.once()
 	s := new(Signals)
@@ -86,7 +85,7 @@ const (
 	allSignals SignalSet = 1<<iota - 1
 )
 
-// signalNames has the names of the fields in each set, so that no reply allocates them.
+// signalNames precomputes the field names of each set, so that responses don't allocate.
 var signalNames = [allSignals + 1][]string{
 	SignalTCString:             {"tc_string"},
 	SignalGPP:                  {"gpp"},
@@ -97,8 +96,8 @@ var signalNames = [allSignals + 1][]string{
 	allSignals:                 {"tc_string", "gpp", "gpc"},
 }
 
-// SignalSetOf returns the set of some fields of the message Signals. It leaves out the names of
-// later versions, because no question of this version has such a signal.
+// SignalSetOf returns the set for the given field names of the Signals message. It ignores unknown
+// names, because this version can't have sent such a signal.
 func SignalSetOf(names ...string) (set SignalSet) {
 	for _, name := range names {
 		if bit := slices.Index(signalNames[allSignals], name); bit >= 0 {
@@ -119,15 +118,15 @@ func (s SignalSet) names() []string { return signalNames[s&allSignals] }
 // String returns the names, separated by commas.
 func (s SignalSet) String() string { return strings.Join(s.names(), ", ") }
 
-// Considered is the message of the same name. The zero value stands for a missing one.
+// Considered mirrors consentv1.Considered. The zero value represents an absent message.
 type Considered struct {
 	AlsoKnownAs        uint32
 	TCString, GPP, GPC bool
 	Vendors            uint32
 }
 
-// ConsideredAll returns the value for an answer that considers all further ids and signals of its
-// question.
+// ConsideredAll returns the value for a response that considered all aliases and signals of its
+// request.
 func ConsideredAll(alsoKnownAs int, s *Signals) Considered {
 	c := Considered{AlsoKnownAs: uint32(alsoKnownAs)} //nolint:gosec // a length
 	if s != nil {
@@ -139,9 +138,9 @@ func ConsideredAll(alsoKnownAs int, s *Signals) Considered {
 	return c
 }
 
-// Ignored names the further ids and signals of a question that an answer doesn't consider, and
-// returns nil if it considers all. An answer that ignores any may miss a denial, so it is no
-// answer. Replicas of older versions ignore what they don't know.
+// Ignored lists the parts of a request (aliases or signals) that the response didn't consider, or
+// returns nil. Older replicas ignore fields that they don't know. Such a response may miss an
+// opt-out, and must not be used.
 func (c Considered) Ignored(alsoKnownAs []string, s *Signals) (parts []string) {
 	all := ConsideredAll(len(alsoKnownAs), s)
 	if c == all {
@@ -199,7 +198,7 @@ func appendConsidered(b []byte, field byte, c Considered) []byte {
 	return endMessage(appendVarint(b, 5, uint64(c.Vendors)), at)
 }
 
-// considered decodes the field of a reply.
+// considered decodes a response's Considered field.
 func (r *fieldReader) considered() (c Considered) {
 	r.once()
 	p := fieldReader{left: r.lengthDelimited()}

@@ -1,5 +1,5 @@
-// Command complete adds to the document of protoc-gen-openapi what the protos can't say: how
-// callers authenticate, how errors and streams look, and the pages of the server itself.
+// Command complete extends the output of protoc-gen-openapi with what the protos can't express:
+// authentication, the formats of errors and streams, and the server's non-RPC endpoints.
 package main
 
 import (
@@ -19,7 +19,7 @@ import (
 //go:embed additions.yaml
 var additions []byte
 
-// linesType is JSON with a message a line.
+// linesType is the media type of newline-delimited JSON.
 const linesType = "application/x-ndjson"
 
 func main() {
@@ -56,7 +56,7 @@ func complete(text []byte) ([]byte, error) {
 	root := document.Content[0]
 	unindent(root)
 	merge(root, more.Content[0])
-	if err := describeReplies(field(root, "paths")); err != nil {
+	if err := describeResponses(field(root, "paths")); err != nil {
 		return nil, err
 	}
 	var out bytes.Buffer
@@ -107,12 +107,11 @@ func merge(into, from *yaml.Node) {
 	}
 }
 
-// describeReplies names the errors, and declares the requests and replies of streams as a message a
-// line.
-func describeReplies(paths *yaml.Node) error {
+// describeResponses documents the error responses, and declares streaming bodies as NDJSON.
+func describeResponses(paths *yaml.Node) error {
 	streams := streamingMethods()
 
-	// The content of a mapping is its keys and their values, in turn.
+	// A mapping's Content alternates keys and values.
 	for i := 1; i < len(paths.Content); i += 2 {
 		for j := 1; j < len(paths.Content[i].Content); j += 2 {
 			operation := paths.Content[i].Content[j]
@@ -132,12 +131,12 @@ func describeReplies(paths *yaml.Node) error {
 	}
 
 	if len(streams) > 0 {
-		return fmt.Errorf("%d streams have no path", len(streams))
+		return fmt.Errorf("missing HTTP path for %d streaming methods", len(streams))
 	}
 	return nil
 }
 
-// describeStream declares the streaming sides of an operation as a message a line.
+// describeStream declares an operation's streaming request or response as NDJSON.
 func describeStream(operation *yaml.Node, method protoreflect.MethodDescriptor) error {
 	if method.IsStreamingClient() {
 		rename(field(operation, "requestBody", "content"))
@@ -153,7 +152,7 @@ func describeStream(operation *yaml.Node, method protoreflect.MethodDescriptor) 
 
 func rename(content *yaml.Node) { content.Content[0].Value = linesType }
 
-// wrapLine makes the schema of a message that of a line.
+// wrapLine wraps a message's schema in the envelope of a stream line.
 func wrapLine(schema *yaml.Node) error {
 	message := *schema
 	return schema.Encode(struct {
