@@ -7,20 +7,21 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Agreement says whether a replica has the state that the others have after the same log.
+// Agreement indicates whether a replica's state may differ from that of other replicas that have
+// applied the same log.
 //
-// The states may differ after an upgrade from outdated rules. Each replica has applied a different
-// part of the log with its old version, and the rules also decide which times the events get.
-// Folding again doesn't remove that difference. Every such state is right, and has all acknowledged
-// writes. So one replica sends its state through the log as a restore, and all replicas continue
-// from that state at one index.
+// States may diverge after an upgrade from outdated rules: each replica applied a different part of
+// the log with its old version, and the rules determine the events' timestamps. Refolding doesn't
+// remove that difference. Each of these states is valid and contains all acknowledged writes, so
+// one replica sends its state through the log as a restore, and all replicas switch to it at the
+// same index.
 type Agreement uint8
 
 // The degrees of agreement, from best to worst.
 const (
-	// Settled is the usual case: equal logs have made equal states.
+	// Settled is the normal case: identical logs have produced identical states.
 	Settled Agreement = iota
-	// Deviating means that the store has met records or commands of outdated rules.
+	// Deviating means that the store has processed records or commands with outdated rules.
 	Deviating
 	// Migrated means that all of the state is from a release with outdated rules.
 	Migrated
@@ -29,8 +30,8 @@ const (
 // agreementKey returns the ledger's key for an agreement other than Settled. In the ledger, the
 // agreement changes together with the state, and travels with a snapshot.
 //
-// The key looks like an event of the import 0, which doesn't exist. So release 0.4.0 treats the
-// key rightly without knowing it: that release accepts it in a backup, and drops it in a restore.
+// The key looks like an event of import 0, which doesn't exist. Release 0.4.0 therefore handles it
+// correctly without knowing it: it accepts the key in a backup, and drops it in a restore.
 func agreementKey() []byte { return importedKey(0, make([]byte, eventKeyBytes)) }
 
 // readAgreement returns the agreement in a ledger. A ledger without the key is Settled.
@@ -42,7 +43,7 @@ func readAgreement(from pebble.Reader) (Agreement, error) {
 
 	isValid := len(value) == 1 && Agreement(value[0]) <= Migrated
 	if !isValid {
-		return Settled, fmt.Errorf("%w: the agreement %x", ErrLedger, value)
+		return Settled, fmt.Errorf("%w: invalid agreement marker %x", ErrLedger, value)
 	}
 	return Agreement(value[0]), nil
 }
@@ -56,12 +57,11 @@ func writeAgreement(to pebble.Writer, agreement Agreement) error {
 	return to.Set(agreementKey(), []byte{byte(agreement)}, pebble.NoSync)
 }
 
-// Agreement returns whether other replicas may have another state. It takes no lock.
+// Agreement reports whether other replicas may have a different state. It takes no lock.
 func (s *Store) Agreement() Agreement { return s.state.Load().settings.Load().agreement }
 
-// SetAgreement durably sets the agreement. It is for a caller that knows more than the store: which
-// release has left the state, or that there is no other replica. It returns ErrRestoring during a
-// restore.
+// SetAgreement durably sets the agreement. Use it if the caller knows which release wrote the
+// state, or that there is no other replica. It returns ErrRestoring during a restore.
 func (s *Store) SetAgreement(agreement Agreement) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -84,7 +84,7 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 	})
 }
 
-// deviate records that other replicas may get another result from the transaction's commands.
+// deviate records that the transaction's commands may have a different result on other replicas.
 func deviate(txn *entryTxn) {
 	txn.agreement = max(txn.agreement, Deviating)
 
@@ -98,7 +98,7 @@ func deviate(txn *entryTxn) {
 // that sends this snapshot as its stream loses no write. ReplacedSnapshot must be called before the
 // stream is complete. It returns ErrRestoreEnded if no restore of the epoch is pending.
 //
-// The result of Snapshot won't do: if one restore directly follows another, that result lacks the
+// Snapshot can't be used instead: if one restore directly follows another, its result lacks the
 // opt-outs that were written during the first restore.
 func (s *Store) ReplacedSnapshot(epoch uint64) (*Snapshot, error) {
 	s.applying.Lock()

@@ -6,12 +6,13 @@ import (
 	"sync/atomic"
 )
 
-// appliedIndex is the index up to which the log is applied, with the goroutines that wait for it.
+// appliedIndex tracks the last applied log index, and lets goroutines wait for it to advance.
 type appliedIndex struct {
 	index atomic.Uint64
 
 	mu sync.Mutex
-	// waiters has a channel for each waiting goroutine, and the index beyond which it is closed.
+	// waiters maps each waiter's channel to an index. The channel is closed once that index is
+	// exceeded.
 	waiters map[chan struct{}]uint64
 	closed  bool
 }

@@ -6,12 +6,12 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// recordBytesPerCacheByte is the memory of the records for which the block cache grows by a byte.
-// The bloom filters and indexes of the ledger grow with the ids too. A read that misses them in the
-// cache has to load them before its data block.
+// recordBytesPerCacheByte is the ratio of record memory to additional block cache. The ledger's
+// bloom filters and indexes grow with the number of ids, and a read that misses them in the cache
+// has to load them before its data block.
 const recordBytesPerCacheByte = 10
 
-// blockCache is the block cache of a ledger, with a size that can change.
+// blockCache is a ledger's resizable block cache.
 type blockCache struct {
 	blocks *pebble.Cache
 
@@ -19,7 +19,7 @@ type blockCache struct {
 	extra int // the size beyond cacheBytes
 }
 
-// resize changes the extra size by some bytes, within zero and a limit. It returns the new size.
+// resize adds change bytes to the extra size, clamped to [0, limit], and returns the total size.
 //
 // Pebble's caches have a fixed size, minus their reservations, so a negative reservation enlarges
 // one. The obvious way is to create a huge cache, and to reserve most of it. But Pebble would give
@@ -38,10 +38,10 @@ func (c *blockCache) resize(change, limit int) int {
 	return cacheBytes + extra
 }
 
-// ResizeCache adapts the ledger's block cache to the records, and returns its size in bytes. The
-// cache has 40 MiB, and up to a tenth of the records' memory more. spareBytes is the memory that
-// the process can spare now. If it is negative, the cache shrinks. ResizeCache has to be called
-// periodically, also because a restored state begins with the smallest cache.
+// ResizeCache resizes the ledger's block cache, and returns its size in bytes: 40 MiB plus up to a
+// tenth of the records' memory. spareBytes is the memory that the process can currently spare. If
+// it is negative, the cache shrinks. Call ResizeCache periodically: records grow, and a restored
+// state starts with the minimum size.
 func (s *Store) ResizeCache(spareBytes int) (size int, err error) {
 	err = s.withState(func(st *state) error {
 		// Without cgo the blocks are on the Go heap, where garbage may double their memory.

@@ -6,16 +6,16 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// borrowedEvents decodes events into memory that it uses again after reset. It is for loops over a
-// whole ledger, where allocating an event takes as long as decoding it. An event may refer to the
+// borrowedEvents decodes events into memory that is reused after reset. It speeds up scans of a
+// whole ledger, where allocating an event takes as long as decoding it. An event may alias the
 // value that it was decoded from.
 type borrowedEvents struct {
 	stored []storedEvent
-	events []consent.Event // the events of stored, as the fold takes them
+	events []consent.Event // backs the event pointers in stored
 
 	decoder    consent.EventDecoder
-	recordings []recording // the memory for the recordings of stored
-	caller     string      // the caller of the last event, which is mostly that of the next
+	recordings []recording // backs the recordings in stored
+	caller     string      // last caller name, reused to avoid an allocation
 }
 
 func (b *borrowedEvents) reset() {
@@ -23,8 +23,8 @@ func (b *borrowedEvents) reset() {
 	b.decoder.Reset()
 }
 
-// add appends an event, and returns it. It refuses the same pairs as decodeEventValue, and has to
-// be followed by reset then.
+// add decodes and appends an event, and returns it. It rejects the same input as decodeEventValue.
+// After an error, the caller must call reset.
 func (b *borrowedEvents) add(key, value []byte) (*storedEvent, error) {
 	reader, stored, header := readEventHeader(value)
 	if reader.err != nil || len(key) != eventKeyBytes {
@@ -50,7 +50,8 @@ func (b *borrowedEvents) add(key, value []byte) (*storedEvent, error) {
 	return added, reader.valueError("the event", key)
 }
 
-// decodeRecordings is storedEvent.decodeRecordings. It allocates nothing for a single recording.
+// decodeRecordings is like storedEvent.decodeRecordings, but doesn't allocate for a single
+// recording.
 func (b *borrowedEvents) decodeRecordings(e *storedEvent, header eventHeader) error {
 	in := fieldReader{rest: header.recordings}
 	first := recording{

@@ -38,9 +38,9 @@ type changeLog struct {
 	mu    sync.RWMutex
 	head  *consent.Head // the newest position
 	start uint64        // the index at which this state became the current one
-	base  uint64        // the index after which the log has every change
+	base  uint64        // the log is complete after this index
 
-	// Changes of records are numbered in order. Change n is at n modulo the length of the ring.
+	// Record changes have sequence numbers. Change n is stored at ring[n%len(ring)].
 	ring  []recordChange
 	first uint64 // the number of the oldest change in the ring
 	next  uint64 // the number of the next change
@@ -51,13 +51,13 @@ type changeLog struct {
 	pending []recordChange
 }
 
-// recordChange says that the entry at an index has changed a record in a bucket of a tenant.
+// recordChange identifies a tenant's bucket in which the entry at index changed a record.
 type recordChange struct {
 	index          uint64
 	tenant, bucket uint32
 }
 
-// tenantChange is a new tenant, or one with a new policy, as of an entry.
+// tenantChange records that the entry at index created a tenant or changed its policy.
 type tenantChange struct {
 	index  uint64
 	tenant *consent.Tenant
@@ -74,7 +74,7 @@ func (c *changeLog) reset(head *consent.Head) {
 	c.base = head.Revision.Index
 }
 
-// forgetBefore makes all subscribers that haven't reached a head begin anew.
+// forgetBefore forces all subscribers that haven't reached head to resynchronize.
 func (c *changeLog) forgetBefore(head *consent.Head) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +102,7 @@ func (c *changeLog) publish(head *consent.Head, tenants []tenantChange) {
 func (c *changeLog) addToRing(entry []recordChange) {
 	size := uint64(len(c.ring))
 	if uint64(len(entry)) > size {
-		// Half an entry is of no use, so the log begins anew after this entry.
+		// A partial entry is useless, so the log restarts after this entry.
 		c.base = entry[0].index
 		c.first = c.next
 		return
@@ -148,7 +148,7 @@ func (c *changeLog) firstAfter(index uint64) uint64 {
 	return c.first + uint64(skipped)
 }
 
-// at returns the change with a number.
+// at returns the change with the given sequence number.
 func (c *changeLog) at(number uint64) *recordChange { return &c.ring[number%uint64(len(c.ring))] }
 
 // tenantsAfter returns the tenant changes after an index.
@@ -175,8 +175,8 @@ func (c *changeLog) since(
 	case after.Epoch != now.Epoch:
 		return consent.Changes{}, consent.ErrEpoch
 	case after.Index < c.start:
-		// The log began after the position, at a start, a snapshot or forgetBefore. This case comes
-		// before ErrOverrun, for which the server cuts a subscriber off as too slow.
+		// The position predates a restart, a snapshot or forgetBefore. This must be checked before
+		// ErrOverrun, which makes the server disconnect the subscriber as too slow.
 		return consent.Changes{}, consent.ErrPositionGone
 	case after.Index < c.base:
 		return consent.Changes{}, consent.ErrOverrun
@@ -209,8 +209,8 @@ func (c *changeLog) since(
 	return changes, nil
 }
 
-// endOfWholeEntries returns the number of the change after a batch that begins with the change
-// first, and holds as many whole entries as fit into limit. More than limit changes must follow.
+// endOfWholeEntries returns the exclusive end of a batch that starts at change first, and contains
+// as many whole entries as fit into limit. More than limit changes must follow first.
 func (c *changeLog) endOfWholeEntries(first uint64, limit int) uint64 {
 	crossing := c.at(first + uint64(limit)).index // the first entry that doesn't fit
 	if end := c.firstAfter(crossing - 1); end != first {

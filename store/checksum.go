@@ -17,8 +17,8 @@ import (
 // of the old record and adds the hash of the new record. Events that no record shows aren't part of
 // the checksum.
 //
-// Every replica keeps the checksum after each entry without commands, which the leader proposes now
-// and then. So replicas that apply the log at different speeds have checksums of the same indexes.
+// The leader periodically proposes an empty entry, at which every replica saves its checksum.
+// Replicas that apply the log at different speeds can therefore compare the same indexes.
 
 // Checksum is the checksum of the state after a log entry. Within one version of consentd, equal
 // states have equal checksums.
@@ -33,7 +33,7 @@ func (s *Store) Checksums() []Checksum {
 	return *s.state.Load().checksums.Load()
 }
 
-// addChecksum keeps the checksum of the current records and policy versions.
+// addChecksum saves the checksum of the current records and policy versions.
 func (st *state) addChecksum(index uint64) {
 	sum := st.recordSum.Load()
 	for _, tenant := range st.tenants() {
@@ -49,9 +49,9 @@ func (st *state) addChecksum(index uint64) {
 	st.checksums.Store(&kept)
 }
 
-// RecountChecksum computes the sum over all records anew, and reports whether the running sum was
-// right. If it wasn't, it is corrected, and the checksums so far are dropped. Entries are applied
-// meanwhile.
+// RecountChecksum recomputes the sum over all records, and reports whether the running sum was
+// correct. If not, it fixes the sum and drops the saved checksums. It doesn't block Apply while it
+// scans.
 func (s *Store) RecountChecksum() bool {
 	loop := s.options.Pacer.Loop()
 	return s.recountChecksum(loop.Pace)
@@ -64,7 +64,7 @@ func (s *Store) recountChecksum(pace func()) bool {
 	recount.running.Lock()
 	defer recount.running.Unlock()
 
-	// Between two entries, the running sum belongs to exactly the records in memory.
+	// Under the apply lock, the running sum covers exactly the records in memory.
 	s.applying.Lock()
 	runningSum := st.recordSum.Load()
 	recount.original = map[int]map[Key]uint64{}
@@ -91,15 +91,15 @@ func (s *Store) recountChecksum(pace func()) bool {
 		return true
 	}
 
-	// The entries since the beginning have carried the error along unchanged.
+	// Entries applied during the scan haven't changed the difference between the two sums.
 	st.recordSum.Add(sum - runningSum)
 	st.checksums.Store(&[]Checksum{})
 	return false
 }
 
-// checksumRecount lets a scan see the records as they were when it began. An entry keeps the hash
-// of a record before it replaces or deletes the record. So a scan that sees the change also finds
-// that hash.
+// checksumRecount gives a scan a consistent view of the record hashes as of its start. An entry
+// saves a record's hash before it replaces or deletes the record, so a scan that sees the change
+// also finds the old hash.
 type checksumRecount struct {
 	running sync.Mutex // held during a recount
 	mu      sync.Mutex // guards the contents of original
@@ -109,7 +109,7 @@ type checksumRecount struct {
 	original map[int]map[Key]uint64
 }
 
-// keep notes the hash of a record that is about to change. The caller holds Store.applying.
+// keep saves the hash of a record that is about to change. The caller holds Store.applying.
 func (r *checksumRecount) keep(key Key, hash uint64) {
 	if r.original == nil {
 		return
@@ -147,7 +147,7 @@ func (st *state) updateRecordSum(key Key, before, after []uint64) {
 	st.recordSum.Add(hashWords(key, after) - replaced)
 }
 
-// sumRecords returns the sum of the hashes of all records in memory, while no entry is applied.
+// sumRecords sums the hashes of all records in memory. It must not run concurrently with Apply.
 func (st *state) sumRecords() (sum uint64) {
 	st.memory.Each(func(key Key, words []uint64) bool {
 		sum += hashWords(key, words)
@@ -217,7 +217,7 @@ func (st *state) writeVerified(out *snapshotWriter) error {
 	}
 
 	if records != st.memory.Len() {
-		return fmt.Errorf("%w: it has %d records, and memory has %d",
+		return fmt.Errorf("%w: record count mismatch: %d on disk, %d in memory",
 			ErrLedger, records, st.memory.Len())
 	}
 	if st.sumRecords() != st.recordSum.Load() {
@@ -226,7 +226,7 @@ func (st *state) writeVerified(out *snapshotWriter) error {
 	return out.to.Flush()
 }
 
-// compareWithMemory returns ErrLedger unless memory has the same record as a pair of the ledger.
+// compareWithMemory returns ErrLedger if a record in the ledger differs from its copy in memory.
 func (st *state) compareWithMemory(key, value []byte) error {
 	inLedger, err := decodeRecordValue(nil, key, value)
 	if err != nil {
@@ -236,7 +236,7 @@ func (st *state) compareWithMemory(key, value []byte) error {
 	var buf Buffer
 	inMemory := st.memory.Get(decodeKey(key[1:]), &buf)
 	if !slices.Equal(inMemory, inLedger) {
-		return fmt.Errorf("%w: the record %x differs from the one in memory", ErrLedger, key)
+		return fmt.Errorf("%w: record %x differs between disk and memory", ErrLedger, key)
 	}
 	return nil
 }

@@ -13,14 +13,14 @@ import (
 )
 
 // Log entries, commands and ledger values consist of the fields below. Integers are little-endian,
-// unless they are varints. A text is any sequence of bytes, and is preceded by its length.
+// unless they are varints. Byte strings are length-prefixed.
 
 var (
-	errTruncated = errors.New("it ends too soon")
+	errTruncated = errors.New("unexpected end of data")
 	castagnoli   = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// appendBytes appends a text, preceded by its length.
+// appendBytes appends a length-prefixed byte string.
 func appendBytes(dst, text []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(text))), text...)
 }
@@ -38,14 +38,14 @@ func appendTime(dst []byte, t consent.Time) []byte {
 	return binary.LittleEndian.AppendUint64(dst, uint64(t))
 }
 
-// appendMilliseconds appends a duration as its whole milliseconds, in eight bytes.
+// appendMilliseconds appends a duration in milliseconds, as eight bytes.
 func appendMilliseconds(dst []byte, d time.Duration) []byte {
 	return binary.LittleEndian.AppendUint64(dst, uint64(d.Milliseconds()))
 }
 
-// fieldReader reads fields from the front of an encoded text. After the first missing or invalid
-// field, err is set, and all further fields are zero. So a decoder reads all its fields, and checks
-// err once. A damaged length can't exhaust the memory, because the reader copies nothing.
+// fieldReader decodes fields from a byte slice. After the first missing or invalid field, err is
+// set and all further fields are zero, so a decoder needs to check err only once. The reader copies
+// nothing, so a corrupt length can't exhaust memory.
 type fieldReader struct {
 	rest []byte
 	err  error
@@ -64,7 +64,7 @@ func (r *fieldReader) take(n uint64) []byte {
 	return text
 }
 
-// fail ends the reading. The reader keeps its first error.
+// fail discards the remaining input, and records err unless an error is already set.
 func (r *fieldReader) fail(err error) {
 	r.err = cmp.Or(r.err, err)
 	r.rest = nil
@@ -76,7 +76,7 @@ func (r *fieldReader) valueError(item string, key []byte) error {
 	if r.err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %s %x: %w", ErrLedger, item, key, withErrFormat(r.err))
+	return fmt.Errorf("%w: decoding %s %x: %w", ErrLedger, item, key, withErrFormat(r.err))
 }
 
 // byte returns the next byte, or 0 if there is none.
@@ -90,7 +90,7 @@ func (r *fieldReader) byte() byte {
 // uvarint reads a number as binary.AppendUvarint writes it.
 func (r *fieldReader) uvarint() uint64 {
 	n, size := binary.Uvarint(r.rest)
-	if size <= 0 { // the number is cut off, or has more than 64 bits
+	if size <= 0 { // truncated, or overflows 64 bits
 		r.fail(errTruncated)
 		return 0
 	}
@@ -106,10 +106,10 @@ func (r *fieldReader) varint() int64 {
 	return int64(zigzag>>1) ^ -int64(zigzag&1)
 }
 
-// bytes reads a text that is preceded by its length.
+// bytes reads a length-prefixed byte string.
 func (r *fieldReader) bytes() []byte { return r.take(r.uvarint()) }
 
-// uint64 reads a number of eight bytes.
+// uint64 reads an eight-byte integer.
 func (r *fieldReader) uint64() uint64 {
 	if text := r.take(8); text != nil {
 		return binary.LittleEndian.Uint64(text)
@@ -127,7 +127,7 @@ func (r *fieldReader) milliseconds() time.Duration {
 func (r *fieldReader) bool() bool {
 	b := r.byte()
 	if b > 1 {
-		r.fail(fmt.Errorf("%d is neither true nor false", b))
+		r.fail(fmt.Errorf("invalid boolean %d", b))
 	}
 	return b == 1
 }
@@ -149,7 +149,7 @@ func (r *fieldReader) key() Key {
 	return Key{}
 }
 
-// remainingKeys reads pseudonyms up to the end of the text.
+// remainingKeys reads pseudonyms until the input ends.
 func (r *fieldReader) remainingKeys() (keys []Key) {
 	for len(r.rest) > 0 {
 		keys = append(keys, r.key())
@@ -157,15 +157,15 @@ func (r *fieldReader) remainingKeys() (keys []Key) {
 	return keys
 }
 
-// takeRest returns all bytes that are left. The last field of a text needs no length.
+// takeRest returns the remaining bytes, for a final field without a length prefix.
 func (r *fieldReader) takeRest() []byte {
 	rest := r.rest
 	r.rest = nil
 	return rest
 }
 
-// optionalBytes reads a text that follows a marker. It returns nil and reads nothing if the next
-// byte isn't that marker.
+// optionalBytes reads a byte string that follows marker. If the next byte isn't marker, it consumes
+// nothing and returns nil.
 func (r *fieldReader) optionalBytes(marker byte) []byte {
 	if len(r.rest) == 0 || r.rest[0] != marker {
 		return nil

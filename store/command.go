@@ -21,20 +21,19 @@ type Command struct {
 	Refold    *RefoldCommand
 	Import    *ImportCommand
 	Bound     *BoundCommand
-	// Retention is made only by the methods that take a Committer.
+	// Retention is set only by the methods that take a Committer.
 	Retention *retention.Command
 
-	// Rules are the rules by which the command is applied.
+	// Rules is the rules version under which the command is applied.
 	Rules consent.Rules
-	// Writer is the version of the program that proposed the command. It is encoded only with rules
-	// that the first release doesn't know.
+	// Writer is the consentd version that proposed the command. It isn't encoded under FirstRules.
 	Writer string
 }
 
-// Needs returns the oldest rules that apply the command as intended. Replicas of all versions then
-// apply it alike. It returns a *consent.PolicyError for a policy that no rules accept.
+// Needs returns the oldest rules version that applies the command as intended, and identically on
+// replicas of all releases. It returns a *consent.PolicyError if no version accepts the policy.
 func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
-	// Each case has the rules that introduced its kind of command, or the parts that it uses.
+	// Each case returns the version that introduced the command, or the features that it uses.
 	switch {
 	case c.Policy != nil:
 		needs, err := known.ForPolicy(c.Policy.Document)
@@ -58,7 +57,7 @@ func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
 	}
 }
 
-// WriteCommand writes events of one tenant, all or none.
+// WriteCommand atomically writes events of one tenant.
 type WriteCommand struct {
 	Tenant    string
 	RequestID consent.RequestID
@@ -71,11 +70,11 @@ type WriteCommand struct {
 	Rows         []uint64
 
 	// Caller is the name that the history shows as the writer of the events. The outcome doesn't
-	// depend on it. It is encoded only with rules that the first release doesn't know.
+	// depend on it. It isn't encoded under FirstRules.
 	Caller string
 }
 
-// requiredRules returns the oldest rules that know the write's kind and all of its events.
+// requiredRules returns the oldest rules version that supports the write and all of its events.
 func (w *WriteCommand) requiredRules() consent.Rules {
 	needs := consent.FirstRules
 	if w.Import {
@@ -124,7 +123,7 @@ type PolicyCommand struct {
 	RequestID consent.RequestID
 	Document  []byte
 
-	// ETag, unless it is empty, is the version that must be the newest, or consent.ETagNone.
+	// ETag is an optional precondition: the expected current version, or consent.ETagNone.
 	ETag string
 	// Caller is set only in a decoded command. WithCaller adds it to the encoding.
 	Caller string
@@ -136,8 +135,8 @@ type PolicyCommand struct {
 type TermStart struct {
 	Term uint64
 
-	// CheckValue identifies the leader's pseudonym key. The state keeps the first value, and
-	// refuses a term start with another value.
+	// CheckValue identifies the leader's pseudonym key. The state stores the first value, and
+	// rejects a TermStart with a different one.
 	CheckValue [16]byte
 
 	// Epoch becomes the epoch if there is none yet.
@@ -151,12 +150,11 @@ type TermStart struct {
 type MemberCommand struct {
 	ID           string
 	StaysLearner bool // the member isn't promoted to voter automatically
-	Removed      bool // the member was removed, and its setting with it
+	Removed      bool // the member was removed, so its setting is deleted
 }
 
 // BoundCommand changes the cluster's staleness bound. After the bound is lowered, some processes
-// may still answer within the former bound. A second command, with a Bound of 0, says that none
-// does any more.
+// may still use the old one. A second command, with a Bound of 0, marks the end of that transition.
 type BoundCommand struct {
 	Bound     time.Duration // the new bound, in whole milliseconds
 	LoweredAt uint64        // in the second command, the log index of the first
@@ -167,21 +165,20 @@ type BoundCommand struct {
 //
 //	kindVersioned | rules | length and version of the program that wrote it | command
 //
-// So the first release can apply the log for as long as no command needs newer rules. In such a
-// wrapper, a write may follow the name of its caller, and from SixthRules on a policy too:
+// The first release can therefore apply the log until a command needs newer rules. Inside the
+// wrapper, a caller name may precede a write or, since SixthRules, a policy:
 //
 //	kindNamed | length and name | write
 //
-// An import that can be undone follows its number, and for each event the difference of its row
-// from the row of the event before it:
+// An undoable import is preceded by its number and the delta-encoded rows of its events:
 //
 //	kindNumbered | number | length and differences | write
 //
-// From SixthRules on, a policy may follow its note:
+// Since SixthRules, a note may precede a policy:
 //
 //	kindNoted | length and note | policy
 //
-// All of these headers come before the payload, whose hash recognizes a retry.
+// These headers aren't part of the payload, whose hash identifies a retry.
 const (
 	kindWrite     = 1
 	kindPolicy    = 2
@@ -199,9 +196,9 @@ const (
 	kindRetention = 14
 )
 
-// EncodeCommand returns the encoding of one command, as EntryOf and ClockedEntryOf take it.
+// EncodeCommand encodes one command for EntryOf or ClockedEntryOf.
 func EncodeCommand(c Command) []byte {
-	const headerBytes, eventBytes = 64, 128 // mostly enough to avoid a second allocation
+	const headerBytes, eventBytes = 64, 128 // usually enough to avoid a second allocation
 	size := headerBytes
 	caller := ""
 	if c.Write != nil {
@@ -248,7 +245,7 @@ func appendKindAndFields(dst []byte, c *Command) []byte {
 	case c.Restore != nil:
 		return appendRestore(append(dst, kindRestore), c.Restore, c.Rules)
 	}
-	panic("store: a command without content")
+	panic("store: empty command")
 }
 
 // In the functions below, the last field has no length or count: it ends with the command.
@@ -284,14 +281,14 @@ func appendMemberCommand(dst []byte, c *MemberCommand) []byte {
 	return append(dst, c.ID...)
 }
 
-// appendImportHeader appends the number of an import and the rows of its events. Each row is
-// encoded as its difference from the row before, which mostly takes one byte.
+// appendImportHeader appends the number of an import and the rows of its events. Rows are
+// delta-encoded, which usually takes one byte each.
 func appendImportHeader(dst []byte, write *WriteCommand) []byte {
 	rows := make([]byte, 0, 2*len(write.Events))
 	previous := uint64(0)
 	for i := range write.Events {
 		row := write.row(i)
-		rows = binary.AppendVarint(rows, int64(row-previous)) //nolint:gosec // it wraps back
+		rows = binary.AppendVarint(rows, int64(row-previous)) //nolint:gosec // wraps around
 		previous = row
 	}
 
@@ -341,13 +338,13 @@ func appendHeaders(dst []byte, rules consent.Rules, writer, caller string) []byt
 	return dst
 }
 
-// appendWrite appends the fields of a write. Its events follow each other up to the end.
+// appendWrite appends the fields of a write. The events come last, without a count.
 func appendWrite(dst []byte, write *WriteCommand) []byte {
 	dst = append(dst, write.RequestID[:]...)
 	dst = appendBytes(dst, []byte(write.Tenant))
 
 	// An event is encoded into a buffer first, because its length precedes it.
-	var buf [256]byte // mostly enough to avoid an allocation
+	var buf [256]byte // usually enough to avoid an allocation
 	encoded := buf[:0]
 	for i := range write.Events {
 		dst = appendKey(dst, write.Events[i].Key)
@@ -357,7 +354,7 @@ func appendWrite(dst []byte, write *WriteCommand) []byte {
 	return dst
 }
 
-// The options of a restore are bits of one byte. Older rules know fewer: see knownRestoreOptions.
+// Restore options are bit flags. Older rules support fewer of them: see knownRestoreOptions.
 const (
 	restoreReplaces     = 1
 	restoreKeepsDenials = 2
@@ -373,7 +370,7 @@ func appendRestore(dst []byte, c *RestoreCommand, rules consent.Rules) []byte {
 	if c.KeepDenials {
 		options |= restoreKeepsDenials
 	}
-	// The size only serves to show the progress, so it is left out if the rules don't know it.
+	// The size is only used to report progress, so it can be omitted under older rules.
 	if c.Size != 0 && rules >= consent.FifthRules {
 		options |= restoreHasSize
 	}
@@ -393,7 +390,7 @@ func DecodeCommand(text []byte) (Command, error) {
 	return DecodeCommandBy(text, consent.KnownRules().Newest)
 }
 
-// DecodeCommandBy is DecodeCommand for a version that knows rules up to known.
+// DecodeCommandBy is like DecodeCommand, but rejects commands with newer rules than known.
 func DecodeCommandBy(text []byte, known consent.Rules) (Command, error) {
 	c, err := decodeCommand(text, known)
 	if err != nil {
@@ -407,12 +404,12 @@ func DecodeCommandBy(text []byte, known consent.Rules) (Command, error) {
 type decodedCommand struct {
 	Command
 	payload payloadHash
-	text    []byte // the encoding, which is part of the entry
+	text    []byte // the encoded command; aliases the entry
 }
 
-// commandHeaders is the content of everything that precedes the fields of an encoded command.
+// commandHeaders holds the decoded headers that precede a command's fields.
 type commandHeaders struct {
-	kind   byte // the kind of the command within the headers
+	kind   byte // kind of the wrapped command
 	rules  consent.Rules
 	writer string
 	caller string
@@ -422,8 +419,8 @@ type commandHeaders struct {
 	rows         []byte // the encoded rows of the import's events
 }
 
-// decodeCommand returns a command, or an error if it needs newer rules than known. A kind is
-// accepted only in a command whose rules have that kind, so all versions accept the same commands.
+// decodeCommand decodes a command, and fails if it needs newer rules than known. A kind is accepted
+// only if the command's rules support it, so all releases accept the same commands.
 func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	reader := fieldReader{rest: text}
 	var headers commandHeaders
@@ -464,17 +461,17 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	case kind == kindRetention && rules >= consent.EighthRules:
 		command.Retention = decodeRetentionCommand(&reader)
 	default:
-		return command, fmt.Errorf("kind %d is unknown: upgrade", kind)
+		return command, fmt.Errorf("unknown command kind %d: upgrade consentd", kind)
 	}
 
 	if reader.err == nil && len(reader.rest) > 0 {
-		return command, fmt.Errorf("%d bytes are left over", len(reader.rest))
+		return command, fmt.Errorf("%d trailing bytes", len(reader.rest))
 	}
 	return command, reader.err
 }
 
-// read reads the headers of a command, and its kind. A header that the command's rules don't have
-// is taken for the kind, which decodeCommand then refuses as unknown.
+// read reads a command's headers and kind. A header that the command's rules don't support is
+// treated as the kind, which decodeCommand then rejects as unknown.
 func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
 	// The first release doesn't know the wrapper.
 	isWrapped := len(reader.rest) > 0 && reader.rest[0] == kindVersioned
@@ -495,13 +492,12 @@ func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
 	}
 }
 
-// readCaller reads the name of a caller, and the next kind, which must be able to have a caller.
+// readCaller reads a caller name and the next kind, which must support a caller.
 func (h *commandHeaders) readCaller(reader *fieldReader) {
 	h.caller = string(reader.bytes())
 	h.kind = reader.byte()
 	if reader.err == nil && !mayNameCaller(h.kind, h.rules) {
-		reader.fail(fmt.Errorf("it names a caller, and is of kind %d, which writes no event",
-			h.kind))
+		reader.fail(fmt.Errorf("unexpected caller header for command kind %d", h.kind))
 	}
 }
 
@@ -510,7 +506,7 @@ func (h *commandHeaders) readNote(reader *fieldReader) {
 	h.note = reader.bytes()
 	h.kind = reader.byte()
 	if reader.err == nil && h.kind != kindPolicy {
-		reader.fail(fmt.Errorf("it has a note, and is of kind %d, which puts no policy", h.kind))
+		reader.fail(fmt.Errorf("unexpected note header for command kind %d", h.kind))
 	}
 }
 
@@ -523,7 +519,7 @@ func (h *commandHeaders) readImport(reader *fieldReader) {
 
 	isValid := h.kind == kindImport && h.importNumber != 0
 	if reader.err == nil && !isValid {
-		reader.fail(fmt.Errorf("it is part of the import %d, and is of kind %d",
+		reader.fail(fmt.Errorf("invalid import header: import number %d, command kind %d",
 			h.importNumber, h.kind))
 	}
 }
@@ -541,10 +537,11 @@ func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
 
 	switch {
 	case number > uint64(known):
-		reader.fail(&newerVersionError{fmt.Sprintf("a command by rules %d", number), h.writer})
+		item := fmt.Sprintf("a command with rules version %d", number)
+		reader.fail(&newerVersionError{item, h.writer})
 	case h.rules == consent.FirstRules:
-		// A command by the first rules is encoded without a wrapper.
-		reader.fail(errors.New("it is wrapped, and names no rules"))
+		// Commands under FirstRules are never wrapped.
+		reader.fail(errors.New("missing rules version in command header"))
 	}
 }
 
@@ -585,20 +582,19 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 		var match bool
 		write.Rows, match = decodeRows(headers.rows, len(write.Events))
 		if reader.err == nil && !match {
-			reader.fail(errors.New("its rows don't match its events"))
+			reader.fail(errors.New("row count doesn't match event count"))
 		}
 	}
 	return write, payload
 }
 
-// decodeRows decodes the rows of an import's events, and reports whether the text has exactly count
-// rows.
+// decodeRows decodes the rows of an import's events, and reports whether there are exactly count.
 func decodeRows(text []byte, count int) (rows []uint64, match bool) {
 	reader := fieldReader{rest: text}
 	rows = make([]uint64, count)
 	row := uint64(0)
 	for i := range rows {
-		row += uint64(reader.varint()) //nolint:gosec // it wraps back
+		row += uint64(reader.varint()) //nolint:gosec // wraps around
 		rows[i] = row
 	}
 	return rows, reader.err == nil && len(reader.rest) == 0
@@ -627,9 +623,9 @@ func decodeRestore(reader *fieldReader, rules consent.Rules) *RestoreCommand {
 	step := RestoreStep(reader.byte())
 	options := reader.byte()
 
-	// A replica that ignored an unknown option would build another state than the others.
+	// A replica that ignored an unknown option would diverge from the others.
 	if step >= restoreSteps || options&^knownRestoreOptions(rules) != 0 {
-		reader.fail(fmt.Errorf("step %d of a restore with options %d is unknown: upgrade",
+		reader.fail(fmt.Errorf("unknown restore step %d or options %d: upgrade consentd",
 			step, options))
 	}
 
@@ -648,7 +644,7 @@ func decodeRestore(reader *fieldReader, rules consent.Rules) *RestoreCommand {
 	return command
 }
 
-// knownRestoreOptions returns the bits of the options that a restore may have by some rules.
+// knownRestoreOptions returns the mask of the restore options that the given rules support.
 func knownRestoreOptions(rules consent.Rules) byte {
 	known := byte(restoreReplaces)
 	if rules >= consent.ThirdRules {

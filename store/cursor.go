@@ -15,10 +15,10 @@ type cursor struct {
 	iter   *pebble.Iterator
 }
 
-// scanPrefix is the function of that name. Until the cursor is closed, each prefix has to follow
-// all keys with the previous prefix.
+// scanPrefix calls f for each key with the given prefix. Until the cursor is closed, each prefix
+// must sort after all keys with the previous prefix.
 func (c *cursor) scanPrefix(prefix []byte, f func(key, value []byte) error) (err error) {
-	// The previous scan has mostly stopped at the first key of this one, or beyond it.
+	// The previous scan usually stopped at or beyond this prefix, which saves a seek.
 	needsSeek := c.iter == nil || (c.iter.Valid() && bytes.Compare(c.iter.Key(), prefix) < 0)
 
 	if c.iter == nil {

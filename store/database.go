@@ -15,8 +15,8 @@ import (
 	"github.com/consentd/consentd/internal/durable"
 )
 
-// OpenDatabase is pebble.Open with errors that name the damaged file. It also refuses a database
-// that has lost a marker.
+// OpenDatabase wraps pebble.Open, and adds the damaged file's name to its errors. It also rejects a
+// database with a missing marker file.
 func OpenDatabase(dir string, o *pebble.Options) (*pebble.DB, error) {
 	if err := CheckDatabaseFormat(o.FS, dir); err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func OpenDatabase(dir string, o *pebble.Options) (*pebble.DB, error) {
 	return db, nil
 }
 
-// errMissingMarker is returned for a directory that has data, but not the marker that leads to it.
+// errMissingMarker is returned for a directory that contains data but lacks a marker file.
 var errMissingMarker = errors.New("the database is damaged")
 
 // checkMarkers returns errMissingMarker if the files of a database include tables, but not both of
@@ -51,21 +51,21 @@ func checkMarkers(dir string, names []string) error {
 	for _, marker := range []string{"marker.manifest.", "marker.format-version."} {
 		isMarker := func(name string) bool { return strings.HasPrefix(name, marker) }
 		if !slices.ContainsFunc(names, isMarker) {
-			return fmt.Errorf("%w: %s has tables, and no file %s* that lists them",
+			return fmt.Errorf("%w: %s contains tables, but the marker file %s* is missing",
 				errMissingMarker, dir, marker)
 		}
 	}
 	return nil
 }
 
-// nameDamagedFile adds the path of the file at fault to Pebble's refusal to open a database. names
-// are the files of the database.
-func nameDamagedFile(dir string, names []string, o *pebble.Options, refusal error) error {
-	if err := optionsError(dir, names, o, refusal); err != nil {
+// nameDamagedFile adds the damaged file's path to an error from pebble.Open. names lists the
+// database's files.
+func nameDamagedFile(dir string, names []string, o *pebble.Options, openErr error) error {
+	if err := optionsError(dir, names, o, openErr); err != nil {
 		return err
 	}
 
-	if isDamagedLog(refusal) {
+	if isDamagedLog(openErr) {
 		// Pebble doesn't report which log file is damaged, so the error names them all.
 		var logs []string
 		for _, name := range slices.Sorted(slices.Values(names)) {
@@ -74,11 +74,11 @@ func nameDamagedFile(dir string, names []string, o *pebble.Options, refusal erro
 			}
 		}
 		if len(logs) > 0 {
-			return fmt.Errorf("%s: %w", strings.Join(logs, " or "), refusal)
+			return fmt.Errorf("%s: %w", strings.Join(logs, " or "), openErr)
 		}
 	}
 
-	return WithCorruptFile(refusal)
+	return WithCorruptFile(openErr)
 }
 
 // isDamagedLog reports whether an error is about damage to Pebble's write-ahead log. Such an error
@@ -106,7 +106,7 @@ func CheckDatabaseFormat(fs vfs.FS, dir string) error {
 	oldest, newest := uint64(pebble.FormatMinSupported), uint64(pebble.FormatNewest)
 	format, err := strconv.ParseUint(marker, 10, 32)
 	if err == nil && (format < oldest || format > newest) {
-		return fmt.Errorf("%s: %w (its database has format %d, and this version reads %d to %d)",
+		return fmt.Errorf("%s: %w (found database format %d, expected %d to %d)",
 			dir, ErrFormat, format, oldest, newest)
 	}
 	return nil
@@ -136,10 +136,10 @@ func WithCorruptFile(err error) error {
 // number at the end is the version of the key order.
 var knownComparers = regexp.MustCompile(`^consentd\.[a-z]+\.[0-9]+$`)
 
-// optionsError returns an error that names the newest OPTIONS file of a database, if Pebble can't
-// use that file. Pebble's own refusal doesn't name it. The error is ErrFormat if the file names a
-// comparer of another version of consentd.
-func optionsError(dir string, names []string, o *pebble.Options, refusal error) error {
+// optionsError returns an error with the path of the database's newest OPTIONS file if Pebble can't
+// use that file, because Pebble's own error omits the path. The error is ErrFormat if the file
+// specifies the comparer of another consentd version.
+func optionsError(dir string, names []string, o *pebble.Options, openErr error) error {
 	files := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return !strings.HasPrefix(name, "OPTIONS-")
 	})
@@ -159,9 +159,9 @@ func optionsError(dir string, names []string, o *pebble.Options, refusal error) 
 	for line := range strings.Lines(string(contents)) {
 		name, isComparer := strings.CutPrefix(strings.TrimSpace(line), "comparer=")
 		if isComparer && name != ours.Comparer.Name && knownComparers.MatchString(name) {
-			return fmt.Errorf("%s: %w (its keys are in the order %s, and this version reads %s)",
+			return fmt.Errorf("%s: %w (found key order %s, expected %s)",
 				path, ErrFormat, name, ours.Comparer.Name)
 		}
 	}
-	return fmt.Errorf("%s: %w", path, refusal)
+	return fmt.Errorf("%s: %w", path, openErr)
 }

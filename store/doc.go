@@ -26,8 +26,8 @@
 //	}}})
 //	results, err := s.Apply(index, entry)
 //
-// There are two kinds of errors. [Result.Err] refuses one command, and is the same on every
-// replica. An error from Apply means that this replica can't continue.
+// There are two kinds of errors. [Result.Err] rejects one command, and is the same on every
+// replica. An error from Apply is fatal for this replica.
 //
 // A check reads the head, which has the tenants and their policies, and then the record:
 //
@@ -54,12 +54,12 @@
 //
 // # State
 //
-// The ledger is a Pebble database with the whole state. It has the history of each subject: its
-// events, in the order of their times. Memory has only the current records. A record is the fold of
-// a history, and has all that a decision needs. Decisions are never stored.
+// The ledger is a Pebble database that stores the whole state, including each subject's history:
+// its events in time order. Only the current records are kept in memory. A record is the fold of a
+// history, and contains everything that a decision needs. Decisions are never stored.
 //
-// No result depends on a clock or a random number. The times come from the entry: see [EntryTimes].
-// Each command also names the rules by which it is applied, so replicas of two releases reach the
+// No result depends on a local clock or a random number. Timestamps come from the entry: see
+// [EntryTimes]. Each command also carries a rules version, so replicas of two releases reach the
 // same state during a rolling upgrade.
 //
 // # The write path
@@ -73,8 +73,8 @@
 //	    restorer                 executes the steps of a restore
 //	    removeDue                removes due evidence, and continues long erasures
 //	    applyWrite               answers a retry with its first outcome, or else:
-//	      linkResolver.check     refuses a group of linked ids that would be too large
-//	      tenantWithNames        assigns numbers to new names, or refuses
+//	      linkResolver.check     rejects a group of linked ids that would be too large
+//	      tenantWithNames        assigns numbers to new names, up to a limit
 //	      eventWriter            folds each event into the record of its subject
 //	        eventDater           sets the time from which the event applies
 //	        summarizer           folds the event without reading a long history
@@ -114,15 +114,16 @@
 //
 // # Retention and purges
 //
-// Retention deletes the subjects that have expired by the policy key forget_after. A purge deletes
-// a whole tenant. In both cases the leader finds the records in its memory, and proposes them in
-// small commands: see [Store.DeleteExpired] and [Store.FinishPurges]. An expired subject that has
-// changed since then stays. Package internal/retention decides which records may be deleted.
+// Retention deletes the subjects that have expired under the policy's forget_after. A purge deletes
+// a whole tenant. In both cases the leader scans its in-memory records, and proposes the deletions
+// in small commands: see [Store.DeleteExpired] and [Store.FinishPurges]. An expired subject that
+// has changed since the scan is kept. Package internal/retention decides which records may be
+// deleted.
 //
 // # Snapshots and restores
 //
-// Two operations replace the whole state. Both build a new ledger beside the current one, and
-// switch to it atomically.
+// Two operations replace the whole state. Both build a separate ledger, and switch to it
+// atomically.
 //
 // [Store.Restore] installs the snapshot of another replica of the same cluster.
 //
@@ -140,31 +141,34 @@
 //  3. Folding the history of an id from the beginning gives its own record.
 //  4. A command applies completely or not at all. Its result depends only on the state and the
 //     command.
-//  5. Stamps increase with every entry. An event without a time of its own follows the newest event
+//  5. Stamps increase with every entry. An event without a timestamp sorts after the newest event
 //     of its id, so a withdrawal wins over a consent from a clock that was ahead.
 //  6. No request is executed twice. Request ids expire by the time within them, and expired ids are
-//     refused.
-//  7. Within an epoch, the number of a tenant or name never changes its meaning. An epoch never
-//     begins again.
+//     rejected.
+//  7. Within an epoch, the number of a tenant or name never changes its meaning. An epoch is never
+//     reused.
 //  8. During a restore through the log, a start opens the ledger as it was before the restore.
 //  9. A ledger is closed after its last reference is released. The records of a state stay readable
 //     until no reader can reach them, but an eviction frees their pages.
-//  10. A command is folded by the rules that it names. If these rules are outdated, the same batch
+//  10. A command is folded under its rules version. If these rules are outdated, the same batch
 //     records that the state is [Deviating].
 //  11. The decisions of a served record depend only on the histories of its current and former
-//     links. Its hashes of forms also depend on the order of the entries. A version with another
-//     result of [consent.LinkedID.Served] has to bring new rules.
+//     links. Its form hashes also depend on the order of the entries. A release that changes the
+//     result of [consent.LinkedID.Served] must add a rules version.
 //  12. The ledger has a list of links for exactly those ids whose served record says that they are
 //     linked, or share blocking events with former links.
 //  13. An undo removes an event only if the event has recordings, and all of them are undone. If an
 //     event has to forget a recording, an undo keeps a blocking event, and may remove a consent.
 //  14. Summaries and cached histories change no result. Every choice that does depends only on the
 //     entry and the ledger.
-//  15. A blocking event is never refused, unless its tenant is being purged. If a tenant has no
+//  15. A blocking event is never rejected, unless its tenant is being purged. If a tenant has no
 //     number left for a name, the event applies to everything.
 //  16. Nothing proportional to the data set runs under the apply lock, or is awaited there. While
 //     that lock is held, no opt-out is acknowledged.
 //
-// DESIGN.md has the mechanisms behind these guarantees, their trade-offs and limits, and the
-// exceptions to the last invariant.
+// DESIGN.md describes the mechanisms behind these guarantees, their trade-offs, and the exceptions
+// to the last invariant.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package store

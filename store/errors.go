@@ -13,26 +13,25 @@ var (
 	// ErrClosed is returned by methods called after Close.
 	ErrClosed = errors.New("the store is closed")
 
-	// ErrEntry is returned by Apply for an entry that this version can't read or can't have
-	// written. Continuing would make replicas differ.
+	// ErrEntry is returned by Apply for an unreadable or invalid entry. Continuing would make the
+	// replicas diverge.
 	ErrEntry = errors.New("invalid log entry")
 
 	// ErrLedger is returned for a ledger that is damaged, or that a later version wrote.
 	ErrLedger = errors.New("damaged ledger")
 
-	// ErrFormat comes with ErrLedger if another version of consentd wrote the ledger or snapshot.
+	// ErrFormat accompanies ErrLedger if another version of consentd wrote the ledger or snapshot.
 	ErrFormat = errors.New("written by another version of consentd: run that version")
 
-	// ErrSnapshot is returned by Restore for a stream that isn't a complete, unaltered snapshot.
-	// With consent.ErrBackup, it is the result of a restore command with such a stream. The
-	// previous state stays.
+	// ErrSnapshot is returned by Restore for a truncated or corrupt snapshot. A restore command
+	// with such a stream returns it together with consent.ErrBackup. The state is unchanged.
 	ErrSnapshot = errors.New("damaged or incomplete: use another copy")
 
 	// ErrNotEmpty is the result of a restore's first step without Replace if there are tenants.
 	ErrNotEmpty = apierrors.WithText(consent.ErrBackup, "the cluster isn't empty, and nothing was "+
-		"changed: add --replace to replace its data. Consents since the backup are lost then")
+		"changed: add --replace to replace its data. Consents since the backup will be lost")
 
-	// ErrRestoring is the result of a command that a pending restore refuses.
+	// ErrRestoring is the result of a command that is rejected during a restore.
 	ErrRestoring = fmt.Errorf("%w: %w", consent.ErrNotWritten, consent.ErrRestoring)
 
 	// ErrRestoreEnded is the result of a step of a restore that is no longer pending.
@@ -40,13 +39,13 @@ var (
 		"again", consent.ErrBackup)
 
 	// ErrRestored is returned for a tenant from before a restore: its numbers are outdated.
-	ErrRestored = fmt.Errorf("%w: a backup was restored meanwhile", consent.ErrNotReady)
+	ErrRestored = fmt.Errorf("%w: a backup was restored during the request", consent.ErrNotReady)
 
-	// errRetentionRestored ends a pass of retention, or a purge, whose state was replaced.
-	errRetentionRestored = fmt.Errorf("%w: a backup was restored meanwhile, and nothing more was "+
-		"deleted", consent.ErrBackup)
+	// errRetentionRestored aborts a retention pass or a purge after the state was replaced.
+	errRetentionRestored = fmt.Errorf("%w: deletion was interrupted by a restore",
+		consent.ErrBackup)
 
-	// ErrPseudonymKey is the result of a term start with the check value of another pseudonym key.
+	// ErrPseudonymKey is the result of a TermStart from a leader with a different pseudonym key.
 	ErrPseudonymKey = errors.New("this isn't the cluster's pseudonym key: copy the key file from " +
 		"another replica")
 
@@ -59,7 +58,7 @@ var (
 
 	// ErrTooManyMembers is the result of a member command that would add too many learners.
 	ErrTooManyMembers = errors.New("the cluster has reached the limit of 1,024 replicas: remove " +
-		"those that are gone")
+		"unused members")
 
 	// ErrRequestID is the result of a write without a request id, or with one that isn't a UUIDv7.
 	ErrRequestID = errors.New("the request id isn't a UUIDv7: let the client library create it")
@@ -67,7 +66,7 @@ var (
 
 // newerVersionError is returned for a log entry or command that needs a newer version.
 type newerVersionError struct {
-	item   string // the entry or command, in words for the message
+	item   string // description of the entry or command
 	writer string // the version that proposed it; empty if unknown
 }
 

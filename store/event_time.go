@@ -6,9 +6,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// An event applies from its own time, if the caller sent a valid one. Otherwise the store chooses a
-// time, by which no opt-out loses to an earlier consent, and no replay looks newer than its
-// original.
+// An event applies from the caller's timestamp, if that is valid. Otherwise the store assigns one,
+// such that no earlier consent overrides an opt-out, and no replay looks newer than its original.
 
 // eventDater sets the time from which one event of a write applies.
 type eventDater struct {
@@ -17,41 +16,41 @@ type eventDater struct {
 	subject *pendingSubject
 
 	event      *consent.Event
-	sentAt     consent.Time // the time that the caller gave the event; 0 for none
+	sentAt     consent.Time // the caller's timestamp, or 0
 	isImported bool
 }
 
-// date sets the event's time. names are those of the tenant.
+// date sets the event's time. names is the tenant's name table.
 func (d *eventDater) date(names *consent.Names) {
 	event := d.event
 	blocksFromArrival := event.OccurredAt == 0 && event.IsDenial()
 
-	// A live import may have moved the event, which says nothing about a time that replaces it.
+	// A live import may have set MovedBy, which no longer applies if the timestamp is replaced.
 	movedTo := event.OccurredAt
 	d.setTime()
 	if event.OccurredAt != movedTo {
 		event.MovedBy = 0
 	}
 
-	if !d.isImported { // the events of a list keep their dates
+	if !d.isImported { // imported events keep their timestamps
 		d.correctSlowClock(names)
 	}
 
-	// Only a blocking event without a time may move. It denies no less at a later time, whereas a
-	// consent could pass an opt-out. An event with a date of its own keeps that date.
+	// Only a blocking event without an explicit timestamp may be moved later. It denies at least as
+	// much there, whereas a moved consent could override an opt-out.
 	if blocksFromArrival && d.needsLaterTime() {
 		event.OccurredAt = d.subject.record.Newest() + 1
 	}
 }
 
-// setTime gives the event a valid time. An event without one of its own follows all events that the
+// setTime gives the event a valid timestamp. An event without one sorts after all events that the
 // subject's group had before the entry.
 func (d *eventDater) setTime() {
 	txn, s, event := d.txn, d.subject, d.event
 	now := txn.now
 
-	// In an entry without the cluster's clock, now is the stamp, which follows all events anyway.
-	// The cluster's clock may be behind events that got their times from a clock that was ahead.
+	// If the entry carries no cluster time, now is its stamp, which is already later than all
+	// events. The cluster time may be earlier than events that were stamped by a fast clock.
 	if txn.clocked && (event.OccurredAt < consent.MinTime || event.OccurredAt > now) {
 		event.OccurredAt = 0
 		now = max(now, s.before.Newest()+1)
@@ -62,9 +61,9 @@ func (d *eventDater) setTime() {
 	*event = event.Clamped(now)
 }
 
-// correctSlowClock gives an opt-out the time of a consent that it may follow. Anna consents at
-// 12:00:05 and unsubscribes at once, in a system whose clock says 12:00:01. She may have consented
-// under another of her ids.
+// correctSlowClock moves an opt-out up to the time of a consent that it may actually have followed.
+// Anna consents at 12:00:05 and unsubscribes immediately, in a system whose clock says 12:00:01.
+// The consent may be under a linked id.
 func (d *eventDater) correctSlowClock(names *consent.Names) {
 	txn, s, event := d.txn, d.subject, d.event
 	if !event.IsDenial() {
@@ -76,7 +75,7 @@ func (d *eventDater) correctSlowClock(names *consent.Names) {
 		corrected = max(corrected, event.CorrectClockSkew(other.record, names, txn.now).OccurredAt)
 	}
 
-	// The opt-out also keeps the time that was sent.
+	// MovedBy preserves the caller's original timestamp.
 	if event.MayHaveSlowClock(txn.now) {
 		event.Live = true
 		event.MovedBy = corrected - event.OccurredAt
@@ -84,16 +83,16 @@ func (d *eventDater) correctSlowClock(names *consent.Names) {
 	event.OccurredAt = corrected
 }
 
-// needsLaterTime reports whether a blocking event without a time of its own has to follow another
-// blocking event that the entry has at the same time.
+// needsLaterTime reports whether a blocking event without a timestamp must be moved after another
+// blocking event of this entry with the same time.
 //
-// It has to if the two are equal. Equal events are one event, so a retraction would take back both,
-// although one of them may be the person's own. Among very many events it always has to, because
-// an event that follows all others needs no history.
+// That is required if the two are identical: they would share an event id, so a retraction of one
+// would cancel both. In a long history, the event is moved even if they differ, because an event
+// that sorts last can be folded without the history.
 func (d *eventDater) needsLaterTime() bool {
 	s, event := d.subject, d.event
 
-	// An event of the entry weighs more, because each of them may fold all others. The ledger's
+	// Events of this entry are weighted higher, because each may refold all others. The ledger's
 	// events are counted only if they can change the result.
 	weight := 10 * len(s.changes)
 	if weight > 0 && weight < countedFrom {
@@ -106,8 +105,7 @@ func (d *eventDater) needsLaterTime() bool {
 	return slices.ContainsFunc(s.changes, func(change eventChange) bool {
 		other := change.event.event
 
-		// A blocking event is folded last among the events of its time, so it follows those that
-		// don't block anyway.
+		// At equal timestamps, blocking events are already folded after non-blocking ones.
 		if other.OccurredAt != event.OccurredAt || !other.IsDenial() {
 			return false
 		}
@@ -115,17 +113,17 @@ func (d *eventDater) needsLaterTime() bool {
 	})
 }
 
-// dateReplay marks an event without a time of its own. It also finds the original of an event where
-// the subject's own history doesn't show it.
+// dateReplay sets Stamped on an event that was sent without a timestamp. It also dates a replay
+// whose original can't be identified from the subject's own history.
 //
 // It reports whether events with the same evidence now apply from an earlier time.
 func (d *eventDater) dateReplay() (isEarlier bool) {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 	event.Stamped = event.Stamped || d.sentAt == 0
 
-	// An event with a date of its own may have been sent before, when that date was still ahead.
-	// Only an event that may allow something could undo an opt-out by looking newer. The releases
-	// that recorded replays didn't look for such an original.
+	// An event with an explicit timestamp may have been sent before, while that time was still in
+	// the future. This matters only for events that may allow something, which could override an
+	// opt-out. Releases for which recordsReplays is true didn't check this.
 	if !event.Stamped && event.MayAllow() && !recordsReplays(txn.rules) {
 		d.dateReplayOfFutureEvent()
 	}
@@ -141,8 +139,8 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 		first := d.firstOfPerson(&submission)
 		noted := txn.erasedAt(key, s)(&submission)
 
-		// The earlier time is kept as a hash, as for erased evidence, so each later fold finds it.
-		// If the subject has noted that time or an earlier one, its replays don't move.
+		// The earlier time is stored under a hash, like erased evidence, so later folds find it.
+		// Nothing changes if the same or an earlier time is already stored.
 		if first < submission.OccurredAt && (noted == 0 || first < noted) {
 			s.keepEvidence(txn.state.pseudonyms.hashForm(key, &submission), first, txn.recordedAt)
 			isEarlier = true
@@ -157,15 +155,15 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 func (d *eventDater) dateReplayOfFutureEvent() {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 
-	// The reference stands for the whole event as it was sent. A caller's reference can't equal it,
-	// because that is text.
+	// Use the id of the event as it was sent as a synthetic reference. The prefix is invalid UTF-8,
+	// so it can't collide with a caller's reference.
 	asSent := *event
 	asSent.OccurredAt = d.sentAt
 	id := asSent.ID()
 	asSent.Evidence.Reference = "\xff" + string(id[:])
 
-	// A replay gets the time that was noted for its original. An original is noted only if the
-	// store has replaced its date. Otherwise a replay has the same time anyway.
+	// A replay gets the stored time of its original. That time is stored only if the original's
+	// timestamp was replaced, because otherwise a replay already has the same one.
 	if first := txn.erasedAt(key, s)(&asSent); first != 0 {
 		event.OccurredAt = first
 		event.Stamped = true
@@ -175,8 +173,8 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 	}
 }
 
-// firstOfPerson returns the first time at which another id of the subject's group got a submission,
-// or the submission's own time if that is earlier.
+// firstOfPerson returns the earliest time of a submission across the other ids of the subject's
+// group, or the submission's own time if that is earlier.
 func (d *eventDater) firstOfPerson(event *consent.Event) consent.Time {
 	txn, s := d.txn, d.subject
 
@@ -204,7 +202,7 @@ func (d *eventDater) firstOfPerson(event *consent.Event) consent.Time {
 }
 
 // makeDistinctFromRetracted changes the time of a blocking event until it equals no retracted
-// event. Otherwise the old retraction would take back the new event too.
+// event. Otherwise the old retraction would cancel the new event too.
 func makeDistinctFromRetracted(blocking *consent.Event, history []consent.Event) {
 	retracted := map[consent.EventID]bool{}
 	for i, by := range consent.Retractions(history) {

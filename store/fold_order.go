@@ -6,9 +6,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// A record doesn't depend on the order in which the events of a write are folded, but the cost
-// does. An event is cheap if the timeline has it after all others, and may take the whole history
-// otherwise. This file chooses the order. The ledger numbers the events as they were sent.
+// The order in which a write's events are folded affects the cost, but not the record. An event
+// that sorts last is cheap, and any other may need the whole history. This file chooses the fold
+// order. Ordinals in the ledger still follow the request order.
 
 // foldEvents folds all events of the write, and returns their effects. linkExists is
 // linkResolver.exists, or nil.
@@ -26,8 +26,8 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 			key: keyed.Key,
 		}
 
-		// A link that exists is stored again, because a late unlink or a retraction may change its
-		// meaning. That can't happen to the link of an id with itself.
+		// An existing link is stored again, because a late unlink or a retraction may change its
+		// meaning. That can't happen to a self-link.
 		if i < len(linkExists) && linkExists[i] && linksNobody(&keyed.Event) {
 			effects[i] = consent.Unchanged
 			continue
@@ -35,8 +35,9 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 		txn.ordinal++
 	}
 
-	// A restore writes each event again as it was recorded. The events of an outdated command need
-	// their order to get the times that their release gave them, and foldOldReplay has to see each.
+	// Two kinds of writes aren't reordered. A restore must reproduce each event as recorded. An
+	// outdated command must get the timestamps that its release assigned, and foldOldReplay has to
+	// see each of its events.
 	if !txn.isOutdated() && !w.write.isRestored() {
 		w.foldOldEvents(folds, effects)
 		putConsentsFirst(folds)
@@ -56,7 +57,7 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 	return effects
 }
 
-// linksNobody reports whether the event is a link of an id with itself alone.
+// linksNobody reports whether the event links an id only to itself.
 func linksNobody(event *consent.Event) bool {
 	return event.Kind == consent.Linked && len(event.Linked) < 2
 }
@@ -64,10 +65,10 @@ func linksNobody(event *consent.Event) bool {
 // maxSwitches is the number of events that putConsentsFirst sorts at once.
 const maxSwitches = 256
 
-// putConsentsFirst moves consents before the opt-outs that the same id has sent with them. A page
-// of switches sends both with one time. The timeline has the opt-outs last, so a consent that is
-// folded after them would be late. No consent passes an opt-out of its own permission, so no effect
-// changes.
+// putConsentsFirst moves consents before the opt-outs with the same id and timestamp, as sent by a
+// preference page with several switches. Opt-outs sort last, so a consent that is folded after them
+// would be late. No consent moves past an opt-out of its own permission, so the effects don't
+// change.
 func putConsentsFirst(folds []eventFold) {
 	for start := 0; start < len(folds); {
 		end, limit := start+1, min(len(folds), start+maxSwitches)

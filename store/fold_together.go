@@ -7,26 +7,27 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Each late event folds its id's history again. A backfill of three years would fold it a thousand
-// times. So a write first adds all old events of such an id, and folds the history once. Its other
-// events follow one by one: their times may depend on the record, as for a slow clock.
+// Each late event refolds its id's history, so a three-year backfill would refold it a thousand
+// times. Instead, a write adds all backdated events of such an id, and folds the history once. The
+// other events are then folded individually, because their times may depend on the record, as in
+// clock skew correction.
 //
-// A few events, and those of a short history, are folded one by one too, because only that tells
-// exactly which of them has changed the record. The choice depends on the write and the ledger
-// alone, so all replicas make the same.
+// Small batches and short histories are also folded event by event, because only that shows exactly
+// which event changed the record. The choice depends only on the write and the ledger, so it is the
+// same on all replicas.
 
 const (
-	// minTogether is the number of events from which on an id's history is folded once, if they are
-	// late. In order they need no fold at all, unless the history allows no summary.
+	// minTogether is the minimum number of late events that are folded as a batch. In-order events
+	// need no refold, unless the history can't be summarized.
 	minTogether = 3
-	// maxSeparate is the number of old events of an id that are folded one by one at most.
+	// maxSeparate is the number of backdated events above which even in-order events are batched.
 	maxSeparate = 8
 	// maxShortHistory is the length up to which a history is cheap to fold for each event.
 	maxShortHistory = 64
 )
 
-// isOldEvent reports whether an event keeps its time whatever the record has, and can be folded
-// together with others.
+// isOldEvent reports whether an event can be folded in a batch. It must be old enough that its
+// timestamp doesn't depend on the record.
 func isOldEvent(event *consent.Event, now consent.Time) bool {
 	hasOldTime := event.OccurredAt >= consent.MinTime &&
 		event.OccurredAt < now-2*consent.MaxClockSkew
@@ -97,7 +98,7 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		return true
 	}
 
-	// A summary also serves the events that only a link has overtaken.
+	// Ignore links: a summary can handle an event that is late only relative to a link.
 	var newest consent.Time
 	isOther := func(kind consent.EventKind) bool { return kind != consent.Linked }
 	txn.eachEventAfterChanges(key, consent.MinTime, isOther, func(stored *storedEvent) bool {
@@ -107,8 +108,8 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 	return w.write.countLate(positions, newest) >= minTogether
 }
 
-// countLate counts the events at some positions that don't follow a history's newest event, or that
-// are older than an event before them.
+// countLate counts the events at the given positions that aren't later than newest, or that are
+// older than a preceding event.
 func (w *WriteCommand) countLate(positions []int, newest consent.Time) (late int) {
 	inOrderFrom := newest + 1
 	for _, i := range positions {
@@ -121,7 +122,7 @@ func (w *WriteCommand) countLate(positions []int, newest consent.Time) (late int
 	return late
 }
 
-// backfill is the old events of one subject in a write.
+// backfill holds one subject's backdated events in a write.
 type backfill struct {
 	writer *eventWriter
 	key    Key
@@ -151,24 +152,24 @@ func (b *backfill) fold(effects []consent.Effect) {
 
 	var outcomes []consent.LateOutcome
 	s.record, outcomes = consent.FoldTogether(s.record, history, events, foldCtx)
-	s.summary = nil // it lacks the events
+	s.summary = nil // the summary is now stale
 	for i := range folds {
 		effects[folds[i].position] = outcomes[i].Effect
 	}
 
-	// Events that aren't kept may still have given others an earlier time.
+	// Dropped events may still have backdated other events.
 	b.record(s, outcomes)
 	if hadOlderRules || len(s.newHashes) > 0 {
 		s.refold(txn.plainEvents(s.history), foldCtx)
 	}
 }
 
-// record adds the events that the ledger needs to the entry's changes, and notes the others as
-// dropEvent does.
+// record adds the events that must be stored to the entry's changes, and handles the others like
+// dropEvent.
 func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 	txn, key, folds := b.writer.txn, b.key, b.folds
 
-	// inHistory has the index in the subject's history of each event that FoldTogether has seen.
+	// inHistory maps FoldTogether's event indexes to indexes in s.history, or -1 if dropped.
 	inHistory := make([]int, len(s.history), len(s.history)+len(folds))
 	for i := range inHistory {
 		inHistory[i] = i
@@ -201,8 +202,8 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 	}
 }
 
-// markDormantUses notes in each new use which consents were dormant at its time. That takes the
-// record of that time, so the history and the new events are folded in order.
+// markDormantUses records in each new use which consents were dormant at its time. That requires
+// the record as of that time, so the history and the new events are folded in order.
 func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.FoldContext) {
 	policy := b.writer.tenant.Policy
 	canBeDormant := func(name string) bool {
@@ -242,7 +243,7 @@ func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.Fold
 			*event = event.WithDormant(policy, record)
 		}
 		for _, part := range event.SplitByPermission() {
-			// A replay applies at the time of its original, and wakes no consent.
+			// A replay applies at its original's time, so it doesn't reactivate a consent.
 			if part.Kind == consent.Granted {
 				form := [2]string{part.FormPermission(), part.Evidence.Reference}
 				if isSent[form] && part.MayBeReplay() {

@@ -8,10 +8,10 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// chunkReader hands out the ledger's histories, in chunks that take little memory.
+// chunkReader streams the ledger's histories in chunks, to bound memory use.
 type chunkReader struct {
 	from pebble.Reader
-	long int // the number of events from which on a history has several chunks
+	long int // histories with more events are split into chunks
 	// handle gets each event once, in history[first:end]. The events around that range are the
 	// subject's decidingEvents.
 	handle func(subject Key, history []storedEvent, first, end int) error
@@ -21,7 +21,7 @@ type chunkReader struct {
 	deciding []storedEvent // nil in the first chunk
 }
 
-// add takes the next event of the ledger, unless the event is only retained as evidence.
+// add appends the ledger's next event, unless it is only retained as evidence.
 func (r *chunkReader) add(key, value []byte) error {
 	event, err := decodeEventValue(key, value)
 	if err != nil || event.retainedUntil != 0 {
@@ -40,15 +40,15 @@ func (r *chunkReader) add(key, value []byte) error {
 	return err
 }
 
-// endsChunkBefore reports whether the chunk is full. Events of one time stay in one chunk. A chunk
-// is longer than the deciding events, which are handed out again with each chunk.
+// endsChunkBefore reports whether the chunk is full. Events with the same timestamp stay together.
+// The chunk size grows with the number of deciding events, which are repeated with each chunk.
 func (r *chunkReader) endsChunkBefore(next consent.Time) bool {
 	n := len(r.events)
 	return n >= r.long+len(r.deciding) && r.events[n-1].at < next
 }
 
-// flushPart hands out a chunk that isn't the last of its history. The first such chunk reads the
-// deciding events. A history of one chunk needs none, because the chunk has them all.
+// flushPart emits a chunk that isn't the last of its history. It reads the deciding events on first
+// use. A single-chunk history already contains them.
 func (r *chunkReader) flushPart() (err error) {
 	if r.deciding == nil {
 		if r.deciding, err = decidingEvents(r.from, r.subject); err != nil {
@@ -58,7 +58,7 @@ func (r *chunkReader) flushPart() (err error) {
 	return r.flush()
 }
 
-// flush hands out the current chunk, between the deciding events before and after it.
+// flush emits the current chunk, surrounded by the earlier and later deciding events.
 func (r *chunkReader) flush() error {
 	n := len(r.events)
 	if n == 0 {
@@ -84,10 +84,10 @@ func (r *chunkReader) flush() error {
 // decidingEvents returns the events of a subject that decide whether a restore or an erasure keeps
 // other events: see consent.Survivors and consent.ErasureEffects.
 //
-//   - Attributes: a guardian's refusal keeps the authorisations, and a false answer keeps the true
+//   - Attributes: a guardian's refusal keeps the authorizations, and a false answer keeps the true
 //     answer before it.
 //   - Links and unlinks: a restore keeps an unlink only after a link that the backup lacks.
-//   - Retractions and what they retract: a restore judges each of them by the other.
+//   - Retractions and what they retract: whether a restore keeps one depends on the other.
 //   - The last use of each permission: a proof is retained for a time after that use.
 func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 	events := eventReader{reader: from}
@@ -96,7 +96,7 @@ func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 		return kind == consent.AttributesSet || kind == consent.Used || kind.ChangesLinks()
 	}
 
-	deciding := []storedEvent{} // not nil, so that the reader looks only once
+	deciding := []storedEvent{} // non-nil, so that an empty result is cached
 	retracted := map[consent.EventID]bool{}
 	lastUses := map[string]storedEvent{}
 	events.eachEvent(first, decides, func(stored storedEvent) error {

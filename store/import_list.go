@@ -56,7 +56,7 @@ func listImports(
 	return imports, nil
 }
 
-// importedPrefix returns the common prefix of the keys under which an import has its events.
+// importedPrefix returns the key prefix of an import's event index.
 func importedPrefix(number uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{prefixImported}, number)
 }
@@ -96,9 +96,9 @@ type ImportedSubject struct {
 	Row uint64 // the last of the import's rows with the subject
 }
 
-// ImportedSubjects returns up to limit subjects with events that an import recorded first. They are
-// in key order and follow after. There are no more of them if it returns fewer. It returns
-// consent.ErrUnknownImport if the tenant has no import of that number.
+// ImportedSubjects returns up to limit subjects with events that an import recorded first, in key
+// order, starting after the given key. A shorter page is the last one. It returns
+// consent.ErrUnknownImport if the tenant has no such import.
 func (s *Store) ImportedSubjects(
 	tenant string, number uint64, after *Key, limit int,
 ) (subjects []ImportedSubject, err error) {
@@ -131,7 +131,7 @@ func importedSubjects(
 		row, _ := binary.Uvarint(value)
 		subject := ImportedSubject{decodeKey(key[len(prefix):]), row}
 
-		// A further event of the same subject only updates the row, also on a full page.
+		// Another event of the same subject only updates the row, even if the page is full.
 		if last := len(subjects) - 1; last >= 0 && subjects[last].Key == subject.Key {
 			subjects[last].Row = max(subjects[last].Row, row)
 			return nil

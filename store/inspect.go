@@ -25,10 +25,10 @@ type Contents struct {
 	Subjects int
 	Events   int           // all events, including those that are kept as evidence
 	Policies int           // all versions of all tenants
-	Rules    consent.Rules // the rules that a replica must know to restore the stream
-	Outdated int           // the number of records of outdated rules: see MigrateStream
+	Rules    consent.Rules // minimum rules version to restore the stream
+	Outdated int           // number of records with outdated rules: see MigrateStream
 
-	RecordBytes int64 // about the memory that the records and their index take
+	RecordBytes int64 // estimated memory of the records and their index
 }
 
 // recordOverheadBytes is the memory for a record's key, and for its part of the index.
@@ -42,7 +42,7 @@ type TenantContents struct {
 
 // Inspect reads a whole stream and returns its contents. It succeeds only if this version can
 // restore all of it: it verifies every checksum, and reads every record, event, policy and name as
-// a restore would. ErrSnapshot means that the stream is at fault. Inspect needs little memory, and
+// a restore would. It returns ErrSnapshot for an invalid stream. Inspect needs little memory, and
 // no disk.
 func Inspect(stream io.Reader) (Contents, error) {
 	inspector, err := newInspector(consent.KnownRules())
@@ -67,34 +67,34 @@ func Inspect(stream io.Reader) (Contents, error) {
 // the event's key without its type.
 const importedKeyBytes = 1 + 8 + (eventKeyBytes - 1)
 
-// inspector verifies the pairs of a stream. All its errors are caused by the pairs.
+// inspector verifies the key-value pairs of a stream. Any error from it means invalid input.
 type inspector struct {
 	contents Contents
 	rules    consent.RuleSet
 
-	// last has the decoded value of the pair that was added last, in the field for its type. A
-	// restore uses it, so that no pair is decoded twice.
+	// last holds the most recently decoded value of each type, so that a restore doesn't have to
+	// decode it again.
 	last struct {
 		event  *storedEvent
 		record consent.Record
 		links  storedLinks
 	}
-	borrowed borrowedEvents // the memory of last.event
+	borrowed borrowedEvents // backs last.event
 
-	// ledger is in memory. It gets the stream's metadata, tenants, names, policies and learners, so
-	// that finish can read them with the code of a start.
+	// ledger is an in-memory copy of the stream's metadata, tenants, names, policies and learners,
+	// so that finish can read them with the startup code.
 	ledger *ledger
 
 	// recordTenants has the tenants of the records that were read so far.
 	recordTenants map[uint32]struct{}
 
-	// linked is the exclusive or of the pseudonyms of linked subjects, taken once for the served
-	// record and once for the own record. It is zero if each subject has both records.
+	// linked is the XOR of the pseudonyms of linked subjects, included once for the served record
+	// and once for the own record. It is zero if each subject has both records.
 	linked Key
 }
 
-// newInspector returns an inspector for a version that knows some rules. The caller must release
-// its ledger.
+// newInspector returns an inspector that supports the given rules. The caller must release its
+// ledger.
 func newInspector(rules consent.RuleSet) (*inspector, error) {
 	silent := slog.New(slog.DiscardHandler)
 	inMemory, err := openLedger(vfs.NewMem(), "inspected", silent, nil, func(error) {})
@@ -104,8 +104,8 @@ func newInspector(rules consent.RuleSet) (*inspector, error) {
 	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: rules}, nil
 }
 
-// add verifies one pair, and adds it to the contents. A type of key or a field that came with later
-// rules requires these rules, because older versions can't read it.
+// add verifies one pair, and adds it to the contents. A key type or field that newer rules
+// introduced raises Contents.Rules, because older releases can't read it.
 func (i *inspector) add(key, value []byte) error {
 	switch key[0] {
 	case prefixEvent:
@@ -148,11 +148,11 @@ func (i *inspector) add(key, value []byte) error {
 	case prefixName, prefixTenant, prefixMeta, prefixLearner:
 		return i.ledger.db.Set(key, value, pebble.NoSync) // finish verifies these pairs
 	default:
-		return fmt.Errorf("%w: the key %q", ErrFormat, key)
+		return fmt.Errorf("%w (unknown key %q)", ErrFormat, key)
 	}
 }
 
-// require notes that a replica must know some rules to restore the stream.
+// require raises the minimum rules version that is needed to restore the stream.
 func (i *inspector) require(rules consent.Rules) {
 	i.contents.Rules = max(i.contents.Rules, rules)
 }
@@ -220,7 +220,7 @@ func (i *inspector) toggleLinked(key []byte) {
 // checkLength returns ErrLedger unless a key has the length of its type.
 func checkLength(key []byte, want int) error {
 	if len(key) != want {
-		return fmt.Errorf("%w: the key %x has %d bytes, not %d", ErrLedger, key, len(key), want)
+		return fmt.Errorf("%w: key %x has %d bytes, expected %d", ErrLedger, key, len(key), want)
 	}
 	return nil
 }
@@ -228,7 +228,7 @@ func checkLength(key []byte, want int) error {
 // finish verifies that everything that the records refer to is in the stream and readable.
 func (i *inspector) finish() error {
 	if i.linked != (Key{}) {
-		return fmt.Errorf("%w: a linked id lacks one of its records", ErrLedger)
+		return fmt.Errorf("%w: missing record for a linked id", ErrLedger)
 	}
 
 	metadata, err := readMetadata(i.ledger.db)
@@ -236,7 +236,7 @@ func (i *inspector) finish() error {
 		return err
 	}
 	if !acceptsWrites(&metadata) {
-		return fmt.Errorf("%w: nothing could follow its stamp %d and horizon %d",
+		return fmt.Errorf("%w: timestamp %d or request expiry horizon %d is out of range",
 			ErrLedger, metadata.stamp, metadata.horizon)
 	}
 	i.contents.Index = metadata.applied
@@ -252,8 +252,8 @@ func (i *inspector) finish() error {
 	return err
 }
 
-// acceptsWrites reports whether a state with some metadata could go on after a restore. The next
-// entry needs a later stamp, and the next request needs an id that hasn't expired.
+// acceptsWrites reports whether a state with this metadata could accept writes after a restore. The
+// next entry needs a later stamp, and the next request needs an id that hasn't expired.
 func acceptsWrites(metadata *meta) bool {
 	if metadata.stamp >= consent.MaxTime {
 		return false
@@ -290,7 +290,7 @@ func (i *inspector) listTenants(epoch uint64) error {
 	}
 
 	if len(i.recordTenants) > 0 {
-		return fmt.Errorf("it has records of tenant %d, and no such tenant",
+		return fmt.Errorf("records refer to unknown tenant %d",
 			slices.Min(slices.Collect(maps.Keys(i.recordTenants))))
 	}
 	return nil

@@ -9,9 +9,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Restore replaces the state by a snapshot. Readers use the old state until it is replaced at once.
-// After an error the old state is intact; ErrSnapshot means that the stream is at fault. The error
-// is context.Canceled after Interrupt, and if Close is called meanwhile.
+// Restore atomically replaces the state with a snapshot. Readers use the old state until then.
+// After an error, the old state is intact. The error is ErrSnapshot for an invalid stream, and
+// context.Canceled after Interrupt or a concurrent Close.
 //
 // Both states are on disk meanwhile, but only one is in memory. Once the new ledger is written and
 // verified, the old records are evicted, and readers get them from the old ledger.
@@ -26,7 +26,7 @@ func (s *Store) Restore(stream io.Reader) error {
 		return err
 	}
 
-	// The last release removes the old ledger, and the entries after the snapshot mustn't wait.
+	// Dropping the last reference deletes the old ledger, which must not delay later entries.
 	defer old.ledger.releaseInBackground()
 
 	restored, err := s.buildInPlaceOf(old, s.dir.ledgerPath(number), stream)
@@ -44,8 +44,8 @@ func (s *Store) Restore(stream io.Reader) error {
 // has to wait for the caller of Restore before it calls Close.
 func (s *Store) Interrupt() { s.interrupt() }
 
-// beginInstall returns the current state with a reference to its ledger, and the number for the
-// ledger that replaces it.
+// beginInstall returns the current state with a reference to its ledger, and the number of the new
+// ledger.
 func (s *Store) beginInstall() (old *state, number uint64, err error) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -60,11 +60,12 @@ func (s *Store) beginInstall() (old *state, number uint64, err error) {
 	return old, s.dir.nextNumber(), nil
 }
 
-// buildInPlaceOf builds a state from a stream in a new directory, with the memory of an old state.
+// buildInPlaceOf builds a state from a stream in a new directory. It evicts the records of old to
+// make room.
 func (s *Store) buildInPlaceOf(old *state, dir string, stream io.Reader) (_ *state, err error) {
 	ctx := s.installCtx
 	defer func() {
-		// A shutdown doesn't wait for the removal, because the next start makes up for it.
+		// Skip the cleanup during shutdown. The next start removes the directory.
 		if err != nil && ctx.Err() == nil {
 			err = errors.Join(err, s.options.FS.RemoveAll(dir))
 		}
@@ -77,15 +78,15 @@ func (s *Store) buildInPlaceOf(old *state, dir string, stream io.Reader) (_ *sta
 	old.memory.Evict(ledgerRecords{store: s, ledger: old.ledger})
 	restored, err := s.openState(ctx, dir)
 	if err != nil {
-		runtime.GC() // it frees the records that were loaded so far
+		runtime.GC() // free the partially loaded records
 		return nil, errors.Join(err, old.memory.Reload(ctx, &s.applying))
 	}
 	return restored, nil
 }
 
 // errLedgerClosed is returned for an evicted record after its ledger was replaced or closed.
-var errLedgerClosed = fmt.Errorf("%w: this replica has installed a snapshot meanwhile, or is "+
-	"stopping", consent.ErrNotReady)
+var errLedgerClosed = fmt.Errorf("%w: the read was interrupted by a snapshot install or shutdown",
+	consent.ErrNotReady)
 
 // ledgerRecords reads the records of an evicted memory from its ledger. It implements
 // recordmem.Source.
@@ -125,7 +126,7 @@ func (r ledgerRecords) Scan(first, last uint64, f func(Key, []uint64)) error {
 	})
 }
 
-// read calls f while the ledger stays open. An error of f is fatal, because a record is lost then.
+// read calls f while holding the ledger open. An error from f means a lost record, and is fatal.
 func (r ledgerRecords) read(f func() error) error {
 	if r.store.closed.Load() || !r.ledger.acquire() {
 		return errLedgerClosed
@@ -139,14 +140,13 @@ func (r ledgerRecords) read(f func() error) error {
 	return nil
 }
 
-// shouldReread reports whether a read of a state's records has failed with an error, and a snapshot
-// has replaced that state since.
+// shouldReread reports whether a read failed on a state that a snapshot has since replaced.
 func (s *Store) shouldReread(st *state, err error) bool {
 	return err != nil && s.state.Load() != st
 }
 
-// unreadableRecord stands in for an evicted record that can't be read, if the caller gets no error.
-// It has an opt-out of everything, whereas an absent record may allow a use.
+// unreadableRecord replaces an unreadable evicted record in methods that can't return an error. It
+// opts out of everything to fail closed, because an absent record may allow a use.
 func unreadableRecord() consent.Record {
 	return consent.FoldHistory([]consent.Event{
 		{Kind: consent.Withdrawn, OccurredAt: 1},

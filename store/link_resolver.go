@@ -10,7 +10,7 @@ import (
 )
 
 // linkResolver updates the groups of linked ids for one write. It works in two steps: check runs
-// before the events are folded and may refuse the write, and resolve runs after them.
+// before the events are folded and may reject the write, and resolve runs after them.
 //
 // The resolver only sets which ids are linked. mergeLinkedRecords computes the served records from
 // that, once for all writes of an entry.
@@ -19,13 +19,12 @@ type linkResolver struct {
 	events     []KeyedEvent
 	isRestored bool // see pendingWrite.isRestored
 
-	// exists says for each event whether it is a link that exists already, as at each login. check
-	// sets it.
+	// exists marks the events that repeat an existing link, as every login does. check sets it.
 	exists []bool
 }
 
-// maxLinked is the number of subjects that a group can have. Each new blocking event computes the
-// served records of the whole group.
+// maxLinked limits the size of a group, because each new blocking event recomputes the served
+// records of all members.
 const maxLinked = 100
 
 // check finds the links that exist already. It returns consent.ErrTooManyLinks if a group would
@@ -33,7 +32,7 @@ const maxLinked = 100
 func (r *linkResolver) check() error {
 	txn, events := r.txn, r.events
 
-	// A retraction may take back another retraction, or an Unlinked, and so restore links.
+	// A retraction can restore links by canceling an Unlinked or another retraction.
 	histories := r.linkEventsWithRetractions()
 	periods := map[Key][]consent.LinkPeriod{}
 	for key, history := range histories {
@@ -67,10 +66,10 @@ func (r *linkResolver) check() error {
 	return r.checkGroupSizes(added)
 }
 
-// oldUnlinks returns the time of each subject's latest unlink in the write, of those that are
-// certain to keep their times. A backfill has years of tokens that were linked and unlinked.
+// oldUnlinks returns the time of each subject's latest unlink in the write, considering only
+// unlinks whose timestamps are final. A backfill may link and unlink years' worth of tokens.
 func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
-	// An outdated release counted these ids too, and a write that it has refused stays refused.
+	// Outdated releases counted these ids too, and a write that they rejected must stay rejected.
 	if r.txn.isOutdated() {
 		return nil
 	}
@@ -82,7 +81,7 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 			continue
 		}
 
-		// An unlink that was retracted stays so if it is replayed.
+		// A retracted unlink stays retracted when it is replayed.
 		if len(r.txn.historyOf(key, r.txn.subject(key), consent.Retracted)) == 0 {
 			unlinkedAt[key] = max(unlinkedAt[key], event.OccurredAt)
 		}
@@ -148,7 +147,7 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 		// A breadth-first search finds the group over old and new links.
 		group := []Key{key}
 		counted[key] = true
-		isListed := map[Key]bool{} // the id is in a list of members that the search has followed
+		isListed := map[Key]bool{} // ids whose group's member list was already visited
 		for next := 0; next < len(group); next++ {
 			id := group[next]
 
@@ -170,13 +169,13 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 		}
 
 		if len(group) > maxLinked {
-			return fmt.Errorf("%w (they would be %d)", consent.ErrTooManyLinks, len(group))
+			return fmt.Errorf("%w (the group would have %d ids)", consent.ErrTooManyLinks, len(group))
 		}
 	}
 	return nil
 }
 
-// isGroup reports whether all of some subjects are in the group of the subject with a key.
+// isGroup reports whether all given subjects are in key's group.
 func (r *linkResolver) isGroup(key Key, subjects []Key) bool {
 	var others []link
 	if links := r.txn.subject(key).links; links != nil {
@@ -210,8 +209,8 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	for i := range r.events {
 		key, event := r.events[i].Key, &r.events[i].Event
 
-		// Only the new groups show whether a new link applies. A link that existed keeps the effect
-		// that it has.
+		// Only the resolved groups show whether a new link applies. An existing link keeps its
+		// effect.
 		if event.Kind != consent.Linked || r.exists[i] {
 			continue
 		}
@@ -223,7 +222,7 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	}
 }
 
-// subjectsOf returns the arguments of regroupFrom for some events that change links.
+// subjectsOf returns the arguments of regroupFrom for the given link-changing events.
 func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from consent.Time) {
 	from = consent.MaxTime
 	for _, keyed := range changed {
@@ -251,7 +250,7 @@ func regroupFrom(txn *entryTxn, changed []Key, from consent.Time) {
 			concerned[other] = true
 		}
 
-		// The search doesn't find an id whose link was just taken back.
+		// The search doesn't find an id whose link was just removed.
 		if before := txn.subject(key).links; before != nil {
 			for _, other := range before.others {
 				concerned[other.Key] = true
@@ -260,7 +259,7 @@ func regroupFrom(txn *entryTxn, changed []Key, from consent.Time) {
 	}
 
 	for key := range concerned {
-		// A subject that neither was nor is linked needs no served record of its own.
+		// A subject that neither was nor is linked needs no separate served record.
 		s := txn.subject(key)
 		if s.links == nil && !s.record.HasLinks() {
 			continue

@@ -11,8 +11,8 @@ import (
 // Resolving a group reads the links of every id that it has ever had. The two most frequent changes
 // follow from the stored links alone: a logout, and the first link of a new id.
 
-// relinkDirectly applies a write's only change of links to the stored links, and reports whether it
-// could. changed has the events that change links.
+// relinkDirectly is the fast path for a write with a single link change. It updates the stored
+// links directly, and reports whether that was possible. changed holds the link-changing events.
 func (r *linkResolver) relinkDirectly(changed []*KeyedEvent) bool {
 	switch {
 	case len(changed) == 1 && changed[0].Event.Kind == consent.Unlinked:
@@ -35,16 +35,16 @@ func isLinkOf(a, b *KeyedEvent) bool {
 	return a.Key != b.Key && linksBoth(a) && linksBoth(b)
 }
 
-// isOnlyChange reports whether the entry has done nothing to a subject but add an event that
-// follows its history.
+// isOnlyChange reports whether the entry's only change to a subject is to append this event as the
+// newest of its history.
 func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 	isPlain := s.record.ReassignedAt() == 0 && (s.links == nil || !s.links.relinked)
 	addsOnlyEvent := len(s.changes) == 1 && s.changes[0].event.event == event
 	return isPlain && addsOnlyEvent && event.OccurredAt > s.before.Newest()
 }
 
-// leaveGroup ends the links of a subject at an unlink that follows its history. The other ids stay
-// together.
+// leaveGroup ends a subject's links at an unlink that is its newest event. The other ids stay
+// linked to each other.
 func (r *linkResolver) leaveGroup(key Key, unlink *consent.Event) bool {
 	// An unlink of an older release shares nothing.
 	s := r.txn.subject(key)
@@ -67,8 +67,8 @@ func (r *linkResolver) leaveGroup(key Key, unlink *consent.Event) bool {
 	return true
 }
 
-// joinGroup links a new id with a member of a group, and with all of the member's links. That takes
-// a member that has never left a group, because its stored links are then those of one group.
+// joinGroup links a new id with a group member and all of that member's links. The member must
+// never have left a group, so that its stored links all belong to one group.
 func (r *linkResolver) joinGroup(added, member *KeyedEvent) bool {
 	s, known := r.txn.subject(added.Key), r.txn.subject(member.Key)
 	isNew := len(s.before) == 0 && s.isOnlyChange(&added.Event)
@@ -100,9 +100,9 @@ func (r *linkResolver) joinGroup(added, member *KeyedEvent) bool {
 	return true
 }
 
-// set adds or replaces one link, for an event at a time.
+// set adds or replaces one link. at is the time of the event that caused the change.
 func (l *linkState) set(changed link, at consent.Time) {
-	// The list may be the cache's, so it is copied.
+	// Copy the list, because the cache may share it.
 	others := append(make([]link, 0, len(l.others)+1), l.others...)
 	others = slices.DeleteFunc(others, func(other link) bool { return other.Key == changed.Key })
 

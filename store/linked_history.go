@@ -6,16 +6,17 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// This file gives the merge of linked ids access to their histories: see consent.LinkedHistory.
+// This file implements consent.LinkedHistory, through which a merge reads the histories of linked
+// ids.
 
-// namesForm reports whether the reference of an event of the kind may be that of a consent under
-// another id. A confirmation only matters beside a consent of its own id.
+// namesForm reports whether events of this kind may share a reference with a consent under another
+// id. A confirmation is excluded, because it matters only with a consent under the same id.
 func namesForm(kind consent.EventKind) bool {
 	return kind == consent.Granted || kind == consent.EvidenceAdded || kind == consent.Used
 }
 
-// sharedHistory is the part of a subject's history that it shares by a link, with the changes of
-// the entry.
+// sharedHistory is the part of a subject's history that a link shares, including the entry's
+// uncommitted changes.
 type sharedHistory struct {
 	txn     *entryTxn
 	subject *pendingSubject
@@ -41,8 +42,7 @@ func (h *sharedHistory) Erased(event *consent.Event) consent.Time {
 	return h.txn.erasedAt(h.Key, h.subject)(event)
 }
 
-// shared returns the events that the link shares, as far as a function, which may be nil, wants
-// them.
+// shared returns the events that the link shares, filtered by isWanted unless that is nil.
 func (h *sharedHistory) shared(
 	history []storedEvent, isWanted func(*consent.Event) bool,
 ) (events []*consent.Event) {
@@ -55,13 +55,13 @@ func (h *sharedHistory) shared(
 	return events
 }
 
-// isOfFormerOwner reports whether an event is from before its id was reassigned, and a link from
-// after that. own is the id's record.
+// isOfFormerOwner reports whether an event predates its id's reassignment, while the link extends
+// beyond it. own is the id's record.
 func isOfFormerOwner(event *consent.Event, l link, own consent.Record) bool {
 	return event.OccurredAt <= own.ReassignedAt() && l.Until > own.ReassignedAt()
 }
 
-// hasReference reports whether an event names a form by one of some sorted references.
+// hasReference reports whether an event's form reference is in the sorted list.
 func hasReference(event *consent.Event, references []string) bool {
 	if !namesForm(event.Kind) {
 		return false
@@ -75,7 +75,7 @@ type loadedHistory struct {
 	events []consent.RecordedEvent
 	erased func(*consent.Event) consent.Time // may be nil
 
-	// The events are shared by a link, and own is their record.
+	// link is the link that shares the events, and own is the own record of their id.
 	link link
 	own  consent.Record
 }

@@ -32,13 +32,13 @@ const (
 type EntryTimes struct {
 	// Stamp orders the entries: it is later than all earlier stamps.
 	Stamp consent.Time
-	// Now is the cluster's clock, which may go back from one entry to the next.
+	// Now is the cluster time, which may move backward between entries.
 	Now consent.Time
-	// DueBy is the time up to which the entry removes retained evidence that is due.
+	// DueBy is the expiry cutoff: the entry removes retained evidence that is due by then.
 	DueBy consent.Time
 }
 
-// EncodeEntry returns an entry of format 2 with some commands, stamped with the leader's time.
+// EncodeEntry encodes commands as an entry of format 2, stamped with the leader's time.
 func EncodeEntry(stamp consent.Time, commands []Command) []byte {
 	return EntryOf(stamp, encodeAll(commands))
 }
@@ -58,7 +58,7 @@ func EncodeClockedEntry(times EntryTimes, writer string, commands []Command) []b
 
 // ClockedEntryOf is EncodeClockedEntry for commands encoded by EncodeCommand.
 func ClockedEntryOf(times EntryTimes, writer string, commands [][]byte) []byte {
-	var space [64]byte // mostly enough to avoid an allocation
+	var space [64]byte // usually enough to avoid an allocation
 	header := appendBytes(append(space[:0], clockedFormat), []byte(writer))
 	header = appendTime(header, times.Stamp)
 	header = appendTime(header, times.Now)
@@ -100,21 +100,20 @@ type decodedEntry struct {
 // command needs newer rules than known.
 func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 	if len(entry) < minEntryBytes {
-		return decodedEntry{}, fmt.Errorf("%w: it has only %d bytes", ErrEntry, len(entry))
+		return decodedEntry{}, fmt.Errorf("%w: too short (%d bytes)", ErrEntry, len(entry))
 	}
 
 	body := entry[:len(entry)-checksumBytes]
 	checksum := binary.LittleEndian.Uint32(entry[len(body):])
 	if crc32.Checksum(body, castagnoli) != checksum {
-		return decodedEntry{}, fmt.Errorf("%w: its checksum doesn't match its %d bytes", ErrEntry,
-			len(entry))
+		return decodedEntry{}, fmt.Errorf("%w: checksum mismatch (%d bytes)", ErrEntry, len(entry))
 	}
 
 	reader := fieldReader{rest: body}
 	decoded := readEntryHeader(&reader, known)
 	decoded.commands = slices.Grow(decoded.commands, countCommands(reader))
 	for len(reader.rest) > 0 && reader.err == nil {
-		// If the command is cut off, its text is empty, and decodeCommand fails.
+		// A truncated command is read as empty, so decodeCommand fails.
 		command, err := decodeCommand(reader.bytes(), known)
 		if err != nil {
 			return decodedEntry{}, fmt.Errorf("%w: command %d: %w",
@@ -128,7 +127,7 @@ func decodeEntry(entry []byte, known consent.Rules) (decodedEntry, error) {
 	return decoded, nil
 }
 
-// countCommands counts the commands in a copy of a reader. It stops at one that is cut off.
+// countCommands counts the commands up to the first truncated one, on a copy of the reader.
 func countCommands(reader fieldReader) int {
 	count := 0
 	for len(reader.rest) > 0 && len(reader.bytes()) > 0 {
@@ -137,8 +136,8 @@ func countCommands(reader fieldReader) int {
 	return count
 }
 
-// readEntryHeader reads an entry up to its commands. It fails the reader if a version that knows
-// rules up to known can't read the entry's format.
+// readEntryHeader reads an entry up to its commands. It fails the reader if the entry's format
+// needs newer rules than known.
 func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedEntry) {
 	// A version that doesn't know the second rules treats format 3 like any later format.
 	switch format := reader.byte(); {
@@ -157,7 +156,7 @@ func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedE
 			writer: string(reader.bytes()), item: fmt.Sprintf("an entry of format %d", format),
 		})
 	default:
-		reader.fail(fmt.Errorf("it has format %d, which no released version wrote", format))
+		reader.fail(fmt.Errorf("unknown entry format %d", format))
 	}
 	return decoded
 }
@@ -167,7 +166,7 @@ func readValidTime(reader *fieldReader) consent.Time {
 	t := reader.time()
 	if reader.err == nil && (t < consent.MinTime || t > consent.MaxTime) {
 		reader.fail(fmt.Errorf(
-			"the time %d isn't in the years 1970 to 2248: set the leader's clock", t))
+			"timestamp %d is outside the years 1970 to 2248: correct the leader's clock", t))
 	}
 	return t
 }

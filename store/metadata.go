@@ -23,11 +23,11 @@ type meta struct {
 	formerBound formerBound
 	hasKeyCheck bool // keyCheck is set
 	keyCheck    [16]byte
-	endedEpochs []uint64 // epochs that must never begin again, the newest last: see addEndedEpoch
+	endedEpochs []uint64 // epochs that must not be reused, newest last
 }
 
-// formerBound is the staleness bound before it was lowered, as long as a process may still answer
-// within it. It is zero at all other times.
+// formerBound is the previous staleness bound after it was lowered. It is zero once no process uses
+// it anymore.
 type formerBound struct {
 	bound     time.Duration
 	loweredAt uint64 // the log index of the command that lowered the bound
@@ -66,7 +66,7 @@ func decodeMeta(value []byte) (meta, error) {
 	m.horizon = reader.uint64()
 	m.bound = reader.milliseconds()
 	m.readKeyCheckAndEpochs(&reader)
-	return m, reader.valueError("the metadata under", []byte{prefixMeta})
+	return m, reader.valueError("the metadata", []byte{prefixMeta})
 }
 
 // readKeyCheckAndEpochs reads the optional fields at the end of the metadata. Their length shows
@@ -81,7 +81,7 @@ func (m *meta) readKeyCheckAndEpochs(reader *fieldReader) {
 	if m.hasKeyCheck {
 		m.keyCheck = reader.array()
 	} else if separator := reader.byte(); separator != 0 {
-		reader.fail(errors.New("it has neither a check value nor none"))
+		reader.fail(errors.New("invalid key check field"))
 	}
 
 	for reader.err == nil && len(reader.rest) > 0 {
@@ -124,12 +124,12 @@ func (st *state) writeMeta(durability *pebble.WriteOptions) error {
 	return st.ledger.db.Set([]byte{prefixMeta}, st.meta.encode(), durability)
 }
 
-// maxEndedEpochs is the number of ended epochs that are remembered. A late step of a restore
-// arrives within its sender's timeout of half a minute. In that time few restores can end, because
-// each needs its file's transfer and one round of the log for each step.
+// maxEndedEpochs is the number of ended epochs that are remembered. A delayed restore step arrives
+// within its sender's 30-second timeout. Few restores can end in that time, because each needs a
+// file transfer, and a Raft round for each step.
 const maxEndedEpochs = 16
 
-// addEndedEpoch records an epoch that was replaced or aborted, and must never begin again.
+// addEndedEpoch records a replaced or aborted epoch, which must not be reused.
 func (m *meta) addEndedEpoch(epoch uint64) {
 	// A state has the epoch 0 before its first term, and no restore can begin that epoch.
 	if epoch == 0 || m.hasEnded(epoch) {
@@ -143,12 +143,11 @@ func (m *meta) addEndedEpoch(epoch uint64) {
 
 func (m *meta) hasEnded(epoch uint64) bool { return slices.Contains(m.endedEpochs, epoch) }
 
-// BeginEpoch durably sets the state's epoch and index. Revisions of the previous epoch are refused
+// BeginEpoch durably sets the state's epoch and index. Revisions of the previous epoch are rejected
 // from then on, as after a restore. A pending restore is aborted.
 //
-// It is for a log that continues without the entries that followed this state in the old log, so
-// that the same index would mean two things. The store must be opened again before anything is
-// applied.
+// Use it when a new log discards the old log's entries after this state, which would make an index
+// ambiguous. The store must be reopened before anything is applied.
 func (s *Store) BeginEpoch(epoch, index uint64) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -230,8 +229,8 @@ func (m *meta) withBounds(head consent.Head) *consent.Head {
 	return &head
 }
 
-// LoweredBound returns the log index at which the staleness bound was lowered, as long as a process
-// may still answer within the former one, and otherwise 0.
+// LoweredBound returns the log index at which the staleness bound was lowered, or 0 once no process
+// uses the previous bound.
 func (s *Store) LoweredBound() uint64 {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -243,12 +242,12 @@ func applyBound(txn *entryTxn, c *BoundCommand) Result {
 	m := &txn.meta
 	switch {
 	case c.Bound == 0 && c.LoweredAt == m.formerBound.loweredAt:
-		// No process answers within the former bound any more.
+		// No process uses the previous bound anymore.
 		m.formerBound = formerBound{}
 	case c.Bound == 0:
 		// The bound was changed again meanwhile, so the command is obsolete.
 	case c.Bound != m.bound:
-		// Processes may answer within the highest earlier bound until they learn of a lower one.
+		// Processes may use the highest earlier bound until they receive the new one.
 		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), txn.index}
 		m.bound = c.Bound
 
@@ -285,7 +284,8 @@ func (s *Store) StaysLearner(id string) bool {
 	return stays
 }
 
-// Learners returns the sorted ids that stay learners, also of those that aren't members now.
+// Learners returns the sorted ids of the permanent learners, including ids that aren't currently
+// members.
 func (s *Store) Learners() []string {
 	return slices.Sorted(maps.Keys(s.state.Load().settings.Load().learners))
 }
@@ -322,7 +322,7 @@ func readLearners(from pebble.Reader) (learners, error) {
 	err := scanPrefix(from, []byte{prefixLearner}, func(key, _ []byte) error {
 		id := string(key[1:])
 		if !isValidMemberID(id) {
-			return fmt.Errorf("%w: the member %q", ErrLedger, id)
+			return fmt.Errorf("%w: invalid member id %q", ErrLedger, id)
 		}
 		found[id] = struct{}{}
 		return nil

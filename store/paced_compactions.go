@@ -14,22 +14,22 @@ const (
 	compactedTable vfs.DiskWriteCategory = "pebble-compaction"
 )
 
-// maxPacedSublevels is the depth of level 0 up to which compactions yield to checks. Pebble
-// counts sublevels, not bytes, and lets writes wait at eight times as many.
+// maxPacedSublevels is the depth of level 0 up to which compactions yield to checks. Pebble counts
+// sublevels, not bytes, and stalls writes at eight times this depth.
 const maxPacedSublevels = maxUncompactedBytes / memTableBytes / 8
 
 // pacedCompactions is a file system on which a ledger's compactions yield to checks. At full
 // speed, a compaction delays checks by milliseconds, for a second at a time.
 //
-// Withdrawals must never wait for the pacer. So the log and flushes aren't paced, and neither are
-// compactions that fall behind, or that somebody waits for.
+// Withdrawals must never wait for the pacer, so the WAL and flushes aren't throttled. Neither are
+// compactions that fall behind or block a caller.
 type pacedCompactions struct {
 	vfs.FS
 	pacer *pacer.Pacer
 
 	db       atomic.Pointer[pebble.DB] // nil until the database is open
 	keepsUp  atomic.Bool               // the backlog was small when the last table was created
-	awaiting atomic.Int64              // the calls of hurry that haven't ended
+	awaiting atomic.Int64              // number of active hurry calls
 }
 
 // hurry lets compactions run at full speed until end is called.
@@ -68,8 +68,8 @@ type pacedTable struct {
 	loop pacer.Loop
 }
 
-// Write writes a block. It rests instead of yielding the CPU: another goroutine builds the
-// blocks, so a yield here wouldn't stop the work.
+// Write writes a block. It sleeps instead of yielding the CPU: another goroutine builds the blocks,
+// so yielding wouldn't slow the work down.
 func (t *pacedTable) Write(block []byte) (int, error) {
 	if t.fs.mayRest() {
 		t.loop.Rest()

@@ -14,21 +14,20 @@ type pendingSubject struct {
 	links   *linkState     // nil if the subject isn't linked and wasn't before
 	changes []eventChange
 
-	// A loaded history has the events to fold: the ledger's in order, and then the entry's.
+	// Once loaded, history holds the ledger's events in order, followed by the entry's.
 	history []storedEvent
 	loaded  bool
 	run     replayRun
-	// consents has the consents in the ledger, once a use has needed them.
+	// consents caches the ledger's consents for isPlainUse.
 	consents *[]storedEvent
 
 	pendingSummary
 
-	erasedChanges int           // the number of first changes that continue an erasure
-	eraseFrom     consent.Time  // if set, later entries remove erased events from then on
+	erasedChanges int           // number of leading changes made by an incremental erasure
+	eraseFrom     consent.Time  // if set, where an incremental erasure starts
 	removed       removedEvents // removed events that past answers would need
 
-	// newHashes has the hashes that the entry adds, each with its time: see
-	// evidence.go.
+	// newHashes holds the evidence hashes that the entry adds: see evidence.go.
 	newHashes map[Key]evidenceTime
 	// hashesFound says whether the ledger may have hashes of the subject, if hashesRead is set.
 	hashesRead, hashesFound bool
@@ -38,7 +37,7 @@ type pendingSubject struct {
 type eventChange struct {
 	event   storedEvent
 	removed bool
-	indexed bool // the index of its import has the event already
+	indexed bool // the event is already in its import's index
 }
 
 // served returns the record that checks read after the entry.

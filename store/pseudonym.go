@@ -21,7 +21,7 @@ func NewPseudonymizer(key [16]byte) Pseudonymizer {
 	return Pseudonymizer{binary.LittleEndian.Uint64(key[:8]), binary.LittleEndian.Uint64(key[8:])}
 }
 
-// usualIDBytes is the size of the stack buffer for the hashed text.
+// usualIDBytes is the size of the stack buffer for the hash input.
 const usualIDBytes = 512
 
 // Of returns the pseudonym of a tenant's subject: SipHash-2-4-128 over tenant and id, each preceded
@@ -53,8 +53,8 @@ func (p Pseudonymizer) hash(text []byte) Key {
 	return Key{high, low}
 }
 
-// checkText is hashed for the check value. It can't equal the text of a subject, which begins with
-// the tenant's length.
+// checkText is the hash input of the check value. It can't collide with a subject's input, which
+// begins with the length of the tenant's name.
 const checkText = "consentd pseudonym key check, version 1"
 
 // CheckValue returns a value that differs between keys but reveals nothing about them. It is

@@ -10,11 +10,11 @@ import (
 	"github.com/consentd/consentd/internal/retention"
 )
 
-// A purge deletes a tenant completely. Its first entry removes the tenant with its policies, so
-// every check fails closed before an opt-out is gone. The leader then deletes the records, as it
-// does for retention. Only the tenant's number stays, because it must never get another meaning.
+// A purge deletes a tenant completely. Its first entry removes the tenant and its policies, so all
+// checks fail closed before any opt-out is deleted. The leader then deletes the records, as it does
+// for retention. Only the tenant's number is kept, so that it is never reused.
 
-// TenantRef identifies a tenant. A new tenant with the same name has another.
+// TenantRef identifies a tenant. A recreated tenant with the same name gets a different TenantRef.
 type TenantRef struct {
 	Epoch  uint64
 	Number uint32
@@ -73,8 +73,8 @@ func (s *Store) purgeOf(tenant TenantRef) (hasBegun, hasEnded bool) {
 	return hasBegun, hasBegun && name == ""
 }
 
-// FinishPurges deletes the records of all tenants whose purge has begun. It is for the leader, and
-// is paced.
+// FinishPurges deletes the records of all tenants whose purge has begun. It runs on the leader, and
+// is throttled.
 func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
 	return s.withState(func(st *state) error {
 		commands := map[uint32]retention.Command{}
@@ -85,7 +85,7 @@ func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
 			return nil
 		}
 
-		// No record is added to these tenants any more, so one pass finds all of them.
+		// These tenants get no new records, so one pass finds all of them.
 		pass := s.newDeletionPass(ctx, st, commit)
 		if err := pass.run(commands, func(consent.Record) bool { return true }); err != nil {
 			return err
@@ -110,8 +110,8 @@ func (st *state) checkNotPurged(tenant *consent.Tenant) error {
 	return nil
 }
 
-// replaceTenant puts a purged tenant in the place of its earlier changes. The documents of its
-// policies are gone, so no subscriber that lags could get past these changes otherwise.
+// replaceTenant replaces a tenant with its purged form in all logged changes. Its policy documents
+// are deleted, so a lagging subscriber could otherwise never get past those changes.
 func (c *changeLog) replaceTenant(purged *consent.Tenant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

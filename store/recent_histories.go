@@ -9,20 +9,19 @@ import (
 	"github.com/consentd/consentd/store/internal/lru"
 )
 
-// A write looks at a history several times: for its links, its length, its revocations, and the
-// forms of linked ids. Each scan of the ledger decodes the events again, and steps over the
-// tombstones of replaced links and attributes. So a replica keeps the decoded histories of the ids
-// that were written lately. Like a summary, this cache only saves time: an eventReader returns the
-// same events with and without it.
+// A write reads a history several times: for its links, its length, its revocations, and the forms
+// of linked ids. Each ledger scan decodes the events again, and steps over the tombstones of
+// replaced links and attributes. A replica therefore caches the decoded histories of recently
+// written ids. The cache never affects the results of an eventReader.
 //
-// A history is decoded only after some reads. So an import or a single withdrawal neither pays for
-// decoding whole histories, nor evicts those of active people.
+// A history is cached only after several reads, so an import or a single withdrawal neither pays
+// for decoding whole histories, nor evicts hot ones.
 //
-// Only entries change the cache, under Store.applying. A cached value is immutable, and names the
-// entry that it is current after. So a preview can tell whether the value matches its snapshot.
+// Only entries modify the cache, under Store.applying. A cached value is immutable and tagged with
+// a log index, so a preview can tell whether it matches the preview's snapshot.
 
 const (
-	// maxRecentEvents limits all cached histories together. An event takes some 600 bytes.
+	// maxRecentEvents limits the total number of cached events, at about 600 bytes each.
 	maxRecentEvents = 1 << 16
 	// readsBeforeDecoding is the number of scans of the ledger after which a history is decoded.
 	readsBeforeDecoding = 3
@@ -43,11 +42,11 @@ const (
 	uncached
 )
 
-// recentHistory is what the cache has of one id.
+// recentHistory is the cache entry of one id.
 type recentHistory struct {
 	state recentState
-	asOf  uint64 // the index of the entry after which the value is current
-	reads int    // only entries use it
+	asOf  uint64 // log index as of which the value is current
+	reads int    // number of ledger reads; accessed only by entries
 
 	// These fields are set if the history is decoded.
 	events    []storedEvent // in the order of the ledger
@@ -58,7 +57,7 @@ type recentHistory struct {
 	references *referenceIndex
 }
 
-// size returns the memory of the value, in events.
+// size estimates the value's memory use, in units of one event.
 func (h *recentHistory) size() int {
 	// A link and an indexed reference take about a tenth of an event.
 	return 1 + len(h.events) + (len(h.links.others)+h.references.len())/10
@@ -75,14 +74,14 @@ func newRecentHistories() recentHistories {
 
 func (c recentHistories) put(key Key, h *recentHistory) { c.cache.Put(key, h, h.size()) }
 
-// recentView is the cache as one transaction sees it. The zero value sees nothing.
+// recentView is one transaction's view of the cache. The zero value always misses.
 type recentView struct {
 	recentHistories
 	index   uint64 // the transaction's index
-	mayFill bool   // the transaction is an entry
+	mayFill bool   // false for previews
 }
 
-// cached returns what the cache has of a history before the transaction, or nil.
+// cached returns the cached history if it predates the transaction, or nil.
 func (v *recentView) cached(key Key) *recentHistory {
 	if v.cache == nil {
 		return nil
@@ -122,14 +121,14 @@ func (r *eventReader) decodedHistory(key Key) *recentHistory {
 	return h
 }
 
-// decode reads a history for the cache. It charges nothing, because the budget of an entry must not
-// depend on the cache. It leaves a failure of the ledger to the read that follows.
+// decode reads a history for the cache. It charges nothing, because an entry's budget must not
+// depend on the cache. Ledger errors are left for the following uncached read to report.
 func (r *eventReader) decode(key Key) *recentHistory {
 	failed := &recentHistory{state: uncached, asOf: r.recent.index - 1}
 	h := &recentHistory{state: decoded, asOf: r.recent.index - 1}
 
 	err := scanEvents(r.reader, subjectPrefix(nil, key), func(position, value []byte) error {
-		// Retained evidence leaves the ledger without a change of its subject: see removeDue.
+		// Retained evidence isn't cached, because removeDue deletes it without updating the cache.
 		stored, err := decodeEventValue(position, value)
 		h.events = append(h.events, stored)
 		if stored.retainedUntil != 0 || len(h.events) == MaxUntestedEvents {
@@ -198,7 +197,7 @@ func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentH
 		at, exists := slices.BinarySearchFunc(
 			next.events, change.event.eventPosition, storedEvent.compare)
 
-		// Previews may be reading the events. They don't see an event that is appended.
+		// Copy on write, because previews may be reading the events. Appending is safe.
 		if at < len(next.events) && !isCopy {
 			next.events = slices.Clone(next.events)
 			isCopy = true
@@ -210,7 +209,7 @@ func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentH
 			continue
 		}
 
-		// The cache gets what the ledger would return, and shares no memory with the command.
+		// Round-trip the event, so that it matches the ledger and doesn't alias the command.
 		position := eventKey(nil, key, change.event.eventPosition)
 		stored, err := decodeEventValue(position, appendEventValue(nil, &change.event))
 		if err != nil {
@@ -225,8 +224,8 @@ func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentH
 	return &next
 }
 
-// referenceIndex has the times of the events in a very long history that may name a form, by a hash
-// of their references. It only ever grows, so a reader has to look at the events themselves.
+// referenceIndex maps hashes of form references to event times in a very long history. Entries are
+// never removed, so readers must verify the events themselves.
 type referenceIndex struct {
 	seed maphash.Seed
 
@@ -246,7 +245,7 @@ func (r *eventReader) referencesOf(key Key) *referenceIndex {
 	}
 
 	index := &referenceIndex{seed: maphash.MakeSeed(), times: map[uint64][]consent.Time{}}
-	// A reader of its own leaves the transaction's budget and error as they are.
+	// Use a separate reader, which doesn't affect the transaction's budget or error.
 	events := eventReader{reader: r.reader}
 	events.eachEvent(subjectPrefix(nil, key), namesForm, func(stored storedEvent) error {
 		index.add(&stored)
@@ -271,7 +270,7 @@ func (x *referenceIndex) add(stored *storedEvent) {
 	x.times[hash] = append(x.times[hash], stored.at)
 }
 
-// timesOf returns the sorted times at which events may have one of some references.
+// timesOf returns the sorted times of the events that may have one of the references.
 func (x *referenceIndex) timesOf(references []string) (times []consent.Time) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()

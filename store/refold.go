@@ -6,28 +6,27 @@ import (
 	"github.com/consentd/consentd/internal/foldrules"
 )
 
-// A release that corrects the fold also keeps the rules of the release before it, because replicas
-// of both run together during an upgrade. Once all replicas know the new rules, the leader proposes
-// commands that fold all records again. A record that gets a new event before its command arrives
-// is folded again with that event.
+// A release that changes the fold also supports the previous release's rules, because both run
+// during a rolling upgrade. Once all replicas support the new rules, the leader proposes commands
+// that refold all records. A record that gets a new event first is refolded with that event.
 
-// RefoldCommand folds the histories of some subjects again, because older rules folded them in
-// another way: see consent.Record.NeedsRefold.
+// RefoldCommand refolds the histories of subjects whose records have older rules: see
+// consent.Record.NeedsRefold.
 type RefoldCommand struct {
 	Subjects []Key
 }
 
-// rulesOf returns the rules by which the current command folds a subject's events.
+// rulesOf returns the rules version under which the current command folds a subject's events.
 func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
-	// A command may name rules that the fold doesn't have. It then gets the nearest rules.
+	// Clamp the command's rules to the range that the fold supports.
 	ofCommand := max(consent.OldestRules, min(txn.rules, foldrules.Newest))
 
 	// A record never returns to older rules.
 	return max(ofCommand, subject.record.FoldedBy())
 }
 
-// applyRefold folds the records of a command again. It skips records that no longer need that, so a
-// retried command does no harm, and needs no request id.
+// applyRefold refolds a command's records. It skips records that are up to date, so the command is
+// idempotent and needs no request id.
 func applyRefold(txn *entryTxn, command *RefoldCommand) Result {
 	prefetchRefold(txn, command.Subjects)
 
@@ -38,8 +37,8 @@ func applyRefold(txn *entryTxn, command *RefoldCommand) Result {
 	return Result{Revision: txn.revision(), Stamp: txn.now}
 }
 
-// refoldOlder folds a subject's history again if older rules folded its record, and reports whether
-// it did.
+// refoldOlder refolds a subject's history if its record has older rules, and reports whether it
+// did.
 func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) bool {
 	// A subject without a record has no tenant.
 	subject := txn.subject(key)
@@ -53,7 +52,7 @@ func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) boo
 		return true
 	}
 
-	// Any other history is folded as a whole. The transaction keeps an error of the loading.
+	// Otherwise, load the whole history. The transaction records any error.
 	const isLate = false
 	if txn.loadToFold(key, subject, isLate) != nil {
 		return false
@@ -62,18 +61,18 @@ func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) boo
 	return true
 }
 
-// refoldLong folds a history one event after the other, if all events together would take much
-// memory. It reports whether it did. Otherwise the caller has to fold the history as a whole.
+// refoldLong streams a long history through the fold to save memory, and reports whether it did. If
+// not, the caller must load and fold the whole history.
 func refoldLong(
 	txn *entryTxn, key Key, subject *pendingSubject, foldCtx consent.FoldContext,
 ) bool {
-	// A loaded history takes its memory already. Erased evidence changes what earlier events mean,
-	// so such a history can't be folded one event after the other.
+	// Streaming saves nothing if the history is already loaded. It is impossible with erased
+	// evidence, which changes the meaning of earlier events.
 	if subject.loaded || txn.hasHashes(key, subject) {
 		return false
 	}
 
-	// The loading succeeds only if the history is short enough.
+	// This loads the history only if it is short enough.
 	txn.loadTogether(maxLateHistory, key)
 	if subject.loaded {
 		return false
@@ -89,21 +88,21 @@ func refoldLong(
 	return true
 }
 
-// trackRules sets mayNeedRefold if older rules folded a record. The flag is read first, because the
-// workers of a start would contend for its cache line if each record wrote it.
+// trackRules sets mayNeedRefold if a record has older rules. It reads the flag first, so that the
+// startup workers don't contend for its cache line.
 func (st *state) trackRules(record consent.Record) {
 	if !st.mayNeedRefold.Load() && record.NeedsRefold(consent.NewestRules) {
 		st.mayNeedRefold.Store(true)
 	}
 }
 
-// MayNeedRefold reports whether there may be records that older rules folded.
+// MayNeedRefold reports whether any record may have older rules.
 func (s *Store) MayNeedRefold() bool { return s.state.Load().mayNeedRefold.Load() }
 
-// SubjectsToRefold returns up to limit subjects with records that older rules folded.
-// They are in key order and follow after. next is the start of the next page, or nil if there is
-// none. A page may be empty, because one call scans a limited number of records. The subjects of a
-// page must be folded again before the next page is requested.
+// SubjectsToRefold returns up to limit subjects whose records have older rules, in key order,
+// starting after the given key. next is the cursor for the next page, or nil. A page may be empty,
+// because one call scans a limited number of records. Each page must be refolded before the next is
+// requested.
 func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *Key, err error) {
 	err = s.withState(func(st *state) error {
 		subjects, next, err = subjectsToRefold(st.ledger.db, consent.NewestRules, after, limit)
@@ -111,14 +110,14 @@ func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *K
 			return err
 		}
 
-		// The earlier pages are folded again by now, so an empty last page shows that none is left.
+		// Earlier pages have been refolded, so an empty last page means that no records are left.
 		st.mayNeedRefold.Store(next != nil || len(subjects) > 0)
 		return nil
 	})
 	return subjects, next, err
 }
 
-// subjectsToRefold is SubjectsToRefold for the records that were folded by rules before some rules.
+// subjectsToRefold is like SubjectsToRefold, for records that are older than the given rules.
 func subjectsToRefold(
 	from pebble.Reader, rules consent.Rules, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {

@@ -8,10 +8,9 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// Checks and withdrawals wait while a RefoldCommand is applied, and the time for that depends on
-// the histories, not on the number of ids. So the leader reads the size of each history beside the
-// log, and ends a command when it has enough work. That read also loads the blocks that the entry
-// needs into the leader's cache.
+// Checks and withdrawals wait while a RefoldCommand is applied, which takes time proportional to
+// the histories rather than the number of ids. The leader therefore reads each history's size
+// outside the log, and caps the work per command. That read also warms the leader's block cache.
 
 const (
 	// maxRefoldWork limits the folds of one command, and also its merges of linked ids. The unit is
@@ -22,8 +21,8 @@ const (
 	bytesPerWorkUnit = 128
 )
 
-// RecordsToRefold counts the records that older rules folded. It reads all records in memory, and
-// blocks no writes. If there are none, MayNeedRefold reports false from then on.
+// RecordsToRefold counts the records with older rules. It scans all records in memory without
+// blocking writes. If there are none, it clears MayNeedRefold.
 func (s *Store) RecordsToRefold(ctx context.Context) (count int, err error) {
 	// Under the lock, no entry is between setting the flag and publishing its record.
 	s.applying.Lock()
@@ -48,10 +47,10 @@ func (s *Store) RecordsToRefold(ctx context.Context) (count int, err error) {
 	return count, err
 }
 
-// NextRefold returns a command for the next records after a key that older rules folded. The work
-// of the command is bounded, unless a single id exceeds the bound. next is the key for the next
-// call, or nil after the last record. A command may have no subjects, because one call scans a
-// limited number of records.
+// NextRefold returns a command for the next records with older rules, starting after the given key.
+// The command's work is bounded, unless a single id exceeds the bound. next is the cursor for the
+// next call, or nil after the last record. A command may be empty, because one call scans a limited
+// number of records.
 func (s *Store) NextRefold(after *Key) (command *RefoldCommand, next *Key, err error) {
 	err = s.withState(func(st *state) error {
 		pinned := st.ledger.db.NewSnapshot()
@@ -77,8 +76,8 @@ type refoldBatch struct {
 	// linked has the linked subjects, and the ids that they are or were linked with.
 	linked map[Key]*linkedWork
 
-	inOrder *subjectReader // reads the subjects that the scan of the records finds
-	byLink  *subjectReader // reads the ids that their links lead to
+	inOrder *subjectReader // reads the scanned subjects
+	byLink  *subjectReader // reads their linked ids
 }
 
 // linkedWork describes a linked id within a refoldBatch.
@@ -100,11 +99,11 @@ func newRefoldBatch(from pebble.Reader) (_ *refoldBatch, err error) {
 	return b, nil
 }
 
-// close returns err, or else an error of closing.
+// close closes the readers. It returns err if that isn't nil, and otherwise any close error.
 func (b *refoldBatch) close(err error) error { return b.byLink.close(b.inOrder.close(err)) }
 
-// fill adds the records after a key that need a refold, until the batch is full. It returns the key
-// of the last record that it has dealt with, or nil if no record follows.
+// fill adds records that need a refold, starting after the given key, until the batch is full. It
+// returns the last key that it processed, or nil at the end.
 func (b *refoldBatch) fill(from pebble.Reader, after *Key, loop pacer.Loop) (next *Key, err error) {
 	var words []uint64
 	var last Key
@@ -211,7 +210,7 @@ func (b *refoldBatch) take(key Key, folds, merges int) bool {
 	return true
 }
 
-// describe returns the description of a linked id, which it reads at the first call.
+// describe returns the linkedWork of an id, and loads it on first use.
 func (b *refoldBatch) describe(key Key, from *subjectReader) (id *linkedWork, err error) {
 	if known := b.linked[key]; known != nil {
 		return known, nil

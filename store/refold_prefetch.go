@@ -10,9 +10,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// prefetchRefold reads the short histories that the refold of some subjects needs, in key order.
-// The folds and merges would open several iterators for each id, which takes longer than their
-// own work. The result of the entry is the same without prefetching.
+// prefetchRefold reads the short histories that a refold needs, in key order. Otherwise the folds
+// and merges would spend most of their time opening iterators. Prefetching doesn't affect the
+// result.
 func prefetchRefold(txn *entryTxn, subjects []Key) {
 	// Without the cache, a transaction reads every history from the ledger when it needs it.
 	if !txn.recent.mayFill {
@@ -41,7 +41,7 @@ func sortedKeys(keys []Key) []Key {
 	return slices.Compact(keys)
 }
 
-// prefetchAdjacent is loadAhead for sorted subjects that are mostly neighbors in the ledger.
+// prefetchAdjacent is like loadAhead, for sorted subjects that are mostly adjacent in the ledger.
 func prefetchAdjacent(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, adjacent)
 	if err != nil {
@@ -71,8 +71,8 @@ func prefetchAdjacent(txn *entryTxn, subjects []Key) (err error) {
 	return nil
 }
 
-// cacheGroups caches the short histories of some sorted subjects, and of the ids that they are or
-// were linked with. The merge of a served record reads each of these histories many times.
+// cacheGroups caches the short histories of the sorted subjects, and of their current and former
+// links. Merging a served record reads each of them many times.
 func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 	reader, err := newSubjectReader(txn.reader, scattered)
 	if err != nil {
@@ -110,7 +110,7 @@ func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 	return nil
 }
 
-// linksOfGroups returns the links of some subjects, and of the ids that these links lead to.
+// linksOfGroups returns the links of the given subjects and of their linked ids.
 func (r *subjectReader) linksOfGroups(subjects []Key) (_ map[Key]storedLinks, err error) {
 	links := make(map[Key]storedLinks, len(subjects))
 	var others []Key
@@ -134,7 +134,7 @@ func (r *subjectReader) linksOfGroups(subjects []Key) (_ map[Key]storedLinks, er
 	return links, nil
 }
 
-// subjectsWithHashes reports which of some sorted subjects have hashes of erased evidence.
+// subjectsWithHashes reports which subjects have evidence hashes. The subjects must be sorted.
 func subjectsWithHashes(from pebble.Reader, subjects []Key) (map[Key]bool, error) {
 	iter, err := from.NewIter(&pebble.IterOptions{
 		LowerBound: []byte{prefixEvidence}, UpperBound: []byte{prefixEvidence + 1},

@@ -28,9 +28,9 @@ func (p *replayPruner) prune(foldCtx consent.FoldContext) {
 	}
 }
 
-// replaceRenewedOptOut removes the opt-out that an added opt-out renews, if that was a renewal
-// itself. A browser sends Global Privacy Control with every page view, and each view has to end the
-// consents so far. The history keeps the first and the newest of such a run.
+// replaceRenewedOptOut removes the opt-out that the added one renews, if that was itself a renewal.
+// A browser sends Global Privacy Control with every page view, and each view must override all
+// earlier consents. The history keeps the first and last event of such a run.
 func (p *replayPruner) replaceRenewedOptOut() {
 	txn, key, s, added := p.txn, p.key, p.subject, &p.added
 	renewal := added.event
@@ -47,14 +47,14 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	}
 	previous := &candidates[i]
 
-	// A link that has ended since shares the previous renewal, but not the added one.
+	// Keep the previous renewal if a link ended between the two: it doesn't share the new one.
 	endedSince := func(l link) bool { return previous.at <= l.Until && l.Until < added.at }
 	if s.links != nil && slices.ContainsFunc(s.links.others, endedSince) {
 		return
 	}
 
-	// Without the previous renewal, another event since the opt-out before it might mean something
-	// else. A retraction may name the previous renewal, or the opt-out that takes its place.
+	// Keep the previous renewal if removing it could change the meaning of an event since its own
+	// predecessor. For example, a retraction may refer to either of them.
 	isInterrupted := false
 	interrupts := func(kind consent.EventKind) bool {
 		isRoutine := kind == consent.Linked || kind == consent.Used || kind == consent.AttributesSet
@@ -82,7 +82,7 @@ func (p *replayPruner) mayReplaceReplay() bool {
 		return false
 	}
 
-	// Late attributes are left alone. A link may replace a replay although other events are newer.
+	// Late attributes replace nothing. A link may replace a replay even if other events are newer.
 	hasLateAttributes := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 
 	return added.event.CanBeReplaced() && !isNewSubject && !hasLateAttributes
@@ -101,7 +101,7 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 		return
 	}
 
-	// A replay can go only between the original and the new event, which makes three.
+	// Pruning needs three events: the original, a replay and the new event.
 	history := sinceLastUnlink(txn.historyOf(key, s, added.event.InterruptingKinds()...), added)
 	if len(history) < 3 {
 		return
@@ -111,14 +111,13 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 	for i := len(run) - 1; i > 0; i-- {
 		first, previous := &history[run[0]], &history[run[i]]
 
-		// An import may be undone, so an imported event and a lasting event don't replace each
-		// other.
-		isAsLasting := (previous.importedBy() == 0) == (added.importedBy() == 0)
+		// An import may be undone, so imported and permanent events don't replace each other.
+		hasSameLifetime := (previous.importedBy() == 0) == (added.importedBy() == 0)
 
-		// The original may have arrived late. A replay that was recorded before it has decided the
-		// answers in between, so past answers need that replay.
+		// If the original arrived late, a replay that was recorded before it determined the answers
+		// in between, and past answers need it.
 		hasDecidedPast := previous.recordedAt < first.recordedAt
-		if !isAsLasting || hasDecidedPast {
+		if !hasSameLifetime || hasDecidedPast {
 			continue
 		}
 		if p.isNeededRefusal(history, run[i-1], run[i], foldCtx) {
@@ -131,15 +130,15 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 			added.event.Replaces = previous.at
 		}
 
-		// The original has to stay as long as the replay would, whichever imports are undone.
+		// The original must survive every undo that the replay would have survived.
 		s.recordAgain(first, previous.recordings...)
 		s.removeReplay(previous)
 		return
 	}
 }
 
-// sinceLastUnlink returns the part of a history in which an added event may have replays to
-// replace. An unlink ends each run of links. A retraction has to be found at any time.
+// sinceLastUnlink returns the part of a history that may contain replays for added to replace. An
+// unlink ends a run of links. A history with a retraction is returned whole.
 func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	var unlinkedAt consent.Time
 	for i := range history {
@@ -153,8 +152,8 @@ func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	return slices.DeleteFunc(history, func(h storedEvent) bool { return h.at < unlinkedAt })
 }
 
-// isNeededRefusal reports whether the replay at an index of a history is a guardian's refusal whose
-// own time matters, given the index of the equal event before it.
+// isNeededRefusal reports whether history[index] is a replayed guardian's refusal whose timestamp
+// matters. before is the index of the previous identical event.
 func (p *replayPruner) isNeededRefusal(
 	history []storedEvent, before, index int, foldCtx consent.FoldContext,
 ) bool {
@@ -172,13 +171,13 @@ func (p *replayPruner) isNeededRefusal(
 		return true
 	}
 
-	// The guardian may have authorised under a linked id since the refusal before. This refusal has
-	// then ended that authorisation.
+	// The refusal is also needed if it ends an authorization that the guardian gave under a linked
+	// id since the previous refusal.
 	isEnded := func(h storedEvent) bool {
 		answer := h.event.Attributes.GuardianAuthorised
-		isAuthorisation := answer != nil && *answer
+		isAuthorization := answer != nil && *answer
 		isBetweenReplays := history[before].at <= h.at && h.at <= refusal.at
-		return isAuthorisation && isBetweenReplays
+		return isAuthorization && isBetweenReplays
 	}
 	return s.links != nil && slices.ContainsFunc(s.links.others, func(l link) bool {
 		attributes := txn.historyOf(l.Key, txn.subject(l.Key), consent.AttributesSet)

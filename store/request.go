@@ -11,12 +11,12 @@ const (
 	// requestWindow is the time in milliseconds for which a request id is remembered, and by which
 	// it may be ahead of the clock.
 	requestWindow = 10 * 60 * 1000
-	maxRequests   = 1_000_000 // the number of request ids in memory
+	maxRequests   = 1_000_000 // maximum number of request ids in memory
 	second        = 1000      // milliseconds; request ids expire by the second
-	purgeInterval = 60        // seconds; expired outcomes leave the ledger by the minute
+	purgeInterval = 60        // seconds between deletions of expired outcomes
 )
 
-// payloadHash tells a retry from another request that reuses its id.
+// payloadHash distinguishes a retry from a different request that reuses its id.
 type payloadHash [16]byte
 
 func hashPayload(payload []byte) payloadHash {
@@ -97,9 +97,9 @@ func horizonAt(stamp consent.Time) uint64 {
 // horizonLag is the number of seconds that the horizon is kept behind the cluster's clock.
 const horizonLag = 2
 
-// MayHaveForgotten reports whether a request may have been executed although its id isn't
-// remembered. It judges by the newest stamp, because a clock that was ahead may have expired ids
-// early. If the cluster's clock is slow instead, it may report true for a new request.
+// MayHaveForgotten reports whether a request may have been executed even though its id is unknown.
+// It compares with the newest stamp, because a fast clock may have expired ids early. If the
+// cluster's clock is slow instead, it may report true for a new request.
 func (s *Store) MayHaveForgotten(id consent.RequestID) bool {
 	if requestSecond(id) > horizonAt(s.Head().Stamp) {
 		return false
@@ -116,9 +116,9 @@ type outcome struct {
 	index   uint64
 	stamp   consent.Time
 
-	effects []consent.Effect // a write has an effect for each event
+	effects []consent.Effect // for a write: one per event
 
-	version int64 // a policy command has a version, which is never zero
+	version int64 // for a policy command: its version, never zero
 	changed bool  // the policy command created that version
 }
 
@@ -222,8 +222,8 @@ func (txn *entryTxn) writeOutcomes() {
 	requests := txn.state.requests
 	horizonBefore := txn.state.meta.horizon
 
-	// The horizon goes back after a clock that was ahead. The outcomes of forgotten ids are removed
-	// then, or the next start would load these ids again.
+	// The horizon moves back when a fast clock is corrected. Delete the outcomes of the ids that
+	// had expired, or the next start would load them again.
 	if txn.meta.horizon < horizonBefore {
 		from, to := firstRequestKey(txn.meta.horizon+1), firstRequestKey(horizonBefore+1)
 		txn.fail(txn.batch.DeleteRange(from, to, nil))

@@ -18,7 +18,7 @@ const (
 	spoolMemoryBytes = 8 << 20
 )
 
-// restorePlan is what the first piece of a restore has determined.
+// restorePlan holds the parameters of a restore, as set by its first piece.
 type restorePlan struct {
 	epoch        uint64
 	index        uint64 // the index of all content of the restored state
@@ -29,9 +29,9 @@ type restorePlan struct {
 	mustBeEmpty bool
 }
 
-// restoreBuilder builds the state of a restore in a goroutine of its own. It writes the ledger from
-// the pieces, adds what the restore keeps of the replaced state, and then follows the writes that
-// are accepted during the restore.
+// restoreBuilder builds the restored state in a background goroutine. It writes the ledger from the
+// pieces, adds the data that survives from the replaced state, and then applies the writes that are
+// accepted during the restore.
 //
 // Entries only add to its queues, which never block. The obvious way is a pipe. But the builder
 // has a low priority, and a replica that is slower than the sender would then hold up its log,
@@ -47,16 +47,16 @@ type restoreBuilder struct {
 	pieces *spool.Spool
 	writes *writeQueue
 
-	ctx    context.Context // ends when the restore is discarded
+	ctx    context.Context // canceled when the restore is discarded
 	cancel context.CancelFunc
 
-	// built is closed when the fields below are valid, and few writes are left.
+	// built is closed once the fields below are valid and the write backlog is small.
 	built chan struct{}
 	// state is nil after an error, and after discard. The goroutine writes to it until it ends.
 	state  atomic.Pointer[state]
 	report RestoreReport // ReportRestore adds the people who become allowed
 	err    error
-	// These two values are the backup's own, from before any write to the state.
+	// The backup's original values, before any queued write is applied.
 	backupMeta            meta
 	backupRecordsRestores bool
 
@@ -70,7 +70,7 @@ type restoreBuilder struct {
 func (s *Store) startBuilder(replaced *replacedState, plan restorePlan) *restoreBuilder {
 	number := s.dir.nextNumber()
 
-	// The names begin like a ledger's, so the start after a crash removes the directories.
+	// The directories have the ledger prefix, so that startup removes them after a crash.
 	newSpool := func(suffix string) *spool.Spool {
 		return spool.New(spool.Options{
 			FS: s.options.FS, Dir: s.dir.ledgerPath(number) + suffix,
@@ -96,7 +96,7 @@ func (b *restoreBuilder) run() {
 	defer b.removeSpool(b.writes.entries)
 
 	b.err = b.buildState()
-	_ = b.replaced.snapshot.Close() // it was only read
+	_ = b.replaced.snapshot.Close() // read-only
 	b.removeSpool(b.pieces)
 	if b.err != nil {
 		if b.ctx.Err() == nil {
@@ -106,7 +106,7 @@ func (b *restoreBuilder) run() {
 		return
 	}
 
-	// Writing the blocking events changes the stamp, at which the gap of the restore begins.
+	// Save the stamp before queued writes advance it, because the restore's gap begins there.
 	restored := b.state.Load()
 	b.backupMeta, b.backupRecordsRestores = restored.meta, restored.recordsRestores
 
@@ -143,8 +143,8 @@ func (b *restoreBuilder) buildState() error {
 	restored, err := s.build(b.ctx, s.dir.ledgerPath(b.ledgerNumber), b.pieces, reindex)
 	inspector.ledger.release()
 
-	// build blames the stream for an error of its reader. But only this replica's disk has failed,
-	// and refusing the restore would make this replica differ from the others.
+	// build reports a read error as an invalid stream. A local disk error must not reject the
+	// restore, or this replica would diverge from the others.
 	if diskErr := b.pieces.Err(); diskErr != nil && err != nil {
 		return fmt.Errorf("buffering the backup: %w", diskErr)
 	}
@@ -179,7 +179,7 @@ func (b *restoreBuilder) verifyEmpty() error {
 	return nil
 }
 
-// isReady reports whether finish would return without much of a wait.
+// isReady reports whether finish would return promptly.
 func (b *restoreBuilder) isReady() bool {
 	// After a failure, the goroutine has ended, and the backlog stays as it is.
 	return isClosed(b.done) || (isClosed(b.built) && b.writes.hasSmallBacklog())
@@ -213,7 +213,7 @@ func (b *restoreBuilder) discard() {
 			restored.ledger.discard()
 		}
 
-		// The next restore may need the memory of the records before the collector's next cycle.
+		// Free the records now, because the next restore may need the memory.
 		if b.progress.hasReached(loadingRecords) {
 			runtime.GC()
 		}

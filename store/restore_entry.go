@@ -2,11 +2,11 @@ package store
 
 import "github.com/consentd/consentd/consent"
 
-// largePieceBytes is the size from which LargePieceRules looks at a command.
+// largePieceBytes is the minimum command size that LargePieceRules inspects.
 const largePieceBytes = 16 << 10
 
-// LargePieceRules reports whether a log entry has a large piece of a restore, and returns the rules
-// that the piece names. It decodes only headers, and doesn't verify the entry.
+// LargePieceRules reports whether a log entry contains a large restore piece, and returns that
+// piece's rules version. It decodes only headers, and doesn't verify the entry.
 func LargePieceRules(entry []byte) (rules consent.Rules, found bool) {
 	if len(entry) < largePieceBytes {
 		return 0, false

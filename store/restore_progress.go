@@ -7,11 +7,11 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// restoreStage is a part of the builder's work, by the percentages at which it begins and ends.
+// restoreStage is a phase of a restore, as a range of progress percentages.
 type restoreStage struct{ from, until float64 }
 
-// The stages of a restore, in order. Their shares are about those of its time. The last step takes
-// the rest.
+// The stages of a restore, in order, weighted by their typical duration. The last step accounts for
+// the remainder.
 var (
 	writingLedger      = restoreStage{0, 48}
 	loadingRecords     = restoreStage{48, 56}
@@ -21,14 +21,14 @@ var (
 	finalStage         = restoreStage{97, 99}
 )
 
-// restoreProgress is how far the builder of a restore is. A nil restoreProgress records nothing.
+// restoreProgress tracks the builder's progress. A nil restoreProgress records nothing.
 type restoreProgress struct {
 	size    uint64 // the stream's size; 0 if it is unknown
 	written uint64 // the bytes that were written to the ledger; only the builder uses it
 	percent atomic.Int64
 }
 
-// reach records that a share of a stage is done. The progress never goes back. reach is safe for
+// reach records that a fraction of a stage is done. Progress never decreases. reach is safe for
 // concurrent use.
 func (p *restoreProgress) reach(stage restoreStage, share float64) {
 	if p == nil {
@@ -45,25 +45,25 @@ func (p *restoreProgress) hasReached(stage restoreStage) bool {
 	return float64(p.percent.Load()) >= stage.from
 }
 
-// reachSubject is reach for a stage that takes the subjects in key order. Pseudonyms are uniformly
-// distributed, so the current one shows the share that is done.
+// reachSubject is like reach, for a stage that visits subjects in key order. Pseudonyms are
+// uniformly distributed, so the current key gives the completed fraction.
 func (p *restoreProgress) reachSubject(stage restoreStage, subject Key) {
 	p.reach(stage, float64(subject[0])/math.MaxUint64)
 }
 
-// addWritten records that a pair of some size was written to the ledger.
+// addWritten records that a pair of the given size was written to the ledger.
 func (p *restoreProgress) addWritten(pairBytes int) {
 	if p == nil || p.size == 0 {
 		return
 	}
 
-	const lengthBytes = 2                        // in the stream, mostly
+	const lengthBytes = 2                        // typical size of the two length prefixes
 	p.written += uint64(pairBytes + lengthBytes) //nolint:gosec // a length
 	p.reach(writingLedger, float64(p.written)/float64(p.size))
 }
 
-// RestoreProgress reports whether a restore through the log is pending, and about how much of it is
-// done, in percent. That is 0 if a replica of an older version has begun it.
+// RestoreProgress reports whether a restore through the log is pending, and its approximate
+// progress in percent. The progress stays 0 if an older release started the restore.
 func (s *Store) RestoreProgress() (percent int, pending bool) {
 	restore := s.restoring.Load()
 	if restore == nil {

@@ -13,18 +13,17 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// A restore keeps every event that the replaced state has and the backup lacks, if losing it could
-// turn a denial into a permission: see consent.Survivors. It also keeps newer policies,
-// because an older one may allow more. All that is written to the restored state before it replaces
-// the other one, so no check is answered without it.
+// A restore keeps every event that the backup lacks if losing it could turn a DENY into an ALLOW:
+// see consent.Survivors. It also keeps newer policies, because an older one may allow more. Both
+// are written to the restored state before the switch, so no check is answered without them.
 //
 // Each replica does this by itself, from its own ledger as it was when the restore began: see
 // replacedState. So all replicas read the same events, and fold them onto the same state. Sending
 // the events through the log instead would take a second pass, and a leader that dies in between
 // would leave a state without them.
 //
-// Revocations aren't kept, even if their blocking events are. Somebody who restores a backup wants
-// to undo something, and that may be a mass of revoked objections.
+// Revocations aren't kept, even if their blocking events are, because the purpose of the restore
+// may be to undo a mistaken bulk revocation.
 
 // survivorKeeper copies the events that may deny from the replaced state to the restored state.
 type survivorKeeper struct {
@@ -39,11 +38,11 @@ type survivorKeeper struct {
 
 	backupReader *backupReader
 
-	// These fields have the constants of the same names, except in tests. With a maxCopiedBytes of
-	// 0, add handles every history.
+	// Tests can override the constants of the same names. If maxCopiedBytes is 0, no history is
+	// skipped.
 	keepBatch, maxCopiedBytes int
 
-	txn     *entryTxn         // it collects the events of some subjects
+	txn     *entryTxn         // the current batch of subjects
 	kept    uint64            // events that the backup lacked, without links and retractions
 	tenants map[uint32]string // the names of the replaced state's tenants
 	hashed  []Key             // the subjects whose hashes keepEvidence has copied
@@ -86,7 +85,7 @@ func (s *Store) newSurvivorKeeper(
 // that may deny. Without keep, it only compares the policies.
 func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	defer func() {
-		// An evicted record that was unreadable has looked absent.
+		// An unreadable evicted record would have been treated as absent.
 		err = errors.Join(err, k.backupReader.rewind(), k.from.memory.Err())
 		if k.txn != nil {
 			_ = k.txn.batch.Close() // an error has left the batch uncommitted
@@ -137,8 +136,8 @@ func (k *survivorKeeper) pace(stage restoreStage, current Key) error {
 func (k *survivorKeeper) keepEvents() error {
 	histories := chunkReader{from: k.from.snapshot.pinned, long: k.chunkLength(), handle: k.add}
 
-	// A history is copied until its end shows whether it is unchanged. A long history goes on to
-	// the chunks in parts.
+	// Each history is buffered, so that it can be skipped if it is unchanged. A history that
+	// exceeds the buffer is streamed to the chunk reader instead.
 	var current Key
 	var copied historyCopy
 	isWhole := true
@@ -188,8 +187,8 @@ func (k *survivorKeeper) keepEvents() error {
 	return k.commit()
 }
 
-// applyCopiedHashes updates the records of the subjects whose hashes were copied. The comparison of
-// the histories misses a subject without events, as an earlier restore or an undo leaves it.
+// applyCopiedHashes updates the records of the subjects whose hashes were copied. keepEvents misses
+// subjects without events, which an earlier restore or undo can leave behind.
 func (k *survivorKeeper) applyCopiedHashes() error {
 	for _, subject := range k.hashed {
 		if err := k.pace(finalStage, subject); err != nil {
@@ -217,8 +216,8 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 			redateReplays(txn, subject, s)
 		}
 
-		// The copied hashes may date an unlink by links that the restore has lost. So dateUnlinks
-		// has to run again.
+		// The copied hashes may hold unlink times that were derived from links that the restore
+		// dropped, so dateUnlinks has to run again.
 		if s.links != nil && s.record.MayBeGivenUp() {
 			regroupFrom(txn, []Key{subject}, consent.MinTime)
 		}
@@ -233,10 +232,10 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 	return k.commit()
 }
 
-// chunkLength returns the number of events from which on a history comes in several chunks.
+// chunkLength returns the number of events above which a history is split into chunks.
 func (k *survivorKeeper) chunkLength() int { return keepBatch * k.store.options.minSummarized }
 
-// add writes what has to be kept of a chunk of a subject's history: see chunkReader.handle.
+// add writes the surviving events of one chunk of a history: see chunkReader.handle.
 func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int) error {
 	txn := k.begin()
 	chunk := history[first:end]
@@ -303,15 +302,15 @@ func (k *survivorKeeper) recordsOf(subject Key) (replaced, restored consent.Reco
 	return replaced, k.to.memory.Get(subject, &k.restoredBuf)
 }
 
-// hasSameFacts reports whether a subject without survivors needs nothing. Another newest time or
-// other facts show that events are lost, whose hashes have to stay even if the events deny nothing.
+// hasSameFacts reports whether a subject without survivors can be skipped. A different newest time
+// or different facts indicate lost events, whose hashes must be kept even if they deny nothing.
 func hasSameFacts(replaced, restored consent.Record) bool {
 	return replaced.Newest() == restored.Newest() && replaced.EqualFacts(restored)
 }
 
-// blankUndone takes undone imports out of a history, because their undo may not have reached it
-// yet. An empty event takes the place of a removed one, so indexes stay valid. blankUndone returns
-// the events without their metadata.
+// blankUndone removes the events of undone imports from a history, because the undo may not have
+// reached it yet. They are replaced with empty events, so that indexes stay valid. It returns the
+// events without their metadata.
 func (k *survivorKeeper) blankUndone(history []storedEvent) []consent.Event {
 	named := retractionsIn(history)
 	plain := make([]consent.Event, len(history))
@@ -392,8 +391,8 @@ func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantNa
 	s.record = s.record.WithErasedForms(foldCtx)
 }
 
-// writeSurvivor writes an event of the current subject, as it was recorded in the replaced state.
-// If the backup has the original, that only gets the newer recordings.
+// writeSurvivor writes an event of the current subject as it was recorded in the replaced state. If
+// the backup already has the event, only the newer recordings are added.
 func (k *survivorKeeper) writeSurvivor(
 	tenant string, event consent.Event, original *storedEvent,
 	inBackup map[consent.EventID]storedEvent,
@@ -411,8 +410,8 @@ func (k *survivorKeeper) writeSurvivor(
 		return
 	}
 
-	// A refusal doesn't stop the restore. A link of the backup may have made a group of ids too
-	// large for another link.
+	// A rejected event doesn't stop the restore. For example, the backup's links may leave no room
+	// in a group for another link.
 	_, err := w.apply(txn)
 	if err == nil && !event.Kind.ChangesLinks() {
 		k.kept++
@@ -421,7 +420,7 @@ func (k *survivorKeeper) writeSurvivor(
 
 // takeTimesOf gives the transaction the times of a survivor's original.
 func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent) {
-	// The event would get another time if the write's clock were behind it.
+	// The event's timestamp would be replaced if it were later than txn.now.
 	k.txn.now = max(original.recordedAt, original.at, event.OccurredAt)
 	k.txn.recordedAt = cmp.Or(original.recordedAt, k.txn.now)
 }
@@ -429,8 +428,8 @@ func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent
 // lacksOwnTime reports whether an event was sent without a time.
 func lacksOwnTime(stored storedEvent) bool { return stored.event.Stamped || stored.event.Undated }
 
-// redateReplays folds a restored history again if it has events without a time. They may be replays
-// of an event that the restore has dropped.
+// redateReplays refolds a restored history if it has events without a timestamp, which may be
+// replays of an event that the restore dropped.
 func redateReplays(txn *entryTxn, key Key, s *pendingSubject) {
 	t := txn.tenantsByNumber()[s.record.Tenant()]
 
@@ -446,8 +445,8 @@ func redateReplays(txn *entryTxn, key Key, s *pendingSubject) {
 	}
 }
 
-// withRetracted adds each retraction that is itself named by a kept retraction. Somebody can still
-// take the kept retraction back, and the first retraction has to apply again then.
+// withRetracted adds each retraction that is the target of a kept retraction. If the kept one is
+// retracted later, its target must apply again.
 func withRetracted(kept []consent.Survivor, plain []consent.Event) []consent.Survivor {
 	isKept := map[int]bool{}
 	for _, survivor := range kept {
@@ -467,7 +466,7 @@ func withRetracted(kept []consent.Survivor, plain []consent.Event) []consent.Sur
 	return kept
 }
 
-// ReplacedPolicy is a policy of which the backup has another version. 0 stands for none.
+// ReplacedPolicy describes a policy that differs in the backup. Version 0 means no policy.
 type ReplacedPolicy struct {
 	Tenant string
 	Before int64 // the newest version before the restore
@@ -475,7 +474,7 @@ type ReplacedPolicy struct {
 	After  int64 // the newest version after the restore
 }
 
-// comparePolicies returns the tenants with another policy in the backup. If keep is set, it adds
+// comparePolicies returns the tenants whose policy differs in the backup. If keep is set, it adds
 // the versions that are newer than the backup's.
 func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err error) {
 	for _, name := range slices.Sorted(maps.Keys(k.from.tenants)) {
@@ -508,7 +507,7 @@ func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err 
 }
 
 // backupPolicy returns the backup's newest policy for a tenant of the replaced state, or the zero
-// version. diverges is true if the replaced state doesn't have that version among its own.
+// version. diverges is true if that version is missing or different in the replaced state.
 func (k *survivorKeeper) backupPolicy(
 	name string, tenant *consent.Tenant,
 ) (backup consent.PolicyVersion, diverges bool, err error) {
@@ -551,7 +550,7 @@ func (k *survivorKeeper) keepPolicies(
 			continue
 		}
 
-		// Too many names or tenants in the restored state are no reason to stop.
+		// Reaching the limit on names or tenants doesn't abort the restore.
 		txn := k.begin()
 		if next, err := withPolicy(txn, txn.tenant(name), &policy); err == nil {
 			newest = putPolicy(txn, next, &policy)
@@ -625,13 +624,13 @@ func (k *survivorKeeper) undoImport(number uint64) error {
 	}
 }
 
-// begin returns the transaction for the next events, and opens it if need be.
+// begin returns the current transaction, and starts one if necessary.
 func (k *survivorKeeper) begin() *entryTxn {
 	if k.txn != nil {
 		return k.txn
 	}
 
-	// Evidence is due by the backup's own time, so only what the backup would remove is removed.
+	// Use the backup's time as the expiry cutoff, so that no additional evidence is removed.
 	last := k.to.meta.stamp
 	k.txn = newEntryTxn(k.to, k.index, EntryTimes{Stamp: last, Now: last + 1, DueBy: last}, true, 0)
 	k.txn.store = k.store
@@ -648,7 +647,7 @@ func (k *survivorKeeper) commit() error {
 		return nil
 	}
 	k.txn = nil
-	defer func() { _ = txn.batch.Close() }() // it has no error to report after a commit
+	defer func() { _ = txn.batch.Close() }() // can't fail after a commit
 
 	if txn.err != nil {
 		return txn.err
@@ -659,8 +658,8 @@ func (k *survivorKeeper) commit() error {
 	return k.backupReader.rewind()
 }
 
-// keepEvidence copies the hashes of erased evidence, unless the backup has them with a time that is
-// as early.
+// keepEvidence copies the hashes of erased evidence, unless the backup has them with the same or an
+// earlier time.
 func (k *survivorKeeper) keepEvidence() error {
 	from := k.from.snapshot.pinned
 	err := scanPrefix(from, []byte{prefixEvidence}, func(key, value []byte) error {
@@ -689,7 +688,7 @@ func (k *survivorKeeper) keepEvidence() error {
 			return nil
 		}
 
-		// The hashes of a subject follow each other.
+		// A subject's hashes are adjacent.
 		if n := len(k.hashed); n == 0 || k.hashed[n-1] != subject {
 			k.hashed = append(k.hashed, subject)
 		}

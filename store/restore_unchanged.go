@@ -8,17 +8,16 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Most histories haven't changed since the backup, and so have nothing that a restore could lose.
-// survivorKeeper.add would find that out with several iterators for each id, and a hash of each
-// event. So the restored ledger is read side by side with the replaced one, and equal histories are
-// recognized by their bytes, and skipped.
+// Most histories haven't changed since the backup. survivorKeeper.add would need several iterators
+// per id and a hash per event to detect that, so both ledgers are instead scanned in lockstep, and
+// byte-identical histories are skipped.
 
 // maxCopiedBytes limits the copy of a history. A longer history isn't compared.
 const maxCopiedBytes = 1 << 20
 
 // historyCopy is a copy of the pairs of one subject's events, including retained ones.
 type historyCopy struct {
-	data []byte // each key and each value is preceded by its length
+	data []byte // length-prefixed keys and values
 }
 
 func (h *historyCopy) reset() { h.data = h.data[:0] }
@@ -60,7 +59,7 @@ func (h *historyCopy) hasSameEvents(other *historyCopy) bool {
 type backupReader struct {
 	events, hashes cursor
 
-	history historyCopy // the events of the subject that hasHistory has read last
+	history historyCopy // buffer for hasHistory
 	prefix  []byte      // scratch space
 }
 
@@ -71,7 +70,7 @@ func newBackupReader(restored pebble.Reader) *backupReader {
 	}
 }
 
-// scan calls f for the pairs of a subject that have a cursor's type.
+// scan calls f for a subject's pairs under the cursor's key prefix.
 func (r *backupReader) scan(c *cursor, subject Key, f func(key, value []byte) error) error {
 	r.prefix = appendKey(append(r.prefix[:0], c.prefix), subject)
 	return c.scanPrefix(r.prefix, f)
@@ -99,21 +98,21 @@ func (r *backupReader) hasHashes(subject Key) (found bool, err error) {
 	return found, err
 }
 
-// rewind makes the reader see the latest changes, and lets it begin at any subject. It also has to
-// be called at the end.
+// rewind closes the cursors, so that the next read sees the latest changes and may start at any
+// subject. It must also be called after the last read.
 func (r *backupReader) rewind() error {
 	return errors.Join(r.events.close(), r.hashes.close())
 }
 
-// maySkip reports whether a subject needs nothing from the restore, given its history in the
-// replaced state.
+// maySkip reports whether the restore can skip a subject, given its history in the replaced state.
 func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error) {
 	if isEqual, err := k.backupReader.hasHistory(subject, copied); !isEqual {
 		return false, err
 	}
 
-	// Only a record without facts can have an old format here, and add may give it a newer one. All
-	// replicas have to agree on that, so the limit doesn't rise with consent.OldestRules.
+	// A record with older rules isn't skipped, because add may upgrade its format. Only records
+	// without facts can be that old here. Replicas of all releases must skip the same records, so
+	// the threshold is fixed instead of following consent.OldestRules.
 	replaced, restored := k.recordsOf(subject)
 	isRecent := len(restored) > 0 && restored.FoldedBy() >= consent.SeventhRules
 	if !isRecent || !hasSameFacts(replaced, restored) {

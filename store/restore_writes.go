@@ -15,26 +15,25 @@ import (
 // for, if the sender has waited for BuiltRestore.
 const maxBacklogAtLastStep = 1000
 
-// writeQueue passes the writes that are accepted during a restore on to the restored state. Anna
-// opts out while the backup is uploaded: the backup lacks her opt-out, and the restored state has
-// it. The builder applies the writes entry by entry, so the result doesn't depend on how far it is
-// when an entry arrives.
+// writeQueue forwards the writes that are accepted during a restore to the restored state. If Anna
+// opts out while the backup is being uploaded, the restored state still gets her opt-out. The
+// builder applies the writes entry by entry, so the result doesn't depend on its timing.
 //
 // An entry in the queue is preceded by its length, and consists of
 //
 //	index | stamp | now | due by | clocked | for each write: its command, its outcome
 //
-// The command is as it was sent, because applying it sets the times of its events.
+// The command is stored in its original encoding, because applying it modifies its events' times.
 type writeQueue struct {
 	entries *spool.Spool
 
 	// current has the writes of the entry that is being applied. Store.applying guards it.
 	current []byte
 
-	effective atomic.Uint64 // the accepted events, without those that changed nothing
-	backlog   atomic.Int64  // the accepted events that the restored state lacks
+	effective atomic.Uint64 // accepted events, excluding no-ops
+	backlog   atomic.Int64  // accepted events not yet in the restored state
 
-	unread []byte // the entries that the builder has taken from the spool, and not applied yet
+	unread []byte // entries read from the spool, but not yet applied
 }
 
 // accept adds a write of the current entry.
@@ -50,7 +49,7 @@ func (q *writeQueue) accept(command *decodedCommand, result *outcome) {
 	}
 }
 
-// endEntry passes the writes of the current entry on, if it has any.
+// endEntry enqueues the current entry's writes, if any.
 func (q *writeQueue) endEntry(index uint64, times EntryTimes, clocked bool) {
 	if len(q.current) == 0 {
 		return
@@ -65,8 +64,8 @@ func (q *writeQueue) endEntry(index uint64, times EntryTimes, clocked bool) {
 
 func (q *writeQueue) hasSmallBacklog() bool { return q.backlog.Load() <= maxBacklogAtLastStep }
 
-// applyTo writes entries to the restored state, and waits for more, until isEnough returns true or
-// the queue has ended. It isn't paced, because it has to be faster than the entries arrive.
+// applyTo applies queued entries to the restored state, and blocks for more, until isEnough returns
+// true or the queue ends. It isn't throttled, because it must outpace the incoming entries.
 func (q *writeQueue) applyTo(
 	ctx context.Context, s *Store, restored *state, isEnough func() bool,
 ) (err error) {
@@ -105,7 +104,7 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 	times := EntryTimes{Stamp: in.time(), Now: in.time(), DueBy: in.time()}
 	clocked := in.bool()
 
-	// Stamps must increase, also after a backup from a cluster whose clock was ahead.
+	// Stamps must increase even if the backup comes from a cluster with a fast clock.
 	times.Stamp = max(times.Stamp, restored.meta.stamp+1)
 
 	txn := s.beginTxn(restored, index, times, clocked, 1)
@@ -128,7 +127,7 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 		txn.rules = command.Rules
 		recordRestores(txn)
 
-		// Too many tenants in the restored state are no reason to stop.
+		// Reaching the tenant limit doesn't abort the restore.
 		if _, err := writeEvents(txn, command.Write); err != nil {
 			continue
 		}

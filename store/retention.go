@@ -13,10 +13,10 @@ import (
 // Package retention decides which records may be deleted, and retention_pass.go finds them. This
 // file applies the commands.
 //
-// They run after the entry's other commands, and their deletions come last in its batch. So no
-// other code meets a subject or a tenant that is half deleted.
+// They run after the entry's other commands, and their deletions come last in its batch, so no
+// other code sees a partially deleted subject or tenant.
 
-// retentionChanges holds an entry's changes of the retention state, and what the entry deletes.
+// retentionChanges holds an entry's deletions, and its changes to the retention state.
 type retentionChanges struct {
 	// State includes the changes so far. It is the published state until edit copies it.
 	*retention.State
@@ -26,7 +26,7 @@ type retentionChanges struct {
 	purged  []consent.Tenant // the tenants whose purge begins
 }
 
-// edit returns the state, which the caller may change.
+// edit returns a mutable copy of the state, which is made on first use.
 func (r *retentionChanges) edit() *retention.State {
 	if !r.isCopied {
 		r.State, r.isCopied = r.Clone(), true
@@ -36,7 +36,7 @@ func (r *retentionChanges) edit() *retention.State {
 
 // apply executes one step. A step that no longer applies succeeds, and changes nothing.
 func (r *retentionChanges) apply(txn *entryTxn, c *retention.Command) Result {
-	// In another epoch, the number may be another tenant's.
+	// In a different epoch, the tenant number may refer to a different tenant.
 	if c.Epoch != txn.meta.epoch {
 		return Result{Err: errRetentionRestored}
 	}
@@ -65,10 +65,10 @@ func (r *retentionChanges) tick(now consent.Time) {
 	}
 }
 
-// deleteExpired deletes the subjects that are still expired. The leader has chosen them beside the
+// deleteExpired deletes the subjects that are still expired. The leader selected them outside the
 // log, so an opt-out may have arrived since.
 func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
-	// The subjects were chosen by one version of the policy.
+	// The selection is valid only for the policy version that it was based on.
 	tenant := txn.tenantsByNumber()[c.Tenant]
 	state, hasState := r.Tenants[c.Tenant]
 	if !hasState || tenant == nil || tenant.Policy == nil || tenant.Policy.Version != c.Policy {
@@ -77,7 +77,8 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 	rules := retention.NewRules(tenant, state.Clock.Trusted)
 
 	r.eachSubject(txn, c, func(subject *deletedSubject) bool {
-		// The ledger lacks the entry's own events.
+		// Keep a subject that this entry has touched, because its new events aren't in the ledger
+		// yet.
 		if _, isWritten := txn.subjects[subject.key]; isWritten || !subject.isPlain {
 			return false
 		}
@@ -85,7 +86,8 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 			return false
 		}
 
-		// An opt-out with an old date leaves the record expired.
+		// Keep a record that changed after the scan. After a backdated opt-out, it would still look
+		// expired.
 		if c.Scanned != 0 && subject.record.Index() > c.Scanned {
 			return false
 		}
@@ -99,8 +101,8 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 	r.edit().Tenants[c.Tenant] = state
 }
 
-// beginPurge removes a tenant. From then on, checks fail and writes are refused, so its records can
-// be deleted in any order.
+// beginPurge removes a tenant. From then on, its checks and writes fail, so its records can be
+// deleted in any order.
 func (r *retentionChanges) beginPurge(txn *entryTxn, number uint32) {
 	tenant := txn.tenantsByNumber()[number]
 	if tenant == nil || r.IsPurged(number) {
@@ -125,8 +127,8 @@ func (r *retentionChanges) purgeSubjects(txn *entryTxn, c *retention.Command) {
 	}
 }
 
-// eachSubject reads the subjects of a command that have a record of its tenant, and deletes those
-// that shouldDelete chooses.
+// eachSubject reads the command's subjects that belong to its tenant, and deletes those for which
+// shouldDelete returns true.
 func (r *retentionChanges) eachSubject(
 	txn *entryTxn, c *retention.Command, shouldDelete func(*deletedSubject) bool,
 ) {
@@ -254,11 +256,11 @@ func (r *retentionChanges) withoutPurged(
 	return changes
 }
 
-// checkName returns an error while a tenant of some name is being purged. The caller retries, and
-// then creates a new tenant.
+// checkName returns a retryable error while the named tenant is being purged. A retry after the
+// purge creates a new tenant.
 func (r *retentionChanges) checkName(tenant string) error {
 	if r.IsPurging(tenant) {
-		return fmt.Errorf("%w: tenant %s is being purged: try again when that has ended",
+		return fmt.Errorf("%w: tenant %s is being purged: retry when the purge has finished",
 			consent.ErrNotWritten, tenant)
 	}
 	return nil
@@ -289,8 +291,8 @@ func (r *retentionChanges) acceptPolicy(
 	return nil
 }
 
-// CheckPolicy returns the *consent.PolicyError with which a tenant would refuse a parsed policy,
-// because forget_after has deleted records that the policy needs. Otherwise it returns nil.
+// CheckPolicy returns a *consent.PolicyError if forget_after has deleted records that the parsed
+// policy would need.
 func (s *Store) CheckPolicy(tenant string, policy *consent.Policy, document []byte) (err error) {
 	st := s.state.Load()
 	current := st.tenants()[tenant]
@@ -307,7 +309,7 @@ func (s *Store) CheckPolicy(tenant string, policy *consent.Policy, document []by
 }
 
 // CheckPastKnown returns consent.ErrPastUnknown if retention may have deleted a record that an id
-// had at a time. The keys are the spellings of the id. It reads the disk.
+// had at the given time. keys holds the id's variants. It reads the disk.
 func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) error {
 	return s.withState(func(st *state) error {
 		state := st.retention.Load().Tenants[t.Number]
@@ -325,8 +327,8 @@ func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) e
 			return header.err
 		})
 		if knownFrom := state.KnownFrom(firstRecorded); err == nil && at < knownFrom {
-			return fmt.Errorf("%w: this id has no event that was recorded by then, but "+
-				"forget_after may have deleted its record. Ask for a time from %s on",
+			return fmt.Errorf("%w: no events found for this id at that time, but "+
+				"forget_after may have deleted its record. Use a time at or after %s",
 				consent.ErrPastUnknown, knownFrom)
 		}
 		return err

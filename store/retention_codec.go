@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/retention"
 )
 
-// tenantKey returns the key of a type that a tenant's number follows.
+// tenantKey returns the key prefix followed by the tenant's number.
 func tenantKey(prefix byte, tenant uint32) []byte {
 	return binary.BigEndian.AppendUint32([]byte{prefix}, tenant)
 }
@@ -18,7 +18,7 @@ func tenantKey(prefix byte, tenant uint32) []byte {
 //
 //	valueFormat | three times of the clock | first deletion | last deletion | traces
 //
-// A trace has the kind of its name, the name, whether it is of opt-outs, and its time.
+// A trace is encoded as name kind, name, opt-out flag and time.
 func encodeRetention(t *retention.Tenant) []byte {
 	value := []byte{valueFormat}
 	for _, at := range []consent.Time{
@@ -99,7 +99,8 @@ func decodeRetentionCommand(in *fieldReader) *retention.Command {
 	epoch := in.uint64()
 	tenant := in.uvarint()
 	if step >= retention.Steps || tenant > consent.MaxTenant {
-		in.fail(fmt.Errorf("step %d of retention for tenant %d is unknown: upgrade", step, tenant))
+		in.fail(fmt.Errorf("unknown retention step %d or tenant %d: upgrade consentd",
+			step, tenant))
 	}
 
 	return &retention.Command{

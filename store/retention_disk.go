@@ -16,11 +16,11 @@ const (
 	minCompactedDeletions = 1000
 	compactedShare        = 10
 
-	// minTombstones is the least that a deleted subject leaves: for its record, and for an event.
+	// minTombstones is the minimum per deleted subject: one for its record, one for an event.
 	minTombstones = 2
 
-	// compactionStepBytes is about the part of the ledger that one compaction rewrites. Flushed
-	// tables wait for it, and writes would stall if they waited for the whole ledger.
+	// compactionStepBytes is the approximate size of one manual compaction. It blocks the
+	// compaction of flushed tables, so compacting the whole ledger at once would stall writes.
 	compactionStepBytes = 64 << 20
 )
 
@@ -30,9 +30,9 @@ type deletionCounter struct {
 
 	// Only ReclaimDisk uses the fields below, and holds mu meanwhile.
 	mu           sync.Mutex
-	atLastCall   uint64 // a value of total
-	uncompacted  uint64 // the subjects that were deleted between the last compaction and that call
-	hasInherited bool   // uncompacted includes the deletions from before the start
+	atLastCall   uint64 // total at the last call of ReclaimDisk
+	uncompacted  uint64 // deletions between the last compaction and that call
+	hasInherited bool   // uncompacted includes deletions from before the restart
 }
 
 func (c *deletionCounter) add(subjects int) {
@@ -40,7 +40,7 @@ func (c *deletionCounter) add(subjects int) {
 }
 
 // ReclaimDisk compacts the ledger if many subjects were deleted, and none since the last call. Each
-// replica calls it now and then. The compaction is paced.
+// replica calls it periodically. The compaction is throttled.
 func (s *Store) ReclaimDisk(ctx context.Context) error {
 	return s.withState(func(st *state) error {
 		counter := &st.deletions

@@ -14,10 +14,10 @@ import (
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
-// The leader finds the records to delete in its memory, beside the log. A pass has no cursor: the
-// next leader starts again, and finds the records that are left.
+// The leader scans its memory for the records to delete, outside the log. A pass stores no cursor:
+// a new leader starts over, and finds the remaining records.
 
-// A command ends at one of these limits, so that an opt-out behind it waits for a few milliseconds.
+// These limits bound a command, so that it delays an opt-out by only a few milliseconds.
 const (
 	// maxKeysPerDeletion limits the ledger's keys that a command deletes. Its last subject may
 	// exceed it.
@@ -27,20 +27,20 @@ const (
 	maxSlotsPerDeletion = 8192
 )
 
-// No replica paces the application of a command, because an opt-out may wait behind it. So the pass
-// rests after each command, and only about 3 % of the checks can meet one. A tenth would reach the
-// p90, because followers go on applying after the commit.
+// Replicas don't throttle these commands, because an opt-out may be queued behind one. Instead, the
+// pass sleeps after each command, so that only about 3% of checks overlap with one. A 10% duty
+// cycle would affect p90 latency, because followers are still applying after the commit.
 const (
-	// deletionRestFactor is the rest after a command, relative to the duration of its commit.
+	// deletionRestFactor is the pause after a command, as a multiple of its commit latency.
 	deletionRestFactor = 30
-	// maxDeletionRest limits the rest after a commit that has mostly waited for a network or disk.
+	// maxDeletionRest caps the pause, for commits that are dominated by network or disk latency.
 	maxDeletionRest = 250 * time.Millisecond
 )
 
 // Committer commits a command through the log, and returns when this store has applied it.
 type Committer func(Command) error
 
-// RetentionPlan says what a leader has to delete.
+// RetentionPlan describes the retention settings from which the leader schedules its passes.
 type RetentionPlan struct {
 	// Policies has the newest version of each tenant that uses retention, by name.
 	Policies map[string]int64
@@ -77,8 +77,9 @@ func (s *Store) RetentionPlan() RetentionPlan {
 	return plan
 }
 
-// DeleteExpired makes one pass over the records, and deletes those that forget_after has released.
-// It returns their number. It is for the leader, and is paced.
+// DeleteExpired makes one pass over the records, and deletes those that have expired under
+// forget_after. It returns the number of proposed deletions. It runs on the leader, and is
+// throttled.
 func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted int, err error) {
 	err = s.withState(func(st *state) error {
 		pass := s.newDeletionPass(ctx, st, commit)
@@ -118,7 +119,7 @@ type deletionPass struct {
 	commit Committer
 	loop   pacer.Loop
 
-	proposed int // the subjects in its committed commands so far
+	proposed int // subjects in the commands committed so far
 }
 
 func (s *Store) newDeletionPass(ctx context.Context, st *state, commit Committer) *deletionPass {
@@ -148,15 +149,16 @@ func (p *deletionPass) check() error {
 	}
 }
 
-// deletionBatch is a tenant's next command while it is filled.
+// deletionBatch accumulates a tenant's next command.
 type deletionBatch struct {
 	command retention.Command
-	keys    int // the ledger's keys of its subjects
-	slots   int // the records in its shards
-	shard   int // the shard of its last subject
+	keys    int // number of ledger keys to delete
+	slots   int // number of records in the affected shards
+	shard   int // shard of the last subject
 }
 
-// run deletes the records that isChosen reports. commands has an empty command for each tenant.
+// run deletes the records for which isChosen returns true. commands holds a template command for
+// each tenant.
 func (p *deletionPass) run(
 	commands map[uint32]retention.Command, isChosen func(consent.Record) bool,
 ) error {
@@ -229,15 +231,15 @@ func (p *deletionPass) addShard(
 	return nil
 }
 
-// chosenSubject is what a pass keeps of a deletedSubject.
+// chosenSubject is the part of a deletedSubject that a pass needs.
 type chosenSubject struct {
 	key    Key
 	record consent.Record
 	keys   int
-	isKept bool // its history has an event that forget_after doesn't delete
+	isKept bool // the history has an event that is exempt from forget_after
 }
 
-// read returns the subjects with some records, in ascending order.
+// read returns the subjects of the given records, in key order.
 func (p *deletionPass) read(records map[Key]consent.Record) (list []chosenSubject, err error) {
 	if len(records) == 0 {
 		return nil, nil
@@ -297,16 +299,16 @@ func (p *deletionPass) isObsolete(command retention.Command) bool {
 	return true
 }
 
-// shouldRest reports whether the pass rests after a command.
+// shouldRest reports whether the pass should pause after a command.
 func (p *deletionPass) shouldRest(command retention.Command) bool {
 	switch pacer := p.store.options.Pacer; {
 	case pacer == nil:
 		return false
 	case command.Step == retention.DeleteExpired:
-		// Nobody waits for retention, and the leader doesn't know whether followers have checks.
+		// Retention isn't urgent, and the leader doesn't know whether followers are serving checks.
 		return true
 	default:
-		// Somebody waits for a purge, as for an import.
+		// A caller is waiting for the purge, so pause only if there are checks, as for an import.
 		return pacer.HasChecks()
 	}
 }

@@ -14,10 +14,10 @@ import (
 )
 
 // A restore keeps the opt-outs that the backup lacks, but retention may have deleted some of them.
-// The consents that they ended have expired, and have to stay expired. So the restored state gets
-// the traces of the replaced state, and its policies have to agree with them.
+// The consents that they overrode have expired, and must stay expired. The restored state therefore
+// inherits the replaced state's retention traces, and its policies must be compatible with them.
 
-// errRetentionConflict is the cause of a restore that all replicas refuse because of retention.
+// errRetentionConflict is returned on all replicas for a restore that conflicts with retention.
 var errRetentionConflict = apierrors.WithText(consent.ErrBackup, "nothing was restored")
 
 // finishPurges ends the purges that were running when the backup was made. Their tenants' names
@@ -100,6 +100,6 @@ func checkRestoredPolicy(
 		return nil
 	}
 	return fmt.Errorf("%w: restore into a new cluster, because the restored policy of tenant %s "+
-		"needs records that are deleted: %s", errRetentionConflict, tenant.Name,
+		"needs deleted records: %s", errRetentionConflict, tenant.Name,
 		conflict.Faults[0].Message)
 }

@@ -12,20 +12,21 @@ import (
 	"github.com/consentd/consentd/internal/retention"
 )
 
-// maxDeletedKeys is the number of keys of one type up to which a subject's keys are read and
-// deleted one by one. Retention keeps a subject with more, and a purge deletes them as a range.
-// Ranges for all subjects would be simpler, but each range slows down reads until it is compacted.
+// maxDeletedKeys limits how many of a subject's keys of one type are deleted individually.
+// Retention keeps a subject with more, and a purge uses a range deletion. Always using ranges would
+// be simpler, but each range tombstone slows down reads until it is compacted.
 const maxDeletedKeys = MaxUntestedEvents
 
-// deletedSubject has everything that the ledger has of a subject that may be deleted.
+// deletedSubject collects the ledger keys of a candidate for deletion.
 type deletedSubject struct {
 	key    Key
 	record consent.Record // the served record
 
 	keys     [][]byte // the ledger's keys, including those in the indexes of imports and due times
-	prefixes [][]byte // the prefixes under which there are more than maxDeletedKeys
+	prefixes [][]byte // prefixes with more than maxDeletedKeys keys
 
-	// isPlain means that the history has no effect beyond the footprint of the record.
+	// isPlain means that the record's retention footprint captures every effect of the history, so
+	// the record alone determines whether the subject may be deleted.
 	isPlain bool
 	// hasUndatedConsent means that the history has a consent from a list without dates.
 	hasUndatedConsent bool
@@ -89,7 +90,7 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 		s.keys = append(s.keys, linksKey(nil, key))
 	}
 
-	var times []evidenceTime // of each event: when it applies, and when it was recorded
+	var times []evidenceTime // event time and recording time of each event
 	err := s.addKeys(r.events, subjectPrefix(nil, key), func(key, value []byte) error {
 		r.borrowed.reset()
 		stored, err := r.borrowed.add(key, value)
@@ -104,9 +105,9 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 		return nil, err
 	}
 
-	// An event from a clock that is ahead leaves a hash with its own times. The server accepts a
-	// lead of only minutes, so its replay has expired too. Any other hash is of an event that an
-	// undo or a restore has removed, and may be about any permission.
+	// A future-dated event leaves a hash with the event's own times. That hash can be deleted: the
+	// server tolerates only minutes of clock skew, so a replay has expired too. Any other hash
+	// belongs to an event that an undo or a restore removed, and may concern any permission.
 	hashPrefix := appendKey([]byte{prefixEvidence}, key)
 	err = s.addKeys(r.hashes, hashPrefix, func(key, value []byte) error {
 		noted, err := decodeEvidence(key, value)
@@ -166,7 +167,7 @@ func (s *deletedSubject) addIndexesOfLongHistory(from pebble.Reader) error {
 	}
 
 	var borrowed borrowedEvents
-	isListed := map[uint64]bool{0: true} // the imports; 0 stands for none
+	isListed := map[uint64]bool{0: true} // import numbers seen so far; 0 means no import
 	return scanPrefix(from, events, func(key, value []byte) error {
 		borrowed.reset()
 		stored, err := borrowed.add(key, value)

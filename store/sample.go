@@ -8,10 +8,9 @@ import (
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
-// SampleRecords is EachRecord for a caller with limited time. It calls shouldStop now and then,
-// also while it skips the records of other tenants, and ends once that reports true. It returns the
-// probability with which each record of the tenant was passed to f. That is above 0, and 1 if all
-// records were.
+// SampleRecords is like EachRecord, but stops early once shouldStop returns true. shouldStop is
+// polled periodically, even while other tenants' records are skipped. The result is the sampling
+// probability, in (0, 1].
 func (s *Store) SampleRecords(
 	tenant *consent.Tenant, shouldStop func() bool, f func(consent.Record) error,
 ) (fraction float64, err error) {
@@ -26,7 +25,7 @@ func (s *Store) SampleRecords(
 	st.memory.Each(func(key Key, words []uint64) bool {
 		loop.Pace()
 
-		// Only whole shards are a sample of a known fraction.
+		// Stop only at a shard boundary, where the sampled fraction is known.
 		position := recordmem.Position(key)
 		if endsShard := previous >= 0 && position != previous; endsShard && shouldStop() {
 			fraction = position

@@ -8,8 +8,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Size returns the length of the stream that WriteTo writes. It reads the whole state, and gives
-// way to checks. It calls progress with the length so far for each pair, and stops at its error.
+// Size returns the length of the stream that WriteTo writes. It reads the whole state, at a lower
+// priority than checks. It calls progress with the running total after each pair, and stops if that
+// returns an error.
 func (s *Snapshot) Size(progress func(bytes int64) error) (int64, error) {
 	const endBytes = 1 + 8 + sha256.Size // the empty key, the number of pairs, the checksum
 	size := int64(len(snapshotMagic) + endBytes)

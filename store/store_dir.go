@@ -18,16 +18,15 @@ const (
 	ledgerPrefix = "ledger-"
 )
 
-// storeDir is the directory of a store. It holds a lock, the ledger, and a marker that names it.
-// During a restore there are further ledgers. The next start opens the one that the marker names,
-// and removes the others.
+// storeDir is a store's directory. It contains a lock file, the ledger, and a marker that points to
+// the ledger. A restore creates additional ledgers. At startup, all but the marked one are removed.
 type storeDir struct {
 	fs     vfs.FS
 	dir    string
 	lock   io.Closer
 	marker *atomicfs.Marker
-	number uint64 // the number of the ledger that the marker names
-	newest uint64 // the highest number that was given to a ledger
+	number uint64 // number of the ledger that the marker points to
+	newest uint64 // highest ledger number assigned so far
 }
 
 // openStoreDir locks or creates a directory, and removes leftovers of interrupted restores.
@@ -70,24 +69,24 @@ func (d *storeDir) findCurrent() error {
 		return !strings.HasPrefix(name, ledgerPrefix)
 	})
 
-	// The marker is durable before ledger 1 is created. So a ledger without any marker has lost
-	// it, and isn't a leftover of a restore.
+	// The marker is durable before ledger 1 is created, so a ledger without a marker indicates
+	// damage rather than an interrupted restore.
 	if value == "" {
 		if len(ledgers) > 0 {
-			return fmt.Errorf("%w: there is %s, and no file marker.%s.* that names the ledger in "+
-				"use", errMissingMarker, ledgers[0], markerName)
+			return fmt.Errorf("%w: found %s, but the marker file marker.%s.* is missing",
+				errMissingMarker, ledgers[0], markerName)
 		}
 		return d.setCurrent(1)
 	}
 
 	if d.number, err = strconv.ParseUint(value, 10, 64); err != nil {
-		return fmt.Errorf("the marker names no ledger: %w", err)
+		return fmt.Errorf("invalid ledger marker: %w", err)
 	}
 	d.newest = d.number
 	return d.removeLeftovers(ledgers)
 }
 
-// removeLeftovers removes older files of the marker, and all ledgers but the current one.
+// removeLeftovers removes obsolete marker files, and all ledgers except the current one.
 func (d *storeDir) removeLeftovers(ledgers []string) error {
 	if err := d.marker.RemoveObsolete(); err != nil {
 		return err

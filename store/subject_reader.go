@@ -16,7 +16,7 @@ type subjectReader struct {
 	prefix              []byte // the common prefix of the keys that are being read
 }
 
-// accessPattern says in which order a subjectReader is asked for subjects.
+// accessPattern is the order in which a subjectReader visits subjects.
 type accessPattern uint8
 
 const (
@@ -48,7 +48,7 @@ func newSubjectReader(from pebble.Reader, access accessPattern) (*subjectReader,
 	return &subjectReader{linkIter: linkIter, eventIter: eventIter, access: access}, nil
 }
 
-// close returns err, or else an error of closing.
+// close closes the iterators. It returns err if that isn't nil, and otherwise any close error.
 func (r *subjectReader) close(err error) error {
 	return closeIter(r.eventIter, closeIter(r.linkIter, err))
 }
@@ -67,8 +67,7 @@ func (r *subjectReader) each(iter *pebble.Iterator, f func(key, value []byte) er
 	})
 }
 
-// advance moves an iterator forward to the first key from r.prefix on, and reports whether there is
-// such a key.
+// advance moves an iterator to the first key at or after r.prefix, and reports whether it exists.
 func (r *subjectReader) advance(iter *pebble.Iterator) bool {
 	for steps := 0; steps < maxSteps && iter.Valid(); steps++ {
 		if bytes.Compare(iter.Key(), r.prefix) >= 0 {
@@ -77,7 +76,7 @@ func (r *subjectReader) advance(iter *pebble.Iterator) bool {
 		iter.Next()
 	}
 
-	// A seek would forget the error of a step.
+	// Check the error first, because a seek would clear it.
 	return iter.Error() == nil && iter.SeekGE(r.prefix)
 }
 

@@ -16,12 +16,12 @@ type summaryBuilder struct {
 	key       Key
 	record    consent.Record  // the fold of the events so far
 	newest    []consent.Event // the events at the record's newest time
-	next      []byte          // the ledger's key at which reading goes on
+	next      []byte          // ledger key at which reading resumes
 	retracted map[consent.EventID]bool
 }
 
-// newSummaryBuilder returns a builder at the beginning of a history. It reads the retractions
-// first, because they follow the events that they take back.
+// newSummaryBuilder returns a builder at the start of a history. It reads the retractions first,
+// because they follow their targets.
 func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 	b := &summaryBuilder{
 		historySummary: historySummary{entries: map[Key]consent.SummaryEntry{}},
@@ -33,7 +33,7 @@ func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 	retractions := events.plainEvents(events.eventsOfKind(key, isRetraction))
 	retractedBy := consent.Retractions(retractions)
 	for i := range retractions {
-		// A retraction that was retracted itself takes nothing back.
+		// A retracted retraction has no effect.
 		if retractedBy[i] < 0 {
 			b.retracted[retractions[i].Retraction.Of] = true
 		}
@@ -53,7 +53,7 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		return
 	}
 
-	// A dry run that is too expensive now may fit once the background has built the summary.
+	// A dry run that is too expensive now may fit once BuildSummaries has finished.
 	cache := &txn.state.histories
 	defer func() {
 		isTooLong := errors.Is(txn.err, consent.ErrLongHistory)
@@ -68,7 +68,7 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		return
 	}
 
-	// An entry takes over what the background has read. A preview lacks the lock for that.
+	// An entry takes over the background builder. A preview can't, because it lacks the apply lock.
 	var builder *summaryBuilder
 	if !txn.isPreview && cache.building != nil && cache.building.key == key {
 		builder = cache.building
@@ -77,7 +77,7 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		builder = newSummaryBuilder(&txn.eventReader, key)
 	}
 
-	// The summary is used only if building it has led to the subject's record.
+	// Use the summary only if it reproduces the subject's record.
 	ok, _ := builder.read(txn, s, foldCtx, unlimited)
 	if ok && builder.record.EqualExceptRevision(s.record) {
 		s.setSummary(&builder.historySummary)
@@ -106,7 +106,7 @@ func (b *summaryBuilder) read(
 		return txn.charge(costSummarized * max(1, len(stored.event.Scope.Permissions)))
 	})
 
-	// A summary can take only new events, and no change of an older event.
+	// A summary supports only appended events, not changes to existing ones.
 	for i := range entryChanges {
 		change := &entryChanges[i]
 		isNew := !change.removed && change.event.index == txn.index
@@ -120,7 +120,7 @@ func (b *summaryBuilder) read(
 func (b *summaryBuilder) add(
 	txn *entryTxn, changes []eventChange, event *consent.Event, foldCtx consent.FoldContext,
 ) bool {
-	// The builder can only go forwards in time, and by the rules with which it began.
+	// Events must be in time order, and the rules must not change during the build.
 	wasRefolded := len(b.record) > 0 && b.record.FoldedBy() != foldCtx.Rules
 	if event.OccurredAt < b.record.Newest() || wasRefolded {
 		return false
@@ -138,7 +138,7 @@ func (b *summaryBuilder) add(
 	pseudonyms := txn.state.pseudonyms
 	entries := pseudonyms.entriesOf(event, b.entries)
 
-	// A retraction and the event that it takes back are folded without their effect.
+	// A retraction and its target are folded without effect.
 	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
 		// A retracted link may bring back the link that it has replaced. Only the whole history
 		// shows whether it does: see consent/fold_links.go.
@@ -169,8 +169,8 @@ func (b *summaryBuilder) add(
 	return ok && originalAt == 0
 }
 
-// BuildSummaries summarizes long histories beside checks and writes, so that no event has to wait
-// for that. The first call reads the whole ledger to find them, and may compact it. Later calls
+// BuildSummaries summarizes long histories concurrently with checks and writes, so that no write
+// has to do it. The first call reads the whole ledger to find them, and may compact it. Later calls
 // summarize the histories that have grown or changed since.
 func (s *Store) BuildSummaries(ctx context.Context) error {
 	return s.withState(func(st *state) error {
@@ -231,7 +231,7 @@ func (s *Store) scanHistories(ctx context.Context, st *state) error {
 // buildPendingSummaries summarizes the long histories that were found so far.
 func (s *Store) buildPendingSummaries(ctx context.Context, st *state) (err error) {
 	for _, key := range st.histories.takeSampled() {
-		st.lengthOf(key) // it caches the length
+		st.lengthOf(key) // caches the length
 	}
 	for _, key := range st.histories.pendingSummaries() {
 		err = cmp.Or(err, s.buildSummary(ctx, st, key))
@@ -247,7 +247,7 @@ func (s *Store) buildSummary(ctx context.Context, st *state, key Key) error {
 		if more, err := s.buildStep(st, builder, isFirst); !more {
 			return err
 		}
-		time.Sleep(min(time.Since(began), time.Millisecond)) // entries get the lock meanwhile
+		time.Sleep(min(time.Since(began), time.Millisecond)) // let entries take the lock
 	}
 	return ctx.Err()
 }
@@ -263,7 +263,7 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	if isFirst {
 		st.histories.building = builder
 	} else if st.histories.building != builder {
-		// An entry has taken the builder over, or has changed the subject's past.
+		// An entry has taken over the builder, or changed earlier events.
 		return false, nil
 	}
 
@@ -273,8 +273,8 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	subject := txn.subject(key)
 	tenant := txn.tenantsByNumber()[subject.record.Tenant()]
 
-	// A subject may have got a summary from an entry meanwhile. Hashes of erased evidence and
-	// outdated rules allow no summary.
+	// An entry may have built the summary in the meantime. A history with evidence hashes or
+	// outdated rules can't be summarized.
 	ok := false
 	needsSummary := tenant != nil && subject.summary == nil
 	hasKnownRules := subject.record.FoldedBy() >= consent.OldestRules
@@ -286,8 +286,8 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 		return true, nil
 	}
 
-	// The summary is used only if building it has led to the subject's record. Either way the
-	// attempt is noted, so that a failure isn't repeated for the same history.
+	// Use the summary only if it reproduces the subject's record. Record the attempt either way, so
+	// that a failed build isn't repeated for the same history.
 	if ok && builder.record.EqualExceptRevision(subject.record) {
 		subject.setSummary(&builder.historySummary)
 		st.histories.publish(s.applied.get(), txn.subjects)

@@ -26,8 +26,8 @@ func (txn *entryTxn) putTenant(tenant consent.Tenant) {
 	txn.tenants[tenant.Name] = &tenant
 }
 
-// tenantWithNames returns the tenant of a write, with a number for each name in the write's events.
-// It adds a new or changed tenant to the transaction.
+// tenantWithNames returns a write's tenant with all of the write's names interned. It adds a new or
+// changed tenant to the transaction.
 func tenantWithNames(txn *entryTxn, write *WriteCommand) (consent.Tenant, error) {
 	tenant := txn.tenant(write.Tenant)
 	if tenant.Number > consent.MaxTenant {
@@ -42,7 +42,7 @@ func tenantWithNames(txn *entryTxn, write *WriteCommand) (consent.Tenant, error)
 		case err == nil:
 			tenant.Names = names
 		case event.IsDenial():
-			// No number is left. A blocking event is written anyway, and applies to everything.
+			// The name table is full. A blocking event is still written, and applies to everything.
 		default:
 			return consent.Tenant{}, err
 		}
@@ -117,7 +117,7 @@ func readTenants(
 	tenants := map[string]*consent.Tenant{}
 	err := scanPrefix(from, []byte{prefixTenant}, func(key, value []byte) (err error) {
 		if len(key) != 1+4 {
-			return fmt.Errorf("%w: the tenant %x", ErrLedger, key)
+			return fmt.Errorf("%w: invalid tenant key %x", ErrLedger, key)
 		}
 		tenant := &consent.Tenant{
 			Name: string(value), Number: binary.BigEndian.Uint32(key[1:]), Epoch: epoch,
@@ -142,18 +142,18 @@ func readNames(from pebble.Reader, tenant *consent.Tenant) error {
 
 	return scanPrefix(from, prefix, func(key, value []byte) error {
 		if len(key) != len(prefix)+numberBytes || len(value) < 1 {
-			return fmt.Errorf("%w: the name %x", ErrLedger, key)
+			return fmt.Errorf("%w: invalid name entry %x", ErrLedger, key)
 		}
 		kind, text := consent.NameKind(value[0]), string(value[1:])
 		names, err := tenant.Names.Add(kind, text)
 		if err != nil {
-			return fmt.Errorf("%w: the name %x: %w", ErrLedger, key, err)
+			return fmt.Errorf("%w: invalid name entry %x: %w", ErrLedger, key, err)
 		}
 		tenant.Names = names
 
 		stored := consent.NameID(binary.BigEndian.Uint16(key[len(prefix):]))
 		if id := names.ID(kind, text); id != stored {
-			return fmt.Errorf("%w: the name %x has number %d", ErrLedger, key, id)
+			return fmt.Errorf("%w: name entry %x has unexpected id %d", ErrLedger, key, id)
 		}
 		return nil
 	})

@@ -9,11 +9,11 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// TenantStats counts a tenant's subjects and events, and what an erasure of all would keep.
+// TenantStats counts a tenant's subjects and events, and what erasing all subjects would keep.
 type TenantStats struct {
 	Subjects      int
 	Events        int
-	Denials       int          // blocking events, which go on applying
+	Denials       int          // blocking events, which survive an erasure
 	Evidence      int          // events that are kept as evidence for a time
 	EvidenceUntil consent.Time // when the last evidence is due for removal; 0 for none
 }
@@ -24,8 +24,8 @@ func (t *TenantStats) addEvidence(until consent.Time) {
 	t.EvidenceUntil = max(t.EvidenceUntil, until)
 }
 
-// addKeptByErasure counts the events of events[first:end] that an erasure would keep. The events
-// around that range only help to decide.
+// addKeptByErasure counts the events in events[first:end] that an erasure would keep. The
+// surrounding events are only context.
 func (t *TenantStats) addKeptByErasure(
 	events []storedEvent, first, end int, policy *consent.Policy, now consent.Time,
 ) {
@@ -50,8 +50,8 @@ func (t *TenantStats) addKeptByErasure(
 	}
 }
 
-// TenantStats returns a tenant's figures, or ErrUnknownTenant. It reads all records, and the events
-// of the tenant.
+// TenantStats returns a tenant's statistics, or ErrUnknownTenant. It reads all records, and the
+// tenant's events.
 func (s *Store) TenantStats(ctx context.Context, tenant string) (stats TenantStats, err error) {
 	var after *Key
 	for more := true; more && err == nil; more = after != nil {
@@ -64,9 +64,9 @@ func (s *Store) TenantStats(ctx context.Context, tenant string) (stats TenantSta
 // its last history to the end.
 const maxEventsCounted = 20_000
 
-// AddTenantStats adds the figures of a page of a tenant's subjects to stats. The page begins after
-// a key, and ends with the key last at the latest; nil stands for no such bound. If the page ends
-// early, because one call reads a limited number of records and events, next is its last key.
+// AddTenantStats adds one page of a tenant's subjects to stats. The page covers the keys in (after,
+// last], where nil means unbounded. One call reads a limited number of records and events. If it
+// stops early, next is the last key that it read.
 func (s *Store) AddTenantStats(
 	ctx context.Context, stats *TenantStats, tenant string, after, last *Key,
 ) (next *Key, err error) {
@@ -99,7 +99,7 @@ func (s *Store) AddTenantStats(
 	return next, err
 }
 
-// tenantCounter adds the subjects of one tenant to its figures.
+// tenantCounter accumulates one tenant's statistics.
 type tenantCounter struct {
 	stats     *TenantStats
 	tenant    uint32
@@ -143,7 +143,7 @@ func (c *tenantCounter) addSubject(subject Key) error {
 	err := c.subjects.events(subject, func(key, value []byte) error {
 		c.loop.Pace()
 
-		// Evidence of an earlier erasure is counted here, because histories leaves it out.
+		// Count retained evidence here, because the chunk reader skips it.
 		c.stats.Events++
 		if _, stored, _ := readEventHeader(value); stored.retainedUntil != 0 {
 			c.stats.addEvidence(stored.retainedUntil)
@@ -157,10 +157,10 @@ func (c *tenantCounter) addSubject(subject Key) error {
 	return err
 }
 
-// UnerasedSubjects returns up to limit subjects of a tenant that have events after their last
-// erasure, or were never erased. They are in key order and follow after. next is the start of the
-// next page, or nil if there is none. A page may be empty, because one call scans a limited number
-// of records.
+// UnerasedSubjects returns up to limit subjects of a tenant that were never erased, or have events
+// after their last erasure. They are in key order, starting after the given key. next is the cursor
+// for the next page, or nil. A page may be empty, because one call scans a limited number of
+// records.
 func (s *Store) UnerasedSubjects(
 	tenant string, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {

@@ -12,8 +12,8 @@ import (
 // include them. The changes become visible only after the ledger's batch is committed: records
 // first, then the head.
 //
-// The transaction decides nothing about events, links or restores. Such a rule is a function or a
-// type that takes a transaction, so a preview, a restore and a migration share it with an entry.
+// The transaction contains no domain logic. That lives in functions and types that take a
+// transaction, so that entries, previews, restores and migrations share it.
 type entryTxn struct {
 	// The reader shows the ledger before the entry. It also holds the transaction's first error,
 	// after which the entry must not be committed.
@@ -24,7 +24,7 @@ type entryTxn struct {
 	loop  pacer.Loop // see Store.loopFor
 	// isPreview means that the transaction is never committed. preview.go lists what differs.
 	isPreview bool
-	// minSummarized is the length from which on a history gets a summary, or unlimited.
+	// minSummarized is the minimum length of a history that gets a summary, or unlimited.
 	minSummarized int
 
 	// The position and the times of the entry.
@@ -39,7 +39,7 @@ type entryTxn struct {
 
 	rules    consent.Rules            // the rules of the current command
 	ordinal  uint32                   // the number of the next event within the entry
-	retracts map[consent.EventID]bool // the events that the entry's retractions name
+	retracts map[consent.EventID]bool // targets of the entry's retractions
 
 	// The state with the entry's changes so far.
 	meta          meta
@@ -106,14 +106,13 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 		imports:       map[uint64]*importState{},
 		retention:     retentionChanges{State: st.retention.Load()},
 	}
-	txn.nextTenant += uint32(len(txn.retention.Purged)) //nolint:gosec // tenants had these numbers
+	txn.nextTenant += uint32(len(txn.retention.Purged)) //nolint:gosec // bounded by MaxTenant
 	txn.meta.applied = index
 	txn.meta.stamp = times.Stamp
 
 	if clocked {
-		// An entry with the cluster's clock only lowers the horizon. A horizon from a clock that
-		// was ahead would refuse all requests until that time. The lower limit of now keeps the
-		// subtraction from wrapping around.
+		// A clocked entry only lowers the horizon. A horizon set by a fast clock would otherwise
+		// reject all requests until that time. now is clamped to prevent an underflow.
 		now := uint64(max(times.Now, (horizonLag+1)*second)) / second
 		txn.meta.horizon = min(txn.meta.horizon, now-horizonLag)
 	} else {
@@ -173,7 +172,7 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 	return s
 }
 
-// historyOf returns the events of some kinds in a subject's history, with those of the entry.
+// historyOf returns a subject's events of the given kinds, including the entry's changes.
 func (txn *entryTxn) historyOf(
 	key Key, s *pendingSubject, kinds ...consent.EventKind,
 ) []storedEvent {
@@ -185,9 +184,9 @@ func (txn *entryTxn) historyOf(
 	return ofKinds(all, isWanted)
 }
 
-// eachEventAfterChanges calls visit for a subject's events of some kinds from a time on, as they
-// are after the entry's changes. It visits the ledger's unchanged events in order, until visit
-// returns false. Then it visits all changed events.
+// eachEventAfterChanges calls visit for a subject's events of the wanted kinds at or after from,
+// including the entry's changes. It visits the ledger's unchanged events in order until visit
+// returns false, and then all changed events.
 func (txn *entryTxn) eachEventAfterChanges(
 	key Key, from consent.Time, isWanted func(consent.EventKind) bool,
 	visit func(*storedEvent) bool,
@@ -212,5 +211,5 @@ func (txn *entryTxn) eachEventAfterChanges(
 	}
 }
 
-// set adds a pair to the entry's batch. The transaction keeps an error.
+// set adds a pair to the entry's batch, and records any error in the transaction.
 func (txn *entryTxn) set(key, value []byte) { txn.fail(txn.batch.Set(key, value, nil)) }

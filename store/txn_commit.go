@@ -67,15 +67,15 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 	}
 	txn.writeEvidence(key, s)
 
-	// Answers for the past times at which the removed events applied can't be given any more.
-	// Events that weren't recorded before now have decided no past answer, and leave no gap.
+	// Past answers are unavailable for the period in which the removed events applied. Events that
+	// were recorded just now affected no past answer, and leave no gap.
 	if g := (gap{s.removed.first, txn.now}); g.from != 0 && g.from < g.until {
 		txn.set(gapKey(subjectGapPrefix(key), g), gapValue(s.removed.importNumber))
 	}
 }
 
-// eraseLater makes later entries remove a subject's erased events, from the key of an event on. It
-// writes a due key with a value. The due keys of retained evidence have none.
+// eraseLater schedules an incremental erasure that starts at the event key from. Its due key has a
+// value, unlike those of retained evidence.
 func (txn *entryTxn) eraseLater(from []byte) {
 	due := max(txn.dueBy-60*second, consent.MinTime) // a time that every clock has passed
 	txn.nextDue = min(txn.nextDue, due)
@@ -155,7 +155,7 @@ func (txn *entryTxn) publish() {
 		Tenants: txn.tenantsAfter(),
 	})
 
-	// Near caches may still have records from before a migration, which was no change in the log.
+	// Near caches may hold records from before a migration, which bypasses the log.
 	beginsTerm := txn.meta.term != st.meta.term
 	if beginsTerm && txn.agreement != Settled {
 		st.changes.forgetBefore(head)
@@ -165,8 +165,8 @@ func (txn *entryTxn) publish() {
 	st.agreement = txn.agreement
 	st.nextDue = txn.nextDue
 
-	// Subscribers are told of new tenants and new policies. New names alone aren't reported. If
-	// they matter to the policy, the tenant has a new Policy too: see consent.Policy.WithNames.
+	// Notify subscribers of new tenants and policies, but not of new names. If a name affects the
+	// policy, the tenant has a new Policy too: see consent.Policy.WithNames.
 	var changed []tenantChange
 	for name, tenant := range txn.tenants {
 		if old, found := txn.tenantsBefore[name]; !found || old.Policy != tenant.Policy {

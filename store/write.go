@@ -41,8 +41,8 @@ func writeResult(txn *entryTxn, o outcome) Result {
 type pendingWrite struct {
 	*WriteCommand
 
-	// original is nil unless a restore writes an event of the replaced state again. The write then
-	// has only that event, which keeps its recordings and its marks.
+	// original is set if a restore rewrites an event of the replaced state. The write then contains
+	// only that event, which keeps its recordings and flags.
 	original *storedEvent
 }
 
@@ -50,14 +50,14 @@ type pendingWrite struct {
 // without a time of recording is written like a new event, as the last release's replicas do.
 func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.recordedAt != 0 }
 
-// writeEvents folds the events of a write into their subjects, all or none, and sets the events'
-// times. It returns the effect of each event, or the reason why the write is refused.
+// writeEvents atomically folds a write's events into their subjects, and sets their timestamps. It
+// returns the effect of each event, or the reason for rejecting the write.
 func writeEvents(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
 	return pendingWrite{WriteCommand: write}.apply(txn)
 }
 
-// apply is writeEvents for a write of any origin. Everything that can refuse the write comes before
-// the first event is folded.
+// apply implements writeEvents for both new and restored events. All validation happens before the
+// first event is folded.
 func (w pendingWrite) apply(txn *entryTxn) (_ []consent.Effect, err error) {
 	if err := txn.retention.checkName(w.Tenant); err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func (w pendingWrite) apply(txn *entryTxn) (_ []consent.Effect, err error) {
 		return nil, err
 	}
 
-	// Nothing refuses the write from here on.
+	// The write can't be rejected after this point.
 	writer := eventWriter{txn: txn, write: w, tenant: tenant}
 	effects := writer.foldEvents(links.exists)
 	if changesLinks {
@@ -89,7 +89,8 @@ func (w pendingWrite) apply(txn *entryTxn) (_ []consent.Effect, err error) {
 	return effects, nil
 }
 
-// admitImported returns a write as the state of its import allows it, or consent.ErrImportUndone.
+// admitImported checks a write against the state of its import. It returns the write to apply, or
+// consent.ErrImportUndone.
 func admitImported(txn *entryTxn, write *WriteCommand) (*WriteCommand, error) {
 	if write.ImportNumber == 0 {
 		return write, nil
@@ -97,8 +98,7 @@ func admitImported(txn *entryTxn, write *WriteCommand) (*WriteCommand, error) {
 
 	switch imported := txn.importOf(write.ImportNumber); {
 	case imported == nil:
-		// A restore has removed the import, which is still running. It is entered again, because an
-		// undo refuses an unknown number.
+		// A restore removed the import while it was running. Recreate it, so that it can be undone.
 		txn.imports[write.ImportNumber] = &importState{tenant: write.Tenant, changed: true}
 		return write, nil
 	case imported.undoneAt == 0:
@@ -106,8 +106,8 @@ func admitImported(txn *entryTxn, write *WriteCommand) (*WriteCommand, error) {
 	case !write.OnlyDenies():
 		return nil, consent.ErrImportUndone
 	default:
-		// Blocking events are never refused. They are written outside the import, because its undo
-		// may have passed their subjects already.
+		// Blocking events are never rejected. They are written outside the import, because the undo
+		// may already have processed their subjects.
 		plain := *write
 		plain.ImportNumber = 0
 		plain.Rows = nil

@@ -1,22 +1,22 @@
-// Package enumerate is the specification of consentd's answers, as a test. It states the promises
-// of the manual, applies all short histories of events to a store, and compares the answers with
-// each promise. Nothing is random, so it never fails by luck.
+// Package enumerate is an executable specification of consentd's answers. It states the manual's
+// promises as predicates, applies all short event histories to a store, and checks the answers
+// against each promise. It is deterministic.
 //
 // # What to read
 //
-// Begin with promises_test.go: each promise has a sentence, an example and a predicate. The
-// predicates know the manual, and neither records nor folding.
+// Start with promises_test.go: each promise has a description, an example and a predicate. The
+// predicates are based on the manual alone, and are independent of records and folding.
 //
-// A history is written as "grant a; withdraw a; nightly#1": the id a consents, withdraws, and then
-// step 1 is sent again without a date. Each such kind of step is a letter. A topic has an alphabet
-// of letters, a length, and the policies by which each history is asked.
+// A history is written as "grant a; withdraw a; nightly#1": id a consents, withdraws, and then step
+// 1 is replayed without a date. Each kind of step is a letter. A topic defines an alphabet of
+// letters, a maximum length, and the policies under which each history is checked.
 //
 // The other files, without their _test.go:
 //
-//	may_allow, must_allow       when an ALLOW is justified, and when it is owed
+//	may_allow, must_allow       when an ALLOW is justified, and when it is required
 //	story, view, links          which steps apply, from when, and for which ids
 //	letters, history            the notation
-//	topics, policies, questions what is tried, and what is asked
+//	topics, policies, questions the inputs and checks
 //	search, trial               the enumeration, and the answers that a promise compares
 //	batch, writes, replica      how histories get into a store
 //	forgetting                  the same histories with and without the deletions of forget_after
@@ -38,8 +38,8 @@
 //
 // # Limits
 //
-// Histories with equal answers aren't merged, because hidden state causes most bugs. The last
-// step of a longest history is mostly a preview, so the promises that ask the store again reach one
-// step less. The server isn't part of the test: a consent string is recorded as the events that the
-// server chooses in the plain cases. Only the newest rules are tried.
+// Histories with equal answers aren't merged, because hidden state causes most bugs. The last step
+// of a maximum-length history is usually a preview, so promises that query the store again cover
+// one step less. The server isn't tested: a consent string is recorded as the events that the
+// server derives in the simple cases. Only the newest rules are tested.
 package enumerate

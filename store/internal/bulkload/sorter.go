@@ -17,7 +17,7 @@ import (
 const (
 	// runBytes is the amount of data that a Sorter sorts in memory.
 	runBytes = 8 << 20
-	// chunksPerRun is the number of files of a run. The merge holds one of each run in memory.
+	// chunksPerRun is the number of files per run. The merge holds one chunk per run in memory.
 	chunksPerRun = 64
 )
 
@@ -38,7 +38,7 @@ func NewSorter(fs vfs.FS, dir string) *Sorter {
 	return &Sorter{fs: fs, dir: dir, runBytes: runBytes}
 }
 
-// Add adds a copy of a pair, whose key isn't empty. It replaces an earlier pair with the same key.
+// Add copies a pair, replacing any earlier one with the same key. The key must not be empty.
 func (s *Sorter) Add(key, value []byte) error {
 	s.offsets = append(s.offsets, len(s.buffer))
 	s.buffer = appendPair(s.buffer, key, value)
@@ -92,7 +92,7 @@ func (s *Sorter) Drain(f func(key, value []byte) error) error {
 	}
 	heap.Init(&heads)
 
-	// A pair is passed on one step late, because only the next key shows whether it was replaced.
+	// Look ahead by one pair, because only the next key shows whether this one was replaced.
 	var key, value []byte
 	for len(heads) > 0 {
 		key = append(key[:0], heads[0].key...)
@@ -148,7 +148,7 @@ func (h *runHead) advance() (err error) {
 	return nil
 }
 
-// runHeap implements heap.Interface. Of equal keys, that of the earlier run comes first.
+// runHeap implements heap.Interface. Equal keys are ordered by run number.
 type runHeap []*runHead
 
 // advance moves past the smallest pair.

@@ -37,10 +37,10 @@ type Tables struct {
 	paths     []string
 	table     *sstable.Writer // nil between two tables
 	section   byte
-	unchecked int // the bytes that were added since the last estimate of the table's size
+	unchecked int // bytes added since the last size estimate
 }
 
-// NewTables returns a writer for a database that was opened with some options. dir is an existing
+// NewTables returns a table writer for db, which was opened with options. dir must be an existing
 // directory on the database's volume. The caller must call Close, and remove dir.
 func NewTables(db *pebble.DB, options *pebble.Options, dir string) *Tables {
 	options = options.Clone()
@@ -52,7 +52,7 @@ func NewTables(db *pebble.DB, options *pebble.Options, dir string) *Tables {
 	}
 }
 
-// Add writes a pair, whose key isn't empty.
+// Add writes a pair. The key must not be empty.
 func (t *Tables) Add(key, value []byte) error {
 	if t.table == nil || key[0] != t.section || t.isFull() {
 		if err := t.beginTable(key[0]); err != nil {
@@ -90,7 +90,8 @@ func (t *Tables) beginTable(section byte) error {
 	return nil
 }
 
-// Ingest durably moves all tables into the database. It links them, and so needs no further space.
+// Ingest durably moves all tables into the database. It uses hard links, so it needs no extra
+// space.
 func (t *Tables) Ingest(ctx context.Context) error {
 	if err := errors.Join(t.Close(), ctx.Err()); err != nil || len(t.paths) == 0 {
 		return err

@@ -15,8 +15,8 @@ const (
 	slots = 1 << 20 // 2 MiB
 )
 
-// Table has the bounds. The zero value says that all histories are empty. It isn't safe for
-// concurrent use.
+// Table stores the bounds. In the zero value, all bounds are zero. It isn't safe for concurrent
+// use.
 type Table struct {
 	slots [slots]slot
 }
@@ -28,20 +28,19 @@ type slot struct {
 	growth  uint8 // the sum of the reported growth
 }
 
-// NoteLength records that a history has, or had, at most so many events.
+// NoteLength records an upper bound on a history's current or earlier length.
 func (t *Table) NoteLength(key consent.Pseudonym, events int) {
 	s := t.slotOf(key)
 	s.longest = max(s.longest, saturated(events))
 }
 
-// NoteGrowth records that a history of unknown length has grown by at most so many events.
+// NoteGrowth records an upper bound on the growth of a history of unknown length.
 func (t *Table) NoteGrowth(key consent.Pseudonym, events int) {
 	s := t.slotOf(key)
 	s.growth = saturated(int(s.growth) + events)
 }
 
-// Bound returns a number of events that a history doesn't exceed. ok is false if the history may
-// have more than Max events.
+// Bound returns an upper bound on a history's length. ok is false if the bound exceeds Max.
 func (t *Table) Bound(key consent.Pseudonym) (events int, ok bool) {
 	s := t.slotOf(key)
 	events = int(s.longest + s.growth)

@@ -1,4 +1,4 @@
-// Package linkgraph finds out which ids belong to one person, and until when, from the links in
+// Package linkgraph determines which ids belong to one person, and until when, from the links in
 // their histories.
 //
 // A node of the graph is one id in one of its periods: see consent.LinkPeriod. A link joins the
@@ -17,8 +17,8 @@ import (
 // Key is the pseudonym of an id.
 type Key = consent.Pseudonym
 
-// Link is an id that another id shares blocking events with: all of them if the two are linked, or
-// else the events until some time.
+// Link is an id with which another id shares blocking events: all of them while the two are linked,
+// and otherwise the events up to Until.
 type Link struct {
 	Key   Key
 	Until consent.Time // consent.MaxTime if they are linked
@@ -47,27 +47,26 @@ func CompareKeys(a, b Key) int {
 	return cmp.Compare(a[1], b[1])
 }
 
-// Graph resolves links. It asks for the periods of each id once, so it doesn't see later changes of
-// a history.
+// Graph resolves links. It caches each id's periods, so it doesn't see later changes to a history.
 type Graph struct {
 	source Source
 	ids    map[Key]*id
 	sets   map[string]*set
 
-	searches int // the number of searches so far, with which a search marks what it has seen
+	searches int // generation counter for the seenIn fields
 
 	// Scratch space.
 	nameBuf []byte
 	linkBuf []Link
 }
 
-// Source has the links of ids.
+// Source provides the links of ids.
 type Source interface {
 	// Periods returns the periods of an id, the current period first.
 	Periods(key Key) []consent.LinkPeriod
 }
 
-// New returns the graph of some links.
+// New returns a graph that reads its links from source.
 func New(source Source) *Graph {
 	return &Graph{source: source, ids: map[Key]*id{}, sets: map[string]*set{}}
 }
@@ -90,13 +89,13 @@ type node struct {
 
 // group is a connected component.
 type group struct {
-	// lastEnds has each id with the end of its last period in the group, in key order.
+	// lastEnds lists each id with the end of its last period in the group, in key order.
 	lastEnds []Link
 	seenIn   int // the last call of groupsOf that has returned the group
 }
 
-// AppendLinks appends the links of an id in the order of Compare. Two ids are linked until the
-// first of them leaves. Of several such times, the latest applies.
+// AppendLinks appends the links of an id in Compare order. Two ids are linked until either leaves.
+// If that happened more than once, the latest time applies.
 func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
 	// An id that has left is alone in its current period.
 	isAlone := func(found *group) bool { return len(found.lastEnds) == 1 }
@@ -158,7 +157,7 @@ func (g *Graph) Connected(key Key) (keys []Key) {
 	return keys
 }
 
-// IsLinked reports whether the current period of an id has a link of exactly some ids.
+// IsLinked reports whether key's current period contains a link between exactly the given ids.
 func (g *Graph) IsLinked(key Key, ids []Key) bool { return g.idOf(key).periods[0].Has(ids) }
 
 // Ends returns the end of each period in which two ids were in one group. Such a period ends as
@@ -175,8 +174,8 @@ func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 	return ends
 }
 
-// LastLeaving returns the time at which the last other id has left the group of an id's period. It
-// is zero if the group has no other id, and consent.MaxTime if another id is still in it.
+// LastLeaving returns when the last other id left the group of the given period of key. It returns
+// zero if the group has no other id, and consent.MaxTime if another id is still in it.
 func (g *Graph) LastLeaving(key Key, period int) (at consent.Time) {
 	for _, other := range g.groupOf(&g.idOf(key).nodes[period]).lastEnds {
 		if other.Key != key {
@@ -203,7 +202,7 @@ func (g *Graph) groupsOf(key Key) (groups []*group) {
 	return groups
 }
 
-// groupOf returns the group of a node, and resolves it at the first call for any of its nodes.
+// groupOf returns a node's group, and caches it for all members.
 func (g *Graph) groupOf(start *node) *group {
 	if start.group != nil {
 		return start.group
@@ -213,7 +212,7 @@ func (g *Graph) groupOf(start *node) *group {
 	for _, member := range g.search(start) {
 		member.group = found
 
-		// The periods of one id mostly follow each other, which saves most of the sorting.
+		// The periods of one id are usually adjacent, and merging them saves most of the sorting.
 		end := Link{member.id.key, member.period.Until}
 		if last := len(found.lastEnds) - 1; last >= 0 && found.lastEnds[last].Key == end.Key {
 			found.lastEnds[last].Until = max(found.lastEnds[last].Until, end.Until)
@@ -227,12 +226,12 @@ func (g *Graph) groupOf(start *node) *group {
 	return found
 }
 
-// search returns a node and all nodes that links connect with it, breadth-first.
+// search returns all nodes that are reachable from start, including start, breadth-first.
 func (g *Graph) search(start *node) []*node {
 	g.searches++
 	start.seenIn = g.searches
 
-	// The result is the queue.
+	// The result doubles as the queue.
 	members := []*node{start}
 	for i := 0; i < len(members); i++ {
 		for _, s := range members[i].sets {
@@ -253,7 +252,7 @@ func (g *Graph) search(start *node) []*node {
 	return members
 }
 
-// idOf returns an id, and reads its periods at the first call.
+// idOf returns the id for a key, and loads its periods on first use.
 func (g *Graph) idOf(key Key) *id {
 	if known := g.ids[key]; known != nil {
 		return known
@@ -276,7 +275,7 @@ func (g *Graph) idOf(key Key) *id {
 
 		first := len(sets)
 		for _, keys := range n.period.Sets {
-			// A link names the id that has it. Any other set would join ids in only one direction.
+			// Ignore a link that doesn't include its own id, because it would be one-directional.
 			position := slices.Index(keys, key)
 			if position < 0 {
 				continue
@@ -294,7 +293,7 @@ func (g *Graph) idOf(key Key) *id {
 	return added
 }
 
-// setOf returns the set of some ids.
+// setOf returns the interned set of the given ids.
 func (g *Graph) setOf(keys []Key) *set {
 	g.nameBuf = g.nameBuf[:0]
 	for _, key := range keys {
@@ -310,12 +309,12 @@ func (g *Graph) setOf(keys []Key) *set {
 	return s
 }
 
-// set is the ids of a link. Its reunions divide the nodes that have it into stretches, and it joins
-// the nodes of one stretch. Most sets have no reunion, and so a single stretch.
+// set represents a link between a specific set of ids. Its reunions (see reunionsOf) divide time
+// into stretches, and it connects only the nodes within a stretch. Most sets have one stretch.
 type set struct {
 	keys []Key
-	// nodes has the nodes of each id that have the set, once that id's periods are read. After a
-	// retraction under an id, there may be none.
+	// nodes[i] lists the nodes of keys[i] that contain this link, once that id's periods are
+	// loaded. It may be empty after a retraction.
 	nodes [][]*node
 
 	reunions  []consent.Time
@@ -352,8 +351,8 @@ func (g *Graph) stretchOf(s *set, n *node) *stretch {
 // them had left. Anna's phone and laptop were once in a group with the family's tablet, and both
 // were unlinked. A new link of phone and laptop must not bring the tablet back.
 //
-// Each history has to show the same link as its first since the unlink. In doubt there is no
-// reunion, and the ids share more.
+// Each history must show the same link as its first since the unlink. Ambiguous cases don't count
+// as a reunion, so the ids share more blocking events.
 func (g *Graph) reunionsOf(s *set) (times []consent.Time) {
 	// An id that has never left rules out any reunion. That is the usual case.
 	hasNeverLeft := func(key Key) bool { return len(g.idOf(key).periods) == 1 }
@@ -361,7 +360,7 @@ func (g *Graph) reunionsOf(s *set) (times []consent.Time) {
 		return nil
 	}
 
-	// linkedAnew counts for each time how many ids, from the first on, were linked anew then.
+	// linkedAnew counts, per timestamp, how many leading ids of s.keys were relinked at that time.
 	linkedAnew := map[consent.Time]int{}
 	for position, nodes := range s.nodes {
 		for _, n := range nodes {

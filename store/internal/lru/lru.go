@@ -23,7 +23,7 @@ type item[K comparable, V any] struct {
 	size  int
 }
 
-// New returns a cache whose values have at most some size together.
+// New returns a cache that limits the total size of its values to capacity.
 func New[K comparable, V any](capacity int) *Cache[K, V] {
 	return &Cache[K, V]{capacity: capacity, items: map[K]*list.Element{}}
 }
@@ -41,8 +41,8 @@ func (c *Cache[K, V]) Get(key K) (value V, found bool) {
 	return itemOf[K, V](element).value, true
 }
 
-// Put sets the value of a key, and evicts other values until all fit. A value that is larger than
-// the capacity stays alone.
+// Put sets a key's value, and evicts others until all fit. A value that exceeds the capacity is
+// kept as the only entry.
 func (c *Cache[K, V]) Put(key K, value V, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

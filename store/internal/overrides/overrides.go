@@ -1,13 +1,14 @@
-// Package overrides keeps watermarks of the events that may override the opt-out of a signal.
+// Package watermark tracks the time of the latest events that may override a privacy signal's
+// opt-out.
 //
 // A cookie sends Global Privacy Control on Monday, a customer consents on Tuesday, and the cookie
-// sends the signal again on Wednesday. Only a later check or link shows that the two are one
-// person, and Wednesday's signal then has to end the consent. So the replay has to be written, even
-// if the customer turns out to be a stranger. Without an overriding event of anybody since Monday,
-// the replay adds nothing.
+// sends the signal again on Wednesday. A later check or link may show that both are one person, and
+// Wednesday's signal must then override the consent. The replay therefore has to be written, even
+// if the customer turns out to be unrelated. It can be skipped only if no id of the tenant has had
+// an overriding event since Monday.
 //
-// The watermarks are upper bounds, and no replicated state. A watermark that is too late costs a
-// write. A watermark that is too early loses an opt-out.
+// Watermarks are upper bounds, and aren't replicated. One that is too late costs a write. One that
+// is too early loses an opt-out.
 package overrides
 
 import (
@@ -17,7 +18,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Watermarks has the time of the latest overriding events of each tenant. It is safe for concurrent
+// Watermarks holds the times of each tenant's latest overriding events. It is safe for concurrent
 // use.
 type Watermarks struct {
 	start consent.Time
@@ -37,19 +38,19 @@ type class uint8
 
 const (
 	stringConsent        class = iota // a consent from a TC string
-	undatedConsent                    // a consent with only its list's time or its string's day
+	undatedConsent                    // a consent dated only by its import, or its TC string's day
 	otherConsent                      // any other consent
 	processingRevocation              // a revocation of only the objection to processing
 	otherRevocation                   // any other revoked objection, and overriding grounds
 )
 
-// New returns the watermarks of a state that may have any event up to a time.
+// New returns watermarks that assume overriding events of every class up to start.
 func New(start consent.Time) *Watermarks {
 	return &Watermarks{start: start, latest: map[key]consent.Time{}}
 }
 
-// Observe raises the watermarks for an event, which has its final time. It has to be called before
-// the event becomes visible.
+// Observe raises the watermarks for an event. Call it after the event's timestamp is final, and
+// before the event becomes visible.
 func (w *Watermarks) Observe(tenant string, e *consent.Event) {
 	switch {
 	case e.Kind == consent.Granted && !e.IsDenial():
@@ -75,8 +76,9 @@ func classOfConsent(e *consent.Event) class {
 	}
 }
 
-// mayLimitString reports whether an undated consent has other dates than a TC string's. These also
-// limit an earlier string's consent, which Decide then takes for an ordinary consent.
+// mayLimitString reports whether an undated consent has validity dates that differ from a TC
+// string's. Such dates also limit an earlier TC string consent, which Decide then treats as an
+// ordinary consent.
 func mayLimitString(e *consent.Event) bool {
 	dated := consent.Event{Kind: e.Kind, OccurredAt: e.OccurredAt, Terms: e.Terms}
 	hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
@@ -116,12 +118,12 @@ func (w *Watermarks) Last(
 		}
 
 		include(otherConsent, denied.Name)
-		if !isObjection || !objectionOutweighsStrings(denied) {
+		if !isObjection || !gpcOverridesTCStrings(denied) {
 			include(stringConsent, denied.Name)
 		}
 
-		// An undated consent loses against an opt-out of its own permission, but may win against an
-		// opt-out of other advertising at the address.
+		// An undated consent can't override an opt-out of the same permission, but may override an
+		// opt-out of other advertising at the same address.
 		if denied.ID != p.ID {
 			include(undatedConsent, denied.Name)
 		}
@@ -138,6 +140,6 @@ func optOutApplies(optedOut, p *consent.Permission) bool {
 	return p.ID == optedOut.ID || slices.ContainsFunc(p.SameAddress, isOptedOut)
 }
 
-// objectionOutweighsStrings reports whether Global Privacy Control denies a permission in spite of
-// the consent in a later TC string.
-func objectionOutweighsStrings(p *consent.Permission) bool { return p.HonoursGPC && p.TCF != 0 }
+// gpcOverridesTCStrings reports whether Global Privacy Control denies a permission despite the
+// consent in a later TC string.
+func gpcOverridesTCStrings(p *consent.Permission) bool { return p.HonoursGPC && p.TCF != 0 }

@@ -15,11 +15,11 @@ const (
 	// reservedWords is the unused cache line at the start: location 0 means none.
 	reservedWords = 8
 
-	// minRunWords is the shortest rest of a region that is listed for further allocations.
+	// minRunWords is the smallest leftover region that is added to the free list.
 	minRunWords = 64
 
-	// slack limits the dead words to one part in slack of the chunks in use. A lower limit would
-	// copy more: with an eighth, sweeping moves some five words for each word that a put frees.
+	// slack limits dead words to 1/slack of the chunks in use. A lower limit would copy more: at
+	// 1/8, sweeping moves about five words for each word that a put frees.
 	slack = 8
 )
 
@@ -43,10 +43,9 @@ func (r *region) take(n uint64) (location, bool) {
 	return at, true
 }
 
-// arena allocates words in chunks that the garbage collector doesn't know. Chunks stay mapped until
-// close, so every location that was ever allocated stays readable, though its content may have
-// changed. All words are accessed atomically, even dead ones, because a reader that was overtaken
-// by puts may still read them.
+// arena allocates words in off-heap chunks. Chunks stay mapped until close, so every location that
+// was ever allocated stays readable, though its content may have changed. All words are accessed
+// atomically, even dead ones, because a reader that races with puts may still read them.
 //
 // A chunk is a sequence of blocks, each live or dead. A dead block has its length in its first
 // word, so that a sweep can walk the chunk. The length of a live block is in the index. Dead blocks
@@ -58,14 +57,14 @@ func (r *region) take(n uint64) (location, bool) {
 // their second word, and records are allocated from them first.
 type arena struct {
 	chunks atomic.Pointer[[]*chunk]
-	used   atomic.Uint64 // words in chunks that aren't empty
-	dead   atomic.Uint64 // dead words among them
+	used   atomic.Uint64 // words in non-empty chunks
+	dead   atomic.Uint64 // dead words in non-empty chunks
 	// trimmed is the number of empty chunks whose pages were returned to the operating system.
 	trimmed atomic.Int64
 
 	mu          sync.Mutex
-	chunkRest   region   // the free rest of the chunk being filled
-	runRest     region   // the free rest of the current run
+	chunkRest   region   // free space in the chunk being filled
+	runRest     region   // free space in the current run
 	runs        location // the first run in the list
 	deadByChunk []uint32 // the number of dead words in each chunk
 	emptyChunks []int    // the numbers of the empty chunks, the trimmed ones first
@@ -88,9 +87,9 @@ func (a *arena) words(at location, n uint64) []uint64 {
 		return nil
 	}
 
-	// Without this comparison the compiled code reads a chunk's first word as a nil check. Chunks
-	// begin at multiples of 4 MiB, so these words evict each other from the processor's caches: one
-	// more cache miss for each lookup.
+	// Without this comparison, the compiler emits a nil check that reads the chunk's first word.
+	// Chunks begin at multiples of 4 MiB, so these words evict each other from the CPU caches,
+	// which adds a cache miss to each lookup.
 	c := chunks[number]
 	if c == nil {
 		return nil
@@ -120,7 +119,7 @@ func (a *arena) alloc(n uint64) location {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	// Runs come first, because they are dead words otherwise.
+	// Prefer runs, whose space is otherwise wasted.
 	if at, ok := a.runRest.take(n); ok {
 		return at
 	}
@@ -168,7 +167,7 @@ func (a *arena) releaseRun(at location, n uint64) {
 	a.pushRun(region{at, at + location(n)})
 }
 
-// free returns the rest of a region: as a run if it is long enough, otherwise as a dead block.
+// free releases a leftover region: as a run if it is long enough, otherwise as a dead block.
 func (a *arena) free(r region) {
 	if r.end-r.at >= minRunWords {
 		a.pushRun(r)
@@ -242,8 +241,8 @@ func (a *arena) addChunk() {
 	}
 	mapped, err := mapChunk()
 	if err != nil {
-		panic(fmt.Sprintf("store: no memory for records after %d bytes: %v; give the host "+
-			"more memory or lower its limits", number*chunkWords*8, err))
+		panic(fmt.Sprintf("store: out of memory after allocating %d bytes for records: %v; "+
+			"add memory or raise the process's memory limit", number*chunkWords*8, err))
 	}
 
 	// Readers of the old slice never read beyond its length, so appending in place is safe.

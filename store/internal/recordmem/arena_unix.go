@@ -16,7 +16,7 @@ const (
 	// adviseHugePage is MADV_HUGEPAGE, which only Linux has.
 	adviseHugePage = 14
 
-	// chunksAreMapped says that a chunk needs unmapChunk.
+	// chunksAreMapped indicates that chunks must be released with unmapChunk.
 	chunksAreMapped = true
 )
 
@@ -24,7 +24,7 @@ const (
 // a lookup touches two random addresses, and with small pages each would miss the TLB as well as
 // the cache.
 func mapChunk() (*chunk, error) {
-	// The kernel doesn't align a mapping. So it is a huge page too long, and both ends are trimmed.
+	// The kernel doesn't guarantee alignment, so map one extra huge page and trim both ends.
 	const all = chunkBytes + hugePageBytes
 	base, err := unix.MmapPtr(-1, 0, nil, uintptr(all), unix.PROT_READ|unix.PROT_WRITE,
 		unix.MAP_ANON|unix.MAP_PRIVATE)
@@ -42,7 +42,7 @@ func mapChunk() (*chunk, error) {
 	}
 
 	if runtime.GOOS == "linux" {
-		// The kernel may refuse the advice, which is slower, but correct.
+		// A failure only affects performance.
 		_ = unix.Madvise(unsafe.Slice((*byte)(start), chunkBytes), adviseHugePage)
 	}
 	return (*chunk)(start), nil
@@ -59,15 +59,15 @@ func trim(at unsafe.Pointer, bytes int) error {
 // freeChunk frees the memory of a chunk that readers may still use. It atomically replaces the
 // mapping by read-only zeros, which count neither as resident memory nor against RLIMIT_DATA.
 func freeChunk(c *chunk) {
-	// If the kernel refuses, the chunk takes its memory until unmapChunk.
+	// On failure, the chunk stays resident until unmapChunk.
 	_, _ = unix.MmapPtr(-1, 0, unsafe.Pointer(c), uintptr(chunkBytes), unix.PROT_READ,
 		unix.MAP_ANON|unix.MAP_PRIVATE|unix.MAP_FIXED)
 }
 
-// trimChunk returns the pages of an empty chunk, which stays readable and writable. A reader that
-// was overtaken may see any content, as in a chunk that is reused.
+// trimChunk returns an empty chunk's pages to the OS. The chunk stays readable and writable. A
+// racing reader may see arbitrary content, as in a reused chunk.
 func trimChunk(c *chunk) {
-	// If the kernel refuses, the pages stay resident until they are reused.
+	// On failure, the pages stay resident until they are reused.
 	_ = unix.Madvise(unsafe.Slice((*byte)(unsafe.Pointer(c)), chunkBytes), unix.MADV_DONTNEED)
 }
 

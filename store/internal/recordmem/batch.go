@@ -8,10 +8,9 @@ import (
 
 // Batched lookup of records.
 //
-// A lookup has two dependent cache misses: the slot, then the block. Single lookups in a row
-// therefore wait for one miss after the other. GetBatch first touches the slots of all keys, then
-// their blocks, and only then reads them, so that the processor has some two dozen outstanding
-// misses.
+// A lookup has two dependent cache misses: the slot, then the block. Sequential lookups therefore
+// wait for one miss after another. GetBatch first touches the slots of all keys, then their blocks,
+// and only then reads them, so that the CPU overlaps about two dozen misses.
 //
 // The protocol is that of Get, interleaved: for each key GetBatch loads the version, looks up the
 // slot, copies the block, and loads the version again. Between the steps of one key there are only
@@ -63,7 +62,7 @@ func (m *Memory) GetBatch(keys []Key, into *consent.Block) {
 }
 
 // prefetch loads words, so that they are in the cache when they are read. It does nothing else, so
-// that as many loads as possible fit into the processor's reorder buffer.
+// that as many loads as possible fit into the CPU's reorder buffer.
 func prefetch(words []*uint64) {
 	for _, word := range words {
 		atomic.LoadUint64(word)
@@ -105,12 +104,12 @@ func (m *Memory) readFound(key Key, version uint64, found slot, buf *consent.Buf
 		words = copyRecord(block[keyWords:], buf)
 	}
 
-	// An evicted memory may have the record in its source.
+	// After Evict, the record may be in the source.
 	if found == 0 && m.evicted.Load() != nil {
 		return m.Get(key, buf)
 	}
 
-	// After a put into the shard, neither the copy nor the absence of a slot is certain.
+	// A concurrent put into the shard invalidates both a hit and a miss.
 	if m.shards[ShardOf(key)].version.Load() != version {
 		return m.Get(key, buf)
 	}

@@ -17,23 +17,23 @@ import (
 // all shards. A reader that finds no record loads the source before it loads the version again. So
 // without a source, and with an unchanged version, the shard was complete.
 
-// Source has the same records as a memory. A record is in the source before it is put.
+// Source is the backing store of a Memory. A record must be in the source before it is put.
 type Source interface {
 	// Get returns a copy of key's record, or nil if there is none.
 	Get(key Key) ([]uint64, error)
-	// Scan calls f for the records whose keys begin with a word from first to last. The words are
-	// valid only during the call.
+	// Scan calls f for the records whose first key word is in [first, last]. The words are valid
+	// only during the call.
 	Scan(first, last uint64, f func(key Key, words []uint64)) error
 }
 
-// eviction is the state of a memory that reads from a source.
+// eviction is the state of a Memory that reads from its Source.
 type eviction struct {
 	source  Source
 	records int // the result of Len before the eviction
 }
 
-// Evict returns the memory of all records to the operating system. Reads get the records from a
-// source then, also the reads in progress. See Err for the errors of the source.
+// Evict returns the memory of all records to the operating system. From then on, all reads go to
+// source, including those in progress. Err reports the source's errors.
 func (m *Memory) Evict(source Source) {
 	// Freeing takes time in proportion to the records, so puts don't wait for it.
 	for _, c := range m.detachChunks(source) {
@@ -60,8 +60,8 @@ func (m *Memory) detachChunks(source Source) []*chunk {
 	return m.arena.reset()
 }
 
-// Reload reverses Evict. It loads one shard at a time, and holds writers meanwhile. That lock has
-// to exclude changes of the source. After an error, the memory stays evicted.
+// Reload reverses Evict. It loads one shard at a time while holding the writers lock, which must
+// exclude changes to the source. After an error, the Memory stays evicted.
 func (m *Memory) Reload(ctx context.Context, writers sync.Locker) error {
 	evicted := m.evicted.Load()
 	for number := range Shards {
@@ -81,8 +81,8 @@ func (m *Memory) Reload(ctx context.Context, writers sync.Locker) error {
 	return nil
 }
 
-// Err returns the first error of the source of an evicted memory. A read may have missed records
-// then. So a caller that gets no record has to call Err before it takes the record for absent.
+// Err returns the first error from the source after Evict, which means that a read may have missed
+// records. A caller that gets no record must check Err before treating it as absent.
 func (m *Memory) Err() error {
 	if err := m.sourceErr.Load(); err != nil {
 		return *err
@@ -105,7 +105,7 @@ func (m *Memory) getFromSource(evicted *eviction, key Key) []uint64 {
 	return words
 }
 
-// appendFromSource is appendBlocks for the shard with a number of an evicted memory.
+// appendFromSource is like appendBlocks, but reads the shard from the source.
 func (m *Memory) appendFromSource(dst []uint64, evicted *eviction, number int) []uint64 {
 	m.noteErr(evicted.scanShard(number, func(key Key, words []uint64) {
 		dst = append(dst, uint64(keyWords+len(words)), key[0], key[1])
@@ -114,7 +114,7 @@ func (m *Memory) appendFromSource(dst []uint64, evicted *eviction, number int) [
 	return dst
 }
 
-// scanShard calls f for the source's records in the shard with a number.
+// scanShard calls f for the source's records in the given shard.
 func (e *eviction) scanShard(number int, f func(Key, []uint64)) error {
 	first := uint64(number) << (64 - shardBits)
 	return e.source.Scan(first, first|math.MaxUint64>>shardBits, f)

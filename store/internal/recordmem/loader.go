@@ -2,26 +2,26 @@ package recordmem
 
 import "sync/atomic"
 
-// Loader fills a memory from ascending keys, before anything else reads or writes it. No two
-// loaders may share a shard. It builds each shard's table once, where puts would grow it some
-// fifteen times, and allocates space for many records at once.
+// Loader bulk-loads a Memory in ascending key order, before any other access. No two loaders may
+// share a shard. It builds each shard's table once, whereas puts would grow it about fifteen times,
+// and it allocates space for many records at once.
 type Loader struct {
 	memory *Memory
 	shard  int    // the current shard
-	keys   []Key  // the keys of that shard so far
+	keys   []Key  // keys added to the current shard
 	slots  []slot // the slots of these keys
-	free   region // the rest of the allocated words
+	free   region // unused part of the current allocation
 }
 
 const (
 	// loaderWords is the number of words that a loader allocates at once.
 	loaderWords = 4096
-	// maxSharedWords is the longest block in such an allocation. The rest behind the last block is
-	// lost. With long blocks, a start would need more memory than the replica had before.
+	// maxSharedWords is the largest block in such an allocation. The space after the last block is
+	// wasted, so with larger blocks a restart would increase memory use.
 	maxSharedWords = loaderWords / 64
 )
 
-// NewLoader returns a loader for a memory.
+// NewLoader returns a loader for m.
 func NewLoader(m *Memory) *Loader { return &Loader{memory: m} }
 
 // Put adds a record. Its key must be greater than the previous one.

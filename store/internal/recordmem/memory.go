@@ -85,7 +85,7 @@ type Memory struct {
 	unswept region       // the rest of the chunk being swept
 }
 
-// New returns an empty memory. The garbage collector releases it.
+// New returns an empty Memory, which is unmapped when it is garbage collected.
 func New() *Memory {
 	m := &Memory{arena: newArena()}
 	// A reader keeps the memory reachable until it has read the last word and, after that, the
@@ -111,7 +111,7 @@ func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
 		}
 	}
 
-	// Puts have overtaken every attempt. The writers' mutex keeps them out.
+	// Every attempt raced with a put, so fall back to the writers' mutex.
 	s.mu.Lock()
 	words := m.lookup(s, key, buf)
 	evicted := m.evicted.Load()
@@ -127,7 +127,8 @@ func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
 // other and with reads; puts into the same shard exclude each other.
 func (m *Memory) Put(key Key, words []uint64) {
 	if len(words) == 0 || len(words) > MaxRecordWords {
-		panic(fmt.Sprintf("store: a record has 1 to %d words, not %d", MaxRecordWords, len(words)))
+		panic(fmt.Sprintf("store: invalid record length %d: must be 1 to %d words",
+			len(words), MaxRecordWords))
 	}
 
 	m.putLock.RLock()
@@ -135,7 +136,7 @@ func (m *Memory) Put(key Key, words []uint64) {
 	m.publish(key, makeSlot(key, len(words), at))
 	m.putLock.RUnlock()
 
-	// Each put does a share of the sweeping, so that no put has to do much of it.
+	// Amortize the sweeping over all puts.
 	m.compact(sweepWords * uint64(keyWords+len(words)))
 }
 
@@ -171,18 +172,18 @@ func (m *Memory) Each(f func(key Key, words []uint64) bool) {
 	}
 }
 
-// Scanner reads one shard at a time into a buffer of its own, so that puts needn't wait for its
-// caller.
+// Scanner copies one shard at a time into a private buffer, so that a slow caller doesn't block
+// puts.
 type Scanner struct {
 	memory *Memory
-	blocks []uint64 // each block follows its length
+	blocks []uint64 // length-prefixed blocks
 }
 
 // NewScanner returns a scanner for one goroutine.
 func (m *Memory) NewScanner() *Scanner { return &Scanner{memory: m} }
 
-// Shard returns the records that the shard with a number has at one moment of the call, in no
-// particular order. They are valid until the next call.
+// Shard returns a consistent snapshot of the given shard's records, in no particular order. They
+// are valid until the next call.
 func (s *Scanner) Shard(number int) iter.Seq2[Key, []uint64] {
 	s.blocks = s.memory.copyShard(number, s.blocks)
 	return func(yield func(Key, []uint64) bool) {

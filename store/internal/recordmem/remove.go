@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 )
 
-// Remove removes the records of some keys, which are in ascending order. Keys without a record are
+// Remove removes the records of the given keys, which must be in ascending order. Missing keys are
 // ignored.
 //
 // It builds a new table for each of their shards, as growing does. So tables need no tombstones,

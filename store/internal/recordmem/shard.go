@@ -22,11 +22,11 @@ const (
 	// fails if a put into the shard completed meanwhile.
 	maxReadTries = 16
 
-	minTable         = 16 // the number of slots of a shard's first table, at least
+	minTable         = 16 // minimum number of slots in a table
 	tableHeaderWords = keyWords
 )
 
-// shard is one part of the index. It fills a cache line, so that puts disturb no other shard.
+// shard is one partition of the index. It is padded to a cache line to avoid false sharing.
 type shard struct {
 	version atomic.Uint64 // the number of publications
 	table   atomic.Uint64 // a tableRef
@@ -108,8 +108,8 @@ func (m *Memory) slotsOf(t tableRef) []uint64 {
 // find returns the position of key's slot and its block. If key is absent, it returns the position
 // of the empty slot where the probe ended, and nil.
 //
-// For a reader that was overtaken by puts, slots may have any content. find then returns an
-// arbitrary result, but stays within the arena and visits each slot at most once.
+// If the reader races with puts, slots may have any content. find then returns an arbitrary result,
+// but stays within the arena and visits each slot at most once.
 func (m *Memory) find(slots []uint64, key Key) (position int, block []uint64) {
 	position = home(key, len(slots))
 	want := tag(key)
@@ -119,7 +119,7 @@ func (m *Memory) find(slots []uint64, key Key) (position int, block []uint64) {
 			return position, nil
 		}
 
-		// The tag spares the cache miss for the blocks of most other keys.
+		// Comparing the tag first avoids a cache miss for most non-matching keys.
 		if s.tag() == want {
 			if block := m.arena.words(s.block()); blockHasKey(block, key) {
 				return position, block
@@ -193,7 +193,7 @@ func (m *Memory) replace(s *shard, target *uint64, entry slot) {
 	m.arena.release(old.block())
 }
 
-// grow replaces the table of the shard with a number by a larger table, and returns its slots.
+// grow replaces a shard's table with a larger one, and returns its slots.
 func (m *Memory) grow(s *shard, old tableRef, number int) []uint64 {
 	next, slots := m.newTable(number, old.grownSize(number))
 
@@ -207,7 +207,7 @@ func (m *Memory) grow(s *shard, old tableRef, number int) []uint64 {
 	return slots
 }
 
-// newTable allocates an empty table for the shard with a number, and returns its slots too.
+// newTable allocates an empty table for the given shard, and returns it with its slots.
 func (m *Memory) newTable(number, slots int) (tableRef, []uint64) {
 	n := uint64(tableHeaderWords + slots)
 	if n > chunkWords-reservedWords {
@@ -250,8 +250,7 @@ func emptySlot(slots []uint64, key Key) int {
 	return i
 }
 
-// copyShard returns the records of the shard with a number as of one moment, each behind its
-// block's length. It reuses dst.
+// copyShard returns a consistent snapshot of a shard as length-prefixed blocks. It reuses dst.
 func (m *Memory) copyShard(number int, dst []uint64) []uint64 {
 	for range maxReadTries {
 		if blocks, ok := m.appendBlocks(dst[:0], number); ok {
@@ -259,7 +258,7 @@ func (m *Memory) copyShard(number int, dst []uint64) []uint64 {
 		}
 	}
 
-	// Puts have overtaken every attempt. The writers' mutex keeps them out.
+	// Every attempt raced with a put, so fall back to the writers' mutex.
 	s := &m.shards[number]
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -267,9 +266,8 @@ func (m *Memory) copyShard(number int, dst []uint64) []uint64 {
 	return blocks
 }
 
-// appendBlocks appends the blocks of a shard's records, each behind its length. It returns false if
-// a put was published meanwhile. It checks the version after every block, so that it stops early in
-// a recycled table.
+// appendBlocks appends a shard's records as length-prefixed blocks. It returns false if it raced
+// with a put. It checks the version after every block, so that it stops early in a recycled table.
 func (m *Memory) appendBlocks(dst []uint64, number int) ([]uint64, bool) {
 	s := &m.shards[number]
 	start := len(dst)

@@ -34,8 +34,8 @@ func (a *arena) startSweep() (region, bool) {
 	return chunkRegion(number), true
 }
 
-// chunkToSweep returns the number of the chunk with the most dead words, or -1 if no chunk is worth
-// a sweep. It skips the chunk that is being filled, whose free rest isn't a block.
+// chunkToSweep returns the chunk with the most dead words, or -1 if none is worth a sweep. It skips
+// the chunk being filled, whose free space isn't formatted as a block.
 func (a *arena) chunkToSweep() int {
 	filling := -1
 	if a.chunkRest.at != a.chunkRest.end {
@@ -55,8 +55,8 @@ func (a *arena) chunkToSweep() int {
 	return best
 }
 
-// unlistRunsOf builds the list of runs anew, without the runs in a chunk. The list is short,
-// because allocations use runs first.
+// unlistRunsOf removes a chunk's runs from the free list. The list is short, because allocations
+// use runs first.
 func (a *arena) unlistRunsOf(number int) {
 	run := a.runs
 	a.runs = 0
@@ -87,8 +87,8 @@ func (a *arena) endSweep() {
 	a.dead.Add(minusChunk)
 }
 
-// compact continues the current sweep by some words and moves live blocks out of the chunk. It does
-// nothing if the arena has few dead words, or if another put is in progress.
+// compact advances the current sweep by the given number of words, and moves live blocks out of the
+// chunk. It does nothing if the arena has few dead words, or if another put is in progress.
 func (m *Memory) compact(words uint64) {
 	if !m.arena.needsCompaction() || !m.putLock.TryLock() {
 		return
@@ -167,7 +167,7 @@ func (m *Memory) moveRecord(key Key, from location) uint64 {
 	return uint64(len(block))
 }
 
-// moveTable moves the table of the shard with a number, if that table is at the location.
+// moveTable moves the given shard's table if it is located at from.
 func (m *Memory) moveTable(number int, from location) {
 	s := &m.shards[number]
 	s.mu.Lock()

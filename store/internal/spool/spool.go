@@ -23,9 +23,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // Options configure a spool.
 type Options struct {
 	FS vfs.FS
-	// Dir is the spool's own directory. It is created with the first file.
+	// Dir is a directory that only this spool uses. It is created with the first file.
 	Dir string
-	// ChunkBytes is the size from which on a chunk is complete. Each file has one chunk.
+	// ChunkBytes is the size at which a chunk is complete. Each file holds one chunk.
 	ChunkBytes int
 	// MemoryBytes limits the complete chunks in memory.
 	MemoryBytes int
@@ -45,7 +45,7 @@ type Spool struct {
 	compressed  []byte  // scratch space of the writer
 	isEnded     bool
 	isStopped   bool
-	err         error // the first failure of the disk
+	err         error // first disk error
 
 	// The fields below belong to the reader.
 	unread          []byte
@@ -68,8 +68,8 @@ func New(options Options) *Spool {
 	return s
 }
 
-// Add appends a copy of data. It does nothing after End, Stop, or a failure of the disk, which the
-// reader and Err report.
+// Add appends a copy of data. It does nothing after End, Stop or a disk error. Next and Err report
+// such an error.
 func (s *Spool) Add(data []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,12 +84,12 @@ func (s *Spool) Add(data []byte) {
 	s.changed.Signal()
 }
 
-// End makes the reader get io.EOF after the bytes so far.
+// End closes the write side. The reader gets io.EOF after the remaining data.
 func (s *Spool) End() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// After a failure, a file that is written well would overwrite the error.
+	// After a failure, a successful write would clear s.err.
 	if len(s.tail) > 0 && s.err == nil {
 		s.completeChunk()
 	}
@@ -135,8 +135,8 @@ func (s *Spool) path(number int) string {
 	return s.options.FS.PathJoin(s.options.Dir, strconv.Itoa(number))
 }
 
-// Next waits for bytes, and returns those of one or more whole calls of Add. They are valid until
-// the next call. Its error is io.EOF, ErrStopped, or that of Err.
+// Next blocks until data is available, and returns the data of one or more complete Add calls. The
+// result is valid until the next call. The error is io.EOF, ErrStopped or a disk error.
 func (s *Spool) Next() ([]byte, error) {
 	next, err := s.take()
 	if err != nil || next.data != nil {
@@ -209,7 +209,7 @@ func (s *Spool) readFile(c chunk) ([]byte, error) {
 	return s.decoded, s.options.FS.Remove(path)
 }
 
-// Read implements io.Reader with Next. A reader uses only one of the two.
+// Read implements io.Reader. Calls to Read and Next must not be mixed.
 func (s *Spool) Read(p []byte) (n int, err error) {
 	if len(s.unread) == 0 {
 		if s.unread, err = s.Next(); err != nil {
@@ -222,15 +222,15 @@ func (s *Spool) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// Err returns the first failure of the disk, or nil.
+// Err returns the first disk error, or nil.
 func (s *Spool) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// Stop drops the backlog, and makes the reader get ErrStopped. It leaves the files to Remove, so it
-// returns at once.
+// Stop drops the backlog, and makes reads fail with ErrStopped. It returns immediately, and leaves
+// the files for Remove to delete.
 func (s *Spool) Stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
