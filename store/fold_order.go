@@ -28,7 +28,7 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 
 		// An existing link is stored again, because a late unlink or a retraction may change its
 		// meaning. That can't happen to a self-link.
-		if i < len(linkExists) && linkExists[i] && linksNobody(&keyed.Event) {
+		if i < len(linkExists) && linkExists[i] && isSelfLink(&keyed.Event) {
 			effects[i] = consent.Unchanged
 			continue
 		}
@@ -57,8 +57,8 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 	return effects
 }
 
-// linksNobody reports whether the event links an id only to itself.
-func linksNobody(event *consent.Event) bool {
+// isSelfLink reports whether the event links an id only to itself.
+func isSelfLink(event *consent.Event) bool {
 	return event.Kind == consent.Linked && len(event.Linked) < 2
 }
 

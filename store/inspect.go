@@ -79,7 +79,7 @@ type inspector struct {
 		record consent.Record
 		links  storedLinks
 	}
-	borrowed borrowedEvents // backs last.event
+	arena eventArena // backs last.event
 
 	// ledger is an in-memory copy of the stream's metadata, tenants, names, policies and learners,
 	// so that finish can read them with the startup code.
@@ -160,8 +160,8 @@ func (i *inspector) require(rules consent.Rules) {
 // addEvent verifies an event, and counts it.
 func (i *inspector) addEvent(key, value []byte) (err error) {
 	i.contents.Events++
-	i.borrowed.reset()
-	if i.last.event, err = i.borrowed.add(key, value); err != nil {
+	i.arena.reset()
+	if i.last.event, err = i.arena.add(key, value); err != nil {
 		return err
 	}
 	i.require(i.last.event.requiredRules())

@@ -9,9 +9,9 @@ import (
 // This file implements consent.LinkedHistory, through which a merge reads the histories of linked
 // ids.
 
-// namesForm reports whether events of this kind may share a reference with a consent under another
-// id. A confirmation is excluded, because it matters only with a consent under the same id.
-func namesForm(kind consent.EventKind) bool {
+// canReferenceForm reports whether events of this kind may share a reference with a consent under
+// another id. A confirmation is excluded, because it matters only with a consent under the same id.
+func canReferenceForm(kind consent.EventKind) bool {
 	return kind == consent.Granted || kind == consent.EvidenceAdded || kind == consent.Used
 }
 
@@ -63,7 +63,7 @@ func isOfFormerOwner(event *consent.Event, l link, own consent.Record) bool {
 
 // hasReference reports whether an event's form reference is in the sorted list.
 func hasReference(event *consent.Event, references []string) bool {
-	if !namesForm(event.Kind) {
+	if !canReferenceForm(event.Kind) {
 		return false
 	}
 	_, found := slices.BinarySearch(references, event.Evidence.Reference)

@@ -38,8 +38,8 @@ func (fs *pacedCompactions) hurry() (end func()) {
 	return func() { fs.awaiting.Add(-1) }
 }
 
-// mayRest reports whether compactions may yield to checks now.
-func (fs *pacedCompactions) mayRest() bool {
+// mayThrottle reports whether compactions may yield to checks now.
+func (fs *pacedCompactions) mayThrottle() bool {
 	return fs.keepsUp.Load() && fs.awaiting.Load() == 0
 }
 
@@ -71,7 +71,7 @@ type pacedTable struct {
 // Write writes a block. It sleeps instead of yielding the CPU: another goroutine builds the blocks,
 // so yielding wouldn't slow the work down.
 func (t *pacedTable) Write(block []byte) (int, error) {
-	if t.fs.mayRest() {
+	if t.fs.mayThrottle() {
 		t.loop.Rest()
 	}
 	return t.File.Write(block)

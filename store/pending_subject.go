@@ -27,7 +27,7 @@ type pendingSubject struct {
 	eraseFrom     consent.Time  // if set, where an incremental erasure starts
 	removed       removedEvents // removed events that past answers would need
 
-	// newHashes holds the evidence hashes that the entry adds: see evidence.go.
+	// newHashes holds the evidence hashes that the entry adds: see evidence_hashes.go.
 	newHashes map[Key]evidenceTime
 	// hashesFound says whether the ledger may have hashes of the subject, if hashesRead is set.
 	hashesRead, hashesFound bool

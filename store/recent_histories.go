@@ -247,7 +247,7 @@ func (r *eventReader) referencesOf(key Key) *referenceIndex {
 	index := &referenceIndex{seed: maphash.MakeSeed(), times: map[uint64][]consent.Time{}}
 	// Use a separate reader, which doesn't affect the transaction's budget or error.
 	events := eventReader{reader: r.reader}
-	events.eachEvent(subjectPrefix(nil, key), namesForm, func(stored storedEvent) error {
+	events.eachEvent(subjectPrefix(nil, key), canReferenceForm, func(stored storedEvent) error {
 		index.add(&stored)
 		return nil
 	})
@@ -260,7 +260,7 @@ func (r *eventReader) referencesOf(key Key) *referenceIndex {
 
 func (x *referenceIndex) add(stored *storedEvent) {
 	reference := stored.event.Evidence.Reference
-	if reference == "" || !namesForm(stored.event.Kind) {
+	if reference == "" || !canReferenceForm(stored.event.Kind) {
 		return
 	}
 

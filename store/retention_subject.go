@@ -51,7 +51,7 @@ func deletePrefix(batch *pebble.Batch, prefix []byte) error {
 // iterators, because opening one takes longer than reading a short history.
 type deletionReader struct {
 	events, hashes, gaps *pebble.Iterator
-	borrowed             borrowedEvents
+	arena                eventArena
 }
 
 // newDeletionReader returns a reader that the caller must close.
@@ -92,8 +92,8 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 
 	var times []evidenceTime // event time and recording time of each event
 	err := s.addKeys(r.events, subjectPrefix(nil, key), func(key, value []byte) error {
-		r.borrowed.reset()
-		stored, err := r.borrowed.add(key, value)
+		r.arena.reset()
+		stored, err := r.arena.add(key, value)
 		if err != nil {
 			return err
 		}
@@ -166,11 +166,11 @@ func (s *deletedSubject) addIndexesOfLongHistory(from pebble.Reader) error {
 		return nil
 	}
 
-	var borrowed borrowedEvents
+	var arena eventArena
 	isListed := map[uint64]bool{0: true} // import numbers seen so far; 0 means no import
 	return scanPrefix(from, events, func(key, value []byte) error {
-		borrowed.reset()
-		stored, err := borrowed.add(key, value)
+		arena.reset()
+		stored, err := arena.add(key, value)
 		if err != nil {
 			return err
 		}

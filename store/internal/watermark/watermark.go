@@ -9,7 +9,7 @@
 //
 // Watermarks are upper bounds, and aren't replicated. One that is too late costs a write. One that
 // is too early loses an opt-out.
-package overrides
+package watermark
 
 import (
 	"slices"

@@ -31,7 +31,7 @@ const (
 func isOldEvent(event *consent.Event, now consent.Time) bool {
 	hasOldTime := event.OccurredAt >= consent.MinTime &&
 		event.OccurredAt < now-2*consent.MaxClockSkew
-	return hasOldTime && event.FoldsTogether() && !linksNobody(event)
+	return hasOldTime && event.FoldsTogether() && !isSelfLink(event)
 }
 
 // oldEvents returns the positions of each subject's old events.

@@ -16,8 +16,8 @@ import (
 // secret key, and can only be used to recognize the same evidence.
 //
 // The same key space stores two other timestamps that a fold needs and the history lacks: the time
-// of an original under a linked id (shared_times.go), and the time assigned to a future-dated event
-// (event_time.go).
+// of an original under a linked id (linked_replays.go), and the time assigned to a future-dated
+// event (event_time.go).
 
 func evidenceKey(subject, evidence Key) []byte {
 	return appendKey(appendKey([]byte{prefixEvidence}, subject), evidence)
@@ -182,11 +182,11 @@ func keepHashes(
 	}
 }
 
-// namedByRetractions is the set of event ids that a history's retractions refer to.
-type namedByRetractions map[consent.EventID]bool
+// retractionTargets is the set of event ids that a history's retractions refer to.
+type retractionTargets map[consent.EventID]bool
 
-func retractionsIn(history []storedEvent) namedByRetractions {
-	named := namedByRetractions{}
+func retractionsIn(history []storedEvent) retractionTargets {
+	named := retractionTargets{}
 	for i := range history {
 		if event := history[i].event; event.Kind == consent.Retracted {
 			named[event.Retraction.Of] = true
@@ -195,11 +195,11 @@ func retractionsIn(history []storedEvent) namedByRetractions {
 	return named
 }
 
-func (n namedByRetractions) has(event *consent.Event) bool { return len(n) > 0 && n[event.ID()] }
+func (n retractionTargets) has(event *consent.Event) bool { return len(n) > 0 && n[event.ID()] }
 
 // eraseEvidence replaces the evidence of an event that an erasure removes by its hash.
 func eraseEvidence(
-	txn *entryTxn, subject Key, s *pendingSubject, event *consent.Event, named namedByRetractions,
+	txn *entryTxn, subject Key, s *pendingSubject, event *consent.Event, named retractionTargets,
 ) {
 	why := consent.Removal{IsErasure: true, HasRetraction: named.has(event)}
 	keepHashes(txn, subject, s, event, why, txn.recordedAt)

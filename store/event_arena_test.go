@@ -29,7 +29,7 @@ func FuzzBorrowedEvents(f *testing.F) {
 	f.Add(key, valueOf(granted(firstStamp, "bills"), "shop", first, recording{at: firstStamp}))
 
 	f.Fuzz(func(t *testing.T, otherKey, value []byte) {
-		var borrowed borrowedEvents
+		var borrowed eventArena
 		var want []storedEvent
 		for i, pair := range [][2][]byte{{key, full}, {key, full}, {otherKey, value}, {key, full}} {
 			stored, wantErr := decodeEventValue(pair[0], pair[1])

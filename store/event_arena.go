@@ -6,10 +6,10 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// borrowedEvents decodes events into memory that is reused after reset. It speeds up scans of a
+// eventArena decodes events into memory that is reused after reset. It speeds up scans of a
 // whole ledger, where allocating an event takes as long as decoding it. An event may alias the
 // value that it was decoded from.
-type borrowedEvents struct {
+type eventArena struct {
 	stored []storedEvent
 	events []consent.Event // backs the event pointers in stored
 
@@ -18,41 +18,41 @@ type borrowedEvents struct {
 	caller     string      // last caller name, reused to avoid an allocation
 }
 
-func (b *borrowedEvents) reset() {
-	b.stored, b.events, b.recordings = b.stored[:0], b.events[:0], b.recordings[:0]
-	b.decoder.Reset()
+func (a *eventArena) reset() {
+	a.stored, a.events, a.recordings = a.stored[:0], a.events[:0], a.recordings[:0]
+	a.decoder.Reset()
 }
 
 // add decodes and appends an event, and returns it. It rejects the same input as decodeEventValue.
 // After an error, the caller must call reset.
-func (b *borrowedEvents) add(key, value []byte) (*storedEvent, error) {
+func (a *eventArena) add(key, value []byte) (*storedEvent, error) {
 	reader, stored, header := readEventHeader(value)
 	if reader.err != nil || len(key) != eventKeyBytes {
 		_, err := decodeEventValue(key, value)
 		return nil, err
 	}
-	if b.caller != string(header.caller) {
-		b.caller = string(header.caller)
+	if a.caller != string(header.caller) {
+		a.caller = string(header.caller)
 	}
 
 	// If the array is replaced, earlier elements of stored still point into the old one.
-	b.events = slices.Grow(b.events, 1)[:len(b.events)+1]
-	stored.event = &b.events[len(b.events)-1]
+	a.events = slices.Grow(a.events, 1)[:len(a.events)+1]
+	stored.event = &a.events[len(a.events)-1]
 	stored.eventPosition = positionOf(key)
-	stored.caller = b.caller
-	b.stored = append(b.stored, stored)
-	added := &b.stored[len(b.stored)-1]
+	stored.caller = a.caller
+	a.stored = append(a.stored, stored)
+	added := &a.stored[len(a.stored)-1]
 
-	reader.err = b.decoder.Decode(added.event, reader.rest)
+	reader.err = a.decoder.Decode(added.event, reader.rest)
 	if reader.err == nil && header.recordings != nil {
-		reader.err = b.decodeRecordings(added, header)
+		reader.err = a.decodeRecordings(added, header)
 	}
 	return added, reader.valueError("the event", key)
 }
 
 // decodeRecordings is like storedEvent.decodeRecordings, but doesn't allocate for a single
 // recording.
-func (b *borrowedEvents) decodeRecordings(e *storedEvent, header eventHeader) error {
+func (a *eventArena) decodeRecordings(e *storedEvent, header eventHeader) error {
 	in := fieldReader{rest: header.recordings}
 	first := recording{
 		importNumber: in.uvarint(), row: in.uvarint(),
@@ -64,7 +64,7 @@ func (b *borrowedEvents) decodeRecordings(e *storedEvent, header eventHeader) er
 	if !isSingle {
 		return e.decodeRecordings(header)
 	}
-	b.recordings = append(b.recordings, first)
-	e.recordings = slices.Clip(b.recordings[len(b.recordings)-1:])
+	a.recordings = append(a.recordings, first)
+	e.recordings = slices.Clip(a.recordings[len(a.recordings)-1:])
 	return nil
 }
