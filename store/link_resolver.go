@@ -169,7 +169,8 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 		}
 
 		if len(group) > maxLinked {
-			return fmt.Errorf("%w (the group would have %d ids)", consent.ErrTooManyLinks, len(group))
+			return fmt.Errorf("%w (the group would have %d ids)",
+				consent.ErrTooManyLinks, len(group))
 		}
 	}
 	return nil

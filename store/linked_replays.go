@@ -68,7 +68,8 @@ func dateSharedEvents(txn *entryTxn) {
 // hasNewRevocation reports whether the entry changes a shared revocation that can be replayed.
 func (s *pendingSubject) hasNewRevocation() bool {
 	return slices.ContainsFunc(s.changes, func(c eventChange) bool {
-		return slices.Contains(sharedRevocations, c.event.event.Kind) && c.event.event.IsReplayable()
+		return slices.Contains(sharedRevocations, c.event.event.Kind) &&
+			c.event.event.IsReplayable()
 	})
 }
 

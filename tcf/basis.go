@@ -161,10 +161,10 @@ func (c *Consent) PublisherBasis(purpose int) Basis {
 
 // Errors for well-formed strings whose consents aren't valid.
 var (
-	ErrGlobal      = errors.New("tcf: the string isn't service-specific: global scope is unsupported")
+	ErrGlobal      = errors.New("tcf: the string isn't service-specific (global scope)")
 	ErrTooOld      = errors.New("tcf: the string is older than 13 months: ask for consent again")
 	ErrFuture      = errors.New("tcf: the string is dated more than a day ahead: check the clocks")
-	ErrPolicy      = errors.New("tcf: the string uses an outdated TCF policy version: update the CMP")
+	ErrPolicy      = errors.New("tcf: outdated TCF policy version: update the CMP")
 	ErrUndisclosed = errors.New("tcf: missing disclosed vendors segment (required since TCF 2.3)")
 )
 
