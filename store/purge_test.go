@@ -315,6 +315,11 @@ func TestRestoreDuringPurge(t *testing.T) {
 	f.mustApply(f.step(retention.BeginPurge))
 
 	f.beginRestore(snapshotOf(t, empty.store), true)
+	report, err := f.store.ReportRestore(t.Context(), restoredEpoch)
+	if err != nil || report.Allowed != 0 {
+		t.Errorf("ReportRestore() = %+v, %v, want no allowed subjects", report, err)
+	}
+
 	f.finishRestore()
 	f.finishPurges()
 	if types := f.keyTypes(nil); types != "bm" {
