@@ -9,8 +9,8 @@ import (
 )
 
 // A revocation or a proof may be a replay of an event under a linked id. The original's time is
-// called its shared time. consent/fold_person.go defines the rule, and this file decides when to
-// apply it and stores the results. Unlinks also depend on linked ids: see dateUnlinks.
+// called its shared time. consent/fold_linked_replays.go defines the rule, and this file applies it
+// and stores the results. Unlinks also depend on linked ids: see dateUnlinks.
 
 // sharedRevocations are the kinds of events that revoke an opt-out under all ids of a person.
 var sharedRevocations = []consent.EventKind{
