@@ -15,7 +15,7 @@ import (
 // errNoAnswer is counted for a reply without an answer.
 var errNoAnswer = errors.New("the reply has no answer")
 
-// subject returns the ID to check for a number of the keyPicker.
+// subject returns the id for a number from keyPicker.
 func (l *load) subject(n uint64) string { return string(l.appendSubject(make([]byte, 0, 32), n)) }
 
 func (l *load) appendSubject(to []byte, n uint64) []byte {
@@ -40,7 +40,7 @@ func newCheckCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	}
 }
 
-// verify compares the only answer for a subject with the data set's.
+// verify compares a subject's single answer with the expected answer.
 func (l *load) verify(results []wire.Result, n uint64) outcome {
 	switch {
 	case len(results) == 1 && results[0].Status != nil:
@@ -200,7 +200,7 @@ func (l *load) packChunk(list *consentv1.SubjectList, from uint64) {
 	}
 }
 
-// countWrongBits returns how many answers to a chunk, a bit each, contradict the data set.
+// countWrongBits returns the number of answers in a chunk's bitmap that contradict the data set.
 func (l *load) countWrongBits(answers []byte, from uint64) (wrong uint64) {
 	for k := range uint64(segmentChunk) {
 		allowed := answers[k/8]>>(k%8)&1 == 1

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// permission is the one that all scenarios check.
+// permission is the permission that all scenarios check.
 const permission = "offers/email"
 
-// policy is the tenant's: consent with double opt-in.
+// policy is the benchmark tenant's policy: consent with double opt-in.
 const policy = `notice: {current: 1, min_material: 1}
 purposes:
   offers:
@@ -27,7 +27,7 @@ purposes:
 // IsPolicy reports whether a document is the policy that Run installs in its tenant.
 func IsPolicy(document string) bool { return document == policy }
 
-// createdReason is the reason of the policy with which Run creates a tenant.
+// createdReason is the policy reason that marks a tenant as created by Run.
 const createdReason = "consentd bench created this tenant for test data"
 
 // CreatedTenant reports whether a tenant's latest policy shows that Run created the tenant, and
@@ -40,8 +40,8 @@ func CreatedTenant(newest *consentv1.Policy) bool {
 // dataset generates the subjects, and the expected answer for each, from a seed. The n-th subject
 // has either confirmed or withdrawn consent.
 //
-// An erasure leaves a record behind, and keeps withdrawals. So the data set moves on to new ids
-// after one: those of the next generation.
+// An erased id keeps its withdrawals and can't be reused. After an erasure, the data set therefore
+// switches to the next generation of ids.
 type dataset struct {
 	subjects uint64
 	allowed  uint64 // share of allowed subjects, in units of 2^-32
@@ -132,8 +132,8 @@ func (d dataset) rows(from, to uint64, at time.Time) (rows []*consentv1.ImportRo
 	return rows
 }
 
-// newVisitor is the number of every subject that is checked only once. Such a subject gets a new
-// ID, which has no record and is denied.
+// newVisitor is the sentinel number for a subject that is checked only once. Each such subject gets
+// a new id, which has no record and is denied.
 const newVisitor = math.MaxUint64
 
 // keyPicker selects the subject of the i-th request, which depends only on the seed.

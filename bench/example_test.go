@@ -41,7 +41,7 @@ func ExampleWrite() {
 	// pkg: github.com/consentd/consentd/bench
 	// cpu: Example 9000
 	// BenchmarkConsentd/check/closed	  500000	80 p50-µs	120 p90-µs	812 p99-µs	1500 p99.9-µs	2000 max-µs	50000 requests/s
-	// "yaml" isn't a format of reports: say one of table, json, csv, gobench, hgrm
+	// unknown report format "yaml": use one of table, json, csv, gobench, hgrm
 }
 
 func ExampleParseThresholds() {
@@ -62,7 +62,7 @@ func ExampleParseThresholds() {
 	// p99<1ms: true 812 ""
 	// errors=0: true 0 ""
 	// cpu<5us: false 0 "not measured"
-	// threshold "p99<1": "1" isn't a value for it: say a time with its unit, as 1ms or 200us
+	// threshold "p99<1": invalid value "1": expected a duration such as 1ms or 200us
 }
 
 func ExampleCompare() {

@@ -9,7 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// datasetState is what a tenant has of one generation of a data set.
+// datasetState is the state of one generation of a data set in a tenant.
 type datasetState int
 
 const (

@@ -12,13 +12,13 @@ import (
 
 const (
 	maxTrial    = 800 * time.Millisecond
-	usualTrials = 46 // of a search
+	usualTrials = 46 // typical number of trials in a search
 )
 
-// Figures of a search.
+// Metrics that a search reports.
 const (
 	figureMaxRate = "max-rate"
-	figurePeak    = "peak-rate"    // of a closed loop, whatever its latency
+	figurePeak    = "peak-rate"    // closed-loop throughput, regardless of latency
 	figureLeftOut = "left-out"     // share of the intervals that miss the thresholds
 	figureBeside  = "beside-empty" // highest rate relative to that of an empty handler
 )
@@ -62,12 +62,12 @@ func FindMax(ctx context.Context, o Options, slo []Threshold) (*Report, error) {
 	case err != nil:
 		return nil, err
 	case o.Closed || len(slo) == 0:
-		return nil, fmt.Errorf("%w: the highest rate is that of an open loop which meets a "+
-			"threshold", ErrOptions)
+		return nil, fmt.Errorf("%w: --find-max requires an open loop and --slo", ErrOptions)
 	case scenario.runPhases != nil:
-		return nil, fmt.Errorf("%w: %s finds its rates by itself", ErrOptions, scenario.Name)
+		return nil, fmt.Errorf("%w: scenario %s chooses its own rates: omit --find-max",
+			ErrOptions, scenario.Name)
 	case scenario.Name == ScenarioFleet:
-		return nil, fmt.Errorf("%w: %s has no search for the highest rate: measure fixed rates",
+		return nil, fmt.Errorf("%w: scenario %s doesn't support --find-max: use --rate",
 			ErrOptions, scenario.Name)
 	}
 
@@ -84,8 +84,8 @@ func FindMax(ctx context.Context, o Options, slo []Threshold) (*Report, error) {
 	return s.last, nil
 }
 
-// completeReport adds the figures and notes of the search to the report of its last measurement.
-// If no rate was found, all thresholds are missed, whatever that measurement says.
+// completeReport adds the search's metrics and notes to the last report. If no rate was found, it
+// marks all thresholds as missed.
 func (s *search) completeReport(rate float64) {
 	run := &s.last.Runs[len(s.last.Runs)-1]
 	run.Extra = append(run.Extra,
@@ -162,7 +162,7 @@ func (s *search) run(ctx context.Context) (rate float64, err error) {
 	}
 }
 
-// measurePeak measures the rate of a closed loop, whatever its latency.
+// measurePeak measures closed-loop throughput, regardless of latency.
 func (s *search) measurePeak(ctx context.Context) (err error) {
 	closed := s.trial
 	closed.Closed = true
@@ -174,7 +174,7 @@ func (s *search) measurePeak(ctx context.Context) (err error) {
 	}
 
 	s.peak = s.last.Runs[0].Rate
-	s.trial.Message("%s requests/s at most, whatever their latency",
+	s.trial.Message("peak throughput: %s requests/s",
 		report.FormatNumber(math.Round(s.peak)))
 	return nil
 }
@@ -244,7 +244,7 @@ func (s *search) whyTooLow(rate float64) string {
 	return ""
 }
 
-// tryServer runs a trial of the server, and returns its room. An interrupted trial meets nothing.
+// tryServer runs a trial and returns its headroom, or 0 if it was interrupted.
 func (s *search) tryServer(ctx context.Context, rate float64) (room float64, err error) {
 	r, err := s.measure(ctx, s.trialAt(rate))
 	if err != nil {
@@ -279,8 +279,8 @@ func (s *search) trialAt(rate float64) Options {
 	return o
 }
 
-// room judges a trial. It returns by which factor its percentiles could be higher: more than 1 if
-// the trial met the thresholds. If other figures decide, it is 0 or infinite.
+// room evaluates a trial and returns its headroom: the factor by which its percentiles could grow,
+// which exceeds 1 if the thresholds were met. If other metrics decide, it returns 0 or +Inf.
 func (s *search) room(r *Report) float64 {
 	met := s.judge(r)
 
@@ -337,7 +337,7 @@ func (s *search) judge(r *Report) bool {
 }
 
 const (
-	firstStep, lastStep = 2, 1.1 // between the rates of two trials at most, at first and at last
+	firstStep, lastStep = 2, 1.1 // initial and final limits of the factor between trial rates
 	lastSteps           = 40     // trials that determine the result
 )
 
@@ -348,8 +348,8 @@ const (
 type rateEstimate struct {
 	next    float64   // rate of the next trial
 	step    float64   // highest factor between the rates of two trials
-	room    float64   // of the last trial: see search.room
-	reached []float64 // rates after the last steps
+	room    float64   // headroom of the last trial: see search.room
+	reached []float64 // rates since step reached lastStep
 }
 
 func newRateEstimate(start float64) *rateEstimate {
@@ -362,8 +362,8 @@ func (e *rateEstimate) add(room float64) {
 		e.step = max(math.Sqrt(e.step), lastStep)
 	}
 	e.room = room
-	// With the root, latencies that rise up to four times as steeply as the rate cause no growing
-	// oscillation.
+	// The square root damps oscillation, for latencies that rise up to four times as steeply as the
+	// rate.
 	e.next *= min(max(math.Sqrt(room), 1/e.step), e.step)
 	if e.step == lastStep {
 		e.reached = append(e.reached, e.next)

@@ -58,7 +58,7 @@ func countAddresses(ctx context.Context, target string) int {
 		return len(servers)
 	}
 
-	resolved, _ := net.DefaultResolver.LookupHost(ctx, servers[0].Host) // and an unknown name
+	resolved, _ := net.DefaultResolver.LookupHost(ctx, servers[0].Host) // reported on connect too
 	return max(1, len(resolved))
 }
 
@@ -82,7 +82,7 @@ func (l *load) startFleet(ctx context.Context) error {
 		err := l.fleet.Grow(step, min(cachesPerStep, l.o.Caches-l.fleet.Len()))
 		cancel()
 		if status.Code(err) == codes.PermissionDenied {
-			return fmt.Errorf("the scenario fleet also needs the role follow for tenant %q: %w",
+			return fmt.Errorf("the fleet scenario also requires the follow role for tenant %q: %w",
 				l.o.Tenant, err)
 		}
 		if err != nil {
@@ -90,11 +90,11 @@ func (l *load) startFleet(ctx context.Context) error {
 		}
 	}
 
-	// A collection of a thousand caches takes long enough to delay checks. Starting with an empty
-	// heap postpones the next collection, in a short run until after the end.
+	// With a thousand caches, a garbage collection takes long enough to delay checks. Collecting
+	// now postpones the next one, in a short run until after the end.
 	runtime.GC()
 
-	l.o.Message("started them in %.1f s", time.Since(began).Seconds())
+	l.o.Message("started caches in %.1f s", time.Since(began).Seconds())
 	return nil
 }
 
@@ -120,7 +120,7 @@ func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
 	}
 }
 
-// measureFleet runs the checks, the writes and the tracking of withdrawals side by side.
+// measureFleet runs the checks, the writes and the withdrawal probe concurrently.
 func (l *load) measureFleet(ctx context.Context) (*Result, error) {
 	defer func() { l.fleetRuns++ }()
 
@@ -152,7 +152,7 @@ func (l *load) measureFleet(ctx context.Context) (*Result, error) {
 		withdrawals.verifyAllCaches(ctx)
 	}
 
-	// A request that the generator didn't send is no failure of the cluster. A note has the number.
+	// Requests that the generator dropped aren't cluster failures. A note reports them.
 	unanswered := result.Errors + withdrawals.checks.Unanswered
 	result.Extra = append(result.Extra,
 		newFigure("unanswered-checks", float64(unanswered), ""),

@@ -351,7 +351,7 @@ func testFleetRefusal(t *testing.T, o bench.Options) {
 	refusing := &faults{refusal: status.Error(codes.PermissionDenied, "no role"), refusals: 1 << 30}
 	o.Conn.More = refusing.dialOptions()
 	if _, err := bench.Run(t.Context(), o); err == nil ||
-		!strings.Contains(err.Error(), "needs the role follow") {
+		!strings.Contains(err.Error(), "requires the follow role") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -39,7 +39,7 @@ type withdrawalProbe struct {
 	toEach, toLast *hdrhistogram.Histogram // delays to each cache, and to the last cache
 	overdue        uint64
 	checks         fleet.Tally
-	failure        error // why withdrawals are missing; nil if none is
+	failure        error // last error that prevented a withdrawal
 }
 
 func newWithdrawalProbe(l *load) *withdrawalProbe {
@@ -153,7 +153,7 @@ func (p *withdrawalProbe) run(ctx context.Context) {
 		p.checks.Add(propagation.Checks)
 		p.overdue += propagation.Overdue
 
-		// The histograms hold every value of ticks.
+		// RecordValue can't fail, because ticks clamps its result.
 		for _, delay := range propagation.Delays {
 			_ = p.toEach.RecordValue(int64(ticks(delay)))
 		}
@@ -193,7 +193,7 @@ func (p *withdrawalProbe) noteFailure(ctx context.Context, err error) {
 	}
 }
 
-// addTo adds the probe's answers, figures and notes to a result.
+// addTo adds the probe's answers, metrics and notes to a result.
 func (p *withdrawalProbe) addTo(result *Result) {
 	result.Checked += p.checks.Answered
 	result.Wrong += p.checks.Wrong

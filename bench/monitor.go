@@ -76,7 +76,7 @@ func (r *run) drain() *window {
 	return w
 }
 
-// result returns the run's figures, after those of a side task. All callers must have ended.
+// result returns the run's result, including a probe's metrics. All callers must have finished.
 func (r *run) result(figures []Figure) (*Result, error) {
 	r.drain()
 	measured := min(max(r.ended.Sub(r.began)-r.o.Warmup, 0), r.o.Duration)
@@ -153,9 +153,9 @@ func (r *run) addUsualLatency(result *Result) {
 }
 
 const (
-	minRateShare = 0.99 // of the offered rate
-	maxLateShare = 0.01 // of the requests
-	maxCPUShare  = 0.85 // of the processors
+	minRateShare = 0.99 // fraction of the target rate
+	maxLateShare = 0.01 // fraction of the requests
+	maxCPUShare  = 0.85 // fraction of the available CPUs
 	maxLagShare  = 0.5
 )
 

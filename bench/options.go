@@ -47,25 +47,25 @@ type Options struct {
 	Caches    int     // near caches, each with its own connections. 0: 100
 	WriteRate float64 // writes/s. 0: 10; negative: none
 
-	Duration time.Duration // of a run. 0: 10 s
+	Duration time.Duration // duration of each run. 0: 10 s
 	Warmup   time.Duration // not measured. 0: a fifth of Duration, at most 5 s; negative: none
-	Timeout  time.Duration // of a request. 0: 5 s
+	Timeout  time.Duration // request timeout. 0: 5 s
 	Repeats  int           // number of runs. 0: 1
 
-	Subjects int     // in the data set. 0: 100,000
+	Subjects int     // size of the data set. 0: 100,000
 	Skew     float64 // skew of the Zipf distribution of subjects, below 1. 0: uniform
 	Allowed  float64 // share of subjects whose answer is ALLOW. 0: 0.5; negative: none
-	Seed     uint64  // of the data set and the order of requests
+	Seed     uint64  // seeds the data set and the request order
 	// Share of the checks, from 0 to 1, for IDs that have no record and never repeat. Each of them
 	// is a miss at a sidecar, and must be denied.
 	NewVisitors float64
 
 	Profiles string // directory for profiles of the measured window. Empty: none
 
-	slo   []Threshold // of a search, which measures Result.Usual
+	slo   []Threshold // set by FindMax; enables Result.Usual
 	usual bool        // measure Result.Usual of the checks alone
 
-	Version, Commit string                         // of this program, for the report
+	Version, Commit string                         // the load generator's build, for the report
 	Message         func(text string, args ...any) // receives log messages. nil: discards them
 	// Receives the progress about once a second. Moment.At counts from the first run. nil: none.
 	Observe func(m Moment, left time.Duration)
@@ -91,13 +91,14 @@ type Cluster interface {
 }
 
 // ErrOptions is returned for invalid options.
-var ErrOptions = errors.New("can't be measured so")
+var ErrOptions = errors.New("invalid options")
 
 const (
 	defaultTenant = "bench"
 	maxWarmup     = 5 * time.Second
 	maxSubjects   = 100_000_000
 	maxCallers    = 16_384
+	maxRate       = 1e8
 )
 
 // setDefaults sets the options that have their zero value.
@@ -141,7 +142,7 @@ func (o Options) Validate() error {
 	return o.validate()
 }
 
-// validate checks options that have their defaults set.
+// validate checks the options after setDefaults. Errors name the flags of 'consentd bench'.
 func (o *Options) validate() error {
 	invalid := func(format string, args ...any) error {
 		return fmt.Errorf("%w: "+format, append([]any{ErrOptions}, args...)...)
@@ -152,34 +153,33 @@ func (o *Options) validate() error {
 	// The negated conditions refuse NaN too.
 	switch {
 	case !isFleet && (o.Caches != 0 || o.WriteRate != 0):
-		return invalid("scenario %s has no caches and no write rate: choose %s", o.Scenario,
-			ScenarioFleet)
+		return invalid("--caches and --write-rate require --scenario %s", ScenarioFleet)
 	case isFleet && (o.Caches < 1 || o.Caches > maxCaches):
-		return invalid("%d caches: 1 to %d", o.Caches, maxCaches)
+		return invalid("--caches %d must be between 1 and %d", o.Caches, maxCaches)
 	case !(o.WriteRate <= maxWriteRate):
-		return invalid("a rate of %v writes/s: 0 to %.0f", o.WriteRate, maxWriteRate)
-	case !o.Closed && !(o.Rate > 0 && o.Rate <= 1e8):
-		return invalid("a rate of %v requests/s", o.Rate)
+		return invalid("--write-rate %v must be between 0 and %.0f", o.WriteRate, maxWriteRate)
+	case !o.Closed && !(o.Rate > 0 && o.Rate <= maxRate):
+		return invalid("--rate %v must be greater than 0 and at most %.0f", o.Rate, maxRate)
 	case o.Arrivals != Even && o.Arrivals != Poisson:
-		return invalid("arrivals %q: choose %s or %s", o.Arrivals, Even, Poisson)
+		return invalid("--arrivals %q must be %s or %s", o.Arrivals, Even, Poisson)
 	case o.Callers < 1 || o.Callers > maxCallers:
-		return invalid("%d callers: 1 to %d", o.Callers, maxCallers)
+		return invalid("--callers %d must be between 1 and %d", o.Callers, maxCallers)
 	case o.Conns < 1 || o.Conns > 1024:
-		return invalid("%d connections: 1 to 1024", o.Conns)
+		return invalid("--connections %d must be between 1 and 1024", o.Conns)
 	case o.Duration < 100*time.Millisecond:
-		return invalid("a duration of %s: 100ms at least", o.Duration)
+		return invalid("--duration %s must be at least 100ms", o.Duration)
 	case o.Timeout <= 0:
-		return invalid("a timeout of %s", o.Timeout)
+		return invalid("--timeout %s must be positive", o.Timeout)
 	case o.Repeats < 1 || o.Repeats > 1000:
-		return invalid("%d repeats: 1 to 1000", o.Repeats)
+		return invalid("--repeats %d must be between 1 and 1000", o.Repeats)
 	case o.Subjects < 1 || o.Subjects > maxSubjects:
-		return invalid("%d ids: 1 to %d", o.Subjects, maxSubjects)
+		return invalid("--subjects %d must be between 1 and %d", o.Subjects, maxSubjects)
 	case o.Skew < 0 || o.Skew >= 1 || math.IsNaN(o.Skew):
-		return invalid("a skew of %v: 0 to 0.99", o.Skew)
+		return invalid("--zipf %v must be at least 0 and less than 1", o.Skew)
 	case !(o.Allowed >= 0 && o.Allowed <= 1):
-		return invalid("a share of %v that is allowed: 0 to 1", o.Allowed)
+		return invalid("--allowed %.4g%% must be between 0%% and 100%%", 100*o.Allowed)
 	case !(o.NewVisitors >= 0 && o.NewVisitors <= 1):
-		return invalid("a share of %v new visitors: 0 to 1", o.NewVisitors)
+		return invalid("--new-visitors %.4g%% must be between 0%% and 100%%", 100*o.NewVisitors)
 	}
 	return nil
 }
@@ -189,13 +189,13 @@ func (o *Options) validateTarget(s *Scenario) error {
 	var reason string
 	switch {
 	case o.Target == "":
-		reason = "there is no target"
+		reason = "missing target address"
 	case s.needsCluster && o.Cluster == nil:
-		reason = s.Name + " ends processes, and may only do so with those of its own"
+		reason = s.Name + " kills replicas, so bench must start them: omit --addr"
 	case o.BesideEmpty && o.Empty == "":
-		reason = "there is no empty handler"
+		reason = "BesideEmpty requires the address of an empty handler"
 	case o.Profiles != "" && len(o.Ops) == 0:
-		reason = "profiles are fetched from the servers' ops addresses, and none is known"
+		reason = "--pprof requires the servers' addresses in --ops"
 	default:
 		return nil
 	}

@@ -26,7 +26,7 @@ func measureOverload(ctx context.Context, l *load) (*Result, error) {
 	if err != nil || peak.Rate == 0 {
 		return peak, err
 	}
-	l.o.Message("at most %.0f checks/s", peak.Rate)
+	l.o.Message("peak throughput: %.0f requests/s", peak.Rate)
 
 	// The overload is compared with a calm load, and the recovery with half of the peak.
 	calm, err := l.runPhase(ctx, calmShare*peak.Rate, part, 0)
@@ -79,7 +79,7 @@ func (l *load) runPhase(
 	return l.run(ctx, o, peakCallers)
 }
 
-// overloadFigures returns the figures of a phase that offered a multiple of the peak.
+// overloadFigures returns the metrics of a phase that offered a multiple of the peak rate.
 func overloadFigures(times float64, overloaded, peak, calm *Result) []Figure {
 	share := func(name string, part, whole float64, unit string) Figure {
 		return newFigure(fmt.Sprintf("%.0fx-%s", times, name), ratio(part, whole), unit)
@@ -141,7 +141,7 @@ func newFigure(name string, value float64, unit string) Figure {
 	return Figure{Name: name, Value: value, Unit: unit}
 }
 
-// extraFigure returns one of the scenario's own figures, or 0 if it is missing.
+// extraFigure returns a scenario-specific metric, or 0 if it is missing.
 func extraFigure(r *Result, name string) float64 {
 	for _, f := range r.Extra {
 		if f.Name == name {

@@ -79,7 +79,7 @@ func percentiles(slo []Threshold) []Threshold {
 	})
 }
 
-// latency returns the latency of a run that decides.
+// latency returns the latency by which a run is judged, with or without pauses.
 func (s *search) latency(run *Result) Latency {
 	if s.withPauses {
 		return run.Latency
@@ -116,8 +116,8 @@ func (s *search) explainMiss(ctx context.Context) error {
 	return nil
 }
 
-// explainPauses adds a note if the full run misses the thresholds with its pauses. An empty handler
-// at the same rate shows whose they are: explainPauses sets withPauses if they are the server's.
+// explainPauses adds a note if the full run misses the thresholds when pauses are included. It then
+// runs an empty handler at the same rate, and sets withPauses if only the server pauses.
 func (s *search) explainPauses(ctx context.Context, rate float64) error {
 	if (&Report{Runs: s.last.Runs}).Judge(percentiles(s.slo)) {
 		return nil
@@ -155,14 +155,13 @@ func (s *search) explainPauses(ctx context.Context, rate float64) error {
 	return nil
 }
 
-// intervalLength exceeds most pauses of a virtual machine, and is short beside the time between.
+// intervalLength is longer than most VM pauses, and much shorter than the gaps between them.
 const intervalLength = 10 * time.Millisecond
 
 // intervals divide a run's requests, in the order in which they were due, into short intervals.
 //
-// A pause makes the requests of one interval slow. Load that a server can't carry makes those of
-// all intervals slow. So the median over the intervals leaves pauses out, as long as they disturb
-// fewer than half of them.
+// A pause slows the requests of one interval, whereas overload slows all intervals. The median over
+// the intervals therefore excludes pauses, as long as they affect fewer than half of the intervals.
 type intervals struct {
 	latencies []int32 // in histogram units; the highest value for a failed request
 	length    float64 // requests in intervalLength

@@ -43,7 +43,7 @@ type counters struct {
 	requests, late, dropped, errors uint64
 	checked, wrong                  uint64
 	generatorLate                   uint64            // sent late although the caller was free
-	answered, answeredUnits         uint64            // within the window, whenever they were due
+	answered, answeredUnits         uint64            // completed within the window
 	errorKinds                      map[string]uint64 // number of errors by kind
 	longest                         time.Duration     // latency of the slowest failed request
 }
@@ -76,7 +76,7 @@ type recorder struct {
 	counters counters
 }
 
-// timestamps of a request. It could be sent from free on: then its caller had no other request.
+// timestamps holds a request's times. free is when its caller finished the previous request.
 type timestamps struct{ due, free, sent, answered time.Time }
 
 // sample holds the measured times of a request in histogram units.
@@ -147,10 +147,11 @@ func (r *recorder) drainTo(to *window) {
 // window aggregates the outcomes of all callers over an interval.
 type window struct {
 	latency, lag *hdrhistogram.Histogram
-	kinds        map[string]*hdrhistogram.Histogram // latencies, in scenarios with several
-	counters     counters
-	samples      []sample // only with keepSamples
-	keepSamples  bool     // for the intervals of a search
+	// Latencies by request kind, if there are several.
+	kinds       map[string]*hdrhistogram.Histogram
+	counters    counters
+	samples     []sample // only with keepSamples
+	keepSamples bool     // needed for per-interval percentiles
 }
 
 func newWindow() *window {
@@ -196,8 +197,7 @@ func micros(h *hdrhistogram.Histogram, percentile float64) float64 {
 	return float64(h.ValueAtPercentile(percentile)) * float64(tick) / float64(time.Microsecond)
 }
 
-// isTransient reports whether an error passes by itself, as those of a server that has just started
-// or has no leader at the moment.
+// isTransient reports whether an error is retryable, such as during startup or a leader election.
 func isTransient(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.FailedPrecondition ||

@@ -150,7 +150,7 @@ func environmentOf(o *Options) Environment {
 
 // fileField returns the value of the first "name: value" line of a file.
 func fileField(file, name string) string {
-	text, _ := os.ReadFile(file) // none if it can't be read
+	text, _ := os.ReadFile(file) // empty on error
 	for line := range strings.Lines(string(text)) {
 		if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(key) == name {
 			return strings.TrimSpace(value)
@@ -160,7 +160,7 @@ func fileField(file, name string) string {
 }
 
 func firstWords(file string, n int) string {
-	text, _ := os.ReadFile(file) // none if it can't be read
+	text, _ := os.ReadFile(file) // empty on error
 	words := strings.Fields(string(text))
 	return strings.Join(words[:min(n, len(words))], " ")
 }

@@ -12,6 +12,9 @@
 //
 // A Report can be written as a table, JSON, CSV, Go benchmark lines, a percentile distribution or
 // an HTML page. Compare finds regressions between two reports.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package bench
 
 import (
@@ -120,7 +123,7 @@ func compareWithEmpty(ctx context.Context, o Options, result *Result) error {
 // run is a run of the load, or a phase of one.
 type run struct {
 	*load
-	o         *Options // of the phase
+	o         *Options // this phase's options
 	schedule  schedule
 	recorders []*recorder // one for each caller, and the last for requests that were never sent
 	began     time.Time
@@ -131,7 +134,7 @@ type run struct {
 	// The time at which the first dropped request of the window was due. Only pace sets it.
 	firstDrop time.Time
 
-	// The monitor's.
+	// Owned by the monitor goroutine.
 	total         *window
 	series        []Moment
 	lastRead      time.Time // time of the last collection
@@ -178,8 +181,8 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 	var others errgroup.Group
 	others.Go(func() error { r.monitor(ctx); return nil })
 	others.Go(func() (err error) {
-		if l.scenario.sideTask != nil && pause.For(ctx, o.Warmup) == nil {
-			figures, err = l.scenario.sideTask(ctx, l, o.Duration)
+		if l.scenario.probe != nil && pause.For(ctx, o.Warmup) == nil {
+			figures, err = l.scenario.probe(ctx, l, o.Duration)
 		}
 		return err
 	})
@@ -230,7 +233,8 @@ func (r *run) pace(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			timer.sleep(min(max(wait, batchDelay), 50*time.Millisecond)) // notices an interruption
+			// The upper bound keeps the loop responsive to cancellation.
+			timer.sleep(min(max(wait, batchDelay), 50*time.Millisecond))
 			continue
 		}
 

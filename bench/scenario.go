@@ -16,8 +16,8 @@ type Scenario struct {
 	Unit string // unit of Result.Units
 
 	defaultRate float64                                  // requests/s without Options.Rate
-	newCaller   func(*load, *grpc.ClientConn) callerFunc // for each caller
-	sideTask    sideTask                                 // runs beside the load. nil: none
+	newCaller   func(*load, *grpc.ClientConn) callerFunc // called once per worker
+	probe       probe                                    // runs during the load; may be nil
 	// Replaces the single run by several phases. nil: one run.
 	runPhases    func(context.Context, *load) (*Result, error)
 	needsCluster bool
@@ -27,8 +27,8 @@ type Scenario struct {
 // request's timeout, and ends after the call, which frees a stream.
 type callerFunc func(ctx context.Context, i uint64) outcome
 
-// sideTask runs once beside the load, within a time limit, and returns figures of its own.
-type sideTask func(ctx context.Context, l *load, within time.Duration) ([]Figure, error)
+// probe runs once during the load, within a time limit, and returns extra metrics.
+type probe func(ctx context.Context, l *load, within time.Duration) ([]Figure, error)
 
 // ScenarioFleet is the name of the scenario that takes Options.Caches and Options.WriteRate.
 const ScenarioFleet = "fleet"
@@ -83,12 +83,12 @@ var scenarios = []Scenario{
 		Name: "withdraw",
 		Doc:  "checks and withdrawals; time from acknowledgment to the last ALLOW (last-allow)",
 		Unit: "checks", defaultRate: 1000, newCaller: newCheckCaller,
-		sideTask: measureWithdrawals,
+		probe: measureWithdrawals,
 	},
 	{
 		Name: "leader-kill",
 		Doc:  "leader failover under mixed load; time to the next write (first-write)",
-		Unit: "requests", defaultRate: 200, newCaller: newMixedCaller, sideTask: killLeader,
+		Unit: "requests", defaultRate: 200, newCaller: newMixedCaller, probe: killLeader,
 		needsCluster: true,
 	},
 	{
@@ -124,6 +124,6 @@ func findScenario(name string) (*Scenario, error) {
 		names = append(names, scenarios[i].Name)
 	}
 	return nil, fmt.Errorf(
-		"%w: there is no scenario %q: choose %s", ErrOptions, name, strings.Join(names, ", "),
+		"%w: unknown --scenario %q: choose %s", ErrOptions, name, strings.Join(names, ", "),
 	)
 }

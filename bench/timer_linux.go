@@ -10,8 +10,8 @@ import (
 // preciseTimer sleeps to within some microseconds. The runtime's own timers are up to a millisecond
 // late on an idle machine, which would count as the server's latency.
 //
-// It is a timerfd, for which a goroutine waits as for a socket. A sleep in a system call would keep
-// the processor, so that each request had to wake another thread first.
+// It uses a timerfd, which goes through the netpoller. Sleeping in a system call would hold the
+// goroutine's P, so every request would first have to wake another thread.
 type preciseTimer struct {
 	fd   int
 	file *os.File // nil if the system refuses a timerfd

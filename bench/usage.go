@@ -18,7 +18,7 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// usages hold the resources that generator and servers have used up to a moment.
+// usages is a snapshot of the cumulative resource usage of the generator and the servers.
 type usages struct {
 	at        time.Time
 	generator float64 // CPU time in seconds
@@ -48,8 +48,7 @@ func newUsage(seconds float64, units uint64) Usage {
 	return Usage{CPUSeconds: seconds, PerUnit: ratio(1e6*seconds, float64(units))}
 }
 
-// usages reads the processor time from the servers' /metrics, with a short timeout for servers that
-// are gone.
+// usages reads CPU times from the servers' /metrics, with a short timeout in case a server is down.
 func (l *load) usages(ctx context.Context) usages {
 	u := usages{
 		at: time.Now(), generator: processCPU().Seconds(),
@@ -66,7 +65,7 @@ func (l *load) usages(ctx context.Context) usages {
 		server, err := l.readServerUsage(ctx, address)
 		isFirstFailure := err != nil && !math.IsNaN(u.servers)
 		if isFirstFailure {
-			l.o.Message("the processor time of %s isn't known: %v", address, err)
+			l.o.Message("failed to read the CPU time of %s: %v", address, err)
 		}
 		u.servers += server.cpuSeconds
 		u.eachServer = append(u.eachServer, server)
@@ -106,11 +105,10 @@ func opsURL(address string) string {
 	return "http://" + address
 }
 
-// profile fetches a CPU profile over the window and a heap profile at its end from each server,
-// into a folder. The file names of later runs have a number. The channel receives the error or nil.
-// The end of the window, a deadline of the context, doesn't stop the profiles; an interruption
-// does.
-func (l *load) profile(ctx context.Context, folder string, over time.Duration) chan error {
+// profile saves each server's CPU profile for the window, and its heap profile at the end, in dir.
+// Later runs get numbered file names. The channel receives the result. Canceling the context aborts
+// the profiles, but its deadline, which is the end of the window, doesn't.
+func (l *load) profile(ctx context.Context, dir string, over time.Duration) chan error {
 	name := l.scenario.Name
 	if n := l.profileCount.Add(1); n > 1 {
 		name += fmt.Sprintf("-%d", n)
@@ -130,17 +128,17 @@ func (l *load) profile(ctx context.Context, folder string, over time.Duration) c
 
 		var all errgroup.Group
 		for i, address := range l.o.Ops {
-			path := filepath.Join(folder, fmt.Sprintf("%s-server%d", name, i+1))
-			all.Go(func() error { return l.saveProfiles(within, address, folder, path, over) })
+			path := filepath.Join(dir, fmt.Sprintf("%s-server%d", name, i+1))
+			all.Go(func() error { return l.saveProfiles(within, address, dir, path, over) })
 		}
 		done <- all.Wait()
 	}()
 	return done
 }
 
-// saveProfiles fetches both profiles of one server, into files in a folder that begin with path.
+// saveProfiles fetches one server's profiles. path is the prefix of the files, which are in dir.
 func (l *load) saveProfiles(
-	ctx context.Context, address, folder, path string, over time.Duration,
+	ctx context.Context, address, dir, path string, over time.Duration,
 ) error {
 	pprof := opsURL(address) + "/debug/pprof/"
 	seconds := max(1, int(over.Seconds()))
@@ -153,7 +151,7 @@ func (l *load) saveProfiles(
 		if err != nil {
 			return err
 		}
-		if err := os.MkdirAll(folder, 0o750); err != nil {
+		if err := os.MkdirAll(dir, 0o750); err != nil {
 			return err
 		}
 		if err := os.WriteFile(path+profile.file, text, 0o644); err != nil {
@@ -174,7 +172,7 @@ func fetch(
 		return nil, err
 	}
 
-	// A server with callers protects an ops address on the network as it protects its API.
+	// With authentication, a non-loopback ops address requires TLS and a token, like the API.
 	sender := http.DefaultClient
 	if request.URL.Scheme == "https" && conn.TLS != nil {
 		transport := &http.Transport{TLSClientConfig: conn.TLS, DisableKeepAlives: true}
@@ -188,12 +186,12 @@ func fetch(
 	if err != nil {
 		return nil, err
 	}
-	defer reply.Body.Close() //nolint:errcheck // it was read
+	defer reply.Body.Close() //nolint:errcheck // read-only
 	switch {
 	case reply.StatusCode == http.StatusNotFound && strings.Contains(url, "/debug/pprof/"):
-		return nil, fmt.Errorf("%s: the server serves no profiles: start it with --pprof", url)
+		return nil, fmt.Errorf("%s: profiling is disabled: start the server with --pprof", url)
 	case reply.StatusCode == http.StatusBadRequest && request.URL.Scheme == "http":
-		return nil, fmt.Errorf("%s: %s: if the server has callers, use https://", url, reply.Status)
+		return nil, fmt.Errorf("%s: %s: with authentication, use https://", url, reply.Status)
 	case reply.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("%s: %s", url, reply.Status)
 	}

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processCPU returns the processor time of this process, or 0 if it isn't known.
+// processCPU returns this process's CPU time, or 0 if it is unknown.
 func processCPU() time.Duration {
 	var used unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &used) != nil {

@@ -11,16 +11,16 @@ import (
 	"github.com/consentd/consentd/internal/test/testparallel"
 )
 
-// parallelBenchmarks run the same operation on one processor and on all at once.
+// parallelBenchmarks run the same operation on one CPU, and on all CPUs at once.
 var parallelBenchmarks = []string{
 	"cache.ParallelHit", "client.ParallelNearHit", "store.ParallelRecord", "consent.ParallelDecide",
 	"server.ParallelCheck",
 }
 
-// contentionTurns is how often a benchmark is measured before it fails.
+// contentionTurns is the number of attempts before a benchmark fails.
 const contentionTurns = 10
 
-// contention says how many times as long an operation takes on all processors at once as on one.
+// contention is the slowdown of an operation when it runs on all CPUs instead of one.
 type contention struct {
 	name         string
 	times, limit float64
@@ -32,7 +32,7 @@ func (c contention) isTooHigh() bool { return c.times > c.limit }
 func guardContention(ctx context.Context, w io.Writer, s *side) ([]contention, error) {
 	processors := runtime.GOMAXPROCS(0)
 	if processors == 1 {
-		fmt.Fprintln(w, "bench-guard: contention isn't measured: that takes several processors")
+		fmt.Fprintln(w, "bench-guard: skipping the contention test, which requires multiple CPUs")
 		return nil, nil
 	}
 
@@ -78,8 +78,8 @@ func parallelSuites(benchmarks []string) []suite {
 // judgeContention returns the contention of each benchmark, or an error if one is missing. The
 // shortest durations of all turns count, because other load on the machine only increases them.
 func judgeContention(of []outcome, processors int) ([]contention, error) {
-	// With a lock around the operation, the ratio is the number of processors or more. Otherwise it
-	// is about 1, or somewhat more where processors are threads of the same core.
+	// With a lock around the operation, the ratio is at least the number of CPUs. Otherwise it is
+	// about 1, or somewhat more with hyperthreading.
 	limit := max(1.6, 0.75*float64(processors))
 	var rows []contention
 	for _, name := range parallelBenchmarks {

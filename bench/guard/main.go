@@ -12,13 +12,13 @@
 //   - bytes. An increase by more than a twentieth and 16 bytes fails.
 //   - ratios. A ratio above half its limit fails if it is more than 1.5 times the earlier one.
 //
-// A ratio fails only if it does both by the median of the turns and by the fastest. What seems
-// worse is measured again, in up to four more rounds, each with the functions in another order: the
-// least figures count, because other load on the machine only increases them. The allocations of a
-// baseline are subtracted, so that a new release of gRPC doesn't count as a regression.
+// A ratio fails only if both the median and the fastest turn exceed the limit. Suspected
+// regressions are remeasured up to four times, each time with a different function layout. The
+// minimum counts, because other load can only increase a result. A baseline's allocations are
+// subtracted, so that a gRPC upgrade doesn't count as a regression.
 //
-// It also finds contention, in the working tree alone: operations that take longer on all
-// processors at once than on one. See package testparallel.
+// The guard also checks the working tree for contention: operations that are slower on all CPUs at
+// once than on one. See package testparallel.
 //
 // The exit status is 1 after a regression or with contention, and 2 if building or measuring
 // failed.
@@ -42,7 +42,7 @@ func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	against := flag.String("against", "", "a `commit` to compare with, besides the last release")
-	turns := flag.Int("turns", 2, "how often each side is measured")
+	turns := flag.Int("turns", 2, "number of measurements per commit")
 	flag.Parse()
 	worse, high, err := guard(ctx, os.Stdout, *against, max(1, *turns))
 	if err != nil {
@@ -51,12 +51,12 @@ func run() int {
 	}
 	for _, c := range high {
 		fmt.Fprintf(os.Stderr, "bench-guard: contention: %s takes %s times as long on all "+
-			"processors at once as on one, and %s is the limit: look for a lock, or for memory "+
-			"that all of them write\n", c.name, figure(c.times), figure(c.limit))
+			"CPUs as on one (limit %s): look for a lock or shared writes\n",
+			c.name, figure(c.times), figure(c.limit))
 	}
 	if worse > 0 {
-		fmt.Fprintf(os.Stderr, "bench-guard: %d of the rows above got worse: look for what "+
-			"allocates, or takes time, that didn't\n", worse)
+		fmt.Fprintf(os.Stderr, "bench-guard: %d of the rows above regressed: look for new "+
+			"allocations or slower code\n", worse)
 	}
 	if worse+len(high) > 0 {
 		return 1
@@ -91,7 +91,7 @@ func guard(
 	return worse, high, err
 }
 
-// rounds is how often a benchmark is linked and measured before it fails.
+// rounds is the number of times a benchmark is relinked and measured before it fails.
 const rounds = 5
 
 // guardSpeed compares a side with each earlier one, in turns that alternate the order. It links and
@@ -134,7 +134,7 @@ func guardSpeed(
 	}
 
 	for i, s := range earlier {
-		fmt.Fprintf(w, "\nbeside %s\n", s.name)
+		fmt.Fprintf(w, "\ncompared with %s\n", s.name)
 		show(w, tables[i])
 	}
 	return len(worse), nil
@@ -150,8 +150,7 @@ func linkAll(ctx context.Context, sides []*side, suites []suite, layout int) err
 	return nil
 }
 
-// runInTurns runs the suites of each side once a turn, and adds to the side's outcomes. Each turn
-// begins with another side.
+// runInTurns runs each side's suites once per turn, and records the outcomes. It rotates the order.
 func runInTurns(ctx context.Context, w io.Writer, sides []*side, suites []suite, turns int) error {
 	for turn := range turns {
 		for i := range sides {

@@ -11,13 +11,13 @@ import (
 // allocations weigh the same on both sides. Short benchmarks are repeated and the fastest result
 // counts: a run of a few milliseconds is seldom interrupted.
 type suite struct {
-	pkg     string // folder of the package
+	pkg     string // package directory
 	pattern string // value of -test.bench
 	times   string // value of -test.benchtime
 	count   string // value of -test.count
 }
 
-// speedSuites are compared with those of earlier commits.
+// speedSuites are the suites that are compared with earlier commits.
 var speedSuites = []suite{
 	{"consent", "^BenchmarkDecide$", "20000x", "10"},
 	{"consent", "^BenchmarkParseVendors$", "5x", "3"},

@@ -13,7 +13,7 @@ import (
 	svcv1 "github.com/cerbos/cerbos/api/genpb/cerbos/svc/v1"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -34,10 +34,10 @@ resourcePolicy:
 // own, and sends it with each question. The comparison leaves out the time for that.
 type cerbos struct {
 	svcv1.CerbosServiceClient
-	people *turns.People
+	people *interleave.People
 }
 
-func startCerbos(ctx context.Context, b *testing.B, people *turns.People) peer {
+func startCerbos(ctx context.Context, b *testing.B, people *interleave.People) peer {
 	b.Helper()
 	policies := b.TempDir()
 	if err := os.WriteFile(
@@ -48,7 +48,7 @@ func startCerbos(ctx context.Context, b *testing.B, people *turns.People) peer {
 	address := testnet.FreeAddress(b)
 	// Audit logs, traces and payload logs are off by default:
 	// https://docs.cerbos.dev/cerbos/latest/configuration/
-	server := turns.Start(b, "tcp", address, cerbosModule.build(ctx, b), "server",
+	server := interleave.Start(b, "tcp", address, cerbosModule.build(ctx, b), "server",
 		"--log-level=error",
 		"--set=server.grpcListenAddr="+address,
 		"--set=server.httpListenAddr="+testnet.FreeAddress(b), "--set=server.metricsEnabled=false",
@@ -59,18 +59,18 @@ func startCerbos(ctx context.Context, b *testing.B, people *turns.People) peer {
 		"--set=telemetry.disabled=true")
 	c := cerbos{svcv1.NewCerbosServiceClient(dial(b, address)), people}
 	// The client library wraps the generated client.
-	return peer{"cerbos", server.PID(), map[string]turns.Side{
+	return peer{"cerbos", server.PID(), map[string]interleave.Side{
 		"check": c.ask(ctx, 1), "batch": c.ask(ctx, batch), "client": c.ask(ctx, 1),
 	}}
 }
 
 // ask sends questions in one call, as there is no other call for a single one.
-func (c cerbos) ask(ctx context.Context, atOnce int) turns.Side {
+func (c cerbos) ask(ctx context.Context, atOnce int) interleave.Side {
 	application := &enginev1.Principal{Id: "mailer", Roles: []string{"application"}}
-	return turns.Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
 		request := &requestv1.CheckResourcesRequest{Principal: application}
 		for _, n := range subjects {
-			consented := structpb.NewBoolValue(turns.Allowed(n))
+			consented := structpb.NewBoolValue(interleave.Allowed(n))
 			request.Resources = append(
 				request.Resources, &requestv1.CheckResourcesRequest_ResourceEntry{
 					Actions: []string{purpose}, Resource: &enginev1.Resource{

@@ -14,7 +14,7 @@ import (
 	openfgav1 "github.com/openfga/api/proto/openfga/v1"
 	"github.com/openfga/go-sdk/client"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -27,11 +27,11 @@ const (
 // openFGA is a server with a store of relationships.
 type openFGA struct {
 	openfgav1.OpenFGAServiceClient
-	people       *turns.People
+	people       *interleave.People
 	store, model string
 }
 
-func startOpenFGA(ctx context.Context, b *testing.B, people *turns.People) peer {
+func startOpenFGA(ctx context.Context, b *testing.B, people *interleave.People) peer {
 	b.Helper()
 	address, httpAddress := testnet.FreeAddress(b), testnet.FreeAddress(b)
 	binary := openFGAModule.build(ctx, b)
@@ -47,12 +47,12 @@ func startOpenFGA(ctx context.Context, b *testing.B, people *turns.People) peer 
 		"--check-query-cache-ttl", limit.String(),
 	}
 	args = append(args, openFGADatastore(ctx, b, binary, people)...)
-	server := turns.Start(b, "tcp", address, binary, args...)
+	server := interleave.Start(b, "tcp", address, binary, args...)
 	f := &openFGA{
 		OpenFGAServiceClient: openfgav1.NewOpenFGAServiceClient(dial(b, address)), people: people,
 	}
 	f.fill(ctx, b)
-	return peer{"openfga", server.PID(), map[string]turns.Side{
+	return peer{"openfga", server.PID(), map[string]interleave.Side{
 		"check": f.check(ctx), "batch": f.batch(ctx),
 		"client": f.sdk(ctx, b, "http://"+httpAddress),
 	}}
@@ -62,7 +62,7 @@ func startOpenFGA(ctx context.Context, b *testing.B, people *turns.People) peer 
 // with a file in memory: the memory engine compares each new relationship with all others, and
 // would take hours for a million people. The file isn't part of the process's memory.
 func openFGADatastore(
-	ctx context.Context, b *testing.B, binary string, people *turns.People,
+	ctx context.Context, b *testing.B, binary string, people *interleave.People,
 ) (flags []string) {
 	b.Helper()
 	if len(people.IDs) <= active {
@@ -113,7 +113,7 @@ func (f *openFGA) fill(ctx context.Context, b *testing.B) {
 	f.model = model.GetAuthorizationModelId()
 	var keys []*openfgav1.TupleKey
 	for n := range f.people.IDs {
-		if key := f.keyOf(n); turns.Allowed(n) {
+		if key := f.keyOf(n); interleave.Allowed(n) {
 			keys = append(keys, &openfgav1.TupleKey{
 				User: key.GetUser(), Relation: key.GetRelation(), Object: key.GetObject(),
 			})
@@ -136,8 +136,8 @@ func (f *openFGA) keyOf(n int) *openfgav1.CheckRequestTupleKey {
 	}
 }
 
-func (f *openFGA) check(ctx context.Context) turns.Side {
-	return turns.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
+func (f *openFGA) check(ctx context.Context) interleave.Side {
+	return interleave.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
 		reply, err := f.Check(ctx, &openfgav1.CheckRequest{
 			StoreId: f.store, AuthorizationModelId: f.model, TupleKey: f.keyOf(subjects[0]),
 		})
@@ -146,8 +146,8 @@ func (f *openFGA) check(ctx context.Context) turns.Side {
 	}}
 }
 
-func (f *openFGA) batch(ctx context.Context) turns.Side {
-	return turns.Side{AtOnce: batch, Ask: func(_ int, subjects []int, allowed []bool) error {
+func (f *openFGA) batch(ctx context.Context) interleave.Side {
+	return interleave.Side{AtOnce: batch, Ask: func(_ int, subjects []int, allowed []bool) error {
 		request := &openfgav1.BatchCheckRequest{StoreId: f.store, AuthorizationModelId: f.model}
 		for i, n := range subjects {
 			request.Checks = append(request.Checks, &openfgav1.BatchCheckItem{
@@ -170,7 +170,7 @@ func (f *openFGA) batch(ctx context.Context) turns.Side {
 }
 
 // sdk checks through the Go SDK, which uses HTTP. Each caller keeps its connection.
-func (f *openFGA) sdk(ctx context.Context, b *testing.B, url string) turns.Side {
+func (f *openFGA) sdk(ctx context.Context, b *testing.B, url string) interleave.Side {
 	b.Helper()
 	transport := &http.Transport{MaxIdleConnsPerHost: 64}
 	b.Cleanup(transport.CloseIdleConnections)
@@ -181,7 +181,7 @@ func (f *openFGA) sdk(ctx context.Context, b *testing.B, url string) turns.Side 
 	if err != nil {
 		b.Fatal(err)
 	}
-	return turns.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
 		key := f.keyOf(subjects[0])
 		reply, err := c.Check(ctx).Body(client.ClientCheckRequest{
 			User: key.GetUser(), Relation: key.GetRelation(), Object: key.GetObject(),

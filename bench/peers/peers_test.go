@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 )
 
 // active is the number of people that are asked about. SpiceDB's documentation recommends a subset
@@ -26,7 +26,7 @@ const batch = 50
 type peer struct {
 	name  string
 	pid   int
-	sides map[string]turns.Side // by the names in ways
+	sides map[string]interleave.Side // by the names in ways
 }
 
 // ways to ask a question: in a call of the generated gRPC client, in a batch of that client, and
@@ -44,8 +44,8 @@ func BenchmarkPeers(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	people := turns.NewPeople(population, active)
-	starts := []func(context.Context, *testing.B, *turns.People) peer{
+	people := interleave.NewPeople(population, active)
+	starts := []func(context.Context, *testing.B, *interleave.People) peer{
 		startConsentd, startOpenFGA, startCerbos,
 	}
 	if population <= mostInSpiceDB {
@@ -61,10 +61,10 @@ func BenchmarkPeers(b *testing.B) {
 		for _, callers := range []int{1, 64} {
 			name := fmt.Sprintf("people=%d/%s/callers=%d", len(people.IDs), way, callers)
 			b.Run(name, func(b *testing.B) {
-				var servers []turns.Server
+				var servers []interleave.Server
 				for _, p := range all {
 					servers = append(
-						servers, turns.Server{Name: p.name, PID: p.pid, Side: p.sides[way]},
+						servers, interleave.Server{Name: p.name, PID: p.pid, Side: p.sides[way]},
 					)
 				}
 				people.Rounds(b, callers, servers)
@@ -96,14 +96,14 @@ func TestPopulation(t *testing.T) {
 }
 
 // askAll asks about each active person once, so that the server's caches hold the answers.
-func askAll(b *testing.B, people *turns.People, p peer) {
+func askAll(b *testing.B, people *interleave.People, p peer) {
 	b.Helper()
 	allowed := make([]bool, batch)
 	for from := 0; from < active; from += batch {
 		about := people.Order[from : from+batch]
 		err := p.sides["batch"].Ask(0, about, allowed)
 		if err == nil {
-			err = turns.Verify(about, allowed)
+			err = interleave.Verify(about, allowed)
 		}
 		if err != nil {
 			b.Fatalf("%s: %v", p.name, err)
@@ -111,11 +111,11 @@ func askAll(b *testing.B, people *turns.People, p peer) {
 	}
 }
 
-func startConsentd(_ context.Context, b *testing.B, people *turns.People) peer {
+func startConsentd(_ context.Context, b *testing.B, people *interleave.People) peer {
 	b.Helper()
-	c := turns.StartConsentd(b, people)
-	checks := turns.Dial(b, c.Address, people)
-	return peer{"consentd", c.PID, map[string]turns.Side{
+	c := interleave.StartConsentd(b, people)
+	checks := interleave.Dial(b, c.Address, people)
+	return peer{"consentd", c.PID, map[string]interleave.Side{
 		"check": checks.Unary(), "batch": checks.Batch(batch), "client": c.SDK(b, c.Address),
 	}}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
@@ -34,14 +34,14 @@ const mostInSpiceDB = 100_000
 
 type spiceDB struct {
 	*authzed.Client
-	people *turns.People
+	people *interleave.People
 }
 
-func startSpiceDB(ctx context.Context, b *testing.B, people *turns.People) peer {
+func startSpiceDB(ctx context.Context, b *testing.B, people *interleave.People) peer {
 	b.Helper()
 	const key = "peers"
 	address := testnet.FreeAddress(b)
-	server := turns.Start(b, "tcp", address, spiceDBModule.build(ctx, b), "serve",
+	server := interleave.Start(b, "tcp", address, spiceDBModule.build(ctx, b), "serve",
 		"--grpc-addr", address, "--grpc-preshared-key", key, "--datastore-engine=memory",
 		"--metrics-enabled=false", "--telemetry-endpoint=", "--skip-release-check",
 		"--log-level=error",
@@ -59,7 +59,7 @@ func startSpiceDB(ctx context.Context, b *testing.B, people *turns.People) peer 
 	s := spiceDB{c, people}
 	s.fill(ctx, b)
 	// The client library is the generated client.
-	return peer{"spicedb", server.PID(), map[string]turns.Side{
+	return peer{"spicedb", server.PID(), map[string]interleave.Side{
 		"check": s.check(ctx), "batch": s.batch(ctx), "client": s.check(ctx),
 	}}
 }
@@ -83,7 +83,7 @@ func (s spiceDB) fill(ctx context.Context, b *testing.B) {
 	}
 	var all []*spicedbv1.Relationship
 	for n := range s.people.IDs {
-		if turns.Allowed(n) {
+		if interleave.Allowed(n) {
 			all = append(all, &spicedbv1.Relationship{
 				Resource: spiceDBPurpose, Relation: relation, Subject: s.person(n),
 			})
@@ -115,8 +115,8 @@ func (s spiceDB) person(n int) *spicedbv1.SubjectReference {
 	}
 }
 
-func (s spiceDB) check(ctx context.Context) turns.Side {
-	return turns.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
+func (s spiceDB) check(ctx context.Context) interleave.Side {
+	return interleave.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
 		reply, err := s.CheckPermission(ctx, &spicedbv1.CheckPermissionRequest{
 			Resource: spiceDBPurpose, Permission: "use", Subject: s.person(subjects[0]),
 		})
@@ -125,8 +125,8 @@ func (s spiceDB) check(ctx context.Context) turns.Side {
 	}}
 }
 
-func (s spiceDB) batch(ctx context.Context) turns.Side {
-	return turns.Side{AtOnce: batch, Ask: func(_ int, subjects []int, allowed []bool) error {
+func (s spiceDB) batch(ctx context.Context) interleave.Side {
+	return interleave.Side{AtOnce: batch, Ask: func(_ int, subjects []int, allowed []bool) error {
 		request := &spicedbv1.CheckBulkPermissionsRequest{}
 		for _, n := range subjects {
 			request.Items = append(request.Items, &spicedbv1.CheckBulkPermissionsRequestItem{

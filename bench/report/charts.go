@@ -158,7 +158,7 @@ func (r *Report) rateOverTime(x scale, seconds float64) plot {
 	return r.draw(plotOverTime("rate", title), description, "rate", x, y, curves)
 }
 
-// plotOverTime returns the empty plot of a figure over time.
+// plotOverTime returns an empty time series plot for a metric.
 func plotOverTime(figure, title string) plot {
 	return plot{
 		ID: figure + "-over-time", Title: title, XLabel: "seconds after warm-up",
@@ -181,8 +181,8 @@ func runName(n int) string { return "run " + strconv.Itoa(n+1) }
 
 func lineStyle(n int) string { return fmt.Sprintf("line-%d", n%plotStyles) }
 
-// downsample returns at most the given number of moments. Each stands for several in a row if there
-// are more: their mean rate and p50, the worst p99, and all errors.
+// downsample reduces a series to at most limit points. A merged point has the mean rate and p50,
+// the maximum p99, and the sum of the errors.
 func downsample(series []Moment, limit int) []Moment {
 	perPoint := max(1, (len(series)+limit-1)/limit)
 	var fewer []Moment
@@ -202,7 +202,7 @@ func downsample(series []Moment, limit int) []Moment {
 	return fewer
 }
 
-// trailingZeros matches those of 1.50 ms, which a tick beside 2 ms doesn't need.
+// trailingZeros matches trailing decimal zeros in tick labels, as in 1.50 ms.
 var trailingZeros = regexp.MustCompile(`(\.\d*[1-9])0+\b`)
 
 // with adds the curves and the ticks of both axes, in coordinates of the chart.
@@ -251,7 +251,7 @@ func (c curve) path(x, y scale) string {
 	return path.String()
 }
 
-// draw adds the curves to a plot, and a text alternative about a figure.
+// draw adds the curves to a plot, with alt text that summarizes a metric.
 func (r *Report) draw(p plot, what, figure string, x, y scale, curves []curve) plot {
 	p = p.with(x, y, curves)
 	p.Desc = what + "."
@@ -352,6 +352,6 @@ func bounds(curves []curve) (smallest, largest float64) {
 		return 1, 1
 	}
 
-	// The axis begins at a nanosecond at the least.
+	// The axis starts at 1 ns or more.
 	return max(smallest, 1e-3), max(largest, 1e-3)
 }

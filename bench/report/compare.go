@@ -35,7 +35,8 @@ type Change struct {
 	Unit   string `json:"unit"`
 	Old    Spread `json:"old"`
 	New    Spread `json:"new"`
-	// 0.05: the median rose by 5 %; nil if the old one is 0
+	// Relative is the change in the median, such as 0.05 for +5 %. It is nil if the old median is
+	// 0.
 	Relative  *float64 `json:"relative,omitempty"`
 	Limit     *float64 `json:"limit,omitempty"` // tolerated regression, such as 0.05; nil: none set
 	Regressed bool     `json:"regressed"`
@@ -63,7 +64,7 @@ func ParseRegress(list string) ([]Regress, error) {
 		if slices.ContainsFunc(limits[:n], func(other Regress) bool {
 			return other.Figure == limit.Figure
 		}) {
-			return nil, fmt.Errorf("%q limits %s twice: say it once", list, limit.Figure)
+			return nil, fmt.Errorf("duplicate limit for %s in %q", limit.Figure, list)
 		}
 	}
 	return limits, nil
@@ -72,15 +73,16 @@ func ParseRegress(list string) ([]Regress, error) {
 func parseRegress(text string) (Regress, error) {
 	parts := regressPattern.FindStringSubmatch(text)
 	if parts == nil {
-		return Regress{}, fmt.Errorf("%q isn't a limit: say FIGURE=PERCENT%%, as in p99=5%%", text)
+		return Regress{}, fmt.Errorf("invalid limit %q: expected METRIC=PERCENT%%, such as p99=5%%",
+			text)
 	}
 	if err := checkFigure(parts[1]); err != nil {
 		return Regress{}, fmt.Errorf("limit %q: %w", text, err)
 	}
 	value, valid := parseNumber(parts[2])
 	if !valid {
-		return Regress{}, fmt.Errorf("limit %q: %q isn't a percentage: say a number that is at "+
-			"least 0, as in p99=5%%", text, parts[2])
+		return Regress{}, fmt.Errorf("limit %q: invalid percentage %q: expected a non-negative "+
+			"number, such as p99=5%%", text, parts[2])
 	}
 	return Regress{parts[1], value / 100}, nil
 }
@@ -102,7 +104,7 @@ func Compare(before, after *Report, limits []Regress) (*Comparison, error) {
 			"version of consentd bench", ErrIncomparable, strings.Join(all, ", "))
 	}
 	if len(before.Runs) == 0 || len(after.Runs) == 0 {
-		return nil, fmt.Errorf("%w: one has no run: measure again", ErrIncomparable)
+		return nil, fmt.Errorf("%w: a report has no runs: measure again", ErrIncomparable)
 	}
 
 	c := &Comparison{
@@ -141,7 +143,7 @@ func loadDifferences(before, after Settings) []string {
 		{"arrivals", before.Arrivals, after.Arrivals},
 		{"subjects", before.Subjects, after.Subjects},
 		{"skew", before.Skew, after.Skew},
-		{"share of those allowed", before.Allowed, after.Allowed},
+		{"share of allowed ids", before.Allowed, after.Allowed},
 		{"share of new visitors", before.NewVisitors, after.NewVisitors},
 		{"caches", before.Caches, after.Caches},
 		{"write rate", before.WriteRate, after.WriteRate},
@@ -157,10 +159,10 @@ func loadDifferences(before, after Settings) []string {
 // title returns the version of the load generator, and the time of the measurement.
 func (r *Report) title() string { return joinNonEmpty(", ", r.Environment.program(), began(r)) }
 
-// minRuns is the number of runs that shows their natural variation.
+// minRuns is the minimum number of runs for estimating noise.
 const minRuns = 3
 
-// applyLimit judges the figure of a limit.
+// applyLimit checks one metric against its regression limit.
 func (c *Comparison) applyLimit(limit Regress, before, after *Report) error {
 	at := slices.IndexFunc(c.Changes, func(change Change) bool {
 		return change.Figure == limit.Figure
@@ -168,8 +170,8 @@ func (c *Comparison) applyLimit(limit Regress, before, after *Report) error {
 	if at < 0 {
 		was, unit, found := before.Spread(limit.Figure)
 		if !found {
-			return fmt.Errorf("%w: the old one didn't measure %s in all runs: take it from the "+
-				"limits", ErrIncomparable, limit.Figure)
+			return fmt.Errorf("%w: the old report didn't measure %s in all runs: remove it "+
+				"from the limits", ErrIncomparable, limit.Figure)
 		}
 		c.Changes = append(c.Changes, Change{
 			Figure: limit.Figure, Unit: unit, Old: was, Limit: &limit.Limit, Regressed: true,
@@ -186,8 +188,8 @@ func (c *Comparison) applyLimit(limit Regress, before, after *Report) error {
 	return nil
 }
 
-// judge decides whether a figure that both reports have has regressed. failedPercent is the share
-// of the new requests that failed or were never sent.
+// judge decides whether the metric has regressed. failedPercent is the percentage of the new
+// report's requests that failed or were dropped.
 func (c *Change) judge(limit Regress, failedPercent float64) {
 	c.Limit = &limit.Limit
 
@@ -344,7 +346,7 @@ func differing(format string, of []difference) []string {
 	return all
 }
 
-// comparisonWarnings lists why figures of the same load may differ, other than by the server.
+// comparisonWarnings lists factors other than the server that may explain different results.
 func comparisonWarnings(before, after *Report) []string {
 	return slices.Concat(
 		environmentDifferences(before.Environment, after.Environment),
@@ -384,7 +386,7 @@ func methodDifferences(before, after Settings) []string {
 	return differing(differenceWarning, method)
 }
 
-// flaws lists why the figures of the old or the new report are unreliable.
+// flaws lists the reasons why a report's results are unreliable. name is "old" or "new".
 func (r *Report) flaws(name string) (flaws []string) {
 	if r.Interrupted {
 		flaws = append(flaws, fmt.Sprintf("the %s report was interrupted", name))

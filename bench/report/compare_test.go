@@ -159,11 +159,11 @@ func TestCompareRefuses(t *testing.T) {
 			r.Settings.Client = ClientLean
 		}, "client (grpc, then lean): measure again with the same settings and version"},
 		{"skewed", func(r *Report) { r.Settings.Skew = 0.99 }, "skew"},
-		{"all allowed", func(r *Report) { r.Settings.Allowed = 1 }, "share of those allowed"},
+		{"all allowed", func(r *Report) { r.Settings.Allowed = 1 }, "share of allowed ids"},
 		{"new visitors", func(r *Report) { r.Settings.NewVisitors = 0.8 }, "new visitors"},
 		{"two at once", func(r *Report) {
 			r.Settings.Allowed, r.Settings.Rate = 1, 1
-		}, "rate (10000, then 1), share of those allowed (0.5, then 1)"},
+		}, "rate (10000, then 1), share of allowed ids (0.5, then 1)"},
 		{"no run", func(r *Report) { r.Runs = nil }, "no run"},
 	}
 	for _, test := range tests {
@@ -258,14 +258,14 @@ func TestParseRegress(t *testing.T) {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 	for list, want := range map[string]string{
-		"p99":           `"p99" isn't a limit: say FIGURE=PERCENT%, as in p99=5%`,
-		"p99=5":         "say FIGURE=PERCENT%",
-		"p99<5%":        "say FIGURE=PERCENT%",
-		"p99=5%,":       "say FIGURE=PERCENT%",
-		"p98=5%":        `"p98" isn't a figure`,
-		"p99=-5%":       "isn't a percentage",
-		"p99=NaN%":      "isn't a percentage",
-		"p99=5%,p99=6%": "limits p99 twice",
+		"p99":           `invalid limit "p99": expected METRIC=PERCENT%, such as p99=5%`,
+		"p99=5":         "expected METRIC=PERCENT%",
+		"p99<5%":        "expected METRIC=PERCENT%",
+		"p99=5%,":       "expected METRIC=PERCENT%",
+		"p98=5%":        `unknown metric "p98"`,
+		"p99=-5%":       "invalid percentage",
+		"p99=NaN%":      "invalid percentage",
+		"p99=5%,p99=6%": "duplicate limit for p99",
 	} {
 		if got, err := ParseRegress(list); err == nil || got != nil ||
 			!strings.Contains(err.Error(), want) {

@@ -9,7 +9,7 @@ import (
 	"unicode"
 )
 
-// Units of figures. Other figures are in "NAME/s" or in a unit of the scenario.
+// Common metric units. Other metrics use "NAME/s" or a scenario-specific unit.
 const (
 	unitMicros   = "µs"
 	unitPercent  = "%"
@@ -25,7 +25,7 @@ type standardFigure struct {
 	isMeasured bool // the run measured it
 }
 
-// standardFigures returns the figures of a run.
+// standardFigures returns the metrics that every scenario has.
 func (r Result) standardFigures() []standardFigure {
 	l := r.Latency
 	ran := r.Seconds > 0
@@ -79,8 +79,8 @@ func (r Result) standardFigure(name string) (f standardFigure, found bool) {
 	return f, false
 }
 
-// measured returns a figure of a run with its unit; times are in microseconds. It returns false if
-// the run didn't measure it.
+// measured returns a metric's value and unit, with times in microseconds. It returns false if the
+// run didn't measure the metric.
 func (r Result) measured(name string) (value float64, unit string, found bool) {
 	if f, found := r.standardFigure(name); found {
 		return f.value, f.unit, f.isMeasured
@@ -101,7 +101,7 @@ func (r Result) measured(name string) (value float64, unit string, found bool) {
 	return value, unit, true
 }
 
-// extraNames returns the names of the scenario's own figures, in the order of the runs.
+// extraNames returns the names of the scenario-specific metrics, in order of first appearance.
 func (r *Report) extraNames() []string {
 	var names []string
 	for _, run := range r.Runs {
@@ -145,7 +145,8 @@ func (r *Report) Spread(figure string) (s Spread, unit string, found bool) {
 // spreadOf returns the spread of at least one value.
 func spreadOf(values []float64) Spread {
 	sorted := slices.Sorted(slices.Values(values))
-	median := sorted[(len(sorted)-1)/2]/2 + sorted[len(sorted)/2]/2 // the sum may be infinite
+	// Halve first, to avoid overflow.
+	median := sorted[(len(sorted)-1)/2]/2 + sorted[len(sorted)/2]/2
 	return Spread{Median: median, Min: sorted[0], Max: sorted[len(sorted)-1], Runs: len(sorted)}
 }
 
@@ -180,7 +181,7 @@ func FormatMicros(value float64) string {
 	return FormatNumber(value/1e6) + " s"
 }
 
-// secondsText formats seconds, from two minutes on with minutes or hours.
+// secondsText formats seconds, switching to minutes or hours from two minutes upward.
 func secondsText(seconds float64) string {
 	if seconds < 120 || seconds > 1e9 {
 		return FormatNumber(seconds) + " s"
@@ -213,7 +214,7 @@ func FormatNumber(value float64) string {
 	return strconv.FormatFloat(value, 'g', 3, 64)
 }
 
-// shareText formats a share of 1 as a percentage.
+// shareText formats a fraction as a percentage.
 func shareText(share float64) string {
 	return FormatNumber(100*share) + " %"
 }
@@ -237,7 +238,7 @@ func plural(noun string, n int) string {
 	return noun + "s"
 }
 
-// sanitize replaces control characters and line separators in a foreign string.
+// sanitize replaces control characters and line separators in an untrusted string.
 func sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) || r == '\u2028' || r == '\u2029' {

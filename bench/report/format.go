@@ -51,7 +51,7 @@ func Write(w io.Writer, format string, r *Report) error {
 		}
 	}
 	return fmt.Errorf(
-		"%q isn't a format of reports: say one of %s", format, strings.Join(Formats(), ", "),
+		"unknown report format %q: use one of %s", format, strings.Join(Formats(), ", "),
 	)
 }
 
@@ -182,8 +182,7 @@ func (r *Report) gobenchName() string {
 	return name
 }
 
-// gobenchMetrics returns the run's figures, each after a tab, in the units of this project's Go
-// benchmarks.
+// gobenchMetrics returns the run's tab-prefixed metrics, in the units of this project's benchmarks.
 func (r Result) gobenchMetrics() (metrics string) {
 	add := func(value float64, unit string) {
 		metrics += "\t" + cellNumber(value) + " " + oneWord(unit)
@@ -221,7 +220,7 @@ func oneWord(text string) string {
 }
 
 // ErrSchema is returned when a report has an unsupported schema version.
-var ErrSchema = errors.New("unknown form of report")
+var ErrSchema = errors.New("unsupported report schema")
 
 // WriteJSON writes a report in the form that ReadReport reads, with a summary of each metric over
 // the runs, which ReadReport ignores. Times are in microseconds.
@@ -256,7 +255,7 @@ func ReadReport(from io.Reader) (*Report, error) {
 
 	r := new(Report)
 	if err := json.Unmarshal(text, r); err != nil {
-		return nil, fmt.Errorf("a field of the report can't be read: %w", err)
+		return nil, fmt.Errorf("invalid field in the report: %w", err)
 	}
 
 	r.Settings.setReleasedClient()
@@ -267,20 +266,20 @@ func ReadReport(from io.Reader) (*Report, error) {
 			continue
 		}
 		if run.histogram, err = hdrhistogram.Decode([]byte(run.Encoded)); err != nil {
-			return nil, fmt.Errorf("run %d: the histogram of its latencies is broken (%w): take "+
-				"the file as it was written", n+1, err)
+			return nil, fmt.Errorf("run %d: corrupt latency histogram (%w): use the original file",
+				n+1, err)
 		}
 	}
 	return r, nil
 }
 
-// checkSchema returns an error unless a text is a report with the same major version of the schema.
+// checkSchema returns an error unless text is a report with a supported major schema version.
 func checkSchema(text []byte) error {
 	var head struct {
 		Schema string `json:"schema"`
 	}
 	if err := json.Unmarshal(text, &head); err != nil {
-		return fmt.Errorf("this isn't a report of consentd bench (%w): write one with -o json", err)
+		return fmt.Errorf("not a consentd bench report (%w): create one with -o json", err)
 	}
 
 	name, ours, _ := strings.Cut(Schema, "/")
@@ -291,14 +290,14 @@ func checkSchema(text []byte) error {
 
 	switch {
 	case !hasName || err != nil:
-		return fmt.Errorf("%w: its schema is %q and not %s: write one with consentd bench -o json",
+		return fmt.Errorf("%w: got %q, want %s: create a report with consentd bench -o json",
 			ErrSchema, head.Schema, Schema)
 	case got > want:
-		return fmt.Errorf("%w: %q is of a newer consentd, this one reads %s: use the newer one",
+		return fmt.Errorf("%w: %q is from a newer consentd, and this version reads %s: upgrade",
 			ErrSchema, head.Schema, Schema)
 	case got < want:
-		return fmt.Errorf("%w: %q is of an older consentd, this one reads %s: measure again, "+
-			"or use the older one", ErrSchema, head.Schema, Schema)
+		return fmt.Errorf("%w: %q is from an older consentd, and this version reads %s: measure "+
+			"again, or use the older version", ErrSchema, head.Schema, Schema)
 	default:
 		return nil
 	}
@@ -344,7 +343,7 @@ const (
 func writeHgrm(w io.Writer, r *Report) error {
 	lacksOne := func(run Result) bool { return run.histogram == nil }
 	if len(r.Runs) == 0 || slices.ContainsFunc(r.Runs, lacksOne) {
-		return errors.New("the report has no histogram of its latencies: measure again")
+		return errors.New("the report has no latency histogram: measure again")
 	}
 
 	first := r.Runs[0].histogram

@@ -40,13 +40,13 @@ func WriteHTML(w io.Writer, r *Report) error {
 		CSS template.CSS
 	}{r, template.CSS(pageCSS)}
 	if err := pageTemplate.Execute(&text, page); err != nil {
-		return fmt.Errorf("writing the report as a page: %w", err)
+		return fmt.Errorf("writing the report as HTML: %w", err)
 	}
 	_, err := w.Write(text.Bytes())
 	return err
 }
 
-// headlines returns the figures at the top of the page, if they were measured.
+// headlines returns the measured metrics to show at the top of the page.
 func (r *Report) headlines() []shownFigure {
 	var all []shownFigure
 	shown := r.shownFigures()

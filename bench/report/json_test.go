@@ -56,22 +56,22 @@ func TestReadReportRefuses(t *testing.T) {
 		name, text, want string
 		schema           bool
 	}{
-		{"no JSON", `figure median`, "write one with -o json", false},
-		{"cut short", `{"schema":"consentd.bench/1"`, "write one with -o json", false},
-		{"two", `{"schema":"consentd.bench/1"}{}`, "write one with -o json", false},
-		{"no schema", `{}`, `its schema is ""`, true},
-		{"another's", `{"schema":"k6/1"}`, `its schema is "k6/1"`, true},
-		{"no number", `{"schema":"consentd.bench/x"}`, `write one with`, true},
-		{"newer", `{"schema":"consentd.bench/2"}`, `use the newer one`, true},
+		{"no JSON", `figure median`, "create one with -o json", false},
+		{"cut short", `{"schema":"consentd.bench/1"`, "create one with -o json", false},
+		{"two", `{"schema":"consentd.bench/1"}{}`, "create one with -o json", false},
+		{"no schema", `{}`, `got ""`, true},
+		{"another's", `{"schema":"k6/1"}`, `got "k6/1"`, true},
+		{"no number", `{"schema":"consentd.bench/x"}`, `create a report with`, true},
+		{"newer", `{"schema":"consentd.bench/2"}`, `from a newer consentd`, true},
 		{"older", `{"schema":"consentd.bench/0"}`, `measure again`, true},
 		{
 			"another type", `{"schema":"consentd.bench/1","runs":7}`,
-			`a field of the report can't be read`, false,
+			`invalid field in the report`, false,
 		},
 		{
 			"a broken histogram",
 			`{"schema":"consentd.bench/1","runs":[{},{"histogram":"SGlzdG8="}]}`,
-			`run 2: the histogram`, false,
+			`run 2: corrupt latency histogram`, false,
 		},
 	}
 	for _, test := range tests {

@@ -16,7 +16,7 @@ const (
 	PlainProgress                      // writes a line every few seconds, for logs
 )
 
-// plainInterval is the least time between two plain lines.
+// plainInterval is the minimum interval between PlainProgress lines.
 const plainInterval = 5 * time.Second
 
 // Progress displays the progress of a run. It isn't safe for concurrent use.

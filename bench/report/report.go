@@ -1,6 +1,9 @@
-// Package report holds the results of a load test. It summarizes metrics over several runs, checks
-// them against thresholds, compares two reports, and writes the output formats. The API calls a
-// metric a Figure. Package bench produces the reports.
+// Package report implements load test reports. It summarizes metrics over several runs, checks them
+// against thresholds, compares two reports, and writes the output formats. The API calls a metric a
+// Figure. Package bench produces the reports.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package report
 
 import (
@@ -37,7 +40,7 @@ type Settings struct {
 	Client   string  `json:"client"`
 	Loop     string  `json:"loop"`     // "open" or "closed"
 	Rate     float64 `json:"rate"`     // requests/s of an open loop
-	Arrivals string  `json:"arrivals"` // "even" or "poisson", of an open loop
+	Arrivals string  `json:"arrivals"` // "even" or "poisson"; open loop only
 	// Number of workers in a closed loop, or the limit of requests in flight in an open loop.
 	Callers     int     `json:"callers"`
 	Connections int     `json:"connections"` // shared by the workers
@@ -46,7 +49,7 @@ type Settings struct {
 	Repeats     int     `json:"repeats"`
 	Seed        uint64  `json:"seed"`
 	Subjects    int     `json:"subjects"`
-	Skew        float64 `json:"skew"`    // of the Zipf distribution; 0: uniform
+	Skew        float64 `json:"skew"`    // Zipf exponent; 0: uniform
 	Allowed     float64 `json:"allowed"` // share of subjects whose answer is ALLOW
 	// Share of the checks for IDs that have no record and never repeat.
 	NewVisitors float64 `json:"new_visitors,omitempty"`
@@ -66,7 +69,7 @@ type Environment struct {
 	Processors int     `json:"processors"` // available to the generator
 	MemoryGiB  float64 `json:"memory_gib"`
 	Load       string  `json:"load"`        // load averages before the run
-	Limits     string  `json:"limits"`      // of the generator's cgroup, and of open files
+	Limits     string  `json:"limits"`      // the generator's cgroup and open-file limits
 	SameHost   bool    `json:"same_host"`   // the generator runs on the server's host
 	ServerInfo string  `json:"server_info"` // the server's description of itself
 }
@@ -182,7 +185,7 @@ func (s Settings) clientText() string {
 	return s.Client
 }
 
-// severalServers matches the target of a report that names several addresses or own processes.
+// severalServers matches a report target with several addresses or several local processes.
 var severalServers = regexp.MustCompile(`^\d+ |^\S+,\S`)
 
 // setReleasedClient sets the client of a report by version 0.1.0, which didn't record it.

@@ -202,13 +202,13 @@ func (e Environment) placeText() string {
 	return ""
 }
 
-// shownFigure is a row of the table of figures.
+// shownFigure is a row of the metrics table.
 type shownFigure struct {
 	Name, Label, Unit string
 	Spread            Spread
 }
 
-// shownFigures returns the figures that all runs measured, in the order of display.
+// shownFigures returns the metrics that all runs measured, in display order.
 func (r *Report) shownFigures() []shownFigure {
 	if len(r.Runs) == 0 {
 		return nil
@@ -233,11 +233,7 @@ func (r *Report) shownFigures() []shownFigure {
 		case r.Settings.Caches > 0 && strings.HasSuffix(f.name, "cpu"):
 			// The CPU time per check would mislead, because it includes fan-out and writes.
 		case oneUnit != "" && strings.HasSuffix(f.name, "cpu"):
-			article := "a"
-			if strings.ContainsRune("aeiou", rune(oneUnit[0])) {
-				article = "an"
-			}
-			add(f.name, f.label+" for "+article+" "+oneUnit)
+			add(f.name, f.label+" per "+oneUnit)
 		default:
 			add(f.name, f.label)
 		}

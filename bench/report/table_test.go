@@ -100,7 +100,7 @@ func TestQuantities(t *testing.T) {
 
 func TestWriteRefusesUnknownFormats(t *testing.T) {
 	err := Write(new(bytes.Buffer), "yaml", sampleReport(1))
-	if err == nil || !strings.Contains(err.Error(), "say one of table, json") {
+	if err == nil || !strings.Contains(err.Error(), "use one of table, json") {
 		t.Errorf("got %v", err)
 	}
 }

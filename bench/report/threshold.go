@@ -25,7 +25,7 @@ type Threshold struct {
 // String returns the threshold as it was written.
 func (t Threshold) String() string { return t.text }
 
-// Figure, comparator and value. Longer comparators come first.
+// thresholdPattern matches a metric, an operator and a value. Longer operators come first.
 var thresholdPattern = regexp.MustCompile(`^([a-z][a-z0-9.-]*)\s*(<=|>=|<|>|=)\s*(\S+)$`)
 
 // ParseThresholds parses a list such as "p99<1ms,errors=0,late<1%,last-allow<20ms". Each metric is
@@ -55,8 +55,8 @@ func parseList[T any](list string, parse func(string) (T, error)) ([]T, error) {
 func parseThreshold(text string) (Threshold, error) {
 	parts := thresholdPattern.FindStringSubmatch(text)
 	if parts == nil {
-		return Threshold{}, fmt.Errorf("%q isn't a threshold: say FIGURE, one of < <= > >= =, "+
-			"and a value, as in p99<1ms or errors=0", text)
+		return Threshold{}, fmt.Errorf("invalid threshold %q: expected a metric, an operator "+
+			"(< <= > >= =) and a value, such as p99<1ms or errors=0", text)
 	}
 
 	t := Threshold{Figure: parts[1], Compare: parts[2], text: text}
@@ -66,7 +66,7 @@ func parseThreshold(text string) (Threshold, error) {
 	return t, nil
 }
 
-// setValue parses the threshold's value, and checks that it suits the figure and the comparison.
+// setValue parses the threshold's value, and checks that it suits the metric and the operator.
 func (t *Threshold) setValue(text string) (err error) {
 	if err := checkFigure(t.Figure); err != nil {
 		return err
@@ -75,23 +75,23 @@ func (t *Threshold) setValue(text string) (err error) {
 		return err
 	}
 	if t.Compare == "=" && t.Unit == unitMicros {
-		return errors.New("no time is exactly met: say < in place of =")
+		return errors.New("durations can't be compared with =: use < instead")
 	}
 	return nil
 }
 
-// checkFigure rejects misspelt names before anything is measured.
+// checkFigure rejects misspelled metric names before anything is measured.
 func checkFigure(name string) error {
 	if _, found := (Result{}).standardFigure(name); found || strings.Contains(name, "-") {
 		return nil
 	}
-	return fmt.Errorf("%q isn't a figure: say one of %s, or one of the scenario's own such as "+
+	return fmt.Errorf("unknown metric %q: use one of %s, or a scenario's metric such as "+
 		"last-allow", name, strings.Join(Figures(), " "))
 }
 
-// parseValue parses a value in a form that the figure accepts. Times become microseconds.
+// parseValue parses a value in a form that the metric accepts. Durations become microseconds.
 func parseValue(text, figure string) (value float64, unit string, err error) {
-	// The unit of a scenario's own figure isn't known yet, so it accepts each form.
+	// The unit of a scenario-specific metric isn't known yet, so any form is accepted.
 	f, isStandard := (Result{}).standardFigure(figure)
 	var forms []string
 
@@ -100,14 +100,14 @@ func parseValue(text, figure string) (value float64, unit string, err error) {
 		if err == nil && took >= 0 && strings.Trim(text, "+-") != "0" {
 			return float64(took) / float64(time.Microsecond), unitMicros, nil
 		}
-		forms = append(forms, "a time with its unit, as 1ms or 200us")
+		forms = append(forms, "a duration such as 1ms or 200us")
 	}
 
 	if !isStandard || f.unit != unitMicros {
 		if value, valid := parseNumber(text); valid {
 			return value, "", nil
 		}
-		forms = append(forms, "a number, as 0 or 9900 or 1e6")
+		forms = append(forms, "a number such as 0, 9900 or 1e6")
 	}
 
 	if !isStandard || f.unit == unitRequests {
@@ -115,10 +115,10 @@ func parseValue(text, figure string) (value float64, unit string, err error) {
 		if value, valid := parseNumber(digits); found && valid {
 			return value, unitPercent, nil
 		}
-		forms = append(forms, "a percentage, as 1%")
+		forms = append(forms, "a percentage such as 1%")
 	}
 
-	return 0, "", fmt.Errorf("%q isn't a value for it: say %s", text, strings.Join(forms, ", or "))
+	return 0, "", fmt.Errorf("invalid value %q: expected %s", text, strings.Join(forms, ", or "))
 }
 
 // parseNumber parses a finite number that isn't negative.
@@ -182,10 +182,10 @@ func (t Threshold) worstOf(values []float64) float64 {
 	}
 }
 
-// valueOf returns the figure of a run in the threshold's unit.
+// valueOf returns a run's metric in the threshold's unit.
 func (t Threshold) valueOf(run Result) (float64, error) {
 	value, unit, found := run.measured(t.Figure)
-	total := run.Requests // of which a count is a share
+	total := run.Requests // denominator for percentages
 	if t.Figure == "wrong" {
 		total = run.Checked
 	}

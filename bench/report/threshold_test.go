@@ -47,20 +47,20 @@ func TestParseThresholds(t *testing.T) {
 
 func TestParseThresholdsErrors(t *testing.T) {
 	tests := []struct{ list, want string }{
-		{"p99", `"p99" isn't a threshold`},
-		{"p99<1ms,", `"" isn't a threshold`},
-		{"p99==1ms", `say a time with its unit`},
-		{"p95<1ms", `"p95" isn't a figure: say one of rate units p50`},
-		{"eror=0", `"eror" isn't a figure`},
-		{"p99<1", `"1" isn't a value for it: say a time with its unit, as 1ms or 200us`},
-		{"p99<0", `say a time with its unit`},
-		{"p99<-1ms", `say a time with its unit`},
-		{"errors<1ms", `say a number, as 0 or 9900 or 1e6, or a percentage`},
-		{"errors<-1", `say a number`},
-		{"rate>=99%", `say a number`},
-		{"rate>NaN", `say a number`},
-		{"rate<Inf", `say a number`},
-		{"P99<1ms", `isn't a threshold`},
+		{"p99", `invalid threshold "p99"`},
+		{"p99<1ms,", `invalid threshold ""`},
+		{"p99==1ms", `expected a duration`},
+		{"p95<1ms", `unknown metric "p95": use one of rate units p50`},
+		{"eror=0", `unknown metric "eror"`},
+		{"p99<1", `invalid value "1": expected a duration such as 1ms or 200us`},
+		{"p99<0", `expected a duration`},
+		{"p99<-1ms", `expected a duration`},
+		{"errors<1ms", `expected a number such as 0, 9900 or 1e6, or a percentage`},
+		{"errors<-1", `expected a number`},
+		{"rate>=99%", `expected a number`},
+		{"rate>NaN", `expected a number`},
+		{"rate<Inf", `expected a number`},
+		{"P99<1ms", `invalid threshold`},
 	}
 	for _, test := range tests {
 		got, err := ParseThresholds(test.list)
@@ -206,7 +206,7 @@ func TestFailuresExceedThresholds(t *testing.T) {
 }
 
 func TestParseThresholdsRefusesEqualTimes(t *testing.T) {
-	if _, err := ParseThresholds("p99=5ms"); err == nil || !strings.Contains(err.Error(), "say <") {
+	if _, err := ParseThresholds("p99=5ms"); err == nil || !strings.Contains(err.Error(), "use <") {
 		t.Errorf("%v", err)
 	}
 }

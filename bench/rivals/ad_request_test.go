@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testads"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -59,7 +59,7 @@ func BenchmarkAdRequest(b *testing.B) {
 
 			b.ReportMetric(0, "ns/op")
 			for i, side := range sides {
-				b.ReportMetric(turns.Median(times[i]), side.name+"-ns")
+				b.ReportMetric(interleave.Median(times[i]), side.name+"-ns")
 			}
 		})
 	}
@@ -163,7 +163,7 @@ func biddersByTCF(r *testads.Request) (allowed bidders, err error) {
 // biddersBySDK starts a replica with the ad server's policy, and returns checks by a client.
 func biddersBySDK(b *testing.B) func(*testads.Request) (bidders, error) {
 	b.Helper()
-	replica := turns.StartConsentd(b, turns.NewPeople(0, 0))
+	replica := interleave.StartConsentd(b, interleave.NewPeople(0, 0))
 	conn, err := grpc.NewClient(replica.Socket,
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

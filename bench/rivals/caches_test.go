@@ -14,7 +14,7 @@ import (
 	"github.com/dgraph-io/ristretto/v2"
 	"github.com/maypok86/otter/v2"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -190,7 +190,7 @@ func BenchmarkCacheHit(b *testing.B) {
 const hitsAtOnce = 256 // between two readings of the clock
 
 // hitsOf fills a cache with records that contain the expected answer.
-func hitsOf(tb testing.TB, c recordCache) turns.Side {
+func hitsOf(tb testing.TB, c recordCache) interleave.Side {
 	tb.Helper()
 	testwait.For(tb, "all records to be held", func() bool {
 		all := true
@@ -204,7 +204,9 @@ func hitsOf(tb testing.TB, c recordCache) turns.Side {
 	})
 
 	views, _ := newOurHitCache(tb) // it holds no records
-	return turns.Side{AtOnce: hitsAtOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: hitsAtOnce, Ask: func(
+		_ int, subjects []int, allowed []bool,
+	) error {
 		for i, n := range subjects {
 			view := views.View()
 			r, held := c.get(keyOf(ids[n]))
@@ -247,7 +249,7 @@ func newOurHitCache(tb testing.TB) (*cache.Cache, *consent.Tenant) {
 }
 
 // ourHits returns hits in consentd's cache.
-func ourHits(tb testing.TB) turns.Side {
+func ourHits(tb testing.TB) interleave.Side {
 	tb.Helper()
 	c, t := newOurHitCache(tb)
 	ctx := context.Background()
@@ -263,7 +265,9 @@ func ourHits(tb testing.TB) turns.Side {
 		}
 		return all
 	})
-	return turns.Side{AtOnce: hitsAtOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: hitsAtOnce, Ask: func(
+		_ int, subjects []int, allowed []bool,
+	) error {
 		for i, n := range subjects {
 			view := c.View()
 			r, err := c.Record(ctx, view.Tenants[tenant], ids[n])
@@ -283,7 +287,7 @@ func TestCaches(t *testing.T) {
 			allowed, about := make([]bool, hitsAtOnce), order[:hitsAtOnce]
 			err := hitsOf(t, c.make(t, 4*population)).Ask(0, about, allowed)
 			if err == nil {
-				err = turns.Verify(about, allowed)
+				err = interleave.Verify(about, allowed)
 			}
 			if err != nil {
 				t.Error(err)
@@ -303,7 +307,7 @@ func TestCaches(t *testing.T) {
 	}
 	allowed := make([]bool, hitsAtOnce)
 	if err := ourHits(t).Ask(0, order[:hitsAtOnce], allowed); err != nil ||
-		turns.Verify(order[:hitsAtOnce], allowed) != nil {
-		t.Errorf("ours: %v, %v", err, turns.Verify(order[:hitsAtOnce], allowed))
+		interleave.Verify(order[:hitsAtOnce], allowed) != nil {
+		t.Errorf("ours: %v, %v", err, interleave.Verify(order[:hitsAtOnce], allowed))
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 )
 
 const (
@@ -14,7 +14,7 @@ const (
 )
 
 var (
-	people = turns.NewPeople(population, population)
+	people = interleave.NewPeople(population, population)
 	ids    = people.IDs
 	order  = people.Order
 )

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -45,7 +45,10 @@ func (h emptyHandler) Check(
 func emptyReply(answer *consentv1.Answer) *consentv1.CheckResponse {
 	return &consentv1.CheckResponse{
 		Results: []*consentv1.CheckResult{
-			{Permission: turns.Permission, Result: &consentv1.CheckResult_Answer{Answer: answer}},
+			{
+				Permission: interleave.Permission,
+				Result:     &consentv1.CheckResult_Answer{Answer: answer},
+			},
 		},
 		Revision: "AQIDBAUGBwgJCgsMDQ4PEA", PolicyVersion: 1,
 	}
@@ -69,9 +72,9 @@ func serveEmpty(path string) error {
 	return srv.Serve(l)
 }
 
-func startEmpty(tb testing.TB) turns.Checks {
+func startEmpty(tb testing.TB) interleave.Checks {
 	tb.Helper()
-	path := filepath.Join(turns.ShortDir(tb), "s")
-	turns.Start(tb, "unix", path, "env", emptySocket+"="+path, os.Args[0])
-	return turns.Dial(tb, "unix://"+path, people)
+	path := filepath.Join(interleave.ShortDir(tb), "s")
+	interleave.Start(tb, "unix", path, "env", emptySocket+"="+path, os.Args[0])
+	return interleave.Dial(tb, "unix://"+path, people)
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
 )
@@ -60,13 +60,13 @@ func BenchmarkHitRatio(b *testing.B) {
 				ask()
 			}
 			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(turns.Median(ourShare), "ours-%")
+			b.ReportMetric(interleave.Median(ourShare), "ours-%")
 			b.ReportMetric(ours.entries(), "ours-entries")
 			b.ReportMetric(ours.megabytes, "ours-MB")
-			b.ReportMetric(turns.Median(behind), "points-behind")
+			b.ReportMetric(interleave.Median(behind), "points-behind")
 			b.ReportMetric(slices.Max(behind), "max-points-behind")
 			for i, t := range theirs {
-				b.ReportMetric(turns.Median(shares[i]), t.name+"-%")
+				b.ReportMetric(interleave.Median(shares[i]), t.name+"-%")
 				b.ReportMetric(t.entries(), t.name+"-entries")
 				b.ReportMetric(t.megabytes, t.name+"-MB")
 			}
@@ -217,7 +217,7 @@ func (o *ourCache) get(_ context.Context, w cache.FillRequest) (cache.FillResult
 
 func (o *ourCache) lookup(n uint64) bool {
 	o.asked, o.missed = n, false
-	if _, err := o.Record(context.Background(), o.tenant, turns.IDOf(n)); err != nil {
+	if _, err := o.Record(context.Background(), o.tenant, interleave.IDOf(n)); err != nil {
 		panic(fmt.Sprintf("subject %d: %v", n, err))
 	}
 	return !o.missed
@@ -236,7 +236,7 @@ func (o *ourCache) invalidate(subjects []uint64) {
 type filled struct{ recordCache }
 
 func (f filled) lookup(n uint64) bool {
-	key := keyOf(turns.IDOf(n))
+	key := keyOf(interleave.IDOf(n))
 	if _, held := f.get(key); held {
 		return true
 	}
@@ -246,6 +246,6 @@ func (f filled) lookup(n uint64) bool {
 
 func (f filled) invalidate(subjects []uint64) {
 	for _, n := range subjects {
-		f.remove(keyOf(turns.IDOf(n)))
+		f.remove(keyOf(interleave.IDOf(n)))
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 )
 
 // perPair is the number of turns of each side in a pair.
@@ -13,10 +13,10 @@ const perPair = 2
 // pairs measures two sides alternately. Each iteration of the benchmark is a pair; a figure needs
 // ten. It reports the rates of both, the latency of this side's calls, and the median, minimum and
 // maximum of the pairs' ratios.
-func pairs(b *testing.B, callers int, this, beside turns.Side) {
+func pairs(b *testing.B, callers int, this, beside interleave.Side) {
 	b.Helper()
-	took, besideTook := turns.NewHistograms(callers), turns.NewHistograms(callers)
-	people.Rate(b, callers, this, turns.NewHistograms(callers)) // opens the connections
+	took, besideTook := interleave.NewHistograms(callers), interleave.NewHistograms(callers)
+	people.Rate(b, callers, this, interleave.NewHistograms(callers)) // opens the connections
 	people.Rate(b, callers, beside, besideTook)
 	var did, besideDid, ratios []float64
 	for b.Loop() {
@@ -33,11 +33,11 @@ func pairs(b *testing.B, callers int, this, beside turns.Side) {
 		)
 	}
 	b.ReportMetric(0, "ns/op") // the duration of a pair has no meaning
-	b.ReportMetric(turns.Median(did), "answers/s")
-	b.ReportMetric(turns.Median(besideDid), "check/s")
-	b.ReportMetric(turns.Median(ratios), "ratio")
+	b.ReportMetric(interleave.Median(did), "answers/s")
+	b.ReportMetric(interleave.Median(besideDid), "check/s")
+	b.ReportMetric(interleave.Median(ratios), "ratio")
 	b.ReportMetric(slices.Min(ratios), "min-ratio")
 	b.ReportMetric(slices.Max(ratios), "max-ratio")
-	b.ReportMetric(turns.Percentile(took, 50), "p50-µs")
-	b.ReportMetric(turns.Percentile(took, 99), "p99-µs")
+	b.ReportMetric(interleave.Percentile(took, 50), "p50-µs")
+	b.ReportMetric(interleave.Percentile(took, 99), "p99-µs")
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 )
 
 // redisServer is a redis-server without persistence. It stores a prepared answer for each subject.
@@ -22,9 +22,9 @@ type redisServer struct{ socket string }
 
 func startRedis(b *testing.B) redisServer {
 	b.Helper()
-	dir := turns.ShortDir(b)
+	dir := interleave.ShortDir(b)
 	r := redisServer{filepath.Join(dir, "s")}
-	turns.Start(
+	interleave.Start(
 		b, "unix", r.socket, "redis-server", "--port", "0", "--unixsocket", r.socket, "--save", "",
 		"--appendonly", "no", "--dir", dir,
 	)
@@ -41,7 +41,7 @@ func startRedis(b *testing.B) redisServer {
 func valueOf(n int) string {
 	value := bytes.Repeat([]byte{7}, 48)
 	value[0] = '0'
-	if turns.Allowed(n) {
+	if interleave.Allowed(n) {
 		value[0] = '1'
 	}
 	return string(value)
@@ -63,11 +63,11 @@ func (r redisServer) client(b *testing.B, callers int) *redis.Client {
 
 // goRedis gets values with go-redis and a pooled connection for each caller: one GET at a time, or
 // atOnce of them in a pipeline.
-func (r redisServer) goRedis(b *testing.B, callers, atOnce int) turns.Side {
+func (r redisServer) goRedis(b *testing.B, callers, atOnce int) interleave.Side {
 	b.Helper()
 	c, ctx := r.client(b, callers), context.Background()
 	if atOnce == 1 {
-		return turns.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
+		return interleave.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
 			value, err := c.Get(ctx, ids[subjects[0]]).Bytes()
 			if err == nil {
 				allowed[0], err = readValue(value)
@@ -75,7 +75,7 @@ func (r redisServer) goRedis(b *testing.B, callers, atOnce int) turns.Side {
 			return err
 		}}
 	}
-	return turns.Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
 		replies, err := c.Pipelined(ctx, func(p redis.Pipeliner) error {
 			for _, n := range subjects {
 				p.Get(ctx, ids[n])
@@ -104,7 +104,7 @@ func (r redisServer) goRedis(b *testing.B, callers, atOnce int) turns.Side {
 
 // plainClient gets values with a minimal client, which only writes and reads, and a connection for
 // each caller.
-func (r redisServer) plainClient(b *testing.B, callers, atOnce int) turns.Side {
+func (r redisServer) plainClient(b *testing.B, callers, atOnce int) interleave.Side {
 	b.Helper()
 	conns := make([]*redisConn, callers)
 	for i := range conns {
@@ -115,7 +115,9 @@ func (r redisServer) plainClient(b *testing.B, callers, atOnce int) turns.Side {
 		b.Cleanup(func() { _ = conn.Close() })
 		conns[i] = newRedisConn(conn)
 	}
-	return turns.Side{AtOnce: atOnce, Ask: func(caller int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: atOnce, Ask: func(
+		caller int, subjects []int, allowed []bool,
+	) error {
 		return conns[caller].get(subjects, allowed)
 	}}
 }

@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testnet"
 )
@@ -23,57 +23,61 @@ import (
 // rival is a measured service. Its function skips the benchmark if a program isn't installed.
 type rival struct {
 	name string
-	side func(b *testing.B, s *servers, callers int) turns.Side
+	side func(b *testing.B, s *servers, callers int) interleave.Side
 }
 
 // rivals run in their own processes, except near-cache and opa, which run in the caller's.
 var rivals = []rival{
-	{"empty/unix", func(_ *testing.B, s *servers, _ int) turns.Side { return s.empty().Unary() }},
-	{"consentd/check/tcp", func(b *testing.B, s *servers, _ int) turns.Side {
-		return turns.Dial(b, s.consentd().Address, people).Unary()
+	{"empty/unix", func(_ *testing.B, s *servers, _ int) interleave.Side {
+		return s.empty().Unary()
 	}},
-	{"consentd/stream/unix", func(b *testing.B, s *servers, _ int) turns.Side {
+	{"consentd/check/tcp", func(b *testing.B, s *servers, _ int) interleave.Side {
+		return interleave.Dial(b, s.consentd().Address, people).Unary()
+	}},
+	{"consentd/stream/unix", func(b *testing.B, s *servers, _ int) interleave.Side {
 		return s.consentd().SDK(b, s.consentd().Socket)
 	}},
-	{"consentd/batch/unix", func(b *testing.B, s *servers, _ int) turns.Side {
-		return turns.Dial(b, s.consentd().Socket, people).Batch(batch)
+	{"consentd/batch/unix", func(b *testing.B, s *servers, _ int) interleave.Side {
+		return interleave.Dial(b, s.consentd().Socket, people).Batch(batch)
 	}},
-	{"redis/get/unix", func(b *testing.B, s *servers, callers int) turns.Side {
+	{"redis/get/unix", func(b *testing.B, s *servers, callers int) interleave.Side {
 		return s.redis(b).plainClient(b, callers, 1)
 	}},
-	{"redis/pipeline/unix", func(b *testing.B, s *servers, callers int) turns.Side {
+	{"redis/pipeline/unix", func(b *testing.B, s *servers, callers int) interleave.Side {
 		return s.redis(b).plainClient(b, callers, batch)
 	}},
-	{"go-redis/get/unix", func(b *testing.B, s *servers, callers int) turns.Side {
+	{"go-redis/get/unix", func(b *testing.B, s *servers, callers int) interleave.Side {
 		return s.redis(b).goRedis(b, callers, 1)
 	}},
-	{"go-redis/pipeline/unix", func(b *testing.B, s *servers, callers int) turns.Side {
+	{"go-redis/pipeline/unix", func(b *testing.B, s *servers, callers int) interleave.Side {
 		return s.redis(b).goRedis(b, callers, batch)
 	}},
-	{"etcd/linearizable/tcp", func(b *testing.B, s *servers, _ int) turns.Side {
+	{"etcd/linearizable/tcp", func(b *testing.B, s *servers, _ int) interleave.Side {
 		return s.etcd(b).get(b, false)
 	}},
-	{"etcd/serializable/tcp", func(b *testing.B, s *servers, _ int) turns.Side {
+	{"etcd/serializable/tcp", func(b *testing.B, s *servers, _ int) interleave.Side {
 		return s.etcd(b).get(b, true)
 	}},
-	{"consentd/near-cache", func(b *testing.B, s *servers, _ int) turns.Side {
+	{"consentd/near-cache", func(b *testing.B, s *servers, _ int) interleave.Side {
 		return near(b, s.consentd())
 	}},
-	{"opa", func(b *testing.B, _ *servers, _ int) turns.Side { return newOPA(b) }},
+	{"opa", func(b *testing.B, _ *servers, _ int) interleave.Side { return newOPA(b) }},
 }
 
 // servers are started on first use, and run until the end.
 type servers struct {
-	empty      func() turns.Checks
-	consentd   func() turns.Consentd
+	empty      func() interleave.Checks
+	consentd   func() interleave.Consentd
 	startRedis func() redisServer
 	startEtcd  func() etcdServer
 }
 
 func newServers(b *testing.B) *servers {
 	return &servers{
-		empty:      sync.OnceValue(func() turns.Checks { return startEmpty(b) }),
-		consentd:   sync.OnceValue(func() turns.Consentd { return turns.StartConsentd(b, people) }),
+		empty: sync.OnceValue(func() interleave.Checks { return startEmpty(b) }),
+		consentd: sync.OnceValue(func() interleave.Consentd {
+			return interleave.StartConsentd(b, people)
+		}),
 		startRedis: sync.OnceValue(func() redisServer { return startRedis(b) }),
 		startEtcd:  sync.OnceValue(func() etcdServer { return startEtcd(b) }),
 	}
@@ -125,7 +129,7 @@ func BenchmarkServices(b *testing.B) {
 			b.Run(fmt.Sprintf("%s/callers=%d", r.name, callers), func(b *testing.B) {
 				pairs(
 					b, callers, r.side(b, s, callers),
-					turns.Dial(b, s.consentd().Socket, people).Unary(),
+					interleave.Dial(b, s.consentd().Socket, people).Unary(),
 				)
 			})
 		}
@@ -135,26 +139,28 @@ func BenchmarkServices(b *testing.B) {
 // TestServicesInProcess checks the answers of rivals that need no installed server, and that verify
 // detects wrong ones.
 func TestServicesInProcess(t *testing.T) {
-	for name, s := range map[string]turns.Side{"empty": startEmpty(t).Unary(), "opa": newOPA(t)} {
+	for name, s := range map[string]interleave.Side{
+		"empty": startEmpty(t).Unary(), "opa": newOPA(t),
+	} {
 		allowed := make([]bool, 1)
 		for n := range 100 {
 			err := s.Ask(0, []int{n}, allowed)
 			if err == nil {
-				err = turns.Verify([]int{n}, allowed)
+				err = interleave.Verify([]int{n}, allowed)
 			}
 			if err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 	}
-	if err := turns.Verify([]int{1}, []bool{true}); err == nil ||
+	if err := interleave.Verify([]int{1}, []bool{true}); err == nil ||
 		!strings.Contains(err.Error(), "want false") {
 		t.Errorf("a wrong answer is found out as %v", err)
 	}
 }
 
 // near checks through the SDK's near cache, which has cached every subject.
-func near(b *testing.B, c turns.Consentd) turns.Side {
+func near(b *testing.B, c interleave.Consentd) interleave.Side {
 	b.Helper()
 	s := c.SDK(b, c.Socket, client.WithNearCache(64<<20))
 	for n := range ids {
@@ -172,7 +178,7 @@ func startEtcd(b *testing.B) etcdServer {
 	b.Helper()
 	e := etcdServer{testnet.FreeAddress(b)}
 	peer := "http://" + testnet.FreeAddress(b)
-	turns.Start(b, "tcp", e.address, "etcd", "--name", "one", "--log-level", "error",
+	interleave.Start(b, "tcp", e.address, "etcd", "--name", "one", "--log-level", "error",
 		"--data-dir", filepath.Join(b.TempDir(), "data"),
 		"--listen-client-urls", "http://"+e.address, "--advertise-client-urls", "http://"+e.address,
 		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
@@ -207,14 +213,14 @@ func (e etcdServer) client(b *testing.B) *clientv3.Client {
 
 // get reads one key at a time over a connection that all callers share. The reads are linearizable,
 // or serializable and possibly stale.
-func (e etcdServer) get(b *testing.B, serializable bool) turns.Side {
+func (e etcdServer) get(b *testing.B, serializable bool) interleave.Side {
 	b.Helper()
 	c, ctx := e.client(b), context.Background()
 	var options []clientv3.OpOption
 	if serializable {
 		options = append(options, clientv3.WithSerializable())
 	}
-	return turns.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
 		reply, err := c.Get(ctx, ids[subjects[0]], options...)
 		if err != nil {
 			return err
@@ -248,13 +254,13 @@ ended(facts) if facts.objected >= facts.granted
 `
 
 // newOPA returns OPA in the caller's process, with a prepared query and the facts in memory.
-func newOPA(tb testing.TB) turns.Side {
+func newOPA(tb testing.TB) interleave.Side {
 	tb.Helper()
 	subjects := map[string]any{}
 	granted := time.Now().Add(-time.Hour).UnixMilli()
 	for n := 0; n < population; n += 2 {
 		subjects[ids[n]] = map[string]any{
-			turns.Permission: map[string]any{
+			interleave.Permission: map[string]any{
 				"granted": granted, "confirmed": granted + 60_000, "notice": 3,
 			},
 		}
@@ -271,9 +277,10 @@ func newOPA(tb testing.TB) turns.Side {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return turns.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
 		results, err := query.Eval(ctx, rego.EvalInput(map[string]any{
-			"subject": ids[subjects[0]], "permission": turns.Permission, "now": time.Now().UnixMilli(),
+			"subject": ids[subjects[0]], "permission": interleave.Permission,
+			"now": time.Now().UnixMilli(),
 		}))
 		allowed[0] = results.Allowed()
 		return err

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/consentd/consentd/bench/internal/turns"
+	"github.com/consentd/consentd/bench/internal/interleave"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -30,7 +30,7 @@ import (
 func BenchmarkVTProtobuf(b *testing.B) {
 	known := make(map[string]bool, population)
 	for n, id := range ids {
-		known[id] = turns.Allowed(n)
+		known[id] = interleave.Allowed(n)
 	}
 	for _, atOnce := range []int{1, 20, 64} {
 		b.Run(fmt.Sprintf("questions=%d", atOnce), func(b *testing.B) {
@@ -61,7 +61,7 @@ type handler interface {
 // exchange starts a server, and sends it one message after another on a stream.
 func exchange(
 	b *testing.B, atOnce int, codec encoding.CodecV2, c caller, newHandler func() handler,
-) turns.Side {
+) interleave.Side {
 	b.Helper()
 	listener := bufconn.Listen(1 << 20)
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec),
@@ -94,7 +94,7 @@ func exchange(
 	if err != nil {
 		b.Fatal(err)
 	}
-	return turns.Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
+	return interleave.Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
 		if err := stream.SendMsg(c.question(subjects)); err != nil {
 			return err
 		}
@@ -108,7 +108,7 @@ func exchange(
 
 const revision, age, cacheFor = "AQIDBAUGBwgJCgsMDQ4PEA", 20 * time.Millisecond, time.Second
 
-var permissions = []string{turns.Permission}
+var permissions = []string{interleave.Permission}
 
 func decisionOf(allowed bool) (consentv1.Decision, consentv1.Reason) {
 	if allowed {

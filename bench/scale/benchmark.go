@@ -66,8 +66,8 @@ func (b *benchmark) close() {
 
 func (b *benchmark) path(name string) string { return filepath.Join(b.dir, name) }
 
-// generate leaves all ids in the data directory of the first replica. The last release imports the
-// sample if it is there, so that all records need a refold.
+// generate populates the first replica's data directory. If the last release is available, it
+// imports the sample, so that all records need a refold.
 func (b *benchmark) generate(ctx context.Context) error {
 	err := errors.Join(
 		os.WriteFile(b.path(keyFile), []byte(hex.EncodeToString(b.key[:])+"\n"), 0o600),
@@ -154,7 +154,7 @@ func (b *benchmark) run(ctx context.Context, op operation) (result, error) {
 	return measured, err
 }
 
-// pollInterval is the time between two tests of a condition.
+// pollInterval is the polling interval of waitUntil.
 const pollInterval = 20 * time.Millisecond
 
 // waitUntil polls a condition. It has no time limit, because none suits all sizes.

@@ -75,7 +75,7 @@ func (c *command) hasEnded() bool {
 // interrupt sends the signal of Ctrl-C, and reports whether the command was still running.
 func (c *command) interrupt() bool { return c.cmd.Process.Signal(syscall.SIGINT) == nil }
 
-// wait returns the command's output after its end.
+// wait waits for the command to exit, and returns its output.
 func (c *command) wait() (string, error) {
 	<-c.ended
 	c.owner.used.cpu += c.cmd.ProcessState.UserTime() + c.cmd.ProcessState.SystemTime()

@@ -38,7 +38,7 @@ type load struct {
 // calls has the results of the load during an operation.
 type calls struct {
 	checks, withdrawals tally
-	wrong               int // checks with another answer than the data set's
+	wrong               int // checks that contradict the data set
 	lost                int // acknowledged withdrawals that a replica lacks afterwards
 }
 
@@ -163,7 +163,7 @@ func (l *load) countLostWithdrawals(ctx context.Context) (lost int, err error) {
 	l.mu.Unlock()
 
 	for member := range l.stops {
-		// The load counts a replica that doesn't answer. Here only its answers matter.
+		// Retry errors: the load already counts them, and only the answers matter here.
 		err := waitUntil(ctx, func() (bool, error) {
 			allowed, err := member.countAllowed(ctx, withdrawn)
 			lost += allowed

@@ -104,10 +104,10 @@ func parseFlags() (o options, parent string, err error) {
 	flag.Parse()
 
 	if o.ids < population.GroupSize {
-		return o, "", fmt.Errorf("IDS is %d: use at least %d", o.ids, population.GroupSize)
+		return o, "", fmt.Errorf("invalid IDS %d: must be at least %d", o.ids, population.GroupSize)
 	}
 	if o.replicas < 1 {
-		return o, "", fmt.Errorf("REPLICAS is %d: use at least 1", o.replicas)
+		return o, "", fmt.Errorf("invalid REPLICAS %d: must be at least 1", o.replicas)
 	}
 	if o.only, err = regexp.Compile(*only); err != nil {
 		return o, "", fmt.Errorf("ONLY must be a regular expression, such as start|backup: %w", err)

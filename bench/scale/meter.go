@@ -31,7 +31,7 @@ const (
 	clockTick = 10 * time.Millisecond
 )
 
-// usage is what a process needed during an operation.
+// usage is a process's resource usage during an operation.
 type usage struct {
 	cpu        time.Duration
 	peakMemory int64 // resident bytes

@@ -32,7 +32,7 @@ type operation struct {
 	prepare func(context.Context) error                    // not measured; may be nil
 	run     func(context.Context) (note string, err error) // measured
 
-	// startsNext means that the next operation follows by itself, so the replicas don't get quiet.
+	// startsNext means that the next operation starts automatically, so the replicas won't go idle.
 	startsNext bool
 }
 
@@ -98,7 +98,7 @@ func (b *benchmark) addReplica(ctx context.Context, member *replica) error {
 // idle is the baseline of the other operations.
 func (b *benchmark) idle(ctx context.Context) (string, error) {
 	ledger := diskUsage(b.first().ledgerDir())
-	return "the ledger has " + megabytes(ledger) + " MB", pause.For(ctx, b.baseline)
+	return "ledger size: " + megabytes(ledger) + " MB", pause.For(ctx, b.baseline)
 }
 
 func (b *benchmark) stopLast(ctx context.Context) error {
@@ -117,7 +117,7 @@ func (b *benchmark) atFirst(args ...string) []string {
 
 func (b *benchmark) backUp(ctx context.Context) (string, error) {
 	_, err := b.commands.run(ctx, b.atFirst("cluster", "backup", b.path(backupFile))...)
-	return "the file has " + megabytes(diskUsage(b.path(backupFile))) + " MB", err
+	return "file size: " + megabytes(diskUsage(b.path(backupFile))) + " MB", err
 }
 
 // changePolicy previews and applies a policy under which most consents to measurement expire.

@@ -27,13 +27,13 @@ const keyFile = "pseudonym.key"
 type replica struct {
 	name    string
 	address string
-	dir     string // of the run
+	dir     string // the run's directory
 	dataDir string
 	// conn has no retries and no failover, so that every failed call is counted.
 	conn *grpc.ClientConn
 
 	process *processes.Process // nil before the first start
-	pid     atomic.Int64       // 0 unless it runs
+	pid     atomic.Int64       // 0 if not running
 }
 
 func newReplica(o options, name, sockets string) (*replica, error) {
@@ -95,7 +95,7 @@ func (r *replica) close() {
 func (r *replica) err() error {
 	select {
 	case <-r.process.Ended():
-		return fmt.Errorf("%s has ended: %s", r.name, r.process.Log())
+		return fmt.Errorf("%s exited: %s", r.name, r.process.Log())
 	default:
 		return nil
 	}

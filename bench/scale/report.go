@@ -39,7 +39,7 @@ func (r *report) printHeader(o options) {
 	r.printf("ids: %d, replicas: %d, cores: %d. Load per replica: %d checks/s, %d withdrawals/s.\n",
 		o.ids, o.replicas, runtime.NumCPU(),
 		time.Second/checkInterval, time.Second/withdrawalInterval)
-	r.printf("CPU time is that of all replicas and the command. Peaks are per replica. CHECK and " +
+	r.printf("CPU time covers all replicas and the command. Peaks are per replica. CHECK and " +
 		"WITHDRAWAL are the longest calls.\n\n")
 	r.printf(rowFormat, "OPERATION", "TIME s", "CPU s", "PEAK MEMORY MB", "PEAK DISK MB",
 		"CHECK ms", "WITHDRAWAL ms", "FAILED CALLS")

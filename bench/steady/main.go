@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// turnovers is how often all ids are replaced after the store is filled.
+	// turnovers is the number of times that all ids are replaced after the store is filled.
 	turnovers = 5
 	// maxGrowth limits the sizes after the last turnover, relative to those after the first.
 	maxGrowth = 1.3
@@ -56,7 +56,7 @@ func run() (err error) {
 	flag.IntVar(&o.days, "days", 25, "forget_after in days, with one pass a day")
 	flag.Parse()
 	if o.days < 2 || o.ids < o.days {
-		return fmt.Errorf("IDS is %d and DAYS is %d: use at least 2 days, and one id a day",
+		return fmt.Errorf("invalid IDS %d or DAYS %d: use at least 2 days, and one id per day",
 			o.ids, o.days)
 	}
 

@@ -40,8 +40,8 @@ const policyFormat = `purposes:
     {bases: [consent], terminal_equipment: true, expires_after: %[1]dd, forget_after: %[2]dd}
 `
 
-// publisher writes the answers to a banner to a store, in place of a Raft log. The shares of the
-// answers are those of the cookies in package population.
+// publisher applies cookie banner events directly to a store, without Raft. The mix of answers
+// matches package population.
 type publisher struct {
 	store     *store.Store
 	idsPerDay int
@@ -131,7 +131,7 @@ func (p *publisher) drawEvents() (events []store.KeyedEvent) {
 	return events
 }
 
-// commit applies a command in an entry of its own. It implements store.Committer.
+// commit applies a command as a separate entry. It implements store.Committer.
 func (p *publisher) commit(command store.Command) error {
 	command.Rules = consent.NewestRules
 	times := store.EntryTimes{Stamp: p.now, Now: p.now, DueBy: p.now}

@@ -28,8 +28,8 @@ type Options struct {
 	Target     string // in the form that client.Connect takes
 	Conn       client.ConnOptions
 	Tenant     string        // the only tenant that the caches follow
-	Permission string        // of all checks
-	Timeout    time.Duration // of the checks that verify a withdrawal
+	Permission string        // the permission to check
+	Timeout    time.Duration // timeout for the checks that verify a withdrawal
 }
 
 // Fleet is a set of near caches, numbered from 0. Grow and Close must not run concurrently with any
@@ -178,7 +178,7 @@ func (f *Fleet) ChangeMessages() uint64 { return f.changeMessages.Load() }
 // Stats describe the state of all caches.
 type Stats struct {
 	Ready         int    // caches that can answer now
-	StreamRetries uint64 // change streams that were tried after the first stream of each cache
+	StreamRetries uint64 // attempts to reopen a change stream
 }
 
 // Stats returns the state of the caches, with counters since their start.

@@ -14,7 +14,7 @@ import (
 // Tally counts checks whose right answer is known.
 type Tally struct {
 	Answered   uint64
-	Wrong      uint64 // among the answered checks
+	Wrong      uint64 // subset of Answered
 	Unanswered uint64
 }
 
@@ -28,7 +28,7 @@ func (t *Tally) Add(other Tally) {
 // Consent is a subject's consent, which a withdrawal will end.
 type Consent struct {
 	Subject  string
-	Revision consent.Revision // of its write
+	Revision consent.Revision // revision at which the consent was written
 	// Witnesses are the numbers of the caches that hold the consent before the withdrawal, and are
 	// checked after it.
 	Witnesses []int

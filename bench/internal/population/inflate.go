@@ -20,7 +20,7 @@ import (
 
 const pseudonymBytes = 16
 
-// pseudonymOffsets has the types of keys that belong to one id, and the offset of its pseudonym.
+// pseudonymOffsets maps each per-id key type to the offset of its pseudonym.
 var pseudonymOffsets = map[byte]int{
 	'e': 1,     // an event
 	'o': 1,     // the links
@@ -28,7 +28,7 @@ var pseudonymOffsets = map[byte]int{
 	'u': 1 + 8, // the event of an import, after the import's number
 }
 
-// checksumOffsets has the types of values that end in a record, and the offset of its checksum.
+// checksumOffsets maps each key type whose value ends in a record to the offset of the checksum.
 var checksumOffsets = map[byte]int{
 	'o': 2 + pseudonymBytes, // after the format, the number of links, and one link
 	'r': 0,
@@ -36,7 +36,7 @@ var checksumOffsets = map[byte]int{
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Inflate gives a stopped replica's store, which has only the sample, all ids of the population.
+// Inflate expands a stopped replica's store from the sample to the full population.
 func (p Population) Inflate(storeDir string, pseudonyms store.Pseudonymizer) (err error) {
 	s, err := store.Open(store.Options{
 		Dir: storeDir, Pseudonyms: pseudonyms, Logger: slog.New(slog.DiscardHandler),
@@ -73,7 +73,7 @@ type member struct {
 	number    int
 }
 
-// template is a pair of an id in the sample.
+// template is a key-value pair that belongs to an id in the sample.
 type template struct {
 	pair
 	// The offset of the pseudonyms in the value, or -1. A link event has both, in ascending order.
@@ -110,7 +110,7 @@ func (f *inflater) sortedMembers() []member {
 	return members
 }
 
-// writeKind writes all pairs of one type, given those of the sample.
+// writeKind expands the sample's pairs of one key type to all members.
 func (f *inflater) writeKind(sample []pair, members []member) error {
 	at, belongsToID := pseudonymOffsets[sample[0].key[0]]
 	if !belongsToID {
@@ -151,7 +151,7 @@ func (f *inflater) templates(sample []pair, at int) ([][]template, error) {
 	for _, p := range sample {
 		i, found := numbers[[pseudonymBytes]byte(p.key[at:])]
 		if !found {
-			return nil, fmt.Errorf("the key %x belongs to no id of the sample", p.key)
+			return nil, fmt.Errorf("key %x doesn't belong to a sampled id", p.key)
 		}
 
 		t := template{pair: p, bothAt: -1, partnerAt: -1}

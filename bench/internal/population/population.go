@@ -22,7 +22,7 @@ import (
 // Tenant is the tenant of all ids.
 const Tenant = "default"
 
-// GroupSize is the period of the ids' kinds. Sizes must be multiples of it.
+// GroupSize is the length of the repeating pattern of id kinds. Sizes must be multiples of it.
 const GroupSize = 6
 
 // The positions in a group. The first four are cookies without a link.
@@ -65,10 +65,10 @@ func Policy(measurementExpiry string) string {
 type Population struct {
 	Size   int
 	Sample int       // the number of ids that are imported
-	Now    time.Time // all events are from the eleven months before
+	Now    time.Time // events fall in the eleven months before this time
 }
 
-// ID returns the id with a number.
+// ID returns the i-th id.
 func ID(i int) string {
 	if i%GroupSize == address {
 		return "reader" + strconv.Itoa(i) + "@example.com"
@@ -100,7 +100,7 @@ const (
 // person has the random attributes of an id.
 type person struct {
 	answer    answer
-	age       time.Duration // of the first event
+	age       time.Duration // age of the first event
 	reference uint64
 }
 
@@ -129,7 +129,7 @@ func (p Population) Check(i int) (permission string, allowed bool) {
 	return Ads, p.person(i).answer == accepted
 }
 
-// Rows returns the import of the sample.
+// Rows yields the sample's import rows.
 func (p Population) Rows() iter.Seq2[*consentv1.ImportRow, error] {
 	return func(yield func(*consentv1.ImportRow, error) bool) {
 		for i := range p.Sample {

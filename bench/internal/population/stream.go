@@ -32,7 +32,7 @@ func readStore(s *store.Store) ([]pair, error) {
 	}
 
 	if magic := stream.Next(len(streamMagic)); string(magic) != streamMagic {
-		return nil, fmt.Errorf("the store writes the format %q, and not %q", magic, streamMagic)
+		return nil, fmt.Errorf("unexpected snapshot format %q, want %q", magic, streamMagic)
 	}
 
 	// The store has just written the stream, so it is well-formed. An empty key ends it.

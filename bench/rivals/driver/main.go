@@ -98,7 +98,7 @@ func (w way) connect(ctx context.Context, permission string) (call, error) {
 	}, err
 }
 
-// run makes one call for each position. Like those of a web server, its contexts can be canceled.
+// run makes one call per position. Its contexts are cancelable, as in a web server.
 func (t turn) run(ctx context.Context, ask call, ids []string) (result, error) {
 	took := make([]time.Duration, len(t.Positions))
 	var next, allowed atomic.Int64

@@ -82,7 +82,7 @@ func TestBenchThresholdNotMet(t *testing.T) {
 	t.Parallel()
 	got := runBench(t, shortRun("--rate", "100", "--require", "p99<1us")...)
 	if got.Code != cli.ExitThreshold || !strings.Contains(got.Stdout, "p99<1us") ||
-		!strings.Contains(got.Stderr, "an objective isn't met") {
+		!strings.Contains(got.Stderr, "thresholds were not met") {
 		t.Errorf("exit code %d, %q, %q", got.Code, got.Stdout, got.Stderr)
 	}
 }
@@ -113,7 +113,7 @@ func TestBenchRunningServer(t *testing.T) {
 	}
 	if got := runBench(
 		t, shortRun("--addr", p.Addr, "--tenant", "default")...,
-	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "nobody uses") {
+	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "an unused name") {
 		t.Errorf("a tenant of others was measured: exit code %d, %q", got.Code, got.Stderr)
 	}
 }
@@ -184,7 +184,7 @@ func TestBenchInterrupted(t *testing.T) {
 	)
 	cmd.Env = append(cmd.Env, "TMPDIR="+scratch)
 	var stdout bytes.Buffer
-	stderr := &phraseWriter{phrase: "wrote them", seen: make(chan struct{})}
+	stderr := &phraseWriter{phrase: "wrote ids", seen: make(chan struct{})}
 	cmd.Stdout, cmd.Stderr = &stdout, stderr
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -266,12 +266,12 @@ func TestBenchCompare(t *testing.T) {
 		{"nothing allowed", []string{before, slower}, cli.ExitDone, "p99"},
 		{"within", []string{before, slower, "--max-regress", "p99=150%"}, cli.ExitDone, "p99"},
 		{"worse", []string{before, slower, "--max-regress", "p99=5%"}, cli.ExitThreshold,
-			"worse than --max-regress allows"},
+			"regression exceeds --max-regress"},
 		{"better", []string{slower, before, "--max-regress", "p99=5%"}, cli.ExitDone, "p99"},
 		{"another scenario", []string{before, other}, cli.ExitFailed, "scenario"},
 		{"other caches", []string{before, fleet}, cli.ExitFailed, "caches"},
 		{"another write rate", []string{before, fleet}, cli.ExitFailed, "write rate"},
-		{"one file", []string{before}, cli.ExitUsage, "name two reports"},
+		{"one file", []string{before}, cli.ExitUsage, "expected two reports"},
 		{"no file", []string{before, dir + "/none"}, cli.ExitFailed, "none"},
 		{"no limit", []string{before, slower, "--max-regress", "p99"}, cli.ExitUsage,
 			"--max-regress"},
@@ -300,19 +300,23 @@ func TestBenchUnwritableReport(t *testing.T) {
 func TestBenchUsage(t *testing.T) {
 	t.Parallel()
 	for words, args := range map[string][]string{
-		`there is no scenario "chek"`:   {"--scenario", "chek"},
+		`unknown --scenario "chek"`:     {"--scenario", "chek"},
 		"add --slo 'p99<1ms'":           {"--find-max"},
 		"--slo needs --find-max":        {"--slo", "p99<1ms"},
-		"exclude each other":            {"--closed", "--rate", "5"},
-		"--replicas configures":         {"--addr", "unix:///s", "--replicas", "3"},
+		"mutually exclusive":            {"--closed", "--rate", "5"},
+		"--replicas can't be used":      {"--addr", "unix:///s", "--replicas", "3"},
 		"--ops and --reach need --addr": {"--ops", "127.0.0.1:1"},
 		"--require":                     {"--require", "p99"},
-		"is not a percentage":           {"--allowed", "half"},
+		"invalid percentage":            {"--allowed", "half"},
 		"choose one of":                 {"-o", "yaml"},
 		"--sidecars":                    {"--sidecars", "-1"},
 		"--duration must be greater":    {"--duration", "0s"},
 		"--subjects must be greater":    {"--subjects", "0"},
 		"--warmup -1s":                  {"--warmup", "-1s"},
+		"--rate -1 must be greater":     {"--rate", "-1"},
+		"--duration 10ms must be":       {"--duration", "10ms"},
+		"--subjects -1 must be":         {"--subjects", "-1"},
+		"--repeats 5000 must be":        {"--repeats", "5000"},
 		"is a directory":                {"--html", os.TempDir()},
 		`unknown command "chekc"`:       {"chekc"},
 		`--load "xl"`:                   {"check", "--load", "xl"},
@@ -320,13 +324,13 @@ func TestBenchUsage(t *testing.T) {
 		"--caches needs --scenario":     {"--caches", "10"},
 		"--write-rate needs --scenario": {"--scenario", "write", "--write-rate", "0"},
 		"--caches must be greater":      {"--scenario", "fleet", "--caches", "0"},
-		"-1 caches: 1 to":               {"--scenario", "fleet", "--caches", "-1"},
-		"10001 caches: 1 to":            {"--scenario", "fleet", "--caches", "10001"},
-		"--write-rate -1 must be":       {"--scenario", "fleet", "--write-rate", "-1"},
-		"NaN writes/s":                  {"--scenario", "fleet", "--write-rate", "NaN"},
-		"in place of --sidecars":        {"--scenario", "fleet", "--sidecars", "2"},
+		"--caches -1 must be between":   {"--scenario", "fleet", "--caches", "-1"},
+		"--caches 10001 must be":        {"--scenario", "fleet", "--caches", "10001"},
+		"invalid --write-rate -1":       {"--scenario", "fleet", "--write-rate", "-1"},
+		"--write-rate NaN must be":      {"--scenario", "fleet", "--write-rate", "NaN"},
+		"doesn't support --sidecars":    {"--scenario", "fleet", "--sidecars", "2"},
 		"remove --reach":                {"--scenario", "fleet", "--reach", "unix:///s"},
-		"has no --find-max":             {"--scenario", "fleet", "--find-max", "--slo", "p99<1s"},
+		"doesn't support --find-max":    {"--scenario", "fleet", "--find-max", "--slo", "p99<1s"},
 		"use --duration 11s":            {"verdict", "--rate", "100", "--duration", "2s"},
 	} {
 		got := clitest.Call{Args: append([]string{"bench"}, args...)}.Run(t)
@@ -372,7 +376,7 @@ func TestBenchRefusesOtherData(t *testing.T) {
 			"bench", "--addr", addr, "--subjects", "200", "--rate", "100", "--duration", "100ms",
 			"--no-progress", "--require", "wrong=0",
 		}, more...)...)
-		isRefused := strings.Contains(got.Stderr, "name another --tenant")
+		isRefused := strings.Contains(got.Stderr, "use another --tenant")
 		if got.Code != code || isRefused != (code == cli.ExitFailed) {
 			t.Errorf("%q: %+v", more, got)
 		}
@@ -432,7 +436,7 @@ func TestBenchRemove(t *testing.T) {
 
 	if got := clitest.Ask(
 		t, addr, "bench", "--addr", addr, "--remove", "--tenant", "default",
-	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "may be real") {
+	); got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "may contain real data") {
 		t.Errorf("a shop: %+v", got)
 	}
 	if got := clitest.Run(t, "bench", "--remove"); got.Code != cli.ExitUsage {

@@ -1,4 +1,4 @@
-package turns
+package interleave
 
 import (
 	"context"
@@ -28,8 +28,8 @@ type Consentd struct {
 	PID     int
 }
 
-// StartConsentd builds this checkout and starts a replica that holds the subjects. The benchmark's
-// module lies two folders below the root.
+// StartConsentd builds this checkout and starts a replica that holds the subjects. The calling
+// benchmark must run two directories below the repository root.
 func StartConsentd(b *testing.B, p *People) Consentd {
 	b.Helper()
 	dir := ShortDir(b)
@@ -64,8 +64,7 @@ func StartConsentd(b *testing.B, p *People) Consentd {
 	return c
 }
 
-// writeConsents writes a confirmed consent for each allowed subject. A million of them take some
-// ten seconds.
+// writeConsents writes a confirmed consent for each allowed subject, in about 10 s per million.
 func (c Consentd) writeConsents(b *testing.B) {
 	b.Helper()
 	conn, err := grpc.NewClient(c.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -143,7 +142,7 @@ func Dial(tb testing.TB, target string, p *People) Checks {
 	return Checks{consentv1.NewPermissionServiceClient(conn), p}
 }
 
-// Unary sends one question in each call.
+// Unary sends one check per call.
 func (c Checks) Unary() Side {
 	ctx := context.Background()
 	return Side{AtOnce: 1, Ask: func(_ int, subjects []int, allowed []bool) error {
@@ -158,7 +157,7 @@ func (c Checks) Unary() Side {
 	}}
 }
 
-// Batch sends several questions in each call.
+// Batch sends atOnce checks per call.
 func (c Checks) Batch(atOnce int) Side {
 	ctx := context.Background()
 	return Side{AtOnce: atOnce, Ask: func(_ int, subjects []int, allowed []bool) error {
@@ -184,10 +183,10 @@ func (c Checks) Batch(atOnce int) Side {
 	}}
 }
 
-// allows returns the only answer.
+// allows returns the decision of a single-answer response.
 func allows(results []*consentv1.CheckResult) (bool, error) {
 	if len(results) != 1 || results[0].GetAnswer() == nil {
-		return false, fmt.Errorf("%v isn't one answer", results)
+		return false, fmt.Errorf("expected one answer, got %v", results)
 	}
 	return results[0].GetAnswer().GetAllowed(), nil
 }
@@ -212,7 +211,8 @@ func Start(tb testing.TB, network, address, program string, args ...string) *pro
 	return p
 }
 
-// ShortDir returns a temporary folder for sockets, whose paths may have about a hundred bytes.
+// ShortDir returns a temporary directory for Unix sockets, whose paths are limited to about 100
+// bytes.
 func ShortDir(tb testing.TB) string {
 	tb.Helper()
 	dir, err := os.MkdirTemp("", "turns")

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// Allowed for each operation where background work allocates too; otherwise none.
+	// Tolerated extra allocations per operation, only where background work also allocates.
 	allocsTolerance = 0.5
 	bytesFactor     = 1.05 // share of the baseline's bytes that is tolerated
 	bytesTolerance  = 16
-	sizeStep        = 1.125 // Go allocates sizes that are up to an eighth apart
+	sizeStep        = 1.125 // Go's size classes are up to an eighth apart
 	ratioFactor     = 1.5
 	verdictFine     = "ok"
 	verdictLimit    = "ABOVE LIMIT"
@@ -62,8 +62,7 @@ func judge(here, before []outcome, comparisons []comparison) ([]row, error) {
 }
 
 func missingError(name string) error {
-	return fmt.Errorf("%s isn't measured any more: put what replaces it into "+
-		"bench/guard/suites.go", name)
+	return fmt.Errorf("benchmark %s not found: update bench/guard/suites.go", name)
 }
 
 // judgeOne compares one benchmark with its limit, and with the earlier commit if that has it.
@@ -124,28 +123,28 @@ func medianQuotient(ratios, ratiosBefore []float64) float64 {
 func bytesRoom(before []outcome, name string) float64 {
 	allocs, bytes, _ := allocations(before, name)
 	if allocs == 1 {
-		// One byte more may bring an allocation to the next size. Among several, that hardly shows.
+		// One more byte can push a single allocation into the next size class.
 		return (sizeStep - 1) * bytes
 	}
 	return (bytesFactor - 1) * bytes
 }
 
-// isSlowerAtBest reports whether the fastest turn is too slow as well, beside the fastest earlier
-// one. A ratio within half of its limit is never too slow.
+// isSlowerAtBest reports whether the fastest turn has also regressed, compared with the fastest
+// earlier turn. A ratio within half of its limit never counts as a regression.
 func isSlowerAtBest(here, before []outcome, c comparison) bool {
 	fastest := fastestRatio(here, c)
 	return fastest/fastestRatio(before, c) > ratioFactor && fastest > c.limit/2
 }
 
-// aboveBaseline returns the least allocations of a benchmark beyond those of its baseline.
+// aboveBaseline returns a benchmark's minimum allocations minus its baseline's.
 func aboveBaseline(of []outcome, c comparison) (allocs, bytes float64, isFractional bool) {
 	allocs, bytes, isFractional = allocations(of, c.name)
 	baseAllocs, baseBytes, _ := allocations(of, c.baseline)
 	return allocs - baseAllocs, bytes - baseBytes, isFractional
 }
 
-// allocations returns the least allocations and bytes for each operation. They are fractional where
-// the benchmark reports them itself, because package testing rounds.
+// allocations returns the minimum allocations and bytes per operation. They are fractional if the
+// benchmark reports them itself, because package testing rounds.
 func allocations(of []outcome, name string) (allocs, bytes float64, isFractional bool) {
 	_, isFractional = of[0][name]["allocs/check"]
 	operation := "op"
@@ -155,7 +154,7 @@ func allocations(of []outcome, name string) (allocs, bytes float64, isFractional
 	return smallest(of, name, "allocs/"+operation), smallest(of, name, "B/"+operation), isFractional
 }
 
-// smallest returns the minimum of a figure. Background work of the process only increases it.
+// smallest returns a metric's minimum, since background work can only increase it.
 func smallest(of []outcome, name, unit string) float64 {
 	smallest := math.Inf(1)
 	for _, o := range of {
@@ -194,7 +193,7 @@ func having(of []outcome, name string) []outcome {
 
 func (r row) isWorse() bool { return r.verdict != verdictFine }
 
-// show writes the rows as a table, with the earlier figure before the new one.
+// show writes the rows as a table, with values as "old -> new".
 func show(w io.Writer, rows []row) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "benchmark\tallocations\tbytes\tbeside baseline\ttimes\tlimit\tverdict")

@@ -21,13 +21,13 @@ import (
 
 // side is a source tree with its test binaries and results.
 type side struct {
-	name           string // for an earlier commit
+	name           string // set only for earlier commits
 	tree, binaries string
 	outcomes       []outcome
 }
 
-// link builds the test binaries of suites. Each layout but 0 places the functions in another random
-// order. At an unlucky address, some processors run the same instructions at half the speed.
+// link builds the suites' test binaries. A nonzero layout seeds a random function order, because
+// some CPUs run the same code at half the speed if it is badly aligned.
 func (s *side) link(ctx context.Context, suites []suite, layout int) error {
 	args := []string{
 		"test", "-buildvcs=false", "-trimpath", "-vet=off",
@@ -55,7 +55,7 @@ func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) ([]
 	if against != "" {
 		commit, err := resolve(ctx, against)
 		if err != nil {
-			return nil, fmt.Errorf("%q is no commit of this clone: %w", against, err)
+			return nil, fmt.Errorf("unknown commit %q: %w", against, err)
 		}
 		commits = slices.Compact(append(commits, commit))
 	}
@@ -95,12 +95,11 @@ func resolve(ctx context.Context, commit string) (string, error) {
 	return output(ctx, ".", "git", "rev-parse", "--verify", commit+"^{commit}")
 }
 
-// outcome has the results of one run by benchmark, such as store.Get/hit, and unit.
+// outcome holds one run's results by benchmark, such as store.Get/hit, and unit.
 type outcome map[string]map[string]float64
 
-// run runs suites once on a number of processors, and skips those that the tree lacks. The garbage
-// collector is off, because the time of its runs depends on other allocations; the bytes show its
-// cost.
+// run runs the suites once with the given GOMAXPROCS, and skips any that the tree lacks. GC is off,
+// because its timing depends on unrelated allocations. The allocated bytes reflect its cost.
 func (s *side) run(ctx context.Context, suites []suite, processors int) (outcome, error) {
 	o := outcome{}
 	for _, suite := range suites {
@@ -124,11 +123,11 @@ func (s *side) run(ctx context.Context, suites []suite, processors int) (outcome
 	return o, nil
 }
 
-// processors matches the suffix of a benchmark's name.
+// processors matches the GOMAXPROCS suffix of a benchmark's name.
 var processors = regexp.MustCompile(`-\d+$`)
 
-// add parses the output of a package's test binary. Of several results of a benchmark it keeps the
-// smallest figures. It returns an error for a malformed result.
+// add parses a test binary's output, and keeps the minimum of repeated results. It returns an error
+// for a malformed result.
 func (o outcome) add(pkg, printed string) error {
 	for line := range strings.Lines(printed) {
 		words := strings.Fields(line)
@@ -146,7 +145,7 @@ func (o outcome) add(pkg, printed string) error {
 		for i := 2; i+1 < len(words); i += 2 {
 			value, err := strconv.ParseFloat(words[i], 64)
 			if err != nil {
-				return fmt.Errorf("%s: %q is no result of a benchmark: %w", pkg, words, err)
+				return fmt.Errorf("%s: invalid benchmark result %q: %w", pkg, words, err)
 			}
 			unit := words[i+1]
 			if before, known := o[name][unit]; !known || value < before {

@@ -16,7 +16,7 @@ import (
 
 const (
 	pollInterval       = 500 * time.Microsecond // interval between checks of each address
-	finalDenials       = 5                      // in a row, before a withdrawal counts as complete
+	finalDenials       = 5                      // consecutive denials that complete a withdrawal
 	propagationTimeout = 10 * time.Second
 )
 
@@ -108,8 +108,8 @@ type poller struct {
 	permissions              consentv1.PermissionServiceClient
 }
 
-// poll checks until the answers are as expected. The function learns whether the answer is ALLOW,
-// and whether there is one: a server that is stale or overloaded at the moment gives none.
+// poll repeats the check until isDone returns true. answered is false if the check failed, for
+// example because the server is stale or overloaded.
 func (p *poller) poll(
 	ctx context.Context, expected string, isDone func(allowed, answered bool) bool,
 ) error {
@@ -125,7 +125,7 @@ func (p *poller) poll(
 
 		isFinal := err != nil && !isTransient(err)
 		if isFinal || pause.For(ctx, pollInterval) != nil {
-			return fmt.Errorf("%s doesn't answer %s, within %s: %w", p.address, expected,
+			return fmt.Errorf("%s didn't answer %s within %s: %w", p.address, expected,
 				propagationTimeout, cmp.Or(err, ctx.Err()))
 		}
 	}
@@ -163,17 +163,17 @@ func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, e
 	}
 	killed := time.Now()
 	l.killedCPU.Add(int64(used))
-	l.o.Message("killed %s, which led", name)
+	l.o.Message("killed leader %s", name)
 
 	if err := l.waitForWrite(ctx); err != nil {
 		return nil, err
 	}
 
 	took := time.Since(killed)
-	l.o.Message("a write succeeded %s after that", took.Round(time.Millisecond))
+	l.o.Message("first write succeeded after %s", took.Round(time.Millisecond))
 
 	if err := l.o.Cluster.Restart(name); err != nil {
-		return nil, fmt.Errorf("starting %s again: %w", name, err)
+		return nil, fmt.Errorf("restarting %s: %w", name, err)
 	}
 	micros := float64(took) / float64(time.Microsecond)
 	return []Figure{newFigure("first-write", micros, "µs")}, nil
@@ -194,7 +194,7 @@ func (l *load) waitForWrite(ctx context.Context) error {
 		}
 
 		if pause.For(ctx, 5*time.Millisecond) != nil {
-			return fmt.Errorf("no write succeeded within %s of the leader's end: %w",
+			return fmt.Errorf("no write succeeded within %s of killing the leader: %w",
 				recoveryTimeout, err)
 		}
 	}

@@ -1,6 +1,6 @@
-// Package turns measures services in alternating turns, so that other load on the machine affects
-// all of them. Benchmarks in other modules share it.
-package turns
+// Package interleave measures services in alternating turns, so that other load on the machine
+// affects all of them. Benchmarks in other modules share it.
+package interleave
 
 import (
 	"fmt"
@@ -20,8 +20,7 @@ import (
 // Length is the time for which a service is measured before the next one has its turn.
 const Length = 100 * time.Millisecond
 
-// Side is one of the compared services. Ask answers questions about AtOnce subjects, for the caller
-// with the given number.
+// Side is one of the compared services. Ask checks AtOnce subjects on behalf of the given caller.
 type Side struct {
 	AtOnce int
 	Ask    func(caller int, subjects []int, allowed []bool) error
@@ -91,23 +90,23 @@ func Percentile(took []*hdrhistogram.Histogram, percent float64) float64 {
 	return float64(sum.ValueAtPercentile(percent)) / 1e3
 }
 
-// Median returns the mean of the two middle values if their number is even.
+// Median returns the median, averaging the two middle values of an even count.
 func Median(of []float64) float64 {
 	sorted := slices.Sorted(slices.Values(of))
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// Permission is the one that all questions are about: may the newsletter be sent by e-mail?
+// Permission is the permission that all benchmarks check.
 const Permission = "newsletter/email"
 
 // People are the subjects of a data set. Those with even numbers gave and confirmed consent an hour
 // ago; the others have no record.
 type People struct {
 	IDs   []string
-	Order []int // numbers of the subjects that are asked about
+	Order []int // indexes of the subjects to check
 }
 
-// NewPeople returns a data set with questions about some of its subjects, drawn at random.
+// NewPeople returns a data set in which a random subset of the subjects is checked.
 func NewPeople(subjects, asked int) *People {
 	p := &People{IDs: make([]string, subjects)}
 	for n := range p.IDs {
@@ -120,7 +119,7 @@ func NewPeople(subjects, asked int) *People {
 // IDOf returns the id of a subject.
 func IDOf(n uint64) string { return "subject" + strconv.FormatUint(n, 10) + "@example.com" }
 
-// Allowed returns the right answer about a subject.
+// Allowed returns the expected answer for a subject.
 func Allowed(n int) bool { return n%2 == 0 }
 
 // Verify returns an error if an answer is wrong.
@@ -133,25 +132,24 @@ func Verify(subjects []int, allowed []bool) error {
 	return nil
 }
 
-// Server is a compared service in a process of its own.
+// Server is a compared service in a separate process.
 type Server struct {
-	Name string // begins the names of its metrics
+	Name string // metric name prefix
 	PID  int
 	Side Side
 }
 
-// standing is the result of a server so far.
+// standing accumulates a server's results.
 type standing struct {
 	rates []float64
 	took  []*hdrhistogram.Histogram
 	used  time.Duration
 }
 
-// Rounds measures the servers in turns. Each iteration of the benchmark is a round, in which every
-// server has a turn; a figure needs twenty. For each server it reports the answers per second, the
-// 99th percentile of its calls, its processor time for an answer, and its memory. The metric ratio
-// is the number of answers that the first server gives in the processor time in which the most
-// economical of the others gives one. It needs Linux.
+// Rounds gives each server one turn per benchmark iteration. Stable results need 20 iterations. It
+// reports each server's answers/s, p99 latency, CPU time per answer and memory. The "ratio" metric
+// is the lowest CPU time per answer among the other servers, divided by the first server's. Rounds
+// requires Linux.
 func (p *People) Rounds(b *testing.B, callers int, servers []Server) {
 	b.Helper()
 	all := make([]standing, len(servers))
@@ -179,7 +177,7 @@ func report(b *testing.B, servers []Server, all []standing) {
 	var costs []float64
 	for i, s := range servers {
 		_, memory := usage(b, s.PID)
-		answers := 0 // of all turns
+		answers := 0
 		for _, took := range all[i].took {
 			answers += int(took.TotalCount()) * s.Side.AtOnce
 		}
@@ -194,7 +192,7 @@ func report(b *testing.B, servers []Server, all []standing) {
 	}
 }
 
-// usage returns the processor time that a process has used, and the bytes of its resident memory.
+// usage returns a process's CPU time and its resident memory in bytes.
 func usage(tb testing.TB, pid int) (used time.Duration, memory int) {
 	tb.Helper()
 	// The fields of stat after the process name. Times are in clock ticks: 100 a second on Linux.

@@ -126,7 +126,7 @@ func TestEarlierCommitHasToBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for commit, want := range map[string]string{"HEAD": "undefined: y", "none": "is no commit"} {
+	for commit, want := range map[string]string{"HEAD": "undefined: y", "none": "unknown commit"} {
 		_, err := buildEarlier(t.Context(), io.Discard, commit, t.TempDir())
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", commit, err, want)
