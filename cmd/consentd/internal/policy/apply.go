@@ -36,7 +36,7 @@ If --timeout is too short to examine every id, the counts are estimated from a r
 labeled as estimates. A sample can miss a change that affects only a few people.`,
 		Example: `  consentd policy apply policy.yaml --dry-run
   consentd policy apply policy.yaml`,
-		Args: cli.ExactArgs(1, "name one file, or - for standard input"),
+		Args: cli.ExactArgs(1, "expected one file, or - for standard input"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			return applyPolicy(cmd.Context(), c, &f, args[0])
 		}),
@@ -59,14 +59,14 @@ type applyOutput struct {
 	Revision string             `json:"revision"`
 	Changed  bool               `json:"changed"`
 	DryRun   bool               `json:"dry_run"`
-	Subjects int64              `json:"subjects"` // examined
+	Subjects int64              `json:"subjects"` // number of ids examined
 	Flips    []flipOutput       `json:"flips"`
-	Opened   *comparison.People `json:"opened"` // null if nothing changes, or they weren't counted
+	Opened   *comparison.People `json:"opened"` // null if unchanged or not counted
 	Retitled []retitledOutput   `json:"retitled"`
 	Added    []string           `json:"added"`   // permissions that the policy would add
 	Removed  []string           `json:"removed"` // permissions that the policy would remove
 
-	Warnings []cli.FaultOutput `json:"warnings"` // of a valid policy with a probable mistake
+	Warnings []cli.FaultOutput `json:"warnings"` // valid, but probably unintended
 
 	Estimate *estimateOutput `json:"estimate,omitzero"` // set if all counts are estimates
 
@@ -88,13 +88,13 @@ type retentionOutput struct {
 type estimateOutput struct {
 	SampledSubjects int64   `json:"sampled_subjects"`
 	SampledFraction float64 `json:"sampled_fraction"`
-	MayMiss         int64   `json:"may_miss"` // a change of up to this many ids may be missing
+	MayMiss         int64   `json:"may_miss"` // largest change, in ids, that the sample may miss
 }
 
 // retitledOutput is a permission with a changed title and the old notice.
 type retitledOutput struct {
 	Permission string `json:"permission"`
-	People     int64  `json:"people"` // who agreed to the former title, and stay allowed
+	People     int64  `json:"people"` // consented under the old title, and still allowed
 }
 
 // flipOutput counts the subjects with the same change of decision. A decision is null if
@@ -106,7 +106,7 @@ type flipOutput struct {
 	To         *string `json:"to_decision"`
 	ToReason   *string `json:"to_reason"`
 	Subjects   int64   `json:"subjects"`
-	Refused    int64   `json:"refused"` // how many of them have any denial
+	Refused    int64   `json:"refused"` // subset of Subjects with a blocking event
 }
 
 // applyPolicy sends a policy file to the server, and prints what the policy changes.
@@ -146,8 +146,8 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 
 	if f.reason != "" && !f.dryRun {
 		if stored, err := c.Policy(ctx, out.Version); err == nil && stored.GetReason() != f.reason {
-			c.Messagef("warning: --reason wasn't stored: that needs a changed policy, and all " +
-				"replicas upgraded")
+			c.Messagef("warning: --reason wasn't stored: the policy is unchanged, or a replica " +
+				"runs an older version")
 		}
 	}
 	return c.Print(out, out.table)
@@ -181,7 +181,7 @@ func putPolicy(
 func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicyResponse) {
 	switch {
 	case out.Changed && out.Opened == nil:
-		c.Messagef("warning: the people who become allowed weren't counted: the server is too " +
+		c.Messagef("warning: newly allowed people weren't counted: the server is too " +
 			"old, or --timeout is too short")
 	case out.Changed && out.Opened.Number > 0:
 		text := out.Opened.Opening()
@@ -198,7 +198,7 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 	}
 
 	if n := reply.GetWithoutSaleDay(); n > 0 {
-		c.Messagef("warning: %s without a known day of the last sale: customer_for denies marketing to "+
+		c.Messagef("warning: %s with no last sale date: customer_for denies marketing to "+
 			"them as existing customers until you record last_sale=DATE", out.peopleText(n))
 	}
 
@@ -208,8 +208,8 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 	}
 
 	for _, r := range out.Retitled {
-		c.Messagef("warning: %s has a new title, but the same notice: what %s agreed to under "+
-			"the old title stays allowed. If the purpose has changed, raise notice.current and "+
+		c.Messagef("warning: %s has a new title, but the same notice: consents of %s under "+
+			"the old title remain valid. If the purpose has changed, raise notice.current and "+
 			"notice.min_material", r.Permission, out.peopleText(r.People))
 	}
 }
@@ -248,7 +248,7 @@ func (out *applyOutput) printRetention(w io.Writer) {
 	fmt.Fprintf(w, "forget_after %s %s now\n", verb, out.countText(r.DeletedSubjects, "id"))
 
 	if r.KeptSubjects > 0 {
-		fmt.Fprintf(w, "it keeps %s that an answer depends on: see docs/retention.md\n",
+		fmt.Fprintf(w, "forget_after keeps %s that an answer depends on: see docs/retention.md\n",
 			out.countText(r.KeptSubjects, "old id"))
 	}
 }
@@ -274,7 +274,7 @@ func (out *applyOutput) comparePermissions(
 		out.Added = cli.Without(after, before)
 		out.Removed = removed
 	} else if len(removed) > 0 {
-		c.Messagef("removed permissions, which can't be checked any more: %s",
+		c.Messagef("removed permissions, which can no longer be checked: %s",
 			strings.Join(removed, ", "))
 	}
 	return nil
@@ -329,12 +329,13 @@ func flipSide(decision consentv1.Decision, reason consentv1.Reason) (decided, wh
 func (out *applyOutput) table(w io.Writer) {
 	switch {
 	case !out.Changed:
-		fmt.Fprintf(w, "nothing changes: this is policy version %d of tenant %s already (etag %s)\n",
+		fmt.Fprintf(w, "policy version %d of tenant %s unchanged (etag %s)\n",
 			out.Version, out.Tenant, out.ETag)
 		return
 	case out.DryRun:
 		fmt.Fprintf(w,
-			"would be policy version %d of tenant %s; nothing was written\n", out.Version, out.Tenant)
+			"dry run: would create policy version %d of tenant %s; nothing was written\n",
+			out.Version, out.Tenant)
 	default:
 		fmt.Fprintf(w, "policy version %d of tenant %s applies from now on (etag %s, revision %s)\n",
 			out.Version, out.Tenant, out.ETag, out.Revision)
@@ -358,10 +359,10 @@ func (out *applyOutput) table(w io.Writer) {
 	subjects := cli.CountOf(out.Subjects, "id")
 	switch {
 	case len(out.Flips) > 0:
-		fmt.Fprintf(w, "changed decisions, of %s:\n", subjects)
+		fmt.Fprintf(w, "changed decisions (%s examined):\n", subjects)
 		out.flipTable(w, "")
 	case out.DryRun:
-		fmt.Fprintf(w, "no decision would change, of %s\n", subjects)
+		fmt.Fprintf(w, "no decision would change (%s examined)\n", subjects)
 	}
 }
 
@@ -376,7 +377,7 @@ func (out *applyOutput) printEstimate(w io.Writer) {
 		fmt.Fprintln(w, "no decision changes in the sample")
 		return
 	}
-	fmt.Fprintf(w, "changed decisions, of about %s:\n", cli.CountOf(out.Subjects, "id"))
+	fmt.Fprintf(w, "changed decisions (estimated for about %s):\n", cli.CountOf(out.Subjects, "id"))
 	out.flipTable(w, "~")
 }
 

@@ -36,12 +36,12 @@ func TestEstimatesAreLabeled(t *testing.T) {
 	}{
 		{"a frequent change", 400, []string{
 			"warning: an estimated 400 people become allowed",
-			"what an estimated 400 people agreed",
-			"random sample of 250 ids (25 %)", "of about 1000 ids", "~400",
+			"consents of an estimated 400 people",
+			"random sample of 250 ids (25 %)", "for about 1000 ids", "~400",
 		}},
 		{"a rare change", 0, []string{
 			"warning: nobody in the sample becomes allowed, but up to 11 people outside it may",
-			"what people outside the sample agreed", "no decision changes in the sample",
+			"consents of people outside the sample", "no decision changes in the sample",
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -107,7 +107,7 @@ func TestRemoveLargeTenant(t *testing.T) {
 	}{
 		{"confirmation", nil, true, 3, "has 30 ids with 60 events"},
 		{"yes", []string{"--yes", "-o", "json"}, true, 1, `"denials": 12`},
-		{"an older replica erases", []string{"--yes"}, false, 1, "these numbers are too low"},
+		{"an older replica erases", []string{"--yes"}, false, 1, "these counts are incomplete"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

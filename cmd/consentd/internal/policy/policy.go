@@ -1,4 +1,4 @@
-// Package policy has the commands policy and tenant.
+// Package policy implements the policy and tenant commands.
 package policy
 
 import (
@@ -18,7 +18,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// NewCommand returns the command policy.
+// NewCommand returns the policy command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	return cli.NewGroup("policy", "Validate, apply and show policies",
 		newPolicyTemplateCommand(c), newPolicyValidateCommand(c), newPolicyApplyCommand(c),
@@ -30,7 +30,7 @@ type validateOutput struct {
 	Valid       bool              `json:"valid"`
 	Permissions []string          `json:"permissions"`
 	Faults      []cli.FaultOutput `json:"faults"`
-	Warnings    []cli.FaultOutput `json:"warnings"` // of a valid policy with a probable mistake
+	Warnings    []cli.FaultOutput `json:"warnings"` // valid, but probably unintended
 }
 
 func newPolicyValidateCommand(c *cli.Context) *cobra.Command {
@@ -40,14 +40,14 @@ func newPolicyValidateCommand(c *cli.Context) *cobra.Command {
 FILE:LINE: message, and make the command exit with 1. Warnings point out lines that are valid but
 probably unintended.`,
 		Example: "  consentd policy validate policy.yaml",
-		Args:    cli.ExactArgs(1, "name one file, or - for standard input"),
+		Args:    cli.ExactArgs(1, "expected one file, or - for standard input"),
 		RunE: c.WrapRun(func(_ *cobra.Command, args []string) error {
 			return validatePolicy(c, args[0])
 		}),
 	}
 }
 
-// validatePolicy prints the faults and warnings of a policy file. A fault fails the command.
+// validatePolicy prints a policy file's errors and warnings. Only errors fail the command.
 func validatePolicy(c *cli.Context, path string) error {
 	document, err := c.ReadPolicy(path)
 	if err != nil {
@@ -64,7 +64,8 @@ func validatePolicy(c *cli.Context, path string) error {
 		return err
 	}
 
-	out.Warnings = cli.FaultOutputs(slices.Concat(policy.Warnings, policy.Undecided))
+	out.Warnings = cli.FaultOutputs(
+		slices.Concat(policy.Warnings, policy.Undecided, deadBasisWarnings(policy, document)))
 	for _, permission := range policy.Permissions {
 		out.Permissions = append(out.Permissions, permission.Name)
 	}
@@ -98,13 +99,14 @@ func newPolicyShowCommand(c *cli.Context) *cobra.Command {
 		Example: "  consentd policy show --version 2", Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
 			if version < 0 {
-				return cli.UsageErrorf("--version %d: versions start at 1", version)
+				return cli.UsageErrorf("invalid --version %d: versions start at 1", version)
 			}
 			policy, err := c.Policy(cmd.Context(), version)
 			if err != nil {
 				return err
 			}
-			if c.Format == cli.FormatTable { // the document as it was put can be put again
+			// Print the document verbatim, so that it can be reapplied.
+			if c.Format == cli.FormatTable {
 				c.Messagef("version %d of tenant %s, applied at %s, etag %s", policy.GetVersion(),
 					policy.GetTenant(), cli.TimeCell(policy.GetPutAt()), policy.GetEtag())
 				return c.Write([]byte(policy.GetDocument()), nil)
@@ -146,7 +148,7 @@ func newPolicyListCommand(c *cli.Context) *cobra.Command {
 	}
 }
 
-// NewTenantCommand returns the command tenant.
+// NewTenantCommand returns the tenant command.
 func NewTenantCommand(c *cli.Context) *cobra.Command {
 	var yes, purge bool
 	cmd := &cobra.Command{
@@ -185,8 +187,8 @@ data, or when no application will ever check these people again. It requires the
 
 type removalOutput struct {
 	Tenant        string  `json:"tenant"`
-	Subjects      uint64  `json:"subjects"` // that were erased
-	Denials       uint64  `json:"denials"`  // events that remain, and remain in effect
+	Subjects      uint64  `json:"subjects"` // number of erased ids
+	Denials       uint64  `json:"denials"`  // blocking events that stay in effect
 	Evidence      uint64  `json:"evidence"` // events that remain for a limited time
 	EvidenceUntil *string `json:"evidence_until"`
 	Purged        bool    `json:"purged,omitzero"`
@@ -194,15 +196,16 @@ type removalOutput struct {
 
 // removeTenant shows the tenant's data, asks for confirmation and erases it.
 func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) error {
-	// With --yes, nobody reads the figures before the erasure, which counts its pages too.
+	// With --yes, a partial count is enough: there is no prompt, and the erasure returns the
+	// totals.
 	contents, err := c.CountTenant(ctx, tenant, yes)
 	if err != nil {
 		return explainUnknownTenant(err, tenant)
 	}
 
 	if !contents.IsPartial {
-		fmt.Fprintf(c.Stderr, "Tenant %s has %s with %s. Removing it erases them, except what has "+
-			"to be kept:\n%sThe policy stays too. This can't be undone.\n", tenant,
+		fmt.Fprintf(c.Stderr, "Tenant %s has %s with %s. Removal erases everything "+
+			"except:\n%sThe policy is also kept. This can't be undone.\n", tenant,
 			cli.CountOf(contents.Subjects, "id"), cli.CountOf(contents.Events, "event"),
 			keptText(contents))
 	}
@@ -216,12 +219,11 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 	}
 	if contents.IsPartial {
 		contents = erased
-		fmt.Fprintf(c.Stderr, "Of tenant %s, the policy stays, and what has to be kept:\n%s",
+		fmt.Fprintf(c.Stderr, "Kept the policy of tenant %s, and:\n%s",
 			tenant, keptText(contents))
 	}
 	if contents.IsPartial {
-		c.Messagef("warning: these numbers are too low, because a replica of an older version " +
-			"didn't count its share")
+		c.Messagef("warning: these counts are incomplete, because a replica runs an older version")
 	}
 
 	out := removalOutput{
@@ -269,7 +271,7 @@ func purgeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) e
 	})
 }
 
-// keptText returns a line for each kind of a tenant's data that stays after its removal.
+// keptText lists the data that is retained after a tenant's removal, one line per kind.
 func keptText(contents cli.TenantData) string {
 	text := fmt.Sprintf("  %s, such as a withdrawal, an objection or an earlier erasure (Art. "+
 		"17(3)(b), 21(3) GDPR)\n", cli.CountOf(contents.Denials, "blocking event"))

@@ -45,15 +45,16 @@ use.`,
 			var err error
 			switch hasCountries := cmd.Flags().Changed("country"); {
 			case preset == "" && !hasCountries:
-				err = cli.UsageErrorf("--country is missing: name the countries of your customers, such "+
-					"as DE,AT, or choose --for %s", strings.Join(presetNames, ", "))
+				err = cli.UsageErrorf("missing --country: list your customers' countries, such "+
+					"as DE,AT, or use --for %s", strings.Join(presetNames, ", "))
 			case preset == "":
 				document, err = newPolicyTemplate(countries, fallback)
 			case hasCountries || fallback != "":
-				err = cli.UsageErrorf("--for %s rests on consent, which every country accepts: leave "+
-					"out --country and --default", preset)
+				err = cli.UsageErrorf("--for %s can't be combined with --country or --default: "+
+					"presets use consent, which every country accepts", preset)
 			case !slices.Contains(presetNames, preset):
-				err = cli.UsageErrorf("--for %q: choose from %s", preset, strings.Join(presetNames, ", "))
+				err = cli.UsageErrorf("invalid --for %q: choose from %s",
+					preset, strings.Join(presetNames, ", "))
 			default:
 				document, err = presets.ReadFile("presets/" + preset + ".yaml")
 			}
@@ -77,12 +78,12 @@ use.`,
 // countryLaw is a paragraph of marketing_law.yaml.
 type countryLaw struct {
 	Code, Name string
-	Age        string // of consent, with a comment
-	Lines      string // on marketing, indented as in a policy
+	Age        string // age of consent, with its YAML comment
+	Lines      string // marketing rules, indented for a policy
 }
 
-// countryLaws returns the countries by code. Those with a law instead of lines have the lines of
-// the first paragraph, which demand consent.
+// countryLaws returns the countries' laws by country code. A country that only cites a law gets the
+// default rules from the first paragraph, which require consent.
 func countryLaws() map[string]countryLaw {
 	laws := map[string]countryLaw{}
 	paragraphs := strings.Split(strings.TrimSpace(marketingLaw), "\n\n")[1:]
@@ -105,7 +106,7 @@ func countryLaws() map[string]countryLaw {
 type templateData struct {
 	Countries []countryLaw
 	Default   string
-	Channels  []templateChannel // of the newsletter
+	Channels  []templateChannel // the newsletter's channels
 }
 
 // templateChannel is a channel with the bases that the law of some country allows there.
@@ -114,7 +115,7 @@ type templateChannel struct {
 	bases uint16 // a set of 1 << consent.Basis
 }
 
-// Has reports whether a basis is allowed somewhere.
+// Has reports whether any selected country allows the basis.
 func (c templateChannel) Has(basis string) bool {
 	b, _ := consent.ParseBasis(basis)
 	return c.bases>>b&1 != 0
@@ -126,15 +127,15 @@ func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
 	for _, name := range countries {
 		law, found := laws[cli.CountryCode(strings.TrimSpace(name))]
 		if !found {
-			return nil, cli.UsageErrorf("--country %q: there is no template for this country: "+
-				"choose from %s", name, strings.Join(slices.Sorted(maps.Keys(laws)), ", "))
+			return nil, cli.UsageErrorf("no template for --country %q: choose from %s",
+				name, strings.Join(slices.Sorted(maps.Keys(laws)), ", "))
 		}
 		if !slices.Contains(data.Countries, law) {
 			data.Countries = append(data.Countries, law)
 		}
 	}
 	if len(data.Countries) == 0 {
-		return nil, cli.UsageErrorf("--country is empty: write codes such as DE,AT")
+		return nil, cli.UsageErrorf("--country is empty: use codes such as DE,AT")
 	}
 
 	data.Default = cli.CountryCode(fallback)
@@ -160,7 +161,7 @@ func (d *templateData) addChannels() error {
 		d.Channels = append(d.Channels, templateChannel{Kind: kind.String()})
 	}
 
-	// On consent alone, the policy is valid, and shows which other bases the countries allow.
+	// Render and parse a consent-only policy first, to learn which other bases the countries allow.
 	document, err := d.render()
 	if err != nil {
 		return err

@@ -199,12 +199,12 @@ func TestTemplateCountries(t *testing.T) {
 		t.Errorf("as JSON it is\n%s", printed.Document)
 	}
 	for want, args := range map[string][]string{
-		"--country is missing": {},
-		"--country is empty":   {"--country", ""},
-		`--country "US": there is no template for this country: choose from AT`: {"--country", "DE,US"},
+		"missing --country":                               {},
+		"--country is empty":                              {"--country", ""},
+		`no template for --country "US": choose from AT`:  {"--country", "DE,US"},
 		"--default AT isn't among":                        {"--country", "DE", "--default", "AT"},
 		`--for "shops": choose from ads, recommendations`: {"--for", "shops"},
-		"leave out --country":                             {"--for", "shop", "--country", "DE"},
+		"can't be combined with --country":                {"--for", "shop", "--country", "DE"},
 	} {
 		got := clitest.Run(t, append([]string{"policy", "template"}, args...)...)
 		if got.Code != cli.ExitUsage || got.Stdout != "" || !strings.Contains(got.Stderr, want) {

@@ -44,7 +44,7 @@ The command doesn't contact a server, so run 'consentd policy apply' afterward.`
 		Example: `  consentd policy vendors policy.yaml vendor-list.json
   consentd policy vendors policy.yaml vendor-list.json --vendor 32,52
   consentd policy vendors policy.yaml vendor-list.json --listed --dry-run`,
-		Args: cli.ExactArgs(2, "name the policy file and vendor-list.json"),
+		Args: cli.ExactArgs(2, "expected a policy file and vendor-list.json"),
 		RunE: c.WrapRun(func(_ *cobra.Command, args []string) error {
 			return updateVendors(c, &f, args[0], args[1])
 		}),
@@ -58,9 +58,9 @@ The command doesn't contact a server, so run 'consentd policy apply' afterward.`
 
 type vendorsOutput struct {
 	File        string               `json:"file"`
-	ListVersion int                  `json:"list_version"` // 0 if the list names none
+	ListVersion int                  `json:"list_version"` // 0 if the list has no version
 	DryRun      bool                 `json:"dry_run"`
-	Vendors     int                  `json:"vendors"` // in the updated policy
+	Vendors     int                  `json:"vendors"` // number of vendors after the update
 	Changes     []vendorChangeOutput `json:"changes"`
 	Warnings    []cli.FaultOutput    `json:"warnings"`
 
@@ -144,11 +144,11 @@ func readVendorList(c *cli.Context, path string) (*gvl.List, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", err, downloadAdvice)
 	}
-	defer in.Close() //nolint:errcheck // it was only read
+	defer in.Close() //nolint:errcheck // read-only
 
 	list, err := gvl.Read(in)
 	if err != nil {
-		return nil, fmt.Errorf("%s can't be used as the Global Vendor List: %w. Name the policy "+
+		return nil, fmt.Errorf("invalid Global Vendor List %s: %w. Pass the policy "+
 			"first and the list second, or %s", path, err, downloadAdvice)
 	}
 	return list, nil
@@ -188,11 +188,11 @@ func replaceFile(path string, content []byte) error {
 	}
 	defer file.Discard()
 
-	// Only root can give a file away. For other users, the permissions have to be enough.
+	// Only root can change the owner. For other users, preserving the mode has to suffice.
 	_ = owner.Keep(file.File, target.Info)
 	_, err = file.Write(content)
 	if err := errors.Join(err, file.Chmod(target.Info.Mode().Perm()), file.Sync()); err != nil {
-		return fmt.Errorf("%s can't be written: %w", path, err)
+		return fmt.Errorf("failed to write %s: %w", path, err)
 	}
 	return file.Commit()
 }
@@ -258,7 +258,7 @@ func (out *vendorsOutput) table(w io.Writer) {
 	}
 	vendors := cli.CountOf(out.Vendors, "vendor")
 	if len(out.changes) == 0 {
-		fmt.Fprintf(w, "nothing changes with %s: the policy has %s\n", source, vendors)
+		fmt.Fprintf(w, "no changes from %s: the policy has %s\n", source, vendors)
 		return
 	}
 

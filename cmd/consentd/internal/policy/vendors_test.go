@@ -71,7 +71,7 @@ func TestPolicyVendors(t *testing.T) {
 	}
 
 	if again := clitest.Run(t, "policy", "vendors", policy, list); !strings.HasPrefix(again.Stdout,
-		"nothing changes") {
+		"no changes") {
 		t.Errorf("a second run: %+v", again)
 	}
 }
@@ -107,7 +107,7 @@ func TestPolicyVendorsErrors(t *testing.T) {
 		"tcf: {publisher: true}\npurposes: {a: {bases: [consent]}}")
 
 	for want, args := range map[string][]string{
-		"Name the policy first":  {list, policy},
+		"Pass the policy first":  {list, policy},
 		"download https://":      {policy, filepath.Join(t.TempDir(), "missing.json")},
 		"add it with your own":   {noTCF, list},
 		"no vendor 13":           {policy, list, "--vendor", "12,13"},
