@@ -230,7 +230,7 @@ func TestLostConnection(t *testing.T) {
 		want       string
 	}{
 		{reset, false, "the connection to n2 was lost during the upload, so nothing was restored"},
-		{reset, true, "whether the backup was restored isn't known"},
+		{reset, true, "the outcome of the restore is unknown"},
 		{clitest.StatusError(t, codes.Unavailable, "RESTORING", "wait"), true, "wait"},
 	} {
 		if got := lostConnection(tt.err, "n2", tt.isUploaded); !strings.Contains(got.Error(), tt.want) {
@@ -379,7 +379,7 @@ func TestRestoreNamesPeople(t *testing.T) {
 	shown := clitest.Must(t, addr, "subject", "show", "ben")
 	pseudonym := regexp.MustCompile("[0-9a-f]{32}").FindString(shown)
 	for _, want := range []string{
-		"kept 1 event that the backup lacked", "kept version 3 of the policy of tenant default",
+		"kept 1 event not in the backup", "tenant default: kept policy version 3",
 		"policy show --tenant default --version 2 | ",
 		"1 person becomes allowed, who had opted out of something",
 		pseudonym + "  letters/post of tenant default",
@@ -389,7 +389,7 @@ func TestRestoreNamesPeople(t *testing.T) {
 		}
 	}
 	got = clitest.Must(t, addr, "cluster", "restore", file, "--replace", "--drop-denials")
-	if !strings.Contains(got, "has version 2 of its policy, from the backup, in place of version 3") {
+	if !strings.Contains(got, "restored policy version 2 (was version 3)") {
 		t.Errorf("without the denials: %s", got)
 	}
 }

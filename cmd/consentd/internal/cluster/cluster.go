@@ -1,4 +1,4 @@
-// Package cluster has the commands cluster and keys.
+// Package cluster implements the cluster and keys commands.
 package cluster
 
 import (
@@ -17,7 +17,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// NewCommand returns the command cluster.
+// NewCommand returns the cluster command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	group := cli.NewGroup("cluster", "Manage a cluster: members, backups, restores",
 		newClusterStatusCommand(c), newClusterSetCommand(c), newClusterRemoveCommand(c),
@@ -39,7 +39,7 @@ reachable member is enough.`,
 			peers := strings.Split(strings.Join(args, ","), ",")
 			reply, err := s.JoinCluster(ctx, &consentv1.JoinClusterRequest{Peers: peers})
 			id := reply.GetClusterId()
-			return cli.Object{{Name: "cluster_id", Value: id}}, "belongs to cluster " + id, err
+			return cli.Object{{Name: "cluster_id", Value: id}}, "joined cluster " + id, err
 		}),
 		clusterCommand(c, cobra.Command{
 			Use: "promote ID", Short: "Promote a learner to voter",
@@ -48,7 +48,7 @@ promoted automatically unless they were started with --learner or demoted manual
 			Example: "  consentd cluster promote n4", Args: oneMember,
 		}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 			_, err := s.PromoteMember(ctx, &consentv1.PromoteMemberRequest{Id: args[0]})
-			return cli.Object{{Name: "id", Value: args[0]}}, args[0] + " votes", err
+			return cli.Object{{Name: "id", Value: args[0]}}, args[0] + " promoted to voter", err
 		}),
 		clusterCommand(c, cobra.Command{
 			Use: "demote ID", Short: "Demote a voter to learner",
@@ -56,7 +56,7 @@ promoted automatically unless they were started with --learner or demoted manual
 		}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 			_, err := s.DemoteMember(ctx, &consentv1.DemoteMemberRequest{Id: args[0]})
 			return cli.Object{{Name: "id", Value: args[0]}},
-				args[0] + " is a learner until it is promoted", err
+				args[0] + " demoted to learner", err
 		}),
 		clusterCommand(c, cobra.Command{
 			Use: "transfer-leader [ID]", Short: "Transfer leadership to another voter",
@@ -72,7 +72,7 @@ promoted automatically unless they were started with --learner or demoted manual
 			id := strings.Join(args, "")
 			reply, err := s.TransferLeadership(ctx, &consentv1.TransferLeadershipRequest{Id: id})
 			return cli.Object{{Name: "leader", Value: reply.GetLeader()}},
-				reply.GetLeader() + " leads", err
+				"leader: " + reply.GetLeader(), err
 		}),
 		clusterCommand(c, cobra.Command{
 			Use: "snapshot", Short: "Take a Raft snapshot on one replica",
@@ -82,7 +82,7 @@ also do this automatically. To create a backup, use 'consentd cluster backup' in
 		}, func(ctx context.Context, s clusterService, _ []string) (any, string, error) {
 			reply, err := s.TakeSnapshot(ctx, &consentv1.TakeSnapshotRequest{})
 			return cli.Object{{Name: "index", Value: reply.GetIndex()}},
-				fmt.Sprintf("a snapshot covers the log up to %d", reply.GetIndex()), err
+				fmt.Sprintf("snapshot taken at index %d", reply.GetIndex()), err
 		}),
 	)
 	group.Long = `Manage a cluster's members, backups and restores.
@@ -112,9 +112,9 @@ once the previous bound has elapsed.`,
 			MaxStaleness: durationpb.New(maxStaleness),
 		})
 		bound, within := reply.GetMaxStaleness(), reply.GetEverywhereWithin()
-		text := fmt.Sprintf("the staleness bound is %s", cli.DurationText(bound))
+		text := fmt.Sprintf("staleness bound: %s", cli.DurationText(bound))
 		if within.AsDuration() > bound.AsDuration() {
-			text += fmt.Sprintf("; writes take effect everywhere within %s until that time has passed",
+			text += fmt.Sprintf(" (writers must assume %s until the previous bound has elapsed)",
 				cli.DurationText(within))
 		}
 		lower := map[string]string{}
@@ -175,16 +175,17 @@ withdrawals again first. 'consentd cluster status' shows the time from which wri
 			Id: args[0], GoneForGood: goneForGood,
 		})
 		out := cli.Object{{Name: "id", Value: args[0]}}
-		sentence := args[0] + " is no member any more"
+		sentence := args[0] + " removed from the cluster"
 		if lost := reply.GetLost(); lost != nil {
 			out = append(out,
 				cli.Member{Name: "writes_missing_since", Value: cli.OutputTime(lost.GetMissingSince())})
-			since := "It isn't known since when"
+			since := "an unknown time"
 			if lost.GetMissingSince() != nil {
-				since = "Since " + cli.TimeText(lost.GetMissingSince().AsTime())
+				since = cli.TimeText(lost.GetMissingSince().AsTime())
 			}
-			sentence += ". " + since + " acknowledged writes are missing, withdrawals too: record " +
-				"them again from the logs of your applications, before you write to anybody"
+			sentence += "\nwarning: acknowledged writes since " + since + " are missing, " +
+				"including withdrawals: replay them from your application logs before you " +
+				"contact anyone"
 		}
 		return out, sentence, err
 	})
@@ -195,8 +196,8 @@ withdrawals again first. 'consentd cluster status' shows the time from which wri
 
 type clusterService = consentv1.ClusterServiceClient
 
-// clusterCommand returns a command that makes one call. The call returns the output, and the same
-// as a sentence for the table.
+// clusterCommand returns a command that makes one RPC. call returns the structured output and its
+// human-readable form.
 func clusterCommand(
 	c *cli.Context, cmd cobra.Command, call func(context.Context, clusterService, []string) (any,
 		string, error),

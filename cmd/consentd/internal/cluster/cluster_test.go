@@ -194,21 +194,23 @@ n2  VOTER    no       88       2          31ms          -                   v1  
 n3  LEARNER  no       -        -          -             -                   -        10.0.0.3:7435  -          -
 n4  LEARNER  no       -        -          -             -                   -        10.0.0.4:7435  -          -
 
-cluster c1: n1 leads in term 4; 1 voter may fail
-a backup is being restored (41 %): until it has ended, only blocking events are written
+cluster:             c1
+leader:              n1 (term 4, since 2027-01-15T08:00:00Z)
+failures tolerated:  1
+restore:             41 % (only blocking events are accepted)
+staleness bound:     2s on n2
+previous bound:      1m0s (writes may still take this long to apply everywhere)
+last backup:         2027-01-15T08:01:00Z
+check p99 (1m):      0.25ms on n2
+
 n2 has a nearly full disk
 n4 can't be reached
 n1: scheduled backup failed
 n3 stopped at 2027-01-15T08:02:00Z: writes are lost
-n3 may have the last copy of acknowledged writes since 2027-01-15T08:00:00Z, withdrawals too
-Stop the service of n3. Then run on its machine:
+n3 may have the last copy of acknowledged writes since 2027-01-15T08:00:00Z, including withdrawals
+Stop the service on n3. Then run on that host:
     consentd cluster remove n3
 Then start n3 with an empty data directory and the same pseudonym key
-the staleness bound is 2s: no answer of n2 lags further behind
-the bound was lowered: for a while, writes may still take 1m0s to take effect everywhere
-n1 has led since 2027-01-15T08:00:00Z
-the last backup is of 2027-01-15T08:01:00Z
-n2 has answered 99 % of the checks of the last minute within 0.25 ms
 
 REQUESTS/S  CALLER OF n2
 1520.4      shop-web
@@ -235,7 +237,7 @@ func TestClusterWithoutLeader(t *testing.T) {
 		MaxStaleness: durationpb.New(2 * time.Second), EverywhereWithin: durationpb.New(0), // unknown
 	}})
 	if got := clitest.Must(t, addr, "cluster", "status"); !strings.Contains(got,
-		"nobody leads: nothing can be written") || strings.Contains(got, "the bound was lowered") {
+		"none (writes are unavailable)") || strings.Contains(got, "previous bound") {
 		t.Error(got)
 	}
 	if m := clitest.Decode[clusterOutput](
@@ -257,35 +259,35 @@ func TestClusterChanges(t *testing.T) {
 		{
 			[]string{"join", "a:1", "b:2,c:3"},
 			&consentv1.JoinClusterRequest{Peers: []string{"a:1", "b:2", "c:3"}},
-			`{"cluster_id":"c1"}`, "belongs to cluster c1",
+			`{"cluster_id":"c1"}`, "joined cluster c1",
 		},
 		{
 			[]string{"remove", "n3"}, &consentv1.RemoveMemberRequest{Id: "n3"}, `{"id":"n3"}`,
-			"n3 is no member any more",
+			"n3 removed from the cluster",
 		},
 		{
 			[]string{"remove", "n3", "--gone-for-good"},
 			&consentv1.RemoveMemberRequest{Id: "n3", GoneForGood: true},
 			`{"id":"n3","writes_missing_since":"2027-01-15T08:00:00Z"}`,
-			"Since 2027-01-15T08:00:00Z acknowledged writes are missing",
+			"acknowledged writes since 2027-01-15T08:00:00Z are missing",
 		},
 		{
 			[]string{"promote", "n3"}, &consentv1.PromoteMemberRequest{Id: "n3"}, `{"id":"n3"}`,
-			"n3 votes",
+			"n3 promoted to voter",
 		},
 		{
 			[]string{"demote", "n3"}, &consentv1.DemoteMemberRequest{Id: "n3"}, `{"id":"n3"}`,
-			"n3 is a learner",
+			"n3 demoted to learner",
 		},
 		{
 			[]string{"transfer-leader"}, &consentv1.TransferLeadershipRequest{}, `{"leader":"n2"}`,
-			"n2 leads",
+			"leader: n2",
 		},
 		{
 			[]string{"transfer-leader", "n2"}, &consentv1.TransferLeadershipRequest{Id: "n2"},
-			`{"leader":"n2"}`, "n2 leads",
+			`{"leader":"n2"}`, "leader: n2",
 		},
-		{[]string{"snapshot"}, &consentv1.TakeSnapshotRequest{}, `{"index":42}`, "up to 42"},
+		{[]string{"snapshot"}, &consentv1.TakeSnapshotRequest{}, `{"index":42}`, "at index 42"},
 	}
 	for _, tt := range tests {
 		t.Run(strings.Join(tt.args, " "), func(t *testing.T) {
@@ -354,8 +356,8 @@ func TestStatusOfSeveralReplicas(t *testing.T) {
 	}
 	table := clitest.Must(t, all, "cluster", "status")
 	for _, line := range []string{
-		"n3 leads in term 5", "n1 at " + cutOff + " knows of no leader (term 9)",
-		"n2 at " + deposed + " says that n2 leads in term 4", "no consentd answers at " + dead,
+		"  n3 (term 5", "n1 at " + cutOff + " has no leader (term 9)",
+		"n2 at " + deposed + " reports leader n2 (term 4)", "no consentd answers at " + dead,
 		"n1 may be a copy",
 	} {
 		if !strings.Contains(table, line) {
@@ -364,7 +366,7 @@ func TestStatusOfSeveralReplicas(t *testing.T) {
 	}
 	if got := clitest.Run(t, "cluster", "status", "--addr", dead+","+dead+
 		"2"); got.Code != cli.ExitFailed ||
-		!strings.Contains(got.Stderr, "none of 2 addresses answers") {
+		!strings.Contains(got.Stderr, "all 2 addresses failed") {
 		t.Errorf("where nobody answers: %+v", got)
 	}
 	if got := clitest.Run(
@@ -415,7 +417,7 @@ func TestWaitHealthy(t *testing.T) {
 			cli.ExitFailed, "after 100ms: n2 can't be reached"},
 		{
 			"no leader", leaderless, []string{"--wait-healthy", "--wait-timeout", "1ms"},
-			cli.ExitFailed, "nobody leads",
+			cli.ExitFailed, "no leader",
 		},
 		{
 			"one of two addresses", recovering + "," + dead,
@@ -429,11 +431,11 @@ func TestWaitHealthy(t *testing.T) {
 		{
 			"one is silent", recovering + "," + frozen,
 			[]string{"--wait-healthy", "--wait-timeout", "1s"}, cli.ExitFailed,
-			"no answer within 1s",
+			"timed out after 1s",
 		},
 		{
 			"no time", unhealthy, []string{"--wait-healthy", "--wait-timeout", "0s"}, cli.ExitUsage,
-			"more than nothing",
+			"must be positive",
 		},
 		{
 			"a time for nothing", unhealthy, []string{"--wait-timeout", "1s"}, cli.ExitUsage,

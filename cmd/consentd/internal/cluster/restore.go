@@ -24,7 +24,7 @@ import (
 const restoreChunkSize = 128 << 10
 
 func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
-	first := &consentv1.RestoreRequest{} // message, which has the options
+	first := &consentv1.RestoreRequest{} // the first message carries the options
 	cmd := &cobra.Command{
 		Use: "restore FILE", Short: "Restore a backup into a cluster",
 		Long: `Restore a backup into a running cluster. If FILE is -, the backup is read from
@@ -39,7 +39,7 @@ policies. In rare cases, losing a consent turns a DENY into an ALLOW; the output
 affected. Revisions from before the restore are rejected.`,
 		Example: `  consentd cluster restore consentd-2026-01-10.backup
   consentd cluster restore consentd-2026-01-10.backup --replace`,
-		Args: cli.ExactArgs(1, "name one file, or -"),
+		Args: cli.ExactArgs(1, "expected one file, or -"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if first.DropDenials && !first.Replace {
 				return cli.UsageErrorf("--drop-denials requires --replace")
@@ -61,7 +61,7 @@ type restoreOutput struct {
 	Tenants    uint64  `json:"tenants"`
 	BackedUpAt *string `json:"backed_up_at"`
 	Kept       uint64  `json:"denials_kept"`
-	// The following are as in consentv1.RestoreResponse.
+	// See consentv1.RestoreResponse for these fields.
 	Policies      []cli.Object `json:"policies"`
 	PeopleAllowed uint64       `json:"people_allowed"`
 	PeopleRefused uint64       `json:"people_refused"`
@@ -72,7 +72,7 @@ func restore(
 	ctx context.Context, c *cli.Context, path string, first *consentv1.RestoreRequest,
 ) error {
 	isKept := first.Replace && !first.DropDenials
-	// The reply also shows that the server takes the credentials: see lostConnection.
+	// This call also verifies the credentials, which lostConnection relies on.
 	now, err := cli.AskCluster(ctx, c, consentv1.ClusterServiceClient.GetClusterStatus,
 		&consentv1.GetClusterStatusRequest{})
 	if err != nil {
@@ -87,7 +87,7 @@ func restore(
 	if err != nil {
 		return err
 	}
-	defer in.Close() //nolint:errcheck // it was only read
+	defer in.Close() //nolint:errcheck // read-only
 	progress := c.NewProgress()
 
 	// Servers before 0.5.0 may read only uncompressed backups.
@@ -102,8 +102,8 @@ func restore(
 	progress.Clear()
 	if err != nil {
 		if isInterrupted := ctx.Err() != nil; isInterrupted {
-			c.Messagef("consentd: the restore is canceled, and changes nothing unless its last " +
-				"step had begun. The log of the replica then says \"restored a backup\"")
+			c.Messagef("consentd: restore canceled. Nothing was changed unless the final " +
+				"step had begun, in which case the replica logs \"restored a backup\"")
 		}
 		return err
 	}
@@ -114,12 +114,12 @@ func restore(
 		PeopleRefused: reply.GetPeopleRefused(), Allowed: cli.MessageOutputs(reply.GetAllowed()),
 	}
 	return c.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "restored %s of %s as of %s (revision %s)\n",
+		fmt.Fprintf(w, "restored %s in %s as of %s (revision %s)\n",
 			cli.CountOf(out.Subjects, "id"), cli.CountOf(out.Tenants, "tenant"),
 			cli.TimeCell(reply.GetBackedUpAt()), out.Revision)
 		if isKept || out.Kept > 0 {
-			fmt.Fprintf(w, "kept %s that the backup lacked, also from during the restore: "+
-				"opt-outs and other restrictions\n", cli.CountOf(out.Kept, "event"))
+			fmt.Fprintf(w, "kept %s not in the backup (opt-outs and other restrictions, "+
+				"including any recorded during the restore)\n", cli.CountOf(out.Kept, "event"))
 		}
 
 		const remedy = "record them again before you contact anybody, and repeat the erasures\n"
@@ -135,22 +135,23 @@ func restore(
 	})
 }
 
-// printRestored prints which policies hold after a restore, and who becomes allowed.
+// printRestored prints the policies in effect after a restore, and the people who become allowed.
 func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 	for _, p := range reply.GetPolicies() {
 		switch {
 		case p.GetAfter() == 0:
-			fmt.Fprintf(w, "tenant %s has no policy any more: version %d is lost\n", p.GetTenant(),
+			fmt.Fprintf(w, "tenant %s: policy removed (was version %d)\n", p.GetTenant(),
 				p.GetBefore())
 		case p.GetAfter() == p.GetBackup():
-			fmt.Fprintf(w, "tenant %s has version %d of its policy, from the backup, in place of "+
-				"version %d\n", p.GetTenant(), p.GetAfter(), p.GetBefore())
+			fmt.Fprintf(w, "tenant %s: restored policy version %d (was version %d)\n",
+				p.GetTenant(), p.GetAfter(), p.GetBefore())
 		case p.GetBackup() == 0:
-			fmt.Fprintf(w, "kept the policy of tenant %s, which the backup lacked\n", p.GetTenant())
+			fmt.Fprintf(w, "tenant %s: kept the policy (not in the backup)\n", p.GetTenant())
 		default:
-			fmt.Fprintf(w, "kept version %d of the policy of tenant %s. To go back to the backup's: "+
-				"consentd policy show --tenant %[2]s --version %d | consentd policy apply - --tenant %[2]s\n",
-				p.GetAfter(), p.GetTenant(), p.GetBackup())
+			fmt.Fprintf(w, "tenant %s: kept policy version %d. To revert to the backup's version: "+
+				"consentd policy show --tenant %[1]s --version %[3]d | "+
+				"consentd policy apply - --tenant %[1]s\n",
+				p.GetTenant(), p.GetAfter(), p.GetBackup())
 		}
 	}
 	if reply.GetPeopleAllowed() == 0 {
@@ -198,7 +199,7 @@ func sendBackup(
 	}
 	isUploaded := err == nil
 	if sent == 0 && isUploaded {
-		return nil, errors.New("the backup is incomplete: it is empty. Use another copy")
+		return nil, errors.New("the backup is incomplete: the file is empty. Use another copy")
 	}
 	watched, stop := context.WithCancel(ctx)
 	var watching sync.WaitGroup
@@ -220,8 +221,8 @@ func sendBackup(
 	return reply, lostConnection(err, c.Addr, isUploaded)
 }
 
-// lostConnection says what became of a restore whose connection broke. It returns other errors, and
-// nil, as they are.
+// lostConnection converts a connection error to an error that states the restore's outcome. Other
+// errors and nil are returned unchanged.
 func lostConnection(err error, addr string, isUploaded bool) error {
 	failed := status.Convert(err)
 	switch reason, _ := cli.StatusDetails(failed); {
@@ -231,23 +232,23 @@ func lostConnection(err error, addr string, isUploaded bool) error {
 		return fmt.Errorf("the connection to %s was lost during the upload, so nothing was restored: "+
 			"restore again", addr)
 	default:
-		return fmt.Errorf("the connection to %s was lost, and whether the backup was restored isn't "+
-			"known: restore again with --replace", addr)
+		return fmt.Errorf("the connection to %s was lost, so the outcome of the restore is "+
+			"unknown: restore again with --replace", addr)
 	}
 }
 
 const (
 	// restoreStallTimeout limits the time without progress: a server retries each step for 30 s.
 	restoreStallTimeout = 45 * time.Second
-	// unseenBytesPerSecond is the least speed at which a server of 0.5.0 verifies and migrates a
-	// compressed backup. It shows no progress meanwhile.
+	// unseenBytesPerSecond is the assumed minimum rate at which a 0.5.0 server verifies and
+	// migrates a compressed backup. That version reports no progress during this phase.
 	unseenBytesPerSecond = 256 << 10
 	restorePollInterval  = time.Second
-	// restoreLineInterval is the time between two lines about the progress without a terminal.
+	// restoreLineInterval is the interval between progress messages when there is no terminal.
 	restoreLineInterval = 10 * time.Second
 )
 
-// restoreWatch follows an uploaded restore in the status of the replica that has received it.
+// restoreWatch tracks a restore's progress by polling the replica that received the upload.
 type restoreWatch struct {
 	limit time.Duration // the longest time without progress
 	// unseenVerify is added to the limit until the replica has shown any work for the restore.
@@ -292,11 +293,11 @@ func (w *restoreWatch) run(
 	return nil
 }
 
-// observe notes the progress in a status, which may be nil. It returns an error if there has been
-// none for too long.
+// observe records the progress in a status, which may be nil. It returns an error if the restore
+// has stalled.
 //
-// While the restore is in the log, the replica's applied index shows that it goes on. The replica
-// itself aborts a restore whose members make no progress.
+// While the restore is being replicated, a rising applied index counts as progress. The replica
+// itself aborts the restore if the members stall.
 func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now time.Time) error {
 	if work := status.GetRestoreWork(); work > 0 && work != w.work {
 		w.work = work
@@ -315,8 +316,8 @@ func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now t
 	}
 
 	if limit := w.limit + w.unseenVerify; now.Sub(w.movedAt) > limit {
-		return fmt.Errorf("the restore has made no progress for %s, and whether it will still "+
-			"finish isn't known: look at 'consentd cluster status' and the replicas' logs, and "+
+		return fmt.Errorf("the restore has made no progress for %s, so its outcome is "+
+			"unknown: check 'consentd cluster status' and the replicas' logs, and "+
 			"restore again with --replace", limit)
 	}
 	return nil
@@ -326,7 +327,7 @@ func isRestorePending(status *consentv1.GetClusterStatusResponse) bool {
 	return status != nil && status.RestorePercent != nil
 }
 
-// backupInput is a backup file that shows how much of it was read.
+// backupInput is a reader that reports progress through a backup file.
 type backupInput struct {
 	from     io.Reader
 	size     int64 // 0 if unknown
@@ -342,7 +343,7 @@ func (f *backupInput) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// sendChunks sends the whole backup, and begins with a request that has the options.
+// sendChunks streams the backup. The given request, which carries the options, is sent first.
 func sendChunks(
 	in io.Reader, request *consentv1.RestoreRequest, send func(*consentv1.RestoreRequest) error,
 ) error {
@@ -360,7 +361,7 @@ func sendChunks(
 		switch {
 		case err == nil:
 		case errors.Is(err, consent.ErrBackup): // includes a truncated file
-			// The server's reason for an uncompressed file.
+			// Use the reason that the server would return for the same file.
 			return fmt.Errorf("%w (BACKUP_UNUSABLE)", err)
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 			return nil

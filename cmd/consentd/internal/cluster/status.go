@@ -48,7 +48,7 @@ progress starting up or catching up.`,
 			case wait == 0 && !cmd.Flags().Changed("wait-timeout"):
 				return waitHealthy(cmd.Context(), c, waitLimit{time: maxStall, isRenewed: true})
 			case wait <= 0:
-				return cli.UsageErrorf("--wait-timeout %s must be more than nothing", wait)
+				return cli.UsageErrorf("invalid --wait-timeout %s: must be positive", wait)
 			}
 			return waitHealthy(cmd.Context(), c, waitLimit{time: wait})
 		}),
@@ -66,7 +66,7 @@ type clusterOutput struct {
 	Term              uint64         `json:"term"`
 	Members           []memberOutput `json:"members"`
 	FailuresTolerated uint32         `json:"failures_tolerated"`
-	NodeID            string         `json:"node_id"` // of the replica that answered
+	NodeID            string         `json:"node_id"` // the responding replica
 	MaxStaleness      *string        `json:"max_staleness"`
 	EverywhereWithin  *string        `json:"everywhere_within"`
 	LeadsSince        *string        `json:"leads_since"`     // null if the leader didn't answer
@@ -75,15 +75,15 @@ type clusterOutput struct {
 	Warnings          []string       `json:"warnings"`
 	UpgradeHolders    []string       `json:"upgrade_holders"` // the members with --hold-upgrade
 	UpgradeHeld       bool           `json:"upgrade_held"`    // an upgrade isn't finalized yet
-	// Of the replica that answered: the callers that expire, and the load of the last minute.
+	// The next three fields are local to the responding replica. Loads cover the last minute.
 	ExpiringCallers []expiringOutput `json:"expiring_callers"`
 	CallerLoads     []loadOutput     `json:"caller_loads"`
 	CheckP99MS      *float64         `json:"check_p99_ms"` // null if there were no checks
-	// One for each address, if there are several.
+	// Views has one entry per address, if --addr lists several.
 	Views []viewOutput `json:"views,omitempty"`
 
-	differences []string      // sentences about replicas with another view
-	rules       consent.Rules // that all members know
+	differences []string      // messages about replicas with a different view
+	rules       consent.Rules // newest rules version that all members support
 }
 
 type expiringOutput struct {
@@ -101,7 +101,7 @@ type memberOutput struct {
 	Address string  `json:"address"`
 	Role    string  `json:"role"`
 	Applied *uint64 `json:"applied"` // null if the member didn't answer
-	// Of the last entry in its log. Null if the member didn't answer, or the server doesn't say.
+	// Position of the member's last log entry. Null if the member or the server doesn't report it.
 	LastTerm  *uint64 `json:"last_term"`
 	LastIndex *uint64 `json:"last_index"`
 	// Null if the member or the leader didn't answer.
@@ -112,25 +112,25 @@ type memberOutput struct {
 	Healthy       bool     `json:"healthy"`
 	Because       string   `json:"unhealthy_because"`
 	Listen        []string `json:"listen"`
-	// For callers and for other replicas. Null without TLS.
+	// Expiry times of the API and peer certificates. Null without TLS.
 	CertificateExpires     *string `json:"certificate_expires"`
 	PeerCertificateExpires *string `json:"peer_certificate_expires"`
-	// What its process uses, and may use. Null if unknown.
+	// Memory usage and limit of the member's process. Null if unknown.
 	MemoryBytes      *int64 `json:"memory_bytes"`
 	MemoryLimitBytes *int64 `json:"memory_limit_bytes"`
-	// Why it has stopped by itself. Null if it runs, or couldn't say so.
+	// Stopped explains why the member shut itself down. Null if it is running or gave no notice.
 	Stopped *stopOutput `json:"stopped"`
 
-	diskIOBytes     uint64 // read and written since its start; 0 if unknown
+	diskIOBytes     uint64 // bytes read and written since startup; 0 if unknown
 	awaitsPromotion bool
 }
 
 type stopOutput struct {
 	Time        string   `json:"time"`
 	Error       string   `json:"error"`
-	Commands    []string `json:"commands"` // for its machine
+	Commands    []string `json:"commands"` // recovery commands to run on the member's host
 	HasLastCopy bool     `json:"has_last_copy"`
-	// Null if unknown, or if it hasn't the last copy.
+	// Null if unknown, or if HasLastCopy is false.
 	MissingSince *string `json:"writes_missing_since"`
 }
 
@@ -141,8 +141,8 @@ func (s *stopOutput) text(w io.Writer, id string, hasLeader bool) {
 		if s.MissingSince != nil {
 			since = " since " + *s.MissingSince
 		}
-		fmt.Fprintf(w, "%s may have the last copy of acknowledged writes%s, withdrawals too\n", id,
-			since)
+		fmt.Fprintf(w, "%s may have the last copy of acknowledged writes%s, including "+
+			"withdrawals\n", id, since)
 	}
 	if len(s.Commands) == 0 {
 		return
@@ -151,7 +151,7 @@ func (s *stopOutput) text(w io.Writer, id string, hasLeader bool) {
 	if !hasLeader {
 		when = "Once there is a leader,"
 	}
-	fmt.Fprintf(w, "Stop the service of %s. %s run on its machine:\n", id, when)
+	fmt.Fprintf(w, "Stop the service on %s. %s run on that host:\n", id, when)
 	for _, command := range s.Commands {
 		fmt.Fprintf(w, "    %s\n", command)
 	}
@@ -213,7 +213,7 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 	return out
 }
 
-// known returns a value that may be unknown, and then null in JSON.
+// known returns a pointer to value, or nil (null in JSON) if the value is unknown.
 func known[T any](isKnown bool, value T) *T {
 	if !isKnown {
 		return nil
@@ -221,15 +221,19 @@ func known[T any](isKnown bool, value T) *T {
 	return &value
 }
 
-// table prints the status for people to read.
+// table prints the human-readable status.
 func (out *clusterOutput) table(w io.Writer) {
 	out.memberTable(w)
-	out.printWritability(w)
-	out.printProblems(w)
-	out.printFacts(w)
+	out.printSummary(w)
 
+	var notes strings.Builder
+	out.printProblems(&notes)
+	out.printUpgrade(&notes)
 	for _, difference := range out.differences {
-		fmt.Fprintln(w, difference)
+		fmt.Fprintln(&notes, difference)
+	}
+	if notes.Len() > 0 {
+		fmt.Fprintf(w, "\n%s", &notes)
 	}
 
 	out.loadTable(w)
@@ -261,25 +265,46 @@ func (out *clusterOutput) memberTable(w io.Writer) {
 	}
 }
 
-// printWritability prints the leader, the spare voters, and the progress of a restore.
-func (out *clusterOutput) printWritability(w io.Writer) {
-	leads := "nobody leads: nothing can be written"
+// printSummary prints the cluster's state as "label: value" lines, omitting unknown values.
+func (out *clusterOutput) printSummary(w io.Writer) {
+	fmt.Fprintf(w, "\ncluster:\t%s\n", out.ClusterID)
+	fmt.Fprintf(w, "leader:\t%s\n", out.leaderText())
 	if out.Leader != "" {
-		spare := "no voter may fail, or the cluster stops"
-		if out.FailuresTolerated > 0 {
-			spare = cli.CountOf(uint64(out.FailuresTolerated), "voter") + " may fail"
-		}
-		leads = fmt.Sprintf("%s leads in term %d; %s", out.Leader, out.Term, spare)
+		fmt.Fprintf(w, "failures tolerated:\t%d\n", out.FailuresTolerated)
 	}
-	fmt.Fprintf(w, "\ncluster %s: %s\n", out.ClusterID, leads)
-
 	if out.RestorePercent != nil {
-		written := "only blocking events are"
+		accepted := "only blocking events"
 		if out.rules < consent.FifthRules {
-			written = "nothing is"
+			accepted = "no writes"
 		}
-		fmt.Fprintf(w, "a backup is being restored (%d %%): until it has ended, %s written\n",
-			*out.RestorePercent, written)
+		fmt.Fprintf(w, "restore:\t%d %% (%s are accepted)\n", *out.RestorePercent, accepted)
+	}
+
+	// The responding replica may have a lower bound than the cluster.
+	if out.MaxStaleness != nil {
+		fmt.Fprintf(w, "staleness bound:\t%s on %s\n", *out.MaxStaleness, out.NodeID)
+	}
+	if out.EverywhereWithin != nil && *out.EverywhereWithin != *out.MaxStaleness {
+		fmt.Fprintf(w, "previous bound:\t%s (writes may still take this long to apply "+
+			"everywhere)\n", *out.EverywhereWithin)
+	}
+
+	if out.LastBackup != nil {
+		fmt.Fprintf(w, "last backup:\t%s\n", *out.LastBackup)
+	}
+	if out.CheckP99MS != nil {
+		fmt.Fprintf(w, "check p99 (1m):\t%vms on %s\n", *out.CheckP99MS, out.NodeID)
+	}
+}
+
+func (out *clusterOutput) leaderText() string {
+	switch {
+	case out.Leader == "":
+		return "none (writes are unavailable)"
+	case out.LeadsSince == nil:
+		return fmt.Sprintf("%s (term %d)", out.Leader, out.Term)
+	default:
+		return fmt.Sprintf("%s (term %d, since %s)", out.Leader, out.Term, *out.LeadsSince)
 	}
 }
 
@@ -303,34 +328,14 @@ func (out *clusterOutput) printProblems(w io.Writer) {
 	}
 }
 
-// printFacts prints the staleness bound, and the times and the latency that the server has sent.
-func (out *clusterOutput) printFacts(w io.Writer) {
-	if out.MaxStaleness != nil {
-		fmt.Fprintf(w, "the staleness bound is %s: no answer of %s lags further behind\n",
-			*out.MaxStaleness, out.NodeID)
-	}
-	if out.EverywhereWithin != nil && *out.EverywhereWithin != *out.MaxStaleness {
-		fmt.Fprintf(w, "the bound was lowered: for a while, writes may still take %s to take effect "+
-			"everywhere\n", *out.EverywhereWithin)
-	}
-
+// printUpgrade prints the state of --hold-upgrade, if any member sets it.
+func (out *clusterOutput) printUpgrade(w io.Writer) {
 	switch holders := strings.Join(out.UpgradeHolders, ", "); {
 	case out.UpgradeHeld:
 		fmt.Fprintf(w, "upgrade: held by %s, so a rolling rollback is possible. To finish it, run "+
 			"'consentd cluster finalize-upgrade'\n", holders)
 	case holders != "":
 		fmt.Fprintf(w, "upgrade: finalized. The next one will be held by %s\n", holders)
-	}
-
-	if out.LeadsSince != nil {
-		fmt.Fprintf(w, "%s has led since %s\n", out.Leader, *out.LeadsSince)
-	}
-	if out.LastBackup != nil {
-		fmt.Fprintf(w, "the last backup is of %s\n", *out.LastBackup)
-	}
-	if out.CheckP99MS != nil {
-		fmt.Fprintf(w, "%s has answered 99 %% of the checks of the last minute within %v ms\n",
-			out.NodeID, *out.CheckP99MS)
 	}
 }
 
@@ -344,7 +349,7 @@ func (out *clusterOutput) loadTable(w io.Writer) {
 	}
 }
 
-// expiryTable prints when certificates and callers expire, the next one first.
+// expiryTable prints the expiry times of certificates and callers, earliest first.
 func (out *clusterOutput) expiryTable(w io.Writer) {
 	rows := slices.Clone(out.ExpiringCallers)
 	for i := range rows {
@@ -384,13 +389,14 @@ type viewOutput struct {
 	ClusterID string `json:"cluster_id"`
 	Leader    string `json:"leader"`
 	Term      uint64 `json:"term"`
-	Error     string `json:"error"` // why there is no answer
+	Error     string `json:"error"` // set if the request failed
 
 	reply *consentv1.GetClusterStatusResponse
 	err   error
 }
 
-// difference says how a replica's view differs from another, or why there is none. It may be empty.
+// difference describes how v differs from another view, or returns v's error. It returns "" if the
+// views agree.
 func (v *viewOutput) difference(from *viewOutput) string {
 	switch {
 	case v.err != nil:
@@ -400,32 +406,31 @@ func (v *viewOutput) difference(from *viewOutput) string {
 	case v.Leader == from.Leader && v.Term == from.Term:
 		return ""
 	case v.Leader == "":
-		return fmt.Sprintf("%s at %s knows of no leader (term %d): it may be cut off from the "+
+		return fmt.Sprintf("%s at %s has no leader (term %d): it may be partitioned from the "+
 			"others", v.NodeID, v.Addr, v.Term)
 	default:
 		return fmt.Sprintf(
-			"%s at %s says that %s leads in term %d", v.NodeID, v.Addr, v.Leader, v.Term,
+			"%s at %s reports leader %s (term %d)", v.NodeID, v.Addr, v.Leader, v.Term,
 		)
 	}
 }
 
-// faults returns all faults of the cluster, and nothing if it is healthy.
-func (out *clusterOutput) faults() (faults []string) {
+// problems returns the reasons why the cluster is unhealthy, if any.
+func (out *clusterOutput) problems() (problems []string) {
 	if out.Leader == "" {
-		faults = append(faults, "nobody leads")
+		problems = append(problems, "no leader")
 	}
 	for _, m := range out.Members {
 		switch {
 		case !m.Healthy:
-			faults = append(faults, m.ID+" "+cmp.Or(m.Because, "isn't healthy"))
+			problems = append(problems, m.ID+" "+cmp.Or(m.Because, "isn't healthy"))
 		case m.awaitsPromotion:
-			faults = append(faults, m.ID+" is a learner, and hasn't been promoted yet")
+			problems = append(problems, m.ID+" is a learner, and hasn't been promoted yet")
 		}
 	}
-	return append(faults, out.differences...)
+	return append(problems, out.differences...)
 }
 
-// showStatus prints the status.
 func showStatus(ctx context.Context, c *cli.Context) error {
 	servers, err := c.Servers()
 	if err != nil {
@@ -439,9 +444,9 @@ func showStatus(ctx context.Context, c *cli.Context) error {
 	return c.Print(out, out.table)
 }
 
-// readClusterStatus asks all servers at once. It returns the view of the one that knows a leader in
-// the newest term, which is on the majority side of a partition, and how the others differ. It
-// returns an error if none answers.
+// readClusterStatus queries all servers concurrently. It returns the view with a leader in the
+// highest term, which is the majority side of a partition, and lists how the other views differ. It
+// fails if no server responds.
 func readClusterStatus(
 	ctx context.Context, c *cli.Context, servers []address.Address,
 ) (*clusterOutput, error) {
@@ -471,7 +476,7 @@ func readClusterStatus(
 	return &out, nil
 }
 
-// askForViews asks all servers at once, and returns their views in the same order.
+// askForViews queries all servers concurrently, and returns their views in the same order.
 func askForViews(ctx context.Context, c *cli.Context, servers []address.Address) []viewOutput {
 	views := make([]viewOutput, len(servers))
 	var asked sync.WaitGroup
@@ -500,11 +505,11 @@ func askForViews(ctx context.Context, c *cli.Context, servers []address.Address)
 // bestView returns the first view that no other view outranks, or an error if no server answered.
 func bestView(views []viewOutput) (*viewOutput, error) {
 	var best *viewOutput
-	faults := ""
+	problems := ""
 	for i := range views {
 		switch view := &views[i]; {
 		case view.err != nil:
-			faults += "\n  " + view.Error
+			problems += "\n  " + view.Error
 		case best == nil || view.outranks(best):
 			best = view
 		}
@@ -516,7 +521,7 @@ func bestView(views []viewOutput) (*viewOutput, error) {
 	case len(views) == 1:
 		return nil, views[0].err
 	default:
-		return nil, fmt.Errorf("none of %d addresses answers:%s", len(views), faults)
+		return nil, fmt.Errorf("all %d addresses failed:%s", len(views), problems)
 	}
 }
 

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// healthPollInterval is the time between two checks of --wait-healthy.
+	// healthPollInterval is the polling interval of --wait-healthy.
 	healthPollInterval = 250 * time.Millisecond
-	// minStatusTimeout is the least time that replicas have to answer, however short the wait is.
+	// minStatusTimeout is the minimum timeout of a status request, regardless of --wait-timeout.
 	minStatusTimeout = time.Second
 	// maxStall is the time without progress after which a wait without --wait-timeout ends.
 	maxStall = time.Minute
@@ -28,10 +28,10 @@ const (
 // waitLimit is the time limit of --wait-healthy.
 type waitLimit struct {
 	time      time.Duration
-	isRenewed bool // the time begins again whenever a replica makes progress
+	isRenewed bool // progress on any replica resets the timer
 }
 
-// expired returns the error after the limit, with the reason why the cluster isn't healthy.
+// expired returns the timeout error, with the reason why the cluster is unhealthy.
 func (l waitLimit) expired(reason string) error {
 	if l.isRenewed {
 		return fmt.Errorf("the cluster isn't healthy after %s without progress: %s", l.time, reason)
@@ -47,7 +47,7 @@ func waitHealthy(ctx context.Context, c *cli.Context, limit waitLimit) error {
 		return err
 	}
 
-	// A silent replica doesn't prolong the wait.
+	// Cap the request timeout, so that an unresponsive replica can't extend the wait.
 	limited := *c
 	limited.Timeout = min(c.Timeout, max(limit.time, minStatusTimeout))
 
@@ -76,7 +76,7 @@ func pollUntilHealthy(
 
 	progress := newReplicaProgress()
 	out, err := read(ctx)
-	for err != nil || len(out.faults()) > 0 {
+	for err != nil || len(out.problems()) > 0 {
 		reason := unhealthyReason(c, out, err)
 		if progress.observe(out, reason) && limit.isRenewed {
 			timer.Reset(limit.time)
@@ -87,7 +87,7 @@ func pollUntilHealthy(
 			return out, limit.expired(reason)
 		}
 
-		// A silent server says less than the status before.
+		// After a timeout, keep the previous status, which is more informative.
 		next, nextErr := read(waiting)
 		if waiting.Err() == nil && status.Code(nextErr) != codes.DeadlineExceeded {
 			out, err = next, nextErr
@@ -96,19 +96,19 @@ func pollUntilHealthy(
 	return out, nil
 }
 
-// unhealthyReason returns the faults of a status, or the error of reading it.
+// unhealthyReason describes a status's problems, or the error from fetching it.
 func unhealthyReason(c *cli.Context, out *clusterOutput, err error) string {
 	if err != nil {
 		text, _ := c.ErrorText(err)
 		return text
 	}
-	return strings.Join(out.faults(), "; ")
+	return strings.Join(out.problems(), "; ")
 }
 
-// progressText returns a text for the progress line, which can't be cleared if it wraps.
+// progressText shortens a reason for the progress line, which can't be cleared if it wraps.
 func progressText(reason string) string {
-	if figure := startFigure.FindString(reason); figure != "" {
-		return "waiting: a replica " + figure
+	if match := startProgress.FindString(reason); match != "" {
+		return "waiting: a replica " + match
 	}
 
 	const maxColumns = 78
@@ -116,27 +116,28 @@ func progressText(reason string) string {
 	return fmt.Sprintf("%.*s", maxColumns, first)
 }
 
-// startFigure matches the error of a starting replica, which can't send a report yet.
-var startFigure = regexp.MustCompile(`is starting, and has read or written (\d+) MiB`)
+// startProgress matches the error of a starting replica, which can't report its status yet. Servers
+// of other versions send this text, so it must not change.
+var startProgress = regexp.MustCompile(`is starting, and has read or written (\d+) MiB`)
 
 // minDiskProgress is more than the disk I/O of an idle replica within maxStall.
 const minDiskProgress = 1 << 20
 
-// replicaProgress tells whether unhealthy replicas get closer to being healthy. Only a new best
-// value is progress, so neither a crash loop nor ordinary writes prolong a wait for ever.
+// replicaProgress tracks whether unhealthy replicas are catching up. Only a new best value counts
+// as progress, so neither a crash loop nor ordinary writes can extend the wait indefinitely.
 type replicaProgress struct {
-	startMiB map[startSlot]uint64 // the highest figures of the starting replicas
+	startMiB map[startSlot]uint64 // highest disk I/O reported by each starting replica
 	members  map[string]*catchUp
 }
 
-// startSlot is the position of a startFigure among all those in a text.
+// startSlot identifies a match of startProgress by its position and the total number of matches.
 type startSlot struct{ position, of int }
 
 // catchUp is the progress of a member that hasn't applied the whole log.
 type catchUp struct {
 	leastBacklog uint64
 	applied      uint64
-	diskIOBytes  uint64 // when applied has changed, or at the last progress since
+	diskIOBytes  uint64 // baseline, taken when applied last changed or progress was last seen
 }
 
 func newReplicaProgress() *replicaProgress {
@@ -161,9 +162,9 @@ func (p *replicaProgress) observe(out *clusterOutput, reason string) bool {
 
 // observeStarts reports whether a starting replica has read or written more than before.
 func (p *replicaProgress) observeStarts(reason string) (hasAdvanced bool) {
-	// Not every message names its replica, so the figures are told apart by their positions. These
-	// shift when a replica ends its start, so each number of figures has its own best values.
-	matches := startFigure.FindAllStringSubmatch(reason, -1)
+	// Not every message names its replica, so matches are identified by position. Positions shift
+	// when a replica finishes starting, so the number of matches is part of the key.
+	matches := startProgress.FindAllStringSubmatch(reason, -1)
 	for i, match := range matches {
 		slot := startSlot{position: i, of: len(matches)}
 		if mib, _ := strconv.ParseUint(match[1], 10, 64); mib > p.startMiB[slot] {
@@ -179,7 +180,7 @@ func (p *replicaProgress) observeMember(m *memberOutput) bool {
 	applied, backlog := *m.Applied, m.backlog()
 	c := p.members[m.ID]
 	if c == nil {
-		// A first answer ends the member's start.
+		// The first response shows that the member has finished starting.
 		p.members[m.ID] = &catchUp{
 			leastBacklog: backlog, applied: applied, diskIOBytes: m.diskIOBytes,
 		}
@@ -202,8 +203,8 @@ func (p *replicaProgress) observeMember(m *memberOutput) bool {
 	return true
 }
 
-// backlog returns the number of entries that a member that has answered has yet to apply, of the
-// leader's log or of its own.
+// backlog returns the number of entries that the member has yet to apply, from the leader's log or
+// its own. m.Applied must not be nil.
 func (m *memberOutput) backlog() (entries uint64) {
 	if m.TrailsLeaderBy != nil {
 		entries = *m.TrailsLeaderBy
