@@ -26,7 +26,7 @@ func NewGroup(use, short string, commands ...*cobra.Command) *cobra.Command {
 	return group
 }
 
-// UnknownCommand refuses arguments that are no subcommand. Its error has the probable one, and all.
+// UnknownCommand rejects an unknown subcommand, with a suggestion and the list of valid ones.
 func UnknownCommand(parent *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -46,12 +46,12 @@ func commandNames(parent *cobra.Command) []string {
 	return names
 }
 
-// ExactArgs requires a number of arguments, none of them empty. The fault says which.
-func ExactArgs(n int, fault string) cobra.PositionalArgs {
+// ExactArgs requires exactly n non-blank arguments, and otherwise fails with the given message.
+func ExactArgs(n int, message string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		isBlank := func(arg string) bool { return strings.TrimSpace(arg) == "" }
 		if len(args) != n || slices.ContainsFunc(args, isBlank) {
-			return UsageErrorf("%s", fault)
+			return UsageErrorf("%s", message)
 		}
 		return nil
 	}
@@ -68,7 +68,7 @@ func NoArguments(_ *cobra.Command, args []string) error {
 // RequireSubject requires a subject as the first argument.
 func RequireSubject(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return UsageErrorf("name the person's id, such as anna@example.com")
+		return UsageErrorf("expected the person's id, such as anna@example.com")
 	}
 	if strings.TrimSpace(args[0]) == "" {
 		return UsageErrorf("the id is empty")
@@ -81,21 +81,22 @@ func CheckAddresses(whose string, addresses []string) error {
 	for _, addr := range addresses {
 		if _, err := address.Parse(addr); err != nil {
 			return UsageErrorf(
-				"%q is not a valid address of %s: use host:port or unix:///path", addr, whose,
+				"invalid address %q for %s: use host:port or unix:///path", addr, whose,
 			)
 		}
 	}
 	return nil
 }
 
-// CheckFurtherIDs refuses empty ids, and more than a question may have.
+// CheckFurtherIDs rejects empty aliases, and more aliases than a check allows.
 func CheckFurtherIDs(ids []string) error {
 	if len(ids) > answers.MaxFurtherIDs {
-		return UsageErrorf("%d further ids: name up to %d", len(ids), answers.MaxFurtherIDs)
+		return UsageErrorf("too many aliases (%d): the limit is %d",
+			len(ids), answers.MaxFurtherIDs)
 	}
 	for _, id := range ids {
 		if strings.TrimSpace(id) == "" {
-			return UsageErrorf("a further id is empty")
+			return UsageErrorf("an alias is empty")
 		}
 	}
 	return nil

@@ -1,4 +1,5 @@
-// Package cli has what commands share: the streams and flags of a run, connections, and output.
+// Package cli provides the I/O streams, global flags, connections and output formats of all
+// commands.
 package cli
 
 import (
@@ -52,7 +53,7 @@ const (
 	DefaultTenant = "default"
 )
 
-// Context is one run of the command line, with the flags that all commands share.
+// Context holds the state and the global flags of one CLI invocation.
 type Context struct {
 	Process
 	Args          []string // the command line, without the name of the program
@@ -63,12 +64,12 @@ type Context struct {
 	Config        string
 
 	Credentials  ClientCredentials
-	WriteTimeout time.Duration // of the SDK; 0 for its default
+	WriteTimeout time.Duration // the SDK's write timeout; 0 for its default
 
 	hostsChecked bool         // Servers has looked up the hosts of --addr
-	mixed        *atomic.Bool // --addr has two clusters, or a clone; shared by copies
+	mixed        *atomic.Bool // --addr spans two clusters or includes a clone; shared by copies
 
-	argsValid bool // the arguments are valid, and the command itself runs
+	argsValid bool // argument validation has passed
 }
 
 // AddFlags adds the flags that all commands share.
@@ -76,7 +77,7 @@ func (c *Context) AddFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&c.Addr, "addr", DefaultAddr,
 		"comma-separated server addresses, each host:port or unix:///path")
 	flags.StringVar(&c.TenantSetting, "tenant", "", "tenant (company or brand) to use")
-	flags.Lookup("tenant").DefValue = DefaultTenant // for the help
+	flags.Lookup("tenant").DefValue = DefaultTenant // only affects the help text
 	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second,
 		"timeout for each request, such as 500ms or 1m")
 	flags.StringVar(&c.Credentials.files.CA, "ca", "",
@@ -96,8 +97,8 @@ func (c *Context) AddFlags(flags *pflag.FlagSet) {
 // RunE is the RunE function of a cobra command.
 type RunE func(cmd *cobra.Command, args []string) error
 
-// WrapRun sets argsValid when the command itself starts. Earlier errors count as wrong usage. Their
-// types don't show that: cobra returns plain errors for missing and exclusive flags.
+// WrapRun marks the arguments as valid before it calls f. Any earlier error is a usage error, which
+// its type can't show, because cobra returns plain errors for missing and conflicting flags.
 func (c *Context) WrapRun(f RunE) RunE {
 	return func(cmd *cobra.Command, args []string) error {
 		c.argsValid = true
@@ -112,7 +113,7 @@ func Run(ctx context.Context, newRoot func(*Context) *cobra.Command, args []stri
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil && ctx.Err() == nil && c.mixed.Load() {
-		err = errors.New("the command may have used the wrong server: correct --addr, and repeat it")
+		err = errors.New("the command may have used the wrong server: correct --addr, and retry")
 	}
 	code := c.Report(cmd, err)
 	if queue, ok := c.Stderr.(*logs.Queue); ok {
@@ -127,8 +128,8 @@ func Run(ctx context.Context, newRoot func(*Context) *cobra.Command, args []stri
 //
 // Any other SIGHUP has no effect: files are read again when they change.
 //
-// A crash ends the process by SIGABRT. Go's exit code for it would be ExitUsage, after which nobody
-// starts a server again.
+// A panic ends the process with SIGABRT. Go's default exit code 2 equals ExitUsage, after which
+// supervisors don't restart a server.
 func Main(newRoot func(*Context) *cobra.Command, v Version) int {
 	debug.SetTraceback("crash")
 	preventCoreDump()
@@ -141,7 +142,8 @@ func Main(newRoot func(*Context) *cobra.Command, v Version) int {
 	cancelWhenTerminalCloses(cancel)
 	go func() {
 		<-signals
-		// Before cancel: once a shutdown is visible, a second signal ends the process.
+		// Stop before cancel, so that a second signal kills the process as soon as shutdown is
+		// visible.
 		signal.Stop(signals)
 		cancel()
 	}()
@@ -183,26 +185,26 @@ func (grpcErrors) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// hasTerminal reports whether the process has an open terminal, wherever its streams go.
+// hasTerminal reports whether the process has a controlling terminal, even if it is redirected.
 func hasTerminal() bool {
 	terminal, err := os.Open("/dev/tty")
 	if err != nil {
 		return false
 	}
-	_ = terminal.Close() // it was only opened
+	_ = terminal.Close() // nothing was written
 	return true
 }
 
-// NewLogger returns the logger of a server, and makes it the one of libraries too. From now on,
-// standard error is a queue, so that nothing waits for its reader, and the process survives the
-// reader's end.
+// NewLogger returns a server's logger, and installs it as the slog default. It replaces c.Stderr
+// with a non-blocking queue, so that a stalled or closed log reader can't block or kill the
+// process.
 func (c *Context) NewLogger(level slog.Leveler) *slog.Logger {
 	queue, ok := c.Stderr.(*logs.Queue)
 	if !ok {
 		signal.Ignore(syscall.SIGPIPE)
 		format := c.logFormat()
 		if file, isFile := c.Stderr.(*os.File); isFile {
-			c.Stderr = keepCrashesFromWaiting(file)
+			c.Stderr = makeCrashOutputNonblocking(file)
 		}
 		queue = logs.NewQueue(c.Stderr, format)
 		c.Stderr = queue
@@ -219,7 +221,7 @@ func (c *Context) logFormat() logs.Format {
 		options := &slog.HandlerOptions{
 			Level: level,
 			ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-				if a.Value.Kind() == slog.KindDuration { // 10s, since JSON would have nanoseconds
+				if a.Value.Kind() == slog.KindDuration { // log "10s" instead of nanoseconds
 					a.Value = slog.StringValue(a.Value.Duration().String())
 				}
 				return a
@@ -232,7 +234,7 @@ func (c *Context) logFormat() logs.Format {
 	}
 }
 
-// Version says which consentd this is.
+// Version identifies the consentd build.
 type Version struct {
 	Version string `json:"version"`
 	Commit  string `json:"commit"`
@@ -244,7 +246,8 @@ func (v Version) Line() string {
 	return fmt.Sprintf("consentd %s (commit %s, %s)\n", v.Version, v.Commit, v.Go)
 }
 
-// NewVersion returns what the linker set, or else, as after "go install", what Go recorded.
+// NewVersion returns the version set by the linker, or else the one in Go's build info, as after
+// "go install".
 func NewVersion(version, commit string) Version {
 	out := Version{Version: version, Commit: commit, Go: runtime.Version()}
 	info, ok := debug.ReadBuildInfo()
@@ -260,7 +263,7 @@ func NewVersion(version, commit string) Version {
 	return out
 }
 
-// pseudoVersion matches the end of an untagged module version: the time and the commit's beginning.
+// pseudoVersion matches the timestamp and commit prefix at the end of a module pseudo-version.
 var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})(?:\+|$)`)
 
 // recordedCommit returns the commit of a checkout, or its first 12 digits from an untagged version.
@@ -276,10 +279,9 @@ func recordedCommit(info *debug.BuildInfo) string {
 	return "unknown"
 }
 
-// MinHeapGrowth is the least growth of the Go heap between two garbage collections. Without records
-// and near caches a server holds a few megabytes, and a busy one allocates over 100 MB/s. At the
-// runtime's default, a growth of 100 %, it would collect tens of times a second, which takes a
-// tenth of its processor time.
+// MinHeapGrowth is the minimum heap growth between garbage collections. Excluding records and near
+// caches, a server's live heap is a few megabytes, while it can allocate over 100 MB/s. At
+// GOGC=100, it would collect tens of times per second, at a cost of a tenth of its CPU time.
 const MinHeapGrowth = 64 << 20
 
 // runtimeMinHeap is the heap size at which the runtime starts the first collection at GOGC=100,

@@ -4,8 +4,8 @@ package cli
 
 import "golang.org/x/sys/unix"
 
-// preventCoreDump keeps the records in memory off the disk. With a limit of 1, Linux also starts no
-// program that collects core dumps; with 0 it would.
+// preventCoreDump keeps in-memory records out of core dumps. The limit is 1, because with 0 Linux
+// would still pipe the dump to a core_pattern handler.
 func preventCoreDump() {
 	var limit unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_CORE, &limit) == nil {

@@ -6,11 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keepCrashesFromWaiting returns standard error for the log, and makes the descriptor non-blocking
-// to which Go writes the stacks of a crash. With a reader that hangs, the process would never end
-// otherwise, and so nobody would start it again. The price is that the end of long stacks may be
-// lost.
-func keepCrashesFromWaiting(stderr *os.File) *os.File {
+// makeCrashOutputNonblocking makes file descriptor 2 non-blocking, and returns a duplicate for the
+// log. Otherwise, a stalled log reader would block the stack dump of a panic, and the process would
+// never exit and be restarted. The trade-off is that long dumps may be truncated.
+func makeCrashOutputNonblocking(stderr *os.File) *os.File {
 	fd := int(stderr.Fd())
 	var status unix.Stat_t
 	if fd != unix.Stderr || unix.Fstat(fd, &status) != nil {
@@ -24,10 +23,10 @@ func keepCrashesFromWaiting(stderr *os.File) *os.File {
 	if err != nil {
 		return stderr
 	}
-	// If the following fails, a crash may wait.
+	// This is best effort: on failure, a crash may block.
 	if kind == unix.S_IFSOCK {
 		_ = unix.SetNonblock(fd, true)
-	} else if crashes, err := unix.Open( // of its own, because other programs may share the pipe
+	} else if crashes, err := unix.Open( // reopen it: other processes may share the pipe
 		"/proc/self/fd/2", unix.O_WRONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0,
 	); err == nil {
 		_ = unix.Dup3(crashes, fd, 0)

@@ -4,5 +4,5 @@ package cli
 
 import "os"
 
-// keepCrashesFromWaiting returns the file: a crash waits for the reader of the log.
-func keepCrashesFromWaiting(stderr *os.File) *os.File { return stderr }
+// makeCrashOutputNonblocking is a no-op on this platform.
+func makeCrashOutputNonblocking(stderr *os.File) *os.File { return stderr }

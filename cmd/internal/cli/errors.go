@@ -20,13 +20,15 @@ const (
 	ExitUsage  = 2 // invalid arguments; nothing was done
 	ExitDenied = 3 // check: complete, and some answer is DENY
 
-	ExitUncovered = 4 // written, but no policy covers a name in a denial; --strict: in any event
+	// ExitUncovered means that the write succeeded, but a blocking event (with --strict, any event)
+	// uses a name that the policy doesn't define.
+	ExitUncovered = 4
 
-	ExitThreshold   = 99  // bench: a threshold isn't met, or a figure got worse
+	ExitThreshold   = 99  // bench: a threshold isn't met, or a metric regressed
 	ExitInterrupted = 130 // bench: interrupted; the report covers the time until then
 )
 
-// ExitError ends the command with an exit code. If Err is nil, the output says enough.
+// ExitError ends the command with an exit code. If Err is nil, no message is printed.
 type ExitError struct {
 	Code int
 	Err  error
@@ -76,11 +78,10 @@ func (c *Context) Report(cmd *cobra.Command, err error) int {
 	return code
 }
 
-// ErrorText returns the message for an error, with a remedy, and whether the server called the
-// request invalid.
+// ErrorText returns an error's message with a remedy, and reports whether the request was invalid.
 func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	var answer interface{ GRPCStatus() *status.Status }
-	s := status.FromContextError(err) // for an error of this process
+	s := status.FromContextError(err) // for local errors
 	isAnswer := errors.As(err, &answer)
 	if isAnswer {
 		s = answer.GRPCStatus()
@@ -88,7 +89,7 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	reason, details := StatusDetails(s)
 	switch {
 	case s.Code() == codes.DeadlineExceeded:
-		return fmt.Sprintf("%s gave no answer within %s: ask again, or wait longer with --timeout",
+		return fmt.Sprintf("request to %s timed out after %s: retry, or increase --timeout",
 			c.Addr, c.Timeout), false
 	case s.Code() == codes.Canceled:
 		return "interrupted", false
@@ -112,13 +113,11 @@ func StatusText(s *statuspb.Status) string {
 	case "UNKNOWN_PERMISSION":
 		text += ": 'consentd policy show' lists the permissions"
 	case "UNKNOWN_TENANT":
-		text += ": 'consentd policy apply FILE' gives the tenant its first policy; --tenant " +
-			"names another one"
+		text += ": check --tenant, or create the tenant with 'consentd policy apply FILE'"
 	case "UNKNOWN_VERSION":
 		text += ": 'consentd policy apply FILE' adds one"
 	case "PERMISSION_DENIED":
-		text += ": an operator can add roles and tenants to the caller, in the callers file of " +
-			"the server"
+		text += ": an operator can add roles and tenants in the server's callers file"
 	case "ETAG_MISMATCH":
 		text += ": 'consentd policy show -o json' prints the newest etag"
 	}
@@ -130,7 +129,7 @@ var eventField = regexp.MustCompile(`^events(\[\d+\])?\.((attributes|terms|evide
 
 // shortField shortens the field name at the start of a message to the command line's name:
 // attributes.birth_date becomes birth_date.
-func shortField(fault string) string { return eventField.ReplaceAllString(fault, "") }
+func shortField(message string) string { return eventField.ReplaceAllString(message, "") }
 
 // StatusDetails returns the reason and the field violations, one per line.
 func StatusDetails(s *status.Status) (reason, lines string) {
@@ -142,13 +141,13 @@ func StatusDetails(s *status.Status) (reason, lines string) {
 		case *errdetails.BadRequest:
 			for _, violation := range detail.GetFieldViolations() {
 				field, description := violation.GetField(), violation.GetDescription()
-				// The message is the only violation, or the first. The SDK writes it without a colon.
+				// Skip the violation that the message already states. The SDK omits the colon.
 				if m := s.Message(); m != field+": "+description && m != field+" "+description {
 					text.WriteString("\n  " + shortField(field+": "+description))
 				}
 			}
 		case *errdetails.RetryInfo:
-			fmt.Fprintf(&text, "\n  wait %s first", detail.GetRetryDelay().AsDuration())
+			fmt.Fprintf(&text, "\n  retry after %s", detail.GetRetryDelay().AsDuration())
 		}
 	}
 	return reason, text.String()

@@ -34,8 +34,8 @@ func ScopeText(scope *consentv1.Scope) string {
 	return strings.Join(covered, ", ")
 }
 
-// EventScope formats the scope of an event. It is empty for retractions, links, attributes of the
-// subject as a whole, and confirmations that confirm nothing.
+// EventScope formats an event's scope. It returns "-" for retractions and links, and for attributes
+// and confirmations that name no permission.
 func EventScope(event *consentv1.Event) string {
 	switch event.GetKind() {
 	case consentv1.EventKind_EVENT_KIND_RETRACTED, consentv1.EventKind_EVENT_KIND_LINKED,
@@ -102,7 +102,7 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 	return strings.Join(words, " ")
 }
 
-// NamedEvent returns the name of an event for record retract. An older server sends no position.
+// NamedEvent returns an event's REVISION/POSITION. Older servers send no position.
 func NamedEvent(revision string, position *uint32) string {
 	if position == nil {
 		return revision

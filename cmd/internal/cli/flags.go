@@ -11,7 +11,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Quoted returns a value as it is typed in a shell.
+// Quoted quotes a value for display if it contains whitespace.
 func Quoted(text string) string {
 	if strings.ContainsAny(text, " \t") {
 		return strconv.Quote(text)
@@ -19,7 +19,7 @@ func Quoted(text string) string {
 	return text
 }
 
-// plainWord matches a word that no shell changes.
+// plainWord matches a word that needs no shell quoting.
 var plainWord = regexp.MustCompile(`^[\w./-][\w./:,=@+-]*$`)
 
 // ShellQuote quotes a word for a POSIX shell.
@@ -49,7 +49,7 @@ func (b *ByteSize) String() string {
 	return strconv.FormatInt(int64(*b), 10)
 }
 
-// Set accepts a whole number with a unit.
+// Set accepts an integer with a unit.
 func (b *ByteSize) Set(text string) error {
 	for _, unit := range byteUnits {
 		digits, found := strings.CutSuffix(text, unit.name)
@@ -64,14 +64,14 @@ func (b *ByteSize) Set(text string) error {
 		}
 	}
 	return fmt.Errorf(
-		"%q is not a size: use a whole number with KiB, MiB or GiB, such as 512MiB", text,
+		"invalid size %q: use an integer with KiB, MiB or GiB, such as 512MiB", text,
 	)
 }
 
 // Type names the value in the help.
 func (b *ByteSize) Type() string { return "size" }
 
-// Tenant returns the name of the tenant that the command is about.
+// Tenant returns the selected tenant, or DefaultTenant.
 func (c *Context) Tenant() string { return cmp.Or(c.TenantSetting, DefaultTenant) }
 
 // NamedTenant returns the tenant for requests. It is empty if no setting names one: servers then
@@ -81,8 +81,9 @@ func (c *Context) NamedTenant() string { return c.TenantSetting }
 // Method is a flag for the way in which a consent was obtained.
 type Method consentv1.Method
 
-// OfOneCall annotates a flag that isn't a setting, although serve or sidecar has one of its name.
-const OfOneCall = "consentd_of_one_call"
+// FlagOnly annotates a flag that must not be set by the environment or a config file, even if a
+// setting has the same name.
+const FlagOnly = "consentd_flag_only"
 
 // Set accepts a name in upper or lower case.
 func (m *Method) Set(name string) error {
@@ -91,11 +92,10 @@ func (m *Method) Set(name string) error {
 	return err
 }
 
-// EnvironmentPrefix begins the names of the variables that are settings.
+// EnvironmentPrefix is the prefix of the environment variables that hold settings.
 const EnvironmentPrefix = "CONSENTD_"
 
-// CountryCode returns the code of ISO 3166-1 for a country that has a second common code, and any
-// other code in capital letters.
+// CountryCode uppercases a country code, and maps the aliases UK and EL to their ISO 3166-1 codes.
 func CountryCode(written string) string {
 	switch code := strings.ToUpper(written); code {
 	case "UK":

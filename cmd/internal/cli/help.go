@@ -91,8 +91,8 @@ var FlagGroups = map[string][]FlagGroup{
 // sentenceEnd matches the end of a sentence with the start of the next one.
 var sentenceEnd = regexp.MustCompile(`[.?]\s+[A-Z]`)
 
-// setHelp makes the help of each command begin with a sentence and the examples, and show the flags
-// in groups. It uses no template, with which the linker would keep every method of the program.
+// setHelp lays out each command's help: first sentence, examples, description, and grouped flags.
+// It avoids text/template, which would disable the linker's dead-method elimination.
 func setHelp(root *cobra.Command) {
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
 		text := cmp.Or(cmd.Long, cmd.Short)
@@ -137,7 +137,7 @@ func groupedFlagUsages(cmd *cobra.Command) string {
 	return usages
 }
 
-// wrapParagraphs breaks lines anew, except in paragraphs with an indented line.
+// wrapParagraphs rewraps text, except for paragraphs with an indented line.
 func wrapParagraphs(text string) string {
 	const width = 100
 	paragraphs := strings.Split(text, "\n\n")

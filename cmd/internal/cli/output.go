@@ -67,7 +67,7 @@ func (c *Context) Print(data any, table func(io.Writer)) error {
 	return c.Write([]byte(PlainText(text.String())), err)
 }
 
-// PlainText replaces control characters, by which a list could change what the terminal shows.
+// PlainText replaces control characters, so that input data can't inject terminal escape sequences.
 func PlainText(text string) string {
 	return strings.Map(func(r rune) rune {
 		isControl := unicode.IsControl(r) && r != '\n' && r != '\t'
@@ -78,7 +78,7 @@ func PlainText(text string) string {
 	}, text)
 }
 
-// OneLine returns a name without line breaks and tabs, which spreadsheets allow.
+// OneLine collapses whitespace, because names from spreadsheets may contain line breaks and tabs.
 func OneLine(name string) string { return strings.Join(strings.Fields(name), " ") }
 
 // Tabulate aligns columns that are separated by tabs.
@@ -88,13 +88,13 @@ func Tabulate(w io.Writer, table func(io.Writer)) error {
 	return columns.Flush()
 }
 
-// Write writes to standard output, unless the text couldn't be made.
+// Write writes text to standard output, or returns err if it isn't nil.
 func (c *Context) Write(text []byte, err error) error {
 	if err != nil {
 		return err
 	}
 	if _, err := c.Stdout.Write(text); err != nil {
-		return fmt.Errorf("standard output can't be written: %w", err)
+		return fmt.Errorf("failed to write to standard output: %w", err)
 	}
 	return nil
 }
@@ -198,7 +198,8 @@ func ParseEnum[E interface {
 	full := enumPrefix(enum) + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 	value := enum.Values().ByName(protoreflect.Name(full))
 	if value == nil || value.Number() == 0 {
-		return zero, fmt.Errorf("%q isn't one of %s", name, strings.Join(EnumNames(enum), ", "))
+		return zero, fmt.Errorf("invalid value %q: must be one of %s",
+			name, strings.Join(EnumNames(enum), ", "))
 	}
 	return E(value.Number()), nil
 }
@@ -217,7 +218,7 @@ func TimeText(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.9
 // DurationText formats a duration like Go, for example 1.75s.
 func DurationText(d *durationpb.Duration) string { return d.AsDuration().String() }
 
-// AnswerMessage converts an answer of the SDK to the message of the API.
+// AnswerMessage converts an SDK answer to its protobuf message.
 func AnswerMessage(a *client.Answer) *consentv1.Answer {
 	m := &consentv1.Answer{
 		Decision: consentv1.Decision_DECISION_DENY, Reason: consentv1.Reason(a.Reason),
@@ -390,16 +391,16 @@ func PrintCounts(w io.Writer, counts map[string]int) {
 	}
 }
 
-// ReportHashes names the columns that have hashes in place of addresses or phone numbers.
+// ReportHashes warns about columns that contain hashes instead of addresses or phone numbers.
 func (c *Context) ReportHashes(columns []string) {
 	for _, name := range columns {
-		c.Messagef("consentd: the column %q has hashes. They match only records under the same "+
-			"hashes, and none under an address or phone number: unless you record people by these "+
-			"hashes, opt-outs are missed. Use the list from before it was hashed", name)
+		c.Messagef("consentd: the column %q has hashes. They don't match plain addresses or "+
+			"phone numbers, so opt-outs are missed unless you record people by the same hashes. "+
+			"Use the unhashed list", name)
 	}
 }
 
-// ReportUnusedIDs names the columns with further ids that aren't used.
+// ReportUnusedIDs warns about unused columns that may contain aliases.
 func (c *Context) ReportUnusedIDs(columns []string) {
 	if len(columns) == 0 {
 		return
@@ -414,6 +415,6 @@ func (c *Context) ReportUnusedIDs(columns []string) {
 		}
 		flags = append(flags, "--also-column "+name)
 	}
-	c.Messagef("consentd: opt-outs under other ids of these people are ignored, and there may be "+
-		"such ids in %s: add %s", strings.Join(names, ", "), strings.Join(flags, " "))
+	c.Messagef("consentd: opt-outs aren't checked for possible aliases in %s: add %s",
+		strings.Join(names, ", "), strings.Join(flags, " "))
 }

@@ -34,25 +34,25 @@ func (c *Context) Permissions(ctx context.Context, version int64) ([]string, err
 	return policy.GetPermissions(), err
 }
 
-// CheckDeclared returns a client.ErrUnknownPermission for the first name that the policy doesn't
-// have, with the name that was probably meant, or the error if the policy can't be read.
+// CheckDeclared returns client.ErrUnknownPermission, with a suggestion, for the first name that the
+// policy doesn't define. It also fails if the policy can't be read.
 func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 	permissions, err := c.Permissions(ctx, 0)
 	unknown := Without(names, permissions)
 	if err != nil || len(unknown) == 0 {
 		return err
 	}
-	meant := "; there are"
+	meant := "; available:"
 	if nearest := consent.Nearest(unknown[0], permissions); nearest != "" {
-		meant = fmt.Sprintf(": did you mean %s? There are", nearest)
+		meant = fmt.Sprintf(": did you mean %s? Available:", nearest)
 	}
 	return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
 		"the policy of tenant %s has no permission %q (UNKNOWN_PERMISSION)%s %s", c.Tenant(),
 		unknown[0], meant, strings.Join(permissions, ", ")))
 }
 
-// DescribePermissionError replaces an UNKNOWN_PERMISSION error by that of CheckDeclared, if there
-// is one. It returns other errors unchanged.
+// DescribePermissionError replaces an UNKNOWN_PERMISSION error with CheckDeclared's more detailed
+// error, if possible. It returns other errors unchanged.
 func (c *Context) DescribePermissionError(ctx context.Context, err error, named ...string) error {
 	if errors.Is(err, client.ErrUnknownPermission) {
 		described := c.CheckDeclared(ctx, named...)
@@ -79,10 +79,10 @@ func (c *Context) ReadPolicy(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer in.Close() //nolint:errcheck // it was only read
+	defer in.Close() //nolint:errcheck // read-only
 	document, err := io.ReadAll(io.LimitReader(in, MaxPolicyBytes+1))
 	if len(document) > MaxPolicyBytes {
-		return nil, fmt.Errorf("%s is longer than 1 MiB: not a policy", path)
+		return nil, fmt.Errorf("%s exceeds the policy size limit of 1 MiB", path)
 	}
 	return document, err
 }
@@ -90,7 +90,7 @@ func (c *Context) ReadPolicy(path string) ([]byte, error) {
 // MaxPolicyBytes is the size limit of a policy document.
 const MaxPolicyBytes = 1 << 20
 
-// CheckPolicy parses a policy. Its error lists each fault with file and line, unlike a server's.
+// CheckPolicy parses a policy. Unlike the server's error, its error has file names and lines.
 func CheckPolicy(path string, document []byte) (*consent.Policy, error) {
 	policy, err := consent.ParsePolicy(document)
 	invalid, found := errors.AsType[*consent.PolicyError](err)
@@ -104,15 +104,15 @@ func CheckPolicy(path string, document []byte) (*consent.Policy, error) {
 	return nil, errors.New(text)
 }
 
-// FaultOutput is a fault or a probable mistake in a policy.
+// FaultOutput is a policy error or warning.
 type FaultOutput struct {
 	Line    int    `json:"line"`
 	Column  int    `json:"column"`
-	Path    string `json:"path"` // of keys; empty for the document as a whole
+	Path    string `json:"path"` // key path; empty for the whole document
 	Message string `json:"message"`
 }
 
-// Format formats a fault like a compiler error, so that editors can jump to it.
+// Format formats f like a compiler error, so that editors can jump to it.
 func (f FaultOutput) Format(file string) string {
 	if f.Path == "" {
 		return fmt.Sprintf("%s:%d: %s", file, f.Line, f.Message)
@@ -120,7 +120,7 @@ func (f FaultOutput) Format(file string) string {
 	return fmt.Sprintf("%s:%d: %s: %s", file, f.Line, f.Path, f.Message)
 }
 
-// FaultOutputs converts faults to output.
+// FaultOutputs converts policy errors or warnings to output.
 func FaultOutputs(found []consent.Fault) []FaultOutput {
 	faults := make([]FaultOutput, len(found))
 	for i, fault := range found {
@@ -129,7 +129,7 @@ func FaultOutputs(found []consent.Fault) []FaultOutput {
 	return faults
 }
 
-// PeopleOutput returns nil if the people weren't counted.
+// PeopleOutput converts a count of people. It returns nil if they weren't counted.
 func PeopleOutput(o *consentv1.PeopleCount) *comparison.People {
 	if o == nil {
 		return nil
@@ -137,13 +137,13 @@ func PeopleOutput(o *consentv1.PeopleCount) *comparison.People {
 	return &comparison.People{Number: o.GetPeople(), Refused: o.GetRefused()}
 }
 
-// NoPolicyText explains the consequence of events of a tenant without a policy.
+// NoPolicyText returns the warning for a write to a tenant without a policy.
 func NoPolicyText(tenant string) string {
 	return fmt.Sprintf("tenant %q has no policy, so this changes no decision until it has one. If "+
 		"you meant another tenant, repeat the command with --tenant", tenant)
 }
 
-// UncoveredText explains the consequence of a name in an event without a policy for it.
+// UncoveredText returns the warning for an event with a name that the policy doesn't define.
 func UncoveredText(kind, name string, isDenial bool) string {
 	effect := "this may change no decision"
 	if isDenial {

@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Prepare gives the root command of a program the streams and the settings of this run.
+// Prepare wires a root command to the context's streams and settings.
 func (c *Context) Prepare(root *cobra.Command) {
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetIn(c.Stdin)
@@ -40,7 +40,7 @@ func (c *Context) Prepare(root *cobra.Command) {
 		if err := applySettings(c, root, cmd); err != nil {
 			return err
 		}
-		warnOfMisspelt(c, root, cmd)
+		warnMisspelledEnv(c, root, cmd)
 		return nil
 	}
 
@@ -55,15 +55,15 @@ func checkRequiredFlags(cmd *cobra.Command) (err error) {
 		isRequired := len(flag.Annotations[cobra.BashCompOneRequiredFlag]) > 0
 		if err == nil && isRequired && !flag.Changed {
 			_, usage := pflag.UnquoteUsage(flag)
-			err = UsageErrorf("--%s is missing: %s", flag.Name, usage)
+			err = UsageErrorf("missing --%s: %s", flag.Name, usage)
 		}
 	})
 	return err
 }
 
-// applySettings sets each flag that wasn't given from the environment, else from the file. This
-// covers the global flags, those of serve, sidecar and console, and --callers. Flags of a single
-// call are excluded: `dry_run: true` in a file would silently disable every import.
+// applySettings fills unset flags from the environment, or else from the config file. This covers
+// the global flags, the flags of serve, sidecar and console, and --callers. Per-invocation flags
+// are excluded: `dry_run: true` in a file would silently disable every import.
 func applySettings(c *Context, root, cmd *cobra.Command) error {
 	known := SettingNames(root)
 	environment := environmentSettings(c.Environ(), known)
@@ -110,8 +110,7 @@ func environmentSettings(variables, known []string) map[string]string {
 	return settings
 }
 
-// readSettings returns the settings in a file. It refuses an unknown setting, which may be a
-// misspelt one.
+// readSettings parses a config file. It rejects unknown keys, which may be typos.
 func readSettings(path string, known []string) (map[string]any, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -135,17 +134,17 @@ func readSettings(path string, known []string) (map[string]any, error) {
 	return settings, nil
 }
 
-// unsetSettings returns the flags of a command that weren't given, and that a setting may set.
+// unsetSettings returns a command's configurable flags that weren't set on the command line.
 func unsetSettings(cmd *cobra.Command, known []string) []*pflag.Flag {
 	dev := cmd.Flags().Lookup("dev")
 	isDev := dev != nil && dev.Value.String() == "true"
 
 	var unset []*pflag.Flag
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
-		if _, isOfOneCall := flag.Annotations[OfOneCall]; isOfOneCall {
+		if _, isFlagOnly := flag.Annotations[FlagOnly]; isFlagOnly {
 			return
 		}
-		// With --dev, the settings of serve are meant for other servers.
+		// --dev ignores the settings of serve, which are meant for a real server.
 		if isDev && cmd.LocalNonPersistentFlags().Lookup(flag.Name) != nil {
 			return
 		}
@@ -156,18 +155,18 @@ func unsetSettings(cmd *cobra.Command, known []string) []*pflag.Flag {
 	return unset
 }
 
-// settingsOfOthers are the settings that only other commands than sidecar have. The program
-// consentd-sidecar passes over them, because all commands can share one file.
-const settingsOfOthers = "advertise allow_plaintext_peers backup_every backup_keep backup_to " +
+// nonSidecarSettings lists the settings that the sidecar doesn't use. consentd-sidecar accepts and
+// ignores them, so that all commands can share one config file.
+const nonSidecarSettings = "advertise allow_plaintext_peers backup_every backup_keep backup_to " +
 	"bootstrap_expect country data_dir dev election_timeout hold_upgrade join learner " +
 	"max_connection_age no_browser node_id peer_tls_ca peer_tls_cert peer_tls_key policy " +
 	"pseudonym_key_file raft_listen raft_log_retention timezone"
 
-// SettingNames returns the keys of the file. The environment has them in upper case.
+// SettingNames returns the config file's keys. Environment variables use them in uppercase.
 func SettingNames(root *cobra.Command) []string {
 	var names []string
 	add := func(flag *pflag.Flag) { names = append(names, settingName(flag.Name)) }
-	root.Flags().VisitAll(add) // those of a program with a single command
+	root.Flags().VisitAll(add) // for consentd-sidecar, which has no subcommands
 	root.PersistentFlags().VisitAll(add)
 	for _, command := range root.Commands() {
 		switch command.Name() {
@@ -178,7 +177,7 @@ func SettingNames(root *cobra.Command) []string {
 		}
 	}
 	if !root.HasSubCommands() {
-		names = append(names, strings.Fields(settingsOfOthers)...)
+		names = append(names, strings.Fields(nonSidecarSettings)...)
 	}
 	slices.Sort(names)
 	return Without(slices.Compact(names), []string{"help", "version"})
@@ -195,7 +194,7 @@ func setFlag(flag *pflag.Flag, value any) error {
 	case []any:
 		list, ok := flag.Value.(pflag.SliceValue)
 		if !ok {
-			return fmt.Errorf("%v is a list, and must be a single value", value)
+			return fmt.Errorf("expected a single value, got the list %v", value)
 		}
 		if len(value) == 0 {
 			return errors.New("the list is empty: add a value, or remove the setting")
@@ -208,7 +207,7 @@ func setFlag(flag *pflag.Flag, value any) error {
 		return list.Replace(items)
 
 	case map[string]any, map[any]any:
-		return fmt.Errorf("%v has nested settings, and must be a single value", value)
+		return fmt.Errorf("expected a single value, got the mapping %v", value)
 
 	default:
 		text := fmt.Sprint(value)
@@ -232,8 +231,8 @@ var (
 	serviceAddress = regexp.MustCompile(`^CONSENTD_([A-Z0-9_]+_)?PORT=(tcp|udp|sctp)://`)
 )
 
-// warnOfMisspelt warns of variables that aren't settings but resemble one.
-func warnOfMisspelt(c *Context, root, cmd *cobra.Command) {
+// warnMisspelledEnv warns about environment variables that look like misspelled settings.
+func warnMisspelledEnv(c *Context, root, cmd *cobra.Command) {
 	known := SettingNames(root)
 	for _, variable := range c.Environ() {
 		key, _, _ := strings.Cut(variable, "=")
@@ -248,7 +247,7 @@ func warnOfMisspelt(c *Context, root, cmd *cobra.Command) {
 		}
 
 		text := fmt.Sprintf(
-			"%s isn't a setting, and is ignored: did you mean %s%s?", key, EnvironmentPrefix,
+			"ignoring unknown setting %s: did you mean %s%s?", key, EnvironmentPrefix,
 			strings.ToUpper(nearest),
 		)
 		if serves := cmd.Flag("ops-listen") != nil; serves {
@@ -259,8 +258,8 @@ func warnOfMisspelt(c *Context, root, cmd *cobra.Command) {
 	}
 }
 
-// nearestSetting returns the setting that a name resembles, or "". A similar spelling comes first,
-// and then a setting that begins with the name, or with which the name begins.
+// nearestSetting returns the setting that a name resembles, or "". It tries similar spellings
+// first, and then prefix matches in either direction.
 func nearestSetting(name string, known []string) string {
 	if nearest := consent.Nearest(name, known); nearest != "" {
 		return nearest
@@ -281,13 +280,13 @@ func nearestSetting(name string, known []string) string {
 func valueError(flag *pflag.Flag, value string, err error) error {
 	switch kind := flag.Value.Type(); {
 	case kind == "duration":
-		return fmt.Errorf("%q is not a duration: add a unit, such as 500ms, 10s or 1m", value)
+		return fmt.Errorf("invalid duration %q: add a unit, such as 500ms, 10s or 1m", value)
 	case kind == "uint32" || kind == "int64" || kind == "int":
-		return fmt.Errorf("%q is not a valid number: use digits only, such as 3", value)
+		return fmt.Errorf("invalid number %q: use digits only, such as 3", value)
 	case kind == "bool":
-		return fmt.Errorf("%q is neither true nor false", value)
+		return fmt.Errorf("invalid boolean %q: use true or false", value)
 	case flag.Name == "log-level":
-		return fmt.Errorf("%q is not a log level: choose debug, info, warn or error", value)
+		return fmt.Errorf("invalid log level %q: choose debug, info, warn or error", value)
 	}
 	return err
 }

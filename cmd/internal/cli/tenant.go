@@ -14,16 +14,16 @@ const (
 	// countTimeout limits a page of counts. An older server counts everything in one page.
 	countTimeout = 10 * time.Minute
 
-	// firstCountedPage is the token that asks for the counts of a tenant page by page.
+	// firstCountedPage is the initial page token, which requests paginated counts.
 	firstCountedPage = "first"
 )
 
-// TenantData has the sums of some pages of a tenant.
+// TenantData accumulates the counts from RemoveTenant's pages.
 type TenantData struct {
 	Subjects      uint64 // the counted ids, or the erased ids
 	Events        uint64
-	Denials       uint64    // the blocking events, which stay
-	Evidence      uint64    // the events that stay for a limited time
+	Denials       uint64    // blocking events, which are kept
+	Evidence      uint64    // events that are kept for a limited time
 	EvidenceUntil time.Time // when the last evidence is removed; zero for none
 
 	// IsPartial means that some of the tenant's events aren't in the sums.
@@ -109,8 +109,8 @@ func (c *Context) EraseTenant(ctx context.Context, tenant string) (data TenantDa
 	return data, err
 }
 
-// showPage updates the line after a page of a tenant. A page token is a pseudonym, and the pages
-// follow the order of these uniform numbers. So its first digits show the progress.
+// showPage updates the progress after a page. Page tokens are uniformly distributed pseudonyms in
+// ascending order, so their leading digits give the fraction done.
 func (p *Progress) showPage(token, text string) {
 	const digits = 6
 	done, err := strconv.ParseInt(token[:min(digits, len(token))], 16, 64)

@@ -8,7 +8,7 @@ import (
 
 // Purge is a tenant that is about to be deleted completely.
 type Purge struct {
-	Subjects uint64 // the number of its ids
+	Subjects uint64 // number of ids in the tenant
 
 	tenant, token string
 }
@@ -42,8 +42,8 @@ func (c *Context) Purge(ctx context.Context, purge Purge) error {
 			return err
 		}
 		if isFirst && !reply.GetDone() {
-			c.Messagef("the tenant is removed, and the leader is deleting its ids. That goes on " +
-				"if you interrupt this command")
+			c.Messagef("the tenant is removed, and the leader is deleting its ids. Deletion " +
+				"continues if you interrupt this command")
 		}
 	}
 	return nil

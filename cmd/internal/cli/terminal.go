@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// progressInterval is the time between two updates of the progress line.
+// progressInterval is the minimum interval between updates of the progress line.
 const progressInterval = 200 * time.Millisecond
 
 // Progress is a line that shows the progress of a long command. Without a terminal it does nothing.
@@ -18,14 +18,14 @@ type Progress struct {
 	shown bool
 	last  time.Time
 
-	beganAt time.Time // of the first update, and what was done by then
+	beganAt time.Time // time of the first update; began is the work done by then
 	began   int64
 }
 
 // NewProgress returns a progress line that appears after progressInterval.
 func (c *Context) NewProgress() *Progress { return &Progress{cli: c, last: time.Now()} }
 
-// Wait shows a text until the line is updated or cleared.
+// Wait shows a status message until the line is updated or cleared.
 func (p *Progress) Wait(text string) {
 	if p.cli.OnTerminal() {
 		fmt.Fprintf(p.cli.Stderr, "\r\x1b[K%s ...", text)
@@ -43,7 +43,7 @@ func (p *Progress) ShowBytes(done, total int64) {
 	p.Renew(done, total, func() string { return BytesText(done) })
 }
 
-// Renew updates the line with any text.
+// Renew updates the line with a custom label, which is computed only if the line is redrawn.
 func (p *Progress) Renew(done, total int64, what func() string) {
 	if p.beganAt.IsZero() || done < p.began {
 		p.beganAt, p.began = time.Now(), done
@@ -56,7 +56,8 @@ func (p *Progress) Renew(done, total int64, what func() string) {
 		RemainingText(done, total, done-p.began, p.last.Sub(p.beganAt)))
 }
 
-// RemainingText returns the percentage, and the remaining time if a part took some time.
+// RemainingText formats the percentage done. After a second, it adds the remaining time, estimated
+// from the rate part/took.
 func RemainingText(done, total, part int64, took time.Duration) string {
 	if total == 0 {
 		return ""
@@ -98,9 +99,9 @@ func (c *Context) Confirm(question string, yes bool) error {
 	return ReadYes(c.Stdin, c.Stderr, question)
 }
 
-// ReadYes returns nil if the answer is "yes", written out.
+// ReadYes prompts for confirmation, and returns nil only for the full word "yes".
 func ReadYes(in io.Reader, out io.Writer, question string) error {
-	fmt.Fprintf(out, "%s Type yes to go on: ", question)
+	fmt.Fprintf(out, "%s Type yes to continue: ", question)
 	answer, err := bufio.NewReader(in).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err

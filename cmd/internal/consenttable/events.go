@@ -92,10 +92,10 @@ func (t *Table) appendConsent(
 
 // referenceOf returns the reference of a consent's proof.
 //
-// Consents with the same reference are one submission, and expire with the first of them. So the
-// proof of the whole table gets the time of each dated consent, or Anna's renewal in 2026 would
-// expire with her consent from 2024. An undated consent gets no time, so that an unrelated change
-// to its row renews nothing.
+// Consents with the same reference count as one submission, and expire with the earliest. The
+// table-wide reference is therefore suffixed with each dated consent's time. Otherwise, Anna's
+// renewal in 2026 would expire with her consent from 2024. An undated consent gets no suffix, so
+// that an unrelated change to its row doesn't renew it.
 func (e *Evidence) referenceOf(c *choice) string {
 	switch {
 	case c.proof != "":

@@ -84,7 +84,7 @@ type csvReader struct {
 	records   *textfile.Records
 	header    []string
 	columns   []column
-	positions []int // in the header, for each column
+	positions []int // header index of each column
 	isTSV     bool
 }
 
@@ -163,7 +163,7 @@ const exportAsCSV = "export only the columns that you need, or use standard CSV 
 // checkTSV rejects a row that the two dialects of TSV read differently. pandas quotes as in CSV.
 // PostgreSQL and MySQL escape with backslashes instead, so that a quote is ordinary text.
 func (r *csvReader) checkTSV(record []string, id string) error {
-	// Two such quotes would make one cell of all rows between them.
+	// Two stray quotes would merge all rows between them into one cell.
 	hidesRows := func(cell string) bool {
 		return strings.Contains(cell, "\n") && strings.Contains(cell, "\t")
 	}

@@ -24,8 +24,8 @@ func nameOf(path string) string {
 	return path
 }
 
-// sizeOf returns the size of all files, or 0 if one is a pipe. It returns an error for a path that
-// is no file, so that a typo in the last path shows at once.
+// sizeOf returns the total size of the files, or 0 if any is a pipe. It fails on a missing file or
+// a directory, so that a typo in the last path is reported immediately.
 func sizeOf(paths []string) (size int64, err error) {
 	hasPipe := false
 	for _, path := range paths {
@@ -52,8 +52,8 @@ func sizeOf(paths []string) (size int64, err error) {
 	return size, nil
 }
 
-// open returns the content at a path. A read fails once the context ends. That takes a goroutine,
-// because a read from a silent pipe can't be canceled.
+// open returns a reader that fails once the context is canceled. It copies in a goroutine, because
+// a blocked read from a pipe can't be interrupted.
 func open(ctx context.Context, path string, stdin io.Reader) io.ReadCloser {
 	content, writer := io.Pipe()
 	stop := context.AfterFunc(ctx, func() { writer.CloseWithError(ctx.Err()) })
@@ -72,7 +72,7 @@ func copyContent(to io.Writer, path string, stdin io.Reader) error {
 		if err != nil {
 			return err
 		}
-		defer file.Close() //nolint:errcheck // it was only read
+		defer file.Close() //nolint:errcheck // read-only
 		from = file
 	}
 
@@ -107,7 +107,7 @@ func decode(file io.Reader) (*textfile.Lines, error) {
 			"as CSV, TSV or JSON Lines")
 	}
 
-	// Without this, a file with the line ends of old Macs would be a header without rows.
+	// Without this, a file with CR line endings would be read as a header without rows.
 	crEndsLine := !bytes.Contains(start, []byte("\n")) && bytes.Contains(start, []byte("\r"))
 	return textfile.NewLines(text, encoding, crEndsLine)
 }

@@ -31,9 +31,9 @@ type Layout struct {
 	UpdatedAt, ChosenAt string
 	// GrantedAt and RevokedAt take the place of an answer column and its time.
 	GrantedAt, RevokedAt string
-	// At is the last change of rows that have no time.
+	// At is the default modification time for rows without a time.
 	At   Interval
-	Zone *time.Location // of times without one; nil makes them an error
+	Zone *time.Location // default time zone; if nil, times must specify one
 
 	ProofColumn string
 	Evidence    Evidence

@@ -42,7 +42,7 @@ type problems struct {
 
 type listedProblem struct {
 	*problem
-	further int // rows with the same column and remedy
+	further int // number of other rows with the same column and remedy
 }
 
 func (ps *problems) add(p *problem) {

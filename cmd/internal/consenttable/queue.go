@@ -13,21 +13,22 @@ import (
 
 // choice is the consents or the opt-outs of one row.
 type choice struct {
-	number     uint64 // of the row, for the server: see package rownumber
-	file, line int    // file is an index of the paths
+	number     uint64 // row number sent to the server: see package rownumber
+	file, line int    // file is an index into Input.Paths
 
 	id          string
 	permissions []int // indexes of the policy's permissions
 	at          time.Time
 	// isUndated is set for a consent if at is only an upper bound for its time.
 	isUndated bool
-	proof     string // of a consent, from the proof column
+	proof     string // value of the proof column; consents only
 }
 
-// queue keeps choices from the validation until they are written, in constant memory.
+// queue buffers validated choices until they are written, in constant memory.
 //
-// A choice is its length, then its numbers as varints, then its id and its proof. Protobuf messages
-// would repeat the evidence in each row, and would have to be decoded before they are sent.
+// A choice is encoded as its length, its numeric fields as varints, its id and its proof. Protobuf
+// messages would repeat the evidence in each row, and would still need decoding before they are
+// sent.
 type queue struct {
 	spool   textfile.Spool
 	pending []byte // not yet in the spool
@@ -65,7 +66,7 @@ func (q *queue) add(c *choice) error {
 	return q.flush()
 }
 
-// flush has to follow the last add.
+// flush must be called after the last add.
 func (q *queue) flush() error {
 	_, err := q.spool.Write(q.pending)
 	q.pending = q.pending[:0]

@@ -11,11 +11,11 @@ import (
 	"github.com/consentd/consentd/internal/rownumber"
 )
 
-// Input is the files of a table.
+// Input specifies the files to read.
 type Input struct {
 	Paths []string // "-" is Stdin
 	Stdin io.Reader
-	// Progress is called now and then with the rows and bytes so far. The total is 0 for a pipe.
+	// Progress is called periodically with the rows and bytes read. The total is 0 for a pipe.
 	Progress func(rows int, done, total int64)
 }
 
@@ -52,7 +52,7 @@ type reader struct {
 	numbers rownumber.Sequence
 	invalid problems
 
-	// By the index of the permission.
+	// Both slices are indexed by permission.
 	counts  []Counts
 	sampled []sampleKinds
 }
@@ -82,10 +82,10 @@ func (r *reader) readAll(ctx context.Context) error {
 	return errors.Join(t.optOuts.flush(), t.consents.flush())
 }
 
-// readFile adds the rows of a file. An invalid row is no error yet.
+// readFile adds a file's rows. Invalid rows are collected in r.invalid, not returned as errors.
 func (r *reader) readFile(ctx context.Context, file int) error {
 	content := open(ctx, r.in.Paths[file], r.in.Stdin)
-	defer content.Close() //nolint:errcheck // it was only read
+	defer content.Close() //nolint:errcheck // read-only
 
 	lines, err := decode(countingReader{content, &r.done})
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	"github.com/consentd/consentd/internal/dates"
 )
 
-// row is the meaning of one row of a table.
+// row is a parsed table row.
 type row struct {
 	id        string
-	isSkipped bool // by its purpose; the other cells aren't read then
+	isSkipped bool // excluded by --skip; the other cells aren't parsed
 
 	granted, withdrawn choice // without permissions if the row has none
 	unanswered         []int
@@ -22,7 +22,7 @@ type row struct {
 // idColumn is the index of the id among the columns. Columns that a layout lacks have noColumn.
 const idColumn, noColumn = 0, -1
 
-// rowParser turns the named cells of a row into its meaning.
+// rowParser parses the cells of the layout's columns.
 type rowParser struct {
 	layout *Layout
 	policy *consent.Policy
@@ -33,11 +33,11 @@ type rowParser struct {
 	purpose, time, grantedAt, revokedAt, proof int
 	answers                                    []answerCell
 
-	purposes map[string][]int // by the values of the purpose column
-	fixed    []int            // of Layout.Permission
+	purposes map[string][]int // permission indexes by value of the purpose column
+	fixed    []int            // index of Layout.Permission, if set
 }
 
-// answerCell is an answer column, with its permission unless the row decides.
+// answerCell is an answer column and its permissions, which are empty if there is a purpose column.
 type answerCell struct {
 	index       int
 	permissions []int
@@ -107,7 +107,7 @@ func cellAt(cells []string, index int) string {
 	return strings.TrimSpace(cells[index])
 }
 
-// in returns a problem with the name of its column.
+// in annotates a problem with its column's name.
 func (p *rowParser) in(index int, found *problem) *problem {
 	if index != noColumn {
 		found.column = p.columns[index].name
@@ -115,7 +115,7 @@ func (p *rowParser) in(index int, found *problem) *problem {
 	return found
 }
 
-// parse overwrites r with the meaning of a row, and reuses its slices.
+// parse parses a row into r, reusing its slices.
 func (p *rowParser) parse(r *row, cells []string) *problem {
 	*r = row{
 		granted:    choice{permissions: r.granted.permissions[:0]},
@@ -146,7 +146,7 @@ func (p *rowParser) parse(r *row, cells []string) *problem {
 	return p.parseProof(r, cells)
 }
 
-// permissionsOf returns the permissions that a row is about as a whole.
+// permissionsOf returns a row's permissions from its purpose column or Layout.Permission.
 func (p *rowParser) permissionsOf(cells []string) ([]int, *problem) {
 	if p.purpose == noColumn {
 		return p.fixed, nil

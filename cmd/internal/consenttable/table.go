@@ -14,7 +14,7 @@ type Table struct {
 	Contents
 	// Samples has a row for each permission and kind of event, for a dry run on the server.
 	Samples []*consentv1.ImportRow
-	// HasUndated is set if a consent has only the last change of its row, or Layout.At.
+	// HasUndated is set if any consent's time is only an upper bound, from --updated-at or --at.
 	HasUndated bool
 
 	paths  []string
@@ -24,11 +24,11 @@ type Table struct {
 	consents, optOuts queue
 }
 
-// Contents are the counts of a table.
+// Contents summarizes a table.
 type Contents struct {
 	Rows        int      `json:"rows"`
-	Skipped     int      `json:"skipped"`     // rows, by their purpose
-	Permissions []Counts `json:"permissions"` // those in the table, in the order of the policy
+	Skipped     int      `json:"skipped"`     // rows excluded by --skip
+	Permissions []Counts `json:"permissions"` // permissions in the table, in policy order
 }
 
 // Counts are the numbers of rows with each answer to a permission.
@@ -70,15 +70,15 @@ func (t *Table) Events(answer Answer) iter.Seq2[*consentv1.ImportRow, error] {
 	}
 }
 
-// Place is the place of a row in the table, and its id.
+// Place is a row's location and id.
 type Place struct {
 	File string
 	Line int
 	ID   string
 }
 
-// Locate returns the places of the rows with some numbers. A number from another table, or from
-// another layout of it, is missing in the result.
+// Locate maps row numbers to their locations. It omits numbers that came from a different table or
+// layout.
 func (t *Table) Locate(numbers []uint64) (map[uint64]Place, error) {
 	numbers = slices.Sorted(slices.Values(numbers))
 	places := map[uint64]Place{}

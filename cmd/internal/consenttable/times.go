@@ -19,7 +19,7 @@ func (i Interval) isZero() bool { return i.Earliest.IsZero() }
 type timeParser struct {
 	dates *dates.Column
 	zone  *time.Location
-	now   time.Time // the last reading of the clock; rows from a pipe may be newer
+	now   time.Time // cached clock reading, refreshed when a row is newer
 }
 
 func (p *timeParser) parse(cell string) (Interval, *problem) {
@@ -68,7 +68,7 @@ func (p *timeParser) parse(cell string) (Interval, *problem) {
 	return Interval{at.Earliest, at.Latest}, nil
 }
 
-// meansNever reports whether a cell is a database's way to avoid NULL in a time column.
+// meansNever reports whether a cell is a sentinel that databases use instead of a NULL time.
 func meansNever(cell string) bool {
 	return cell == "infinity" || strings.HasPrefix(cell, "0000-00-00") ||
 		strings.HasPrefix(cell, "9999-12-31")
@@ -161,8 +161,8 @@ func (s *digitScanner) offset() time.Duration {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// isUnixTime reports whether a cell has as many digits as the seconds since 2001, or more. The
-// number of digits determines the unit.
+// isUnixTime reports whether a cell is a number with at least 10 digits, like Unix seconds since
+// 2001. The number of digits determines the unit.
 func isUnixTime(cell string) bool {
 	const secondsDigits = 10
 	whole, _, _ := strings.Cut(cell, ".")

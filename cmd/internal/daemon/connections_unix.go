@@ -14,11 +14,12 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// ownDescriptors is how many file descriptors are kept for files and connections to replicas, but
-// at most half of the limit. Probes may use half of them: supervisors end processes that fail them.
-const ownDescriptors = 1024
+// reservedDescriptors is the number of file descriptors reserved for files and peer connections,
+// capped at half of the limit. Probes may use half of the reserve, since a failed probe gets the
+// process killed.
+const reservedDescriptors = 1024
 
-// limitedListener refuses connections that would take the kept descriptors.
+// limitedListener rejects connections that would use reserved descriptors.
 type limitedListener struct {
 	net.Listener
 	forProbes bool
@@ -30,8 +31,8 @@ func limitConnections(l net.Listener, forProbes bool, log *slog.Logger) net.List
 	return &limitedListener{l, forProbes, log, logs.NewLimiter(time.Minute, time.Now)}
 }
 
-// Accept implements net.Listener. It tries again after errors, such as too many open files, unless
-// the listener is closed or the file of its socket is gone.
+// Accept implements net.Listener. It retries after errors such as EMFILE, unless the listener is
+// closed or its socket file was removed.
 func (l *limitedListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
@@ -41,7 +42,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 
 		var limit syscall.Rlimit
 		_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // fails only for unknown resources
-		kept := min(ownDescriptors, limit.Cur/2)
+		kept := min(reservedDescriptors, limit.Cur/2)
 		if l.forProbes {
 			kept /= 2
 		}
@@ -50,8 +51,8 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		case hasDescriptorBelow(conn, limit.Cur-kept):
 			return conn, nil
 		case err == nil:
-			_ = conn.Close() // it is refused
-			err = errors.New("clients have too many connections")
+			_ = conn.Close() // reject the connection
+			err = errors.New("too many client connections")
 		default:
 			time.Sleep(100 * time.Millisecond)
 		}

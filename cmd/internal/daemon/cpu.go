@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/internal/cgroup"
 )
 
-// warnOfCPUQuota logs the recommendation for a process with a CPU quota, and nothing without one.
+// warnOfCPUQuota logs a warning if the process runs under a CPU quota.
 func warnOfCPUQuota(root fs.FS, machineCores int, log *slog.Logger) {
 	quota := cgroup.ReadCPUQuota(root, machineCores)
 	if quota.Cores == 0 {

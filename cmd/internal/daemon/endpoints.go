@@ -1,5 +1,5 @@
-// Package daemon has what replicas and sidecars share as processes: listen addresses, TLS and
-// callers, metrics, traces, the ready file and resource limits.
+// Package daemon provides the process setup that replicas and sidecars share: listeners, TLS,
+// authentication, metrics, tracing, the ready file and resource limits.
 package daemon
 
 import (
@@ -108,7 +108,7 @@ func (f *EndpointConfig) Add(cmd *cobra.Command) {
 // Validate returns an error for invalid flags.
 func (f *EndpointConfig) Validate() error {
 	if len(f.Listen) == 0 {
-		return cli.UsageErrorf("--listen is empty: name an address")
+		return cli.UsageErrorf("--listen is empty: specify an address")
 	}
 	addresses := append(slices.Clone(f.Listen), f.OpsListen)
 	if f.HTTPListen != "" {
@@ -116,7 +116,7 @@ func (f *EndpointConfig) Validate() error {
 	}
 	for _, addr := range addresses {
 		if _, err := address.Parse(addr); err != nil {
-			return cli.UsageErrorf("%q is not a listen address: use host:port or unix:///path",
+			return cli.UsageErrorf("invalid listen address %q: use host:port or unix:///path",
 				addr)
 		}
 	}
@@ -150,14 +150,14 @@ type Endpoints struct {
 	version     string
 	Listeners   []net.Listener
 	opsListener net.Listener
-	http        net.Listener // of --http-listen; nil without it
+	http        net.Listener // nil without --http-listen
 	Metrics     *prometheus.Registry
 	tracing     *tracing
 	Security    Security
 	Stopping    atomic.Bool
 }
 
-// NewEndpoints returns endpoints that listen on no address yet.
+// NewEndpoints sets up logging and metrics. Call Listen to open the listeners.
 func NewEndpoints(c *cli.Context, config *EndpointConfig) Endpoints {
 	metrics, v := prometheus.NewRegistry(), c.Version
 	metrics.MustRegister(collectors.NewGoCollector(),
@@ -210,22 +210,22 @@ func (f *Endpoints) listenOn(ctx context.Context, flag, addr string) (net.Listen
 	case isNetwork:
 		return nil, cli.UsageErrorf("callers aren't authenticated, and other machines can reach "+
 			"%s: they could read and change every record.\nSet --callers, --tls-cert and "+
-			"--tls-key, or listen on 127.0.0.1, [::1] or a unix socket. In a network that is "+
-			"protected otherwise, allow it with --%s", addr, AllowNetworkFlag)
+			"--tls-key, or listen on 127.0.0.1, [::1] or a unix socket. On a trusted network, "+
+			"allow it with --%s", addr, AllowNetworkFlag)
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, fmt.Errorf("--%s %s is already in use: stop the other process, or set another "+
 			"address with --%s", flag, addr, flag)
 	case err != nil:
-		return nil, fmt.Errorf("--%s %s can't be listened on: %w", flag, addr, err)
+		return nil, fmt.Errorf("failed to listen on --%s %s: %w", flag, addr, err)
 	}
 	return limitConnections(listener, flag == opsFlag, f.Log), nil
 }
 
-// Close closes all listeners that are still open, and stops following files.
+// Close closes the listeners, and stops watching the callers and TLS files.
 func (f *Endpoints) Close() {
 	for _, listener := range append(f.Listeners, f.opsListener, f.http) {
 		if listener != nil {
-			_ = listener.Close() // it may be closed
+			_ = listener.Close() // may already be closed
 		}
 	}
 	if f.Security.Callers != nil {
@@ -283,7 +283,7 @@ func (f *Endpoints) DelayStop() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), f.config.ShutdownDelay)
 }
 
-// Drain waits for running calls. Cutting off calls after the timeout is no error.
+// Drain waits for in-flight calls. Calls that outlast the timeout are canceled without an error.
 func (f *Endpoints) Drain(services *server.Server) error {
 	f.Stopping.Store(true)
 	ctx, cancel := context.WithTimeout(context.Background(), f.config.DrainTimeout)
@@ -329,8 +329,8 @@ func (f *Endpoints) ReadyOutput() ReadyOutput {
 	return ready
 }
 
-// mayListenOnNetwork reports whether an address may be one that other machines reach. With callers,
-// nothing waives TLS, because their tokens would travel in clear text.
+// mayListenOnNetwork reports whether non-loopback addresses are allowed. With authentication, TLS
+// is mandatory, because tokens would otherwise be sent in cleartext.
 func (f *EndpointConfig) mayListenOnNetwork() bool {
 	if f.Callers != "" {
 		return f.Cert != ""
@@ -347,15 +347,15 @@ func isOnNetwork(l net.Listener) bool {
 	return ok && !tcp.IP.IsLoopback()
 }
 
-// Security has what authenticates callers. Its fields are nil if they aren't used.
+// Security holds the authentication and TLS state. Unused fields are nil.
 type Security struct {
 	Callers  *callers.File
 	TLS      *server.TLS
-	Upstream *certs.Store // the certificate that a sidecar shows to replicas
+	Upstream *certs.Store // a sidecar's client certificate
 }
 
-// Secure opens the files of callers and certificates. Replicas prove themselves by the certificates
-// of peers, which may be nil.
+// Secure loads the callers file and the TLS certificates. peers authenticates other replicas, and
+// may be nil.
 func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
 	config, now := f.config, time.Now
 	if config.Callers != "" {
@@ -373,7 +373,7 @@ func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
 			return cli.UsageErrorf("--tls-cert: %w", err)
 		}
 	}
-	listeners := append(f.Listeners, f.opsListener, f.http) //nolint:gocritic // for one look
+	listeners := append(f.Listeners, f.opsListener, f.http) //nolint:gocritic // temporary
 	if config.Callers == "" && slices.ContainsFunc(listeners, isOnNetwork) {
 		f.Log.Warn("no authentication: any machine that reaches this server can read and change "+
 			"every record", "hint", "set --callers, --tls-cert and --tls-key")
@@ -382,7 +382,7 @@ func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
 	return nil
 }
 
-// NewServer returns a server with the options that serve and sidecar have in common, beside others.
+// NewServer adds the options that serve and sidecar share to o, and creates the server.
 func (f *Endpoints) NewServer(o server.Options) (*server.Server, error) {
 	o.Logger, o.Registerer, o.Callers = f.Log, f.Metrics, f.Security.Callers
 	o.MaxInFlight, o.RequireTenant = int64(f.config.maxInFlight), f.config.RequireTenant
@@ -392,7 +392,7 @@ func (f *Endpoints) NewServer(o server.Options) (*server.Server, error) {
 	}
 	if f.http != nil {
 		o.HTTP = &server.HTTPOptions{Listener: f.http, AllowOrigins: f.config.httpOrigins}
-		if f.config.Cert != "" { // other machines have to use it
+		if f.config.Cert != "" { // remote callers must use TLS
 			o.HTTP.Listener = f.Security.TLS.Listener(f.http)
 		}
 	}

@@ -14,14 +14,15 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// heapLimitInterval is the time between two adjustments of the heap's limit.
+// heapLimitInterval is the interval between adjustments of the heap limit.
 const heapLimitInterval = 500 * time.Millisecond
 
-// LimitHeap keeps the Go heap within the given limit, and the process within its cgroups and
-// resource limits; a limit of zero means none. Records and caches outside of the heap leave less
-// for it, so its limit follows them. The garbage collector runs more often near the limit. The
-// returned function restores the previous limit. If GOMEMLIMIT is set, LimitHeap changes nothing.
-// It reads the variable itself, because the runtime reports "off" as if it were unset.
+// LimitHeap sets Go's soft memory limit to at most limit (0 for none), and low enough for the
+// process's cgroup and resource limits. It readjusts periodically, because off-heap records and
+// caches reduce the heap's share. undo restores the previous limit.
+//
+// If GOMEMLIMIT is set, LimitHeap does nothing. It reads the variable itself, because the runtime
+// reports "off" as if it were unset.
 func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}

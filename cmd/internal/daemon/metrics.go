@@ -8,23 +8,23 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metric is a metric with its value at a scrape. A name that ends with _total is a counter's.
+// Metric is a metric and its value at scrape time. Names that end in _total are counters.
 type Metric = struct {
 	Name, Help string
-	// A number, a bool (1 for true), a time.Duration or time.Time (in seconds), a Histogram, the
-	// callerTimes, a map[string]bool by member, or topics, each with the value 1. Nil and the zero
-	// time are left out.
+	// Value is a number, a bool, a time.Duration or time.Time (exported in seconds), or a
+	// Histogram. Labeled series use callerTimes, a map[string]bool by member, or a []string of
+	// warning topics. Nil and the zero time are omitted.
 	Value any
 }
 
-// Histogram has the number of operations that took at most a time, for several times.
+// Histogram is a latency histogram with cumulative buckets.
 type Histogram struct {
 	Count  uint64
 	Sum    time.Duration
 	AtMost map[time.Duration]uint64
 }
 
-// callerTimes have the callers' names as a label.
+// callerTimes holds a timestamp per caller, exported with the label "caller".
 type callerTimes map[string]time.Time
 
 func describe(m Metric) *prometheus.Desc {
@@ -118,7 +118,7 @@ func number(value any) float64 {
 	return math.NaN()
 }
 
-// Metrics returns the metrics about callers and TLS. Those of unused files are left out.
+// Metrics returns the authentication and TLS metrics, omitting features that aren't configured.
 func (s Security) Metrics() []Metric {
 	var callersCurrent, filesCurrent any
 	var expires, upstreamExpires time.Time

@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/internal/address"
 )
 
-// NewReadyCommand returns the command ready.
+// NewReadyCommand returns the ready command.
 func NewReadyCommand(c *cli.Context) *cobra.Command {
 	opsListen := ""
 	cmd := &cobra.Command{
@@ -37,7 +37,7 @@ so set CONSENTD_OPS_LISTEN or CONSENTD_CONFIG in the container.`,
 	return cmd
 }
 
-// CheckReady returns why the server with an --ops-listen address isn't ready, or nil.
+// CheckReady queries /readyz at an --ops-listen address, and returns nil if the server is ready.
 func CheckReady(ctx context.Context, opsListen string) error {
 	at, err := address.Parse(opsListen)
 	if err != nil {
@@ -50,24 +50,24 @@ func CheckReady(ctx context.Context, opsListen string) error {
 	if at.Socket != "" {
 		network, target = "unix", at.Socket
 	}
-	asker := http.Client{Transport: &http.Transport{
+	probe := http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, target)
 		},
-		//nolint:gosec // it sends nothing, and its certificate may name the host alone
+		//nolint:gosec // no secrets are sent, and the certificate may not cover loopback
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
 	}}
 
 	// A server with TLS answers a request over HTTP with 400.
 	for _, scheme := range []string{"http", "https"} {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://consentd/readyz", nil)
-		reply, err := asker.Do(r)
+		reply, err := probe.Do(r)
 		if err != nil {
-			return fmt.Errorf("no server answers at %s: %w", opsListen, errors.Unwrap(err))
+			return fmt.Errorf("failed to connect to %s: %w", opsListen, errors.Unwrap(err))
 		}
 
-		text, _ := io.ReadAll(io.LimitReader(reply.Body, 4<<10)) // the status says enough
-		reply.Body.Close()                                       //nolint:errcheck // it was read
+		text, _ := io.ReadAll(io.LimitReader(reply.Body, 4<<10)) // the body is optional
+		reply.Body.Close()                                       //nolint:errcheck // read-only
 		switch {
 		case reply.StatusCode == http.StatusOK:
 			return nil

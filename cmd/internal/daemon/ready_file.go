@@ -50,7 +50,7 @@ func (f *Endpoints) RemoveReadyFile() error {
 	return userpath.Remove(target.Path)
 }
 
-// resolveReadyFile refuses a path with other data, such as a key that was named by mistake.
+// resolveReadyFile rejects a path that holds other data, such as a key file passed by mistake.
 func (f *Endpoints) resolveReadyFile() (userpath.Target, error) {
 	path := f.config.readyFile
 	target, err := userpath.Resolve(path)
@@ -58,7 +58,7 @@ func (f *Endpoints) resolveReadyFile() (userpath.Target, error) {
 		return target, fmt.Errorf("--ready-file: %w", err)
 	}
 	if target.HoldsData() && !isReadyFile(target) {
-		f.config.readyFile = "" // the shutdown has nothing to remove, and nothing to report again
+		f.config.readyFile = "" // avoid reporting the same error at shutdown
 		return target, cli.UsageErrorf("--ready-file %s exists, and isn't a ready file: choose "+
 			"another name, or delete it", path)
 	}
@@ -71,7 +71,7 @@ func isReadyFile(target userpath.Target) bool {
 	}
 	text, err := os.ReadFile(target.Path)
 	if err != nil {
-		return os.IsNotExist(err) // its server has just ended
+		return os.IsNotExist(err) // the previous server just removed it
 	}
 
 	// mktemp makes an empty file, and a power failure may leave one of zeros.

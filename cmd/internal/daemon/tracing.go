@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	// defaultSampleRatio gives five traces a second at 50,000 checks a second.
+	// defaultSampleRatio yields 5 traces/s at 50,000 checks/s.
 	defaultSampleRatio = 0.0001
-	// flushTimeout limits the time that a stop waits for a collector that doesn't respond.
+	// flushTimeout limits how long shutdown waits for an unresponsive collector.
 	flushTimeout = 2 * time.Second
 	// exportLogInterval is the minimum time between two log lines about failed exports.
 	exportLogInterval = 10 * time.Minute
@@ -40,7 +40,7 @@ const (
 type tracingConfig struct {
 	endpoint string
 	ratio    float64
-	service  string // default of the service name
+	service  string // default service name
 }
 
 func (t *tracingConfig) add(cmd *cobra.Command) {
@@ -57,7 +57,7 @@ func (t *tracingConfig) add(cmd *cobra.Command) {
 }
 
 func (t *tracingConfig) validate() error {
-	if !(t.ratio >= 0 && t.ratio <= 1) { // false for NaN too
+	if !(t.ratio >= 0 && t.ratio <= 1) { // also rejects NaN
 		return cli.UsageErrorf("--trace-sample-ratio %v must be between 0 and 1", t.ratio)
 	}
 	if t.endpoint == "" {
@@ -72,8 +72,7 @@ func (t *tracingConfig) validate() error {
 	return nil
 }
 
-// isBareHTTPURL reports whether a text is http://HOST:PORT or https://HOST:PORT, with at most a
-// slash after it.
+// isBareHTTPURL reports whether text is http(s)://HOST:PORT, with an optional trailing slash.
 func isBareHTTPURL(text string) bool {
 	u, err := url.Parse(text)
 	if err != nil {
@@ -93,7 +92,7 @@ func isBareHTTPURL(text string) bool {
 	return *u == url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
 }
 
-// tracing exports spans of calls. nil traces nothing.
+// tracing exports RPC spans. A nil *tracing disables tracing.
 type tracing struct {
 	provider *sdktrace.TracerProvider
 	ratio    float64
@@ -108,8 +107,8 @@ func (f *Endpoints) StartTracing(instance string) {
 	}
 	ctx := context.Background()
 	exporter, err := otlptracegrpc.New(ctx, otlptracegrpc.WithEndpointURL(config.endpoint))
-	if err != nil { // checks matter more than traces
-		log.Error("failed to set up traces", "hint", "check --trace-endpoint and "+
+	if err != nil { // a tracing failure must not stop the server
+		log.Error("failed to set up tracing", "hint", "check --trace-endpoint and "+
 			"OTEL_EXPORTER_OTLP_*", "error", err)
 		return
 	}
@@ -119,14 +118,14 @@ func (f *Endpoints) StartTracing(instance string) {
 		attribute.String("service.version", f.version),
 	), resource.WithFromEnv())
 	if err != nil {
-		log.Warn("failed to read the attributes of traces", "hint", "check "+
+		log.Warn("failed to read trace resource attributes", "hint", "check "+
 			"OTEL_RESOURCE_ATTRIBUTES", "error", err)
 	}
 	limiter := logs.NewLimiter(exportLogInterval, time.Now)
 	f.tracing = &tracing{ratio: config.ratio, provider: sdktrace.NewTracerProvider(
 		sdktrace.WithBatcher(&loggedExporter{exporter, log, limiter}),
 		sdktrace.WithResource(described),
-		// callTracer decides about calls without a parent
+		// callTracer makes the sampling decision for root spans.
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.AlwaysSample())),
 	)}
 }
@@ -177,10 +176,10 @@ func (e *loggedExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadO
 	return nil
 }
 
-// tracedMethods returns the methods whose calls are traced. Health checks and the change stream
-// would fill the collector. StreamCheck would too: it is one call for all checks of a client, so
-// that one decision to sample it would sample whatever a sidecar asks for its checks. Names of
-// unknown methods are text of the caller, which may contain an id.
+// tracedMethods returns the methods to trace. Health checks and Watch would flood the collector. So
+// would StreamCheck, where one sampling decision would cover all of a client's checks and the
+// upstream calls they cause. Unknown methods are excluded, because their names come from the caller
+// and may contain an id.
 func tracedMethods() map[string]bool {
 	methods := map[string]bool{}
 	for _, service := range []*grpc.ServiceDesc{
@@ -200,14 +199,14 @@ func tracedMethods() map[string]bool {
 	return methods
 }
 
-// callTracer is otelgrpc's handler for the sampled calls of some methods. It decides itself about
-// sampling, because otelgrpc prepares a span before it asks the sampler. It removes the messages of
-// errors, which may contain what a caller sent.
+// callTracer wraps otelgrpc's handler. It makes the sampling decision itself, because otelgrpc
+// builds a span before consulting the sampler. It strips error messages, which may contain request
+// data.
 type callTracer struct {
 	stats.Handler
 	methods map[string]bool
 	ratio   float64
-	steps   trace.Tracer // makes spans for the steps of writes; nil on the client's side
+	steps   trace.Tracer // creates spans for write steps; nil on the client side
 }
 
 // unsampled is the parent of calls that aren't sampled, so that replicas don't sample them either.

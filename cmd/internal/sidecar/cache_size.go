@@ -11,11 +11,11 @@ const (
 	// minCacheSize is the smallest useful cache, and defaultCacheSize the default without a memory
 	// limit.
 	minCacheSize, defaultCacheSize cli.ByteSize = 16 << 20, 256 << 20
-	// maxCacheSize detects typing errors.
+	// maxCacheSize catches typos.
 	maxCacheSize cli.ByteSize = 1 << 40
 
-	// heapOverhead is the heap that a sidecar needs beside its cache: for running calls and
-	// connections. processOverhead adds the memory outside of the heap.
+	// heapOverhead is the heap needed for in-flight calls and connections, in addition to the
+	// cache. processOverhead adds the off-heap memory.
 	heapOverhead    = 64 << 20
 	processOverhead = heapOverhead + 16<<20
 )

@@ -1,4 +1,4 @@
-// Package sidecar has the command that runs a sidecar. consentd and consentd-sidecar share it.
+// Package sidecar implements the sidecar command, for both consentd and consentd-sidecar.
 package sidecar
 
 import (
@@ -26,7 +26,7 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// NewCommand returns the command sidecar.
+// NewCommand returns the sidecar command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	var s sidecarConfig
 	cmd := &cobra.Command{
@@ -68,7 +68,7 @@ application receives the signal at the same time.`,
 	return cmd
 }
 
-// NewRoot returns the command as the program consentd-sidecar.
+// NewRoot returns the root command of the consentd-sidecar binary.
 func NewRoot(c *cli.Context) *cobra.Command {
 	root := NewCommand(c)
 	root.Use, root.Version = "consentd-sidecar", c.Version.Version
@@ -80,9 +80,9 @@ func NewRoot(c *cli.Context) *cobra.Command {
 }
 
 const (
-	// readyInterval is the time between two checks whether the sidecar is ready.
+	// readyInterval is the readiness polling interval.
 	readyInterval = 50 * time.Millisecond
-	// resizeInterval is the time between two checks whether the memory limit has changed.
+	// resizeInterval is the polling interval for changes of the memory limit.
 	resizeInterval = time.Second
 )
 
@@ -103,7 +103,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	if err := s.openCertificate(); err != nil {
 		return err
 	}
-	host, _ := os.Hostname() // without a name, traces say less
+	host, _ := os.Hostname() // only used as a trace attribute
 	s.StartTracing(host)
 
 	conn, err := config.connect(c.Version, s.DialOptions()...)
@@ -136,10 +136,10 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	s.Export(upstreamCluster{conn}.metrics)
 
 	replicas, _ := address.ParseList(strings.Join(config.upstream, ","))
-	// The other replicas would hide a misspelt name.
+	// Warn about unresolvable hosts, because failover would otherwise hide a typo.
 	go func() {
 		for _, err := range cli.UnknownHosts(ctx, replicas) {
-			s.Log.Warn("a replica of --upstream can't be found", "error", err, "hint",
+			s.Log.Warn("failed to resolve an --upstream address", "error", err, "hint",
 				"check the spelling, and the DNS")
 		}
 	}()
@@ -154,8 +154,8 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 		return err
 	}
 
-	// Unlike a replica's, the health service of gRPC doesn't fail during --shutdown-delay, because
-	// clients have no other sidecar.
+	// Only /readyz fails during --shutdown-delay. Unlike on a replica, gRPC health stays SERVING,
+	// because clients have no other sidecar to fail over to.
 	ops := s.ServeOps(func() error {
 		if s.Stopping.Load() {
 			return errors.New("stopping")
@@ -213,7 +213,7 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 	served := make(chan error, 1)
 	go func() { served <- services.Serve(s.Listeners...) }()
 
-	// Only now is an existing file certainly stale.
+	// An existing ready file is known to be stale only once this process holds the addresses.
 	if err := s.RemoveReadyFile(); err != nil {
 		return errors.Join(err, s.Drain(services))
 	}
@@ -230,7 +230,7 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 	cancel := func() {}
 	defer func() { cancel() }()
 
-	staleLog := logs.NewStale(s.Log, "no replica proves fresh data, answering checks with STALE",
+	staleLog := logs.NewStale(s.Log, "no replica confirms freshness, failing checks with STALE",
 		time.Now)
 	announced := false
 	for {
@@ -254,7 +254,7 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 				s.Security.Upstream.Refresh()
 			}
 		case err := <-served:
-			return fmt.Errorf("serving ended: %w", err)
+			return fmt.Errorf("server stopped unexpectedly: %w", err)
 		case <-ctx.Done():
 			if s.config.endpoints.ShutdownDelay == 0 || s.Stopping.Load() {
 				return s.shutDown(services)
@@ -306,7 +306,7 @@ type sidecarConfig struct {
 	tenants      []string
 	checkReady   bool
 
-	certificate *certs.Store // of cert and key; nil without them
+	certificate *certs.Store // loaded from cert and key, if set
 }
 
 func (s *sidecarConfig) add(cmd *cobra.Command) {
@@ -339,7 +339,7 @@ func (s *sidecarConfig) add(cmd *cobra.Command) {
 	flags.BoolVar(&s.checkReady, "check-ready", false,
 		"instead of starting a sidecar, check whether the one with this configuration is ready; "+
 			"exit with 0 if it is, otherwise 1")
-	cobra.CheckErr(flags.SetAnnotation("check-ready", cli.OfOneCall, []string{}))
+	cobra.CheckErr(flags.SetAnnotation("check-ready", cli.FlagOnly, []string{}))
 	s.endpoints.Add(cmd)
 }
 
@@ -388,7 +388,7 @@ func (s *sidecarConfig) connect(v cli.Version, more ...grpc.DialOption) (*grpc.C
 	upstream := strings.Join(s.upstream, ",")
 	o := client.ConnOptions{
 		Plaintext: s.plaintext, TokenFile: s.tokenFile, UserAgent: "consentd-sidecar/" + v.Version,
-		// Replicas are close, and a proxy must not see the subjects.
+		// Bypass HTTP proxies, which must not see people's ids.
 		More: append(more, grpc.WithNoProxy()),
 	}
 
@@ -424,9 +424,9 @@ func (s *sidecarConfig) connect(v cli.Version, more ...grpc.DialOption) (*grpc.C
 	return conn, nil
 }
 
-// nearMetrics returns the metrics of a sidecar's near cache, which has received all changes up to a
-// position. Metrics that a replica also has share their names. The view is zero before the first
-// proof of fresh data.
+// nearMetrics returns the metrics of a near cache that has applied all changes up to position.
+// Names match the replica's where both have the metric. v is zero until freshness is first
+// confirmed.
 func nearMetrics(s client.NearStats, position uint64, v consent.View) []daemon.Metric {
 	age, isFresh := -time.Second, false
 	if !v.FreshAsOf.IsZero() {

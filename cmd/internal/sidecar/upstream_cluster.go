@@ -24,13 +24,14 @@ func upstreamMetrics(isReplaced bool) []daemon.Metric {
 	}
 }
 
-// isReplaced reports whether calls fail because the reachable replicas have another cluster.
+// isReplaced reports whether calls fail because all reachable replicas belong to another cluster.
 func (u upstreamCluster) isReplaced() bool {
 	if u.conn.GetState() != connectivity.TransientFailure {
 		return false
 	}
 
-	// In this state, a call fails with the cause at once. The timeout is for a state change.
+	// In this state, a call fails immediately with the cause. The timeout covers a concurrent state
+	// change.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_, err := healthpb.NewHealthClient(u.conn).Check(ctx, new(healthpb.HealthCheckRequest))

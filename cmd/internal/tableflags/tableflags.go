@@ -1,5 +1,5 @@
-// Package tableflags has the flags that say where a table has its ids, for all commands that read
-// lists.
+// Package tableflags provides the flags that locate a table's id columns, for all commands that
+// read lists.
 package tableflags
 
 import (
@@ -22,7 +22,7 @@ import (
 	"github.com/consentd/consentd/lists"
 )
 
-// Add adds --column, --delimiter and --no-header, which set the options.
+// Add adds --column, --delimiter and --no-header, bound to o.
 func Add(flags *pflag.FlagSet, o *lists.Options) {
 	flags.StringVar(&o.Column, "column", "",
 		"id `COLUMN`, by name or 1-based position (default: auto-detect)")
@@ -36,7 +36,7 @@ func Add(flags *pflag.FlagSet, o *lists.Options) {
 		"treat the first row as data (default: auto-detect)")
 }
 
-// AddFurther adds --also-column, which sets the options.
+// AddFurther adds --also-column, bound to o.
 func AddFurther(flags *pflag.FlagSet, o *lists.Options) {
 	flags.StringArrayVar(&o.FurtherColumns, "also-column", nil,
 		"`COLUMN` with aliases (other ids of the same person); repeatable")
@@ -45,13 +45,13 @@ func AddFurther(flags *pflag.FlagSet, o *lists.Options) {
 // ValidateOnly returns a usage error for an invalid value of --only.
 func ValidateOnly(value string) error {
 	if value != "" && !strings.EqualFold(value, "allow") {
-		return cli.UsageErrorf("invalid --only %q: it can only be allow", value)
+		return cli.UsageErrorf("invalid --only %q: must be allow", value)
 	}
 	return nil
 }
 
-// InputFiles returns the paths of a list, followed by the files in its directories that it reads.
-// The output must replace none of them.
+// InputFiles returns a list's paths, followed by the files read from those that are directories.
+// The output must not overwrite any of them.
 func InputFiles(list *lists.Reader, paths []string) []string {
 	isRead := map[string]bool{}
 	for _, schema := range list.Schemas() {
@@ -60,7 +60,7 @@ func InputFiles(list *lists.Reader, paths []string) []string {
 
 	files := slices.Clone(paths)
 	for _, dir := range paths {
-		// The walk fails for a path that is no directory.
+		// The error only means that the path isn't a directory.
 		_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, _ fs.DirEntry, err error) error {
 			if isRead[path.Base(name)] {
 				files = append(files, filepath.Join(dir, name))
@@ -88,12 +88,12 @@ var advice = map[lists.Option]string{
 	lists.OptionColumn: "--column NAME. For a file without a header, give the position, such as " +
 		"--column 1, and --delimiter unless it is a comma, a semicolon or a tab",
 	lists.OptionSeparator: "--column 1 and the delimiter, such as --delimiter '::' or " +
-		"--delimiter whitespace. If the ids are whole, write --column 1 --delimiter tab",
+		"--delimiter whitespace. If each line is one id, use --column 1 --delimiter tab",
 	lists.OptionNoHeader: "--no-header if the first row is data. Otherwise give the column a " +
-		"name that is no number",
+		"non-numeric name",
 }
 
-// Advise adds the flags that would make a table readable to an error.
+// Advise extends a parse error with the flags that would fix it.
 func Advise(err error) error {
 	why, found := errors.AsType[*lists.RowError](err)
 	if !found || advice[why.Missing()] == "" {
@@ -107,8 +107,8 @@ func Advise(err error) error {
 	return fmt.Errorf("%w: repeat the command with %s", err, flags)
 }
 
-// ConfirmColumn compares a guessed id column with the records. It returns an error if they speak
-// against the guess, and prints a warning if they can't tell.
+// ConfirmColumn verifies an auto-detected id column against the stored records. It returns an error
+// if they contradict the guess, and prints a warning if they are inconclusive.
 func ConfirmColumn(
 	ctx context.Context, c *cli.Context, list *lists.Reader, use audit.ColumnUse,
 ) error {

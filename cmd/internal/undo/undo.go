@@ -1,4 +1,4 @@
-// Package undo implements the flag --undo of the import commands.
+// Package undo implements the --undo flag of the import commands.
 package undo
 
 import (
@@ -19,11 +19,11 @@ const maxListed = 100 // rows in the table output
 // Output is the output of an undo.
 type Output struct {
 	Number     uint64 `json:"number"`
-	Complete   bool   `json:"complete"` // false if the undo broke off, and has to be repeated
-	Subjects   uint64 `json:"subjects"` // from whom something was taken back
+	Complete   bool   `json:"complete"` // false if the undo was interrupted and must be rerun
+	Subjects   uint64 `json:"subjects"` // number of ids with undone events
 	NowAllowed uint64 `json:"now_allowed"`
 	NowDenied  uint64 `json:"now_denied"`
-	// Later are the people with events from after the import began. These events still apply.
+	// Later lists the people with events recorded after the import began. These events still apply.
 	Later []importer.LaterRow `json:"later"`
 }
 
@@ -31,8 +31,8 @@ type Output struct {
 func ParseNumber(text string, dryRun bool) (uint64, error) {
 	number, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil || number == 0 {
-		return 0, cli.UsageErrorf("--undo %q is not an import number: 'consentd import' prints "+
-			"it. Imports by older versions can't be undone", text)
+		return 0, cli.UsageErrorf("invalid --undo %q: expected the number that 'consentd import' "+
+			"printed. Imports by older versions can't be undone", text)
 	}
 	if dryRun {
 		return 0, cli.UsageErrorf("--undo and --dry-run can't be combined")
@@ -75,8 +75,8 @@ func Run(
 func (out *Output) table(w io.Writer) {
 	switch {
 	case out.Subjects == 0:
-		fmt.Fprintf(w, "import %d is undone, and changed nothing: events that earlier imports "+
-			"recorded too stay\n", out.Number)
+		fmt.Fprintf(w, "import %d is undone, and nothing changed: events that earlier imports "+
+			"also recorded are kept\n", out.Number)
 		return
 	case out.Complete:
 		fmt.Fprintf(w, "import %d is undone: %s\n", out.Number, cli.CountOf(out.Subjects, "id"))
@@ -99,7 +99,7 @@ func (out *Output) table(w io.Writer) {
 
 	for i, row := range out.Later {
 		if i == maxListed {
-			fmt.Fprintf(w, "  and %d more, which -o json names\n", len(out.Later)-i)
+			fmt.Fprintf(w, "  and %d more (use -o json to list all)\n", len(out.Later)-i)
 			break
 		}
 		if row.Subject == "" {

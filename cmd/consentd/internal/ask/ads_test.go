@@ -19,7 +19,7 @@ const zeros = "00000000-0000-0000-0000-000000000000"
 func TestCheckWithoutID(t *testing.T) {
 	t.Parallel()
 	got := clitest.Ask(t, clitest.StartShop(t), "check", "recommendations/web")
-	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "the person's id is missing") {
+	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "missing person id") {
 		t.Errorf("%+v", got)
 	}
 }

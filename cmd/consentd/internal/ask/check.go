@@ -1,4 +1,4 @@
-// Package ask has the commands that ask for permissions: check, segment and watch.
+// Package check implements the check, segment and watch commands.
 package ask
 
 import (
@@ -31,7 +31,7 @@ type CheckOutput struct {
 	Subject       string `json:"subject"`
 	Revision      string `json:"revision"`
 	PolicyVersion int64  `json:"policy_version"`
-	// At and Release are those of a past answer.
+	// At and Release are set only for a historical check (--at).
 	At      string `json:"at,omitempty"`
 	Release string `json:"release,omitempty"`
 	// ByNewestPolicy is set for a time before the tenant's first policy.
@@ -39,26 +39,26 @@ type CheckOutput struct {
 	Decisions      []decisionOutput `json:"decisions"`
 
 	age *durationpb.Duration
-	// --explain tells what decided, and --steps also all events and conditions.
+	// --explain shows the deciding facts. --steps adds all events and conditions.
 	explain, steps bool
 	// --wide adds the times of each answer, and the revision.
 	wide bool
 }
 
-// decisionOutput is the answer for one permission. Without one, decision is null and error set.
+// decisionOutput is the answer for one permission. On failure, Decision is nil and Error is set.
 type decisionOutput struct {
 	Permission  string   `json:"permission"`
-	Allowed     bool     `json:"allowed"` // scripts take the text DENY for true
+	Allowed     bool     `json:"allowed"` // for scripts, where the string "DENY" is truthy
 	Decision    *string  `json:"decision"`
 	Reason      string   `json:"reason"`
 	Basis       string   `json:"basis"`
 	Obligations []string `json:"obligations"`
-	// AllowedVendors are those of --vendor that are allowed.
+	// AllowedVendors is the allowed subset of --vendor.
 	AllowedVendors []uint32 `json:"allowed_vendors,omitempty"`
-	// IgnoredSignals are those that the policy can't use for the permission.
+	// IgnoredSignals lists the signals that the policy doesn't enable for the permission.
 	IgnoredSignals []string `json:"ignored_signals,omitempty"`
 	NextChange     *string  `json:"next_change"`
-	// MayAskFrom is since when the person may be asked for consent where they come by themselves.
+	// MayAskFrom is the earliest time at which the person may be asked for consent during a visit.
 	MayAskFrom *string      `json:"may_ask_from,omitempty"`
 	CacheFor   string       `json:"cache_for"`
 	Error      *errorOutput `json:"error,omitempty"`
@@ -69,17 +69,17 @@ type decisionOutput struct {
 	DeniedByLinked bool `json:"denied_by_linked,omitempty"`
 	// AllowedLinked are the linked ids under which a denied permission is allowed.
 	AllowedLinked []linkedOutput `json:"allowed_linked,omitempty"`
-	// Events are the recorded events that decided, with their evidence.
+	// Events are the deciding events, with their evidence.
 	Events []cli.Object `json:"events,omitempty"`
-	// InHindsight is a past answer by everything that is recorded today, or nil if it is the same.
+	// InHindsight is the historical answer given all events known today, or nil if it is the same.
 	InHindsight *hindsightOutput `json:"in_hindsight,omitempty"`
-	// RecordedLater are the events about that time that were recorded after it, and those of other
-	// ids that changed the answer.
+	// RecordedLater lists the backdated events that were recorded after --at, and the events of
+	// other ids that change the answer in hindsight.
 	RecordedLater []cli.Object `json:"recorded_later,omitempty"`
 
-	later    []*consentv1.RecordedEvent // of RecordedLater, those of this id
-	details  *consentv1.Explanation     // for the table
-	byOthers []*consentv1.PersonEvent   // of the events that decided, those of other ids
+	later    []*consentv1.RecordedEvent // this id's subset of RecordedLater
+	details  *consentv1.Explanation     // used for table output
+	byOthers []*consentv1.PersonEvent   // deciding events of other ids
 }
 
 type errorOutput struct {
@@ -87,7 +87,7 @@ type errorOutput struct {
 	Message string `json:"message"`
 }
 
-// NewCheckCommand returns the command check.
+// NewCheckCommand returns the check command.
 func NewCheckCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	var signals cli.SignalFlags
@@ -177,7 +177,7 @@ func isWideByDefault(c *cli.Context, q *cli.CheckFlags) bool {
 	return !cli.IsTerminal(c.Stdout) && len(q.Signals.GetVendors()) == 0
 }
 
-// check asks for a person's permissions, and prints the answers. Its error has the exit code.
+// check checks a person's permissions and prints the answers. The error carries the exit code.
 func check(
 	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *CheckOutput,
 ) error {
@@ -202,7 +202,7 @@ func check(
 	} else {
 		out.describeUnknownPermissions(ctx, c)
 		if out.explain && q.Signals == nil && slices.ContainsFunc(out.Decisions, lacksEvent) {
-			c.Messagef("consentd: the event behind an answer isn't known: the server is too old, " +
+			c.Messagef("consentd: deciding event not found: the server is too old, " +
 				"the event was removed, or the id has more than 10,000 events")
 		}
 	}
@@ -228,7 +228,7 @@ func allPermissions(ctx context.Context, c *cli.Context, subject string) ([]stri
 	if cli.IsDenied(err) {
 		text, _ := c.ErrorText(err)
 		return nil, fmt.Errorf(
-			"name the permissions to check, because the policy can't be read: %s", text)
+			"specify the permissions to check, because the policy can't be read: %s", text)
 	}
 	if err != nil {
 		return nil, err
@@ -236,13 +236,13 @@ func allPermissions(ctx context.Context, c *cli.Context, subject string) ([]stri
 
 	// An empty variable in a script moves the permission to the place of the id.
 	if slices.Contains(permissions, subject) {
-		return nil, cli.UsageErrorf("%s is a permission, and the person's id is missing: write "+
+		return nil, cli.UsageErrorf("missing person id (%s is a permission): use "+
 			"'consentd check ID %[1]s'", subject)
 	}
 	return permissions, nil
 }
 
-// askServer adds the answers for the permissions to the output, in as many requests as they need.
+// askServer checks the permissions in chunks, and appends the answers to out.
 func askServer(
 	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *CheckOutput,
 ) error {
@@ -286,7 +286,7 @@ func lacksEvent(d decisionOutput) bool {
 	return needsEvent && len(d.details.GetDecidedBy()) == 0
 }
 
-// reportIgnored names the signals that had no effect on an answer.
+// reportIgnored prints the signals that had no effect on an answer.
 func (out *CheckOutput) reportIgnored(c *cli.Context) {
 	for _, d := range out.Decisions {
 		if ignored := wire.SignalSetOf(d.IgnoredSignals...); ignored != 0 {
@@ -319,14 +319,14 @@ func checkPermissions(
 	return nil
 }
 
-// add takes the common fields of a reply. The output keeps the revision of the first reply, since
-// later replies are at least as new.
+// add stores the common fields of a response. It keeps the first response's revision, since later
+// responses are at least as new.
 func (out *CheckOutput) add(revision string, policy int64, age *durationpb.Duration) {
 	out.Revision = cmp.Or(out.Revision, revision)
 	out.PolicyVersion, out.age = policy, age
 }
 
-// newDecision converts an answer. A missing one is an error, and an unknown decision a denial.
+// newDecision converts an answer. A missing answer is an error, and an unknown decision a denial.
 func newDecision(
 	permission string, answer *consentv1.Answer, failure *statuspb.Status,
 ) decisionOutput {
@@ -343,7 +343,7 @@ func newDecision(
 	case failure != nil:
 		out.Error = &errorOutput{Reason: cli.ReasonOf(failure), Message: cli.StatusText(failure)}
 	case answer == nil:
-		out.Error = &errorOutput{Reason: "UNANSWERED", Message: "the server gave no answer"}
+		out.Error = &errorOutput{Reason: "UNANSWERED", Message: "the server returned no answer"}
 	default:
 		out.Allowed = answer.GetDecision() == consentv1.Decision_DECISION_ALLOW
 		out.Decision = new(cli.AllowText(out.Allowed))
@@ -351,8 +351,8 @@ func newDecision(
 	return out
 }
 
-// exitStatus returns the error with the exit code. A missing answer outweighs a denial, so that an
-// error is never mistaken for a denial.
+// exitStatus returns an error that carries the exit code. A missing answer takes precedence over a
+// denial, so that an error is never mistaken for a denial.
 func (out *CheckOutput) exitStatus(c *cli.Context) error {
 	isMissing := false
 	for _, decision := range out.Decisions {

@@ -97,7 +97,7 @@ func allowedOnlyLinked(explanation *consentv1.Explanation) (ids []linkedOutput) 
 	return ids
 }
 
-// printExplanation prints why one permission is allowed or denied: first in one sentence.
+// printExplanation prints why a permission is allowed or denied, starting with a summary sentence.
 func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 	if d.Error != nil {
 		fmt.Fprintf(w, "%s: no answer: %s\n\n", d.Permission, d.Error.Message)
@@ -134,7 +134,7 @@ func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 		if from.AsTime().After(time.Now()) {
 			when = "from " + cli.TimeCell(from)
 		}
-		fmt.Fprintf(w, "  You may ask for consent on your website, in your app or shop: %s\n", when)
+		fmt.Fprintf(w, "  You may ask for consent on your website, app or premises: %s\n", when)
 	}
 
 	if withSteps {
@@ -144,7 +144,7 @@ func (d *decisionOutput) printExplanation(w io.Writer, withSteps, isPast bool) {
 	fmt.Fprintln(w)
 }
 
-// printSignals prints what the signals of the request say, and which signals are ignored.
+// printSignals prints the meaning of the request's signals, and which of them are ignored.
 func (d *decisionOutput) printSignals(w io.Writer) {
 	for _, step := range d.details.GetSteps() {
 		if step.GetRow() != "signal" {
@@ -176,7 +176,7 @@ func (d *decisionOutput) printEvents(w io.Writer) {
 	}
 }
 
-// printIDs prints the person's other ids with an opt-out: first the one that the sentence is about.
+// printIDs prints the person's other ids that have an opt-out, starting with the deciding id.
 func (d *decisionOutput) printIDs(w io.Writer) {
 	var ids []string
 	hint := ""
@@ -186,7 +186,7 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 			ids = append(ids, id)
 		}
 		if other.GetEvent().GetSubject() == "" {
-			hint = " (to see which, name the person's ids with --also)"
+			hint = " (to identify it, pass the person's ids with --also)"
 		}
 	}
 
@@ -194,11 +194,11 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 		return slices.Contains(ids, id)
 	})
 
-	// An older server names no events of other ids.
+	// Older servers don't return the events of other ids.
 	if len(ids) == 0 {
 		ids, further = further, nil
 		if d.DeniedByLinked {
-			ids = append(ids, "another id of the person, linked with this one")
+			ids = append(ids, "a linked id")
 		}
 	}
 
@@ -218,18 +218,18 @@ func (d *decisionOutput) printAllowedLinked(w io.Writer, isPast bool) {
 	}
 
 	for _, id := range d.AllowedLinked {
-		fmt.Fprintf(w, "  %s under a linked id, pseudonym %s: %s. That applies only to that id.\n",
+		fmt.Fprintf(w, "  %s under a linked id, pseudonym %s: %s. This applies only to that id.\n",
 			label, id.Pseudonym, id.Reason)
 	}
 }
 
-// idsLabel returns the words before the other ids of a person.
+// idsLabel returns the label for the list of a person's other ids.
 func (d *decisionOutput) idsLabel() string {
 	if len(d.byOthers) == 0 || d.decidingEvent() != nil {
 		return "Recorded under"
 	}
 
-	// The explanation's sentence is about something else, so the label says what was recorded.
+	// The summary sentence doesn't mention this event, so the label describes it.
 	other := d.byOthers[0]
 	if event := other.GetEvent(); event.GetAttributes().GetCountry() != "" {
 		day := event.GetOccurredAt().AsTime().Format("2 Jan 2006")
@@ -260,7 +260,7 @@ func (d *decisionOutput) reason() (text, source, advice string) {
 			return step.GetCondition(), step.GetSource(), ""
 		}
 	}
-	return "the server gave no reason", "", ""
+	return "the server returned no reason", "", ""
 }
 
 // countrySuffix returns the failed conditions about the person's country, to continue a sentence.
@@ -274,7 +274,7 @@ func (d *decisionOutput) countrySuffix() string {
 	return text.String()
 }
 
-// withEvent adds date, source and proof of the event that decided to the sentence.
+// withEvent adds the date, source and proof of the deciding event to the summary sentence.
 func (d *decisionOutput) withEvent(text string) string {
 	event := d.decidingEvent()
 	if event == nil {
@@ -300,7 +300,7 @@ func (d *decisionOutput) withEvent(text string) string {
 	case noun != "" && strings.Contains(text, noun):
 		return strings.Replace(text, noun, noun+" of "+when, 1)
 	case event.GetKind() == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
-		return text + "; facts recorded on " + when
+		return text + "; attributes recorded on " + when
 	}
 	return text + " on " + when
 }
@@ -353,18 +353,18 @@ func sourceSuffix(source string) string {
 	return " [" + source + "]"
 }
 
-// recordedEvent returns an event without its id.
+// recordedEvent converts a PersonEvent, dropping its pseudonym.
 func recordedEvent(e *consentv1.PersonEvent) *consentv1.RecordedEvent {
 	return &consentv1.RecordedEvent{Event: e.GetEvent(), Stamp: e.GetStamp(), Caller: e.GetCaller()}
 }
 
-// idOf names the id of an event: as in --also, or by the pseudonym that the server knows.
+// idOf returns the id under which an event is recorded: the --also value, or else the pseudonym.
 func idOf(e *consentv1.PersonEvent) string {
 	return cmp.Or(e.GetEvent().GetSubject(), "a linked id, pseudonym "+e.GetPseudonym())
 }
 
-// decidingEvent returns the latest event that the answer's reason is about, or nil. An answer never
-// allows because of another id.
+// decidingEvent returns the latest event behind the answer's reason, or nil. An event of another id
+// never causes an ALLOW.
 func (d *decisionOutput) decidingEvent() *consentv1.Event {
 	if d.Allowed && len(d.byOthers) > 0 {
 		return nil
@@ -377,7 +377,7 @@ func (d *decisionOutput) decidingEvent() *consentv1.Event {
 	for _, kind := range kinds {
 		for _, decided := range slices.Backward(d.details.GetDecidedBy()) {
 			event := people.EventOf(decided.GetEvent())
-			// NO_CONSENT may come with a refusal of other advertising to the address
+			// For NO_CONSENT, only a refusal of other advertising to the address is relevant.
 			isOther := reason == consent.ReasonNoConsent && event.Covers(d.Permission)
 			if event.Kind == kind && !isOther {
 				return decided.GetEvent()

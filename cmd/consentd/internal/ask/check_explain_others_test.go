@@ -55,7 +55,7 @@ func TestExplainOtherIDs(t *testing.T) {
 			"DENY newsletter/email: processing of the person's data was restricted" + letter},
 		{"guardian", "set ID guardian_authorised=false", "newsletter/email",
 			"DENY newsletter/email: no guardian authorised the consent, which the person couldn't " +
-				"give alone; facts recorded" + letter},
+				"give alone; attributes recorded" + letter},
 		{"erasure", "erase ID", "newsletter/email", "DENY newsletter/email: the person was put on the " +
 			"suppression list on 1 May 2026, 10:00 UTC.\n"},
 		{"another basis denied", "withdraw ID offers/web", "offers/web",

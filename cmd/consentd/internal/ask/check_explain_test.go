@@ -131,7 +131,7 @@ func TestExplainWhenToAsk(t *testing.T) {
 	x := explainer{t, clitest.ShareServer(t)}
 	clitest.Must(t, x.addr, "policy", "apply", clitest.WriteFile(t, "policy.yaml", `purposes:
   newsletter: {direct_marketing: true, bases: [consent], ask_again_after: 90d, channels: {email: }}`))
-	const line = "You may ask for consent on your website, in your app or shop: "
+	const line = "You may ask for consent on your website, app or premises: "
 	wantLines(t, x.explain("newsletter/email"), line, "now$")
 	x.record("refuse bea@example.com newsletter/email")
 	wantLines(t, x.explain("newsletter/email"), line, `from \d{4}-\d\d-\d\dT`)

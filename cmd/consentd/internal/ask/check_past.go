@@ -24,12 +24,13 @@ type hindsightOutput struct {
 	Basis    string `json:"basis"`
 }
 
-// explainByAnyPolicy is Explain, where the newest policy decides about a time before the first.
+// explainByAnyPolicy calls Explain. If the requested time precedes the tenant's first policy, it
+// falls back to the newest policy.
 func explainByAnyPolicy(
 	ctx context.Context, server *cli.Connection, request *consentv1.ExplainRequest,
 ) (*consentv1.ExplainResponse, error) {
-	// An older server doesn't say when the newest policy decided. Its refusal of a question without
-	// or_newest_policy does.
+	// Older servers don't report the fallback, so try without or_newest_policy first. A rejection
+	// shows that the fallback is needed.
 	reply, err := server.Explain(ctx, request)
 	if request.GetAt() == nil || !errors.Is(err, client.ErrInvalid) {
 		return reply, err
@@ -42,15 +43,15 @@ func explainByAnyPolicy(
 	}
 
 	if reply.GetByNewestPolicy() {
-		// The fields about hindsight only repeat the answer and its events.
+		// The hindsight fields would only duplicate the answer and its events.
 		for _, explanation := range reply.GetExplanations() {
 			explanation.InHindsight, explanation.OtherEventsInHindsight = nil, nil
 		}
 		return reply, nil
 	}
 
-	// An older server has the answer in in_hindsight. Its steps are about another answer, from the
-	// time when nothing was recorded.
+	// Older servers return the answer in in_hindsight. Their steps explain the answer for an empty
+	// record, and are dropped.
 	reply.ByNewestPolicy = true
 	for i, explanation := range reply.GetExplanations() {
 		if answer := explanation.GetInHindsight(); answer != nil {
@@ -63,23 +64,23 @@ func explainByAnyPolicy(
 	return reply, nil
 }
 
-// pastHeading says that the answers are past ones, and by which policy they were judged.
+// pastHeading returns the heading of a historical check: its time, policy version and release.
 func (out *CheckOutput) pastHeading() string {
 	switch {
 	case out.ByNewestPolicy:
-		return fmt.Sprintf("There was no policy yet at %s.\nThe answer by everything that is "+
-			"recorded today, today's policy version %d and the rules of consentd %s",
+		return fmt.Sprintf("No policy existed at %s.\nAnswer based on all events known today "+
+			"(current policy version %d, consentd %s)",
 			out.At, out.PolicyVersion, out.Release)
-	case out.PolicyVersion == 0: // a restore has removed what was known then
-		return "The answer of " + out.At
+	case out.PolicyVersion == 0: // a restore discarded the history of that time
+		return "Answer as of " + out.At
 	default:
-		return fmt.Sprintf("The answer of %s, by policy version %d of that time and the rules of "+
-			"consentd %s", out.At, out.PolicyVersion, out.Release)
+		return fmt.Sprintf("Answer as of %s (policy version %d, consentd %s)",
+			out.At, out.PolicyVersion, out.Release)
 	}
 }
 
-// addLater adds to each answer the events that were recorded or retracted after a time, about that
-// time. Links apply whatever their time is, and so do the facts of people.LearnedLater.
+// addLater adds to each answer the events that apply at the given time, but were recorded or
+// retracted after it. Links and the results of people.LearnedLater apply regardless of their time.
 func (out *CheckOutput) addLater(history []*consentv1.RecordedEvent, at time.Time) {
 	learned := people.LearnedLater(history, at)
 	for _, recorded := range history {
@@ -133,7 +134,7 @@ func isLink(e *consentv1.Event) bool {
 		e.GetKind() == consentv1.EventKind_EVENT_KIND_UNLINKED
 }
 
-// printHindsight prints the events that were recorded later, one a line.
+// printHindsight prints the events that were recorded later, one per line.
 func (d *decisionOutput) printHindsight(w io.Writer) {
 	if d.InHindsight != nil {
 		fmt.Fprintf(w, "  In hindsight: %s %s\n", d.InHindsight.Decision, d.InHindsight.Reason)

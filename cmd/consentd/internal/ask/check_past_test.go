@@ -38,8 +38,8 @@ func TestCheckAt(t *testing.T) {
 		got := check("--at", cli.TimeText(at), flag)
 		later := "  In hindsight: DENY WITHDRAWN\n  Recorded later: withdrawn " + withdrawn +
 			", entered on " + at.UTC().Format("2006-01-02T")
-		first := "The answer of " + cli.TimeText(at) + ", by policy version 1 of that time and " +
-			"the rules of consentd " + cli.NewVersion("devel", "unknown").Version + ":\n"
+		first := "Answer as of " + cli.TimeText(at) + " (policy version 1, " +
+			"consentd " + cli.NewVersion("devel", "unknown").Version + "):\n"
 		if got.Code != cli.ExitDone || !strings.HasPrefix(got.Stdout, first) ||
 			!strings.Contains(got.Stdout, later) {
 			t.Errorf("%s: %+v", flag, got)
@@ -71,7 +71,7 @@ func TestCheckAtTimes(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	for flags, want := range map[string]string{
-		"--at 2062-01-10": "is in the future (read in UTC; --timezone names another",
+		"--at 2062-01-10": "is in the future (read in UTC; change it with --timezone",
 		"--at soon":       "soon",
 		"--at 2026-03-15 --timezone Europe/Berlin": "--at 2026-03-15 is read as " +
 			"2026-03-15T00:00:00+01:00",
@@ -102,8 +102,8 @@ func TestCheckAtBeforeFirstPolicy(t *testing.T) {
 		} {
 			got := clitest.Ask(t, addr, "check", "bea@example.com", "recommendations/web", "--at", at)
 			if got.Code != want || strings.Contains(got.Stdout, "In hindsight") ||
-				!strings.Contains(got.Stdout, "There was no policy yet at "+at) ||
-				!strings.Contains(got.Stdout, "today's policy version 1 ") {
+				!strings.Contains(got.Stdout, "No policy existed at "+at) ||
+				!strings.Contains(got.Stdout, "current policy version 1,") {
 				t.Errorf("%s at %s: %+v", addr, at, got)
 			}
 		}

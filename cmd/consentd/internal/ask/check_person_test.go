@@ -122,14 +122,14 @@ func TestSignalFlags(t *testing.T) {
 			&consentv1.Signals{GppSid: []int32{-1}, Vendors: []uint32{12}}, ""},
 		{"no sections", []string{"--gpp", "D", "--gpp-sid", ""}, nil, "omit the flag"},
 		{"sections by name", []string{"--gpp", "D", "--gpp-sid", "usnat"}, nil,
-			`"usnat" is not a section: use numbers, such as 2,7`},
+			`invalid section "usnat": use numbers, such as 2,7`},
 		{"sections of nothing", []string{"--gpp-sid", "2"}, nil, "--gpp-sid requires --gpp"},
 		{"vendors", []string{"--vendor", "12, 755", "--vendor", "2"},
 			&consentv1.Signals{Vendors: []uint32{12, 755, 2}}, ""},
-		{"no vendor", []string{"--vendor", "0"}, nil, `"0" is not a vendor id: use ids`},
-		{"a vendor by name", []string{"--vendor", "google"}, nil, `"google" is not a vendor id`},
-		{"an empty id", []string{"--also", ""}, nil, "a further id is empty"},
-		{"too many ids", strings.Fields(strings.Repeat("--also a ", 8)), nil, "name up to 7"},
+		{"no vendor", []string{"--vendor", "0"}, nil, `invalid vendor id "0": use ids`},
+		{"a vendor by name", []string{"--vendor", "google"}, nil, `invalid vendor id "google"`},
+		{"an empty id", []string{"--also", ""}, nil, "an alias is empty"},
+		{"too many ids", strings.Fields(strings.Repeat("--also a ", 8)), nil, "the limit is 7"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			all := wire.ConsideredAll(0, wire.SignalsOf(tt.want))

@@ -69,7 +69,7 @@ func TestNotUTF8(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, args...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "UTF-8") ||
-			strings.Contains(got.Stderr, "may not have been") {
+			strings.Contains(got.Stderr, "outcome of the write is unknown") {
 			t.Errorf("%q: exit code %d, standard error:\n%s", args, got.Code, got.Stderr)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// maxNamedRows is the number of unusable rows that get a message of their own.
+// maxNamedRows is the maximum number of unusable rows that are reported individually.
 const maxNamedRows = 10
 
 // messenger prints messages on standard error.
@@ -15,7 +15,7 @@ type messenger interface {
 	Messagef(format string, args ...any)
 }
 
-// unusableRows names the first rows of a list that can't be used, and counts all.
+// unusableRows counts a list's unusable rows, and reports the first few.
 type unusableRows struct {
 	to    messenger
 	count int
@@ -28,7 +28,7 @@ func (u *unusableRows) add(file string, line int, err error) {
 	}
 }
 
-// reportRest says how many rows weren't named, and how to see them.
+// reportRest prints the number of unreported rows, and how to see them.
 func (u *unusableRows) reportRest() {
 	if rest := u.count - maxNamedRows; rest > 0 {
 		u.to.Messagef("consentd: %s can't be used: 'consentd segment --out FILE.csv' writes the "+
@@ -36,7 +36,7 @@ func (u *unusableRows) reportRest() {
 	}
 }
 
-// refusedID returns the reason why a check refuses an id.
+// refusedID returns an error if the server would reject the id.
 func refusedID(id string) error {
 	if _, fault := consent.CheckableSubject(id, false); fault != "" {
 		return errors.New("the id " + fault)

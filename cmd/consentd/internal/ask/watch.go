@@ -23,7 +23,7 @@ import (
 	"github.com/consentd/consentd/lists"
 )
 
-// NewWatchCommand returns the command watch.
+// NewWatchCommand returns the watch command.
 func NewWatchCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	list := &watchList{cli: c, options: lists.Options{
@@ -40,7 +40,7 @@ changes, and after an interruption such as a lost connection. To fail closed, tr
 denied during an interruption and after the command exits.`,
 		Example: `  consentd watch recommendations/web --ids audience.txt
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
-		Args: cli.ExactArgs(1, "name one permission, such as newsletter/email"),
+		Args: cli.ExactArgs(1, "expected one permission, such as newsletter/email"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			return runWatch(cmd.Context(), c, &q, list, args[0])
 		}),
@@ -59,7 +59,7 @@ func runWatch(
 	ctx context.Context, c *cli.Context, q *cli.CheckFlags, list *watchList, permission string,
 ) error {
 	if c.Format == cli.FormatYAML {
-		return cli.UsageErrorf("watch has no -o yaml: choose ndjson or table")
+		return cli.UsageErrorf("watch doesn't support -o yaml: use ndjson or table")
 	}
 	question, err := q.Question("")
 	if err != nil {
@@ -76,7 +76,7 @@ func runWatch(
 	if err != nil {
 		return err
 	}
-	defer first.Close() //nolint:errcheck // it was only read
+	defer first.Close() //nolint:errcheck // read-only
 
 	server, err := c.Connect(ctx)
 	if err != nil {
@@ -110,18 +110,18 @@ func runWatch(
 	w.question.Buckets = true
 	err = w.run(ctx, c.Timeout)
 
-	// A signal is the usual end.
+	// A signal is the normal way to stop watching.
 	if ctx.Err() != nil {
 		return nil
 	}
 	return c.DescribePermissionError(ctx, err, permission)
 }
 
-// watchCacheBytes is the least size of a near cache. It holds no records here.
+// watchCacheBytes is the minimum size of a near cache. The watcher caches no records.
 const watchCacheBytes = 16 << 20
 
-// run prints all answers and then their changes, and begins again after each interruption. It
-// returns an error that another attempt would get too, and any error before the first answers.
+// run prints all answers and then their changes, and restarts after each interruption. It returns
+// on a non-retryable error, or on any error before the first full set of answers.
 func (w *watcher) run(ctx context.Context, timeout time.Duration) error {
 	if err := w.waitReady(ctx, timeout); err != nil {
 		return err
@@ -145,8 +145,8 @@ func (w *watcher) run(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// waitReady waits for a proof, made after the call, that the near cache knows all changes. Without
-// a timeout it waits for ever.
+// waitReady blocks until the near cache has caught up with all writes that precede the call. A zero
+// timeout means no limit.
 func (w *watcher) waitReady(ctx context.Context, timeout time.Duration) error {
 	for began := time.Now(); ; {
 		attempt, cancel := context.WithTimeout(ctx, time.Second)
@@ -167,7 +167,7 @@ func (w *watcher) waitReady(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// isFinal reports whether a request would fail again.
+// isFinal reports whether an error is non-retryable.
 func isFinal(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated,
@@ -183,7 +183,7 @@ type watchList struct {
 	options  lists.Options
 	use      audit.ColumnUse
 	subjects []string
-	files    []os.FileInfo // as they were read last; nil if a list is standard input
+	files    []os.FileInfo // as of the last read; nil for standard input
 	checked  time.Time
 }
 
@@ -192,7 +192,7 @@ var errEscapedID = errors.New("the id begins with an apostrophe that may escape 
 	"opt-out could be missed: export the ids unescaped")
 
 func (l *watchList) open() (*lists.Reader, error) {
-	// The state of the files is kept before they are read, so that a later change is noticed.
+	// Stat the files before reading them, so that a concurrent change is detected.
 	if !slices.Contains(l.paths, "-") {
 		files, err := l.stat()
 		if err != nil {
@@ -215,7 +215,7 @@ func (l *watchList) stat() (files []os.FileInfo, err error) {
 	return files, nil
 }
 
-// read reads the ids of a list. Each id is kept once, as it is written.
+// read loads the list's distinct ids, without normalizing them.
 func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	if err := tableflags.ConfirmColumn(ctx, l.cli, list, l.use); err != nil {
 		return err
@@ -257,8 +257,8 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	}
 }
 
-// changed reports whether there is another list, which it has read. An unusable file has no effect
-// until it changes again.
+// changed reloads the list if a file has changed, and reports whether it did. An invalid file is
+// ignored until it changes again.
 func (l *watchList) changed(ctx context.Context) bool {
 	if l.files == nil || time.Since(l.checked) < time.Second {
 		return false
@@ -272,10 +272,10 @@ func (l *watchList) changed(ctx context.Context) bool {
 
 	previous := l.files
 	if err := l.readAgain(ctx); err != nil {
-		if errors.As(err, new(*client.Error)) { // the file isn't the cause, so it is read again
+		if errors.As(err, new(*client.Error)) { // a server error, so retry the same file
 			l.files = previous
 		}
-		l.cli.Messagef("consentd: kept the previous list: %s", err)
+		l.cli.Messagef("consentd: reload failed, keeping the previous list: %s", err)
 		return false
 	}
 	return true
@@ -286,11 +286,11 @@ func (l *watchList) readAgain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer list.Close() //nolint:errcheck // it was only read
+	defer list.Close() //nolint:errcheck // read-only
 	return l.read(ctx, list)
 }
 
-// isUnchangedFile reports whether a file was neither replaced nor written between two looks at it.
+// isUnchangedFile reports whether a file was neither replaced nor modified between two stat calls.
 func isUnchangedFile(before, now os.FileInfo) bool {
 	return os.SameFile(now, before) && now.Size() == before.Size() &&
 		now.ModTime().Equal(before.ModTime())

@@ -13,12 +13,12 @@ import (
 
 // watcher keeps the answers for a list of subjects up to date.
 //
-// The near cache of the SDK follows the change stream of a replica, which names buckets of
-// subjects. It holds no records: replicas answer all questions, and return the buckets with the
-// answers. A subject takes 5 bytes beside its id.
+// The SDK's near cache follows a replica's change stream, which identifies changed buckets of
+// subjects. It caches no records: replicas answer all checks, and return each subject's bucket. The
+// watcher stores 5 bytes per subject, plus the id.
 //
-// Older replicas return no buckets. Then any change makes the watcher read all answers again, but
-// only for a fifth of the time.
+// Older replicas return no buckets. Any change then triggers a recheck of the whole list, throttled
+// to a 20 % duty cycle.
 type watcher struct {
 	server     *client.Client
 	near       *client.NearCache
@@ -28,28 +28,29 @@ type watcher struct {
 	out        *watchOutput
 
 	tenant     *consent.Tenant
-	position   uint64           // the answers include all changes up to it
-	reasons    []consent.Reason // by subject; 0 before the first answer
-	buckets    []uint32         // by subject
+	position   uint64           // log index that the answers reflect
+	reasons    []consent.Reason // per subject; 0 before the first answer
+	buckets    []uint32         // per subject
 	hasBuckets bool             // all buckets are known
-	// By subject: the bucket of the restored spelling, which is 16 for 16.0. Opt-outs under either
-	// spelling apply. It is nil if no id of the list was changed by a tool.
+	// restoredBuckets holds, per subject, the bucket of the original form of a mangled id (16 for
+	// 16.0). Opt-outs under either form apply. It is nil if the list has no mangled ids.
 	restoredBuckets []uint32
-	// By group of watchGroupSize successive subjects: when time may change an answer; zero for never.
+	// next holds, per group of watchGroupSize subjects, the earliest time at which an answer may
+	// change without an event. Zero means never.
 	next []consent.Time
 
-	// When all answers were read last, and how long that took.
+	// End time and duration of the last full recheck.
 	readAllAt   time.Time
 	readAllTook time.Duration
 }
 
 const (
-	// watchGroupSize is the number of subjects to ask about again when time may have changed one.
+	// watchGroupSize is the number of subjects that are rechecked together when an answer expires.
 	watchGroupSize = 5000
-	// watchInterval is the time between two looks at the changes that the near cache has received.
+	// watchInterval is the interval for polling the near cache for changes.
 	watchInterval = 100 * time.Millisecond
-	// watchRereadPause is the time between two readings of all answers for want of buckets, as a
-	// multiple of the time that one takes.
+	// watchRereadPause is the pause between full rechecks when buckets are unavailable, as a
+	// multiple of a recheck's duration.
 	watchRereadPause = 4
 )
 
@@ -58,7 +59,7 @@ var (
 	errStreamClosed = errors.New("the connection to a replica was lost")
 )
 
-// watchCause says why an answer was read.
+// watchCause is the trigger of a recheck.
 type watchCause string
 
 const (
@@ -192,7 +193,7 @@ func isChanged(id string) bool {
 	return changed
 }
 
-// readRestoredBuckets asks for the buckets of the restored spellings of changed ids.
+// readRestoredBuckets fetches the buckets of the original forms of mangled ids.
 func (w *watcher) readRestoredBuckets(ctx context.Context) error {
 	var subjects []int
 	var ids []string
@@ -231,7 +232,7 @@ func (w *watcher) readAll(ctx context.Context, view consent.View, cause watchCau
 	return err
 }
 
-// read reads answers from data as new as the view, and prints those that have changed.
+// read checks the subjects at the view's revision or later, and prints the changed answers.
 func (w *watcher) read(
 	ctx context.Context, view consent.View, subjects []int, cause watchCause,
 ) error {
@@ -261,8 +262,8 @@ func (w *watcher) read(
 	return nil
 }
 
-// applyChunk keeps the answers of a chunk, and prints the new and the changed ones. The subjects
-// begin with the chunk's first id.
+// applyChunk stores a chunk's answers, and prints any that are new or changed. subjects[0] is the
+// index of the chunk's first id.
 func (w *watcher) applyChunk(chunk *client.Chunk, subjects []int, cause watchCause) error {
 	for i := range chunk.Asked() {
 		subject := subjects[i]

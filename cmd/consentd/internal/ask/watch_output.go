@@ -21,21 +21,21 @@ type watchLine struct {
 	Allowed *bool      `json:"allowed,omitempty"`
 	Reason  string     `json:"reason,omitempty"`
 	Cause   watchCause `json:"cause,omitempty"`
-	// Of the types current and interrupted.
+	// Subjects is set for type "current", and Message for type "interrupted".
 	Subjects *int   `json:"subjects,omitempty"`
 	Message  string `json:"message,omitempty"`
 }
 
-// watchOutput prints answers as lines of JSON, or of text with the messages on standard error.
+// watchOutput prints answers as JSON Lines or as text. In text mode, status goes to standard error.
 type watchOutput struct {
 	cli      *cli.Context
 	lines    *bufio.Writer
-	json     *json.Encoder // on lines
+	json     *json.Encoder // writes to lines
 	complete bool          // all answers were printed at least once
-	aliveAt  time.Time     // when the last line of the type current was printed
+	aliveAt  time.Time     // time of the last "current" line
 }
 
-// watchHeartbeat is the time between two lines that show that the command works.
+// watchHeartbeat is the interval between heartbeat lines.
 const watchHeartbeat = 10 * time.Second
 
 func newWatchOutput(c *cli.Context) *watchOutput {
@@ -45,8 +45,8 @@ func newWatchOutput(c *cli.Context) *watchOutput {
 	return &watchOutput{cli: c, lines: lines, json: encoder}
 }
 
-// errOutput is returned if the reader of the answers is gone.
-var errOutput = errors.New("standard output can't be written")
+// errOutput is returned when writing an answer fails, usually because the pipe is closed.
+var errOutput = errors.New("failed to write to standard output")
 
 func outputError(err error) error {
 	if err != nil {
@@ -57,7 +57,7 @@ func outputError(err error) error {
 
 func (o *watchOutput) flush() error { return outputError(o.lines.Flush()) }
 
-// answer prints an answer. Without a cause it is not a change.
+// answer prints an initial answer or, if cause is set, a change.
 func (o *watchOutput) answer(subject string, reason consent.Reason, cause watchCause) error {
 	name, allowed := cli.NameOf(consentv1.Reason(reason)), reason.Allows()
 	if o.cli.Format != cli.FormatTable {
@@ -82,7 +82,7 @@ var causeText = map[watchCause]string{
 	causeEvent: "an event", causeTime: "time", causePolicy: "the policy",
 }
 
-// current prints that all answers are printed.
+// current marks the end of a full set of answers.
 func (o *watchOutput) current(reasons []consent.Reason) error {
 	o.complete, o.aliveAt = true, time.Time{}
 	if o.cli.Format != cli.FormatTable {
@@ -94,13 +94,13 @@ func (o *watchOutput) current(reasons []consent.Reason) error {
 			allowed++
 		}
 	}
-	o.cli.Messagef("%s, %d allowed. Changes follow until Ctrl-C.",
+	o.cli.Messagef("%s, %d allowed. Watching for changes (Ctrl-C to stop).",
 		cli.CountOf(len(reasons), "id"), allowed)
 	return nil
 }
 
-// heartbeat prints the line of current, and again now and then. Without it, neither this command
-// nor its reader would notice that the other has ended before the next change.
+// heartbeat prints a "current" line if one is due. Without heartbeats, neither end of the pipe
+// would notice that the other is gone until the next change.
 func (o *watchOutput) heartbeat(subjects int) error {
 	if o.cli.Format == cli.FormatTable || time.Since(o.aliveAt) < watchHeartbeat {
 		return nil
@@ -109,7 +109,7 @@ func (o *watchOutput) heartbeat(subjects int) error {
 	return cmp.Or(o.write(watchLine{Type: "current", Subjects: &subjects}), o.flush())
 }
 
-// interrupted prints that answers may be outdated until all are printed again.
+// interrupted warns that the answers may be stale until the next full set.
 func (o *watchOutput) interrupted(why error) error {
 	text, _ := o.cli.ErrorText(why)
 	if o.cli.Format == cli.FormatTable {

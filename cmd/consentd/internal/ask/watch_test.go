@@ -224,7 +224,7 @@ func TestWatchFaults(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"newsletter/email"}, cli.ExitUsage, "--ids is missing"},
+		{[]string{"newsletter/email"}, cli.ExitUsage, "missing --ids"},
 		{[]string{"newsletter/email", "--ids", "nowhere.txt"}, cli.ExitFailed, "nowhere.txt"},
 		{[]string{"newsletter/mail", "--ids", ids}, cli.ExitFailed, "newsletter/email"},
 		{[]string{"newsletter/email", "--ids", ids, "-o", "yaml"}, cli.ExitUsage, "ndjson"},

@@ -24,13 +24,13 @@ func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 
 	switch {
 	case flags.Changed("sidecars"):
-		return cli.UsageErrorf("--scenario fleet runs caches in place of --sidecars: use --caches")
+		return cli.UsageErrorf("--scenario fleet doesn't support --sidecars: use --caches")
 	case flags.Changed("reach"):
 		return cli.UsageErrorf("--scenario fleet tracks withdrawals in its caches: remove --reach")
 	case b.findMax:
-		return cli.UsageErrorf("--scenario fleet has no --find-max: use --rate and --require")
+		return cli.UsageErrorf("--scenario fleet doesn't support --find-max: use --rate")
 	case b.WriteRate < 0:
-		return cli.UsageErrorf("--write-rate %v must be at least 0", b.WriteRate)
+		return cli.UsageErrorf("invalid --write-rate %v: must not be negative", b.WriteRate)
 	}
 
 	if flags.Changed("write-rate") && b.WriteRate == 0 {
@@ -39,12 +39,12 @@ func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 	return nil
 }
 
-// fleetGCPercent is GOGC for the scenario fleet. The collector counts each cache's invalidation
+// fleetGCPercent is GOGC for the fleet scenario. The collector counts each cache's invalidation
 // table as live heap, although little of it is resident. With the default of 100, garbage would
 // grow as large as all these tables.
 const fleetGCPercent = 10
 
-// setFleetGC sets the collector's target for the scenario fleet, unless GOGC is set.
+// setFleetGC sets the collector's target for the fleet scenario, unless GOGC is set.
 func setFleetGC() (undo func()) {
 	if _, isSet := os.LookupEnv("GOGC"); isSet {
 		return func() {}

@@ -89,16 +89,17 @@ func startLocalCluster(
 func (o localConfig) validate(scenario string) error {
 	switch {
 	case scenario == scenarioLeaderKill && o.replicas < 3:
-		return cli.UsageErrorf("--replicas %d: leader-kill needs 3 or more, so that the "+
-			"others can elect a new leader", o.replicas)
+		return cli.UsageErrorf("invalid --replicas %d: leader-kill requires at least 3", o.replicas)
 	case o.replicas < 1 || o.replicas > maxLocalProcesses:
-		return cli.UsageErrorf("--replicas %d must be 1 to %d", o.replicas, maxLocalProcesses)
+		return cli.UsageErrorf("invalid --replicas %d: must be between 1 and %d",
+			o.replicas, maxLocalProcesses)
 	case o.sidecars < 0 || o.sidecars > maxLocalProcesses:
-		return cli.UsageErrorf("--sidecars %d must be 0 to %d", o.sidecars, maxLocalProcesses)
+		return cli.UsageErrorf("invalid --sidecars %d: must be between 0 and %d",
+			o.sidecars, maxLocalProcesses)
 	case o.processors < 0:
-		return cli.UsageErrorf("--server-processors %d must be at least 1", o.processors)
+		return cli.UsageErrorf("invalid --server-processors %d: must be positive", o.processors)
 	case o.maxInFlight < 0:
-		return cli.UsageErrorf("--server-max-in-flight %d must be at least 1", o.maxInFlight)
+		return cli.UsageErrorf("invalid --server-max-in-flight %d: must be positive", o.maxInFlight)
 	}
 	return nil
 }
@@ -178,11 +179,11 @@ func (o *localCluster) newProcess(name string, args ...string) *processes.Proces
 // freeAddresses returns n unused TCP addresses.
 func freeAddresses(n int) (all []string, err error) {
 	for range n {
-		listener, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // it takes no time
+		listener, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // doesn't block
 		if err != nil {
 			return nil, err
 		}
-		//nolint:errcheck,gocritic // open until all are found, so that they differ
+		//nolint:errcheck,gocritic // keep all listeners open, so that the ports are distinct
 		defer listener.Close()
 		all = append(all, listener.Addr().String())
 	}
@@ -194,7 +195,7 @@ func (o *localCluster) stop() {
 	processes.StopAll(o.sidecars...)
 	processes.StopAll(o.replicas...)
 	if err := os.RemoveAll(o.dir); err != nil {
-		o.cli.Messagef("%s couldn't be removed: %v", o.dir, err)
+		o.cli.Messagef("failed to remove %s: %v", o.dir, err)
 	}
 }
 
@@ -220,7 +221,7 @@ func (o *localCluster) String() string {
 	return text
 }
 
-// KillLeader kills the leader, and returns its name and the processor time that it had used.
+// KillLeader kills the leader, and returns its name and total CPU time.
 func (o *localCluster) KillLeader() (string, time.Duration, error) {
 	c := *o.cli
 	c.Addr, c.Credentials = o.socket(o.replicas[0].Name), cli.ClientCredentials{}
@@ -231,7 +232,7 @@ func (o *localCluster) KillLeader() (string, time.Duration, error) {
 	}
 	leader := o.replica(status.GetLeader())
 	if leader == nil {
-		return "", 0, errors.New("nobody leads")
+		return "", 0, errors.New("the cluster has no leader")
 	}
 	return leader.Name, leader.Kill(), nil
 }
@@ -259,7 +260,7 @@ func (o *localCluster) replica(name string) *processes.Process {
 func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
 		Use: "empty-handler SOCKET", Hidden: true, Args: cobra.ExactArgs(1),
-		Short: "Answer checks without deciding anything, for a comparison",
+		Short: "Serve an empty gRPC handler as a baseline",
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			listener, err := (&net.ListenConfig{}).Listen(cmd.Context(), "unix", args[0])
 			if err != nil {

@@ -1,4 +1,4 @@
-// Package caller has the command caller.
+// Package caller implements the caller command.
 package caller
 
 import (
@@ -24,7 +24,7 @@ type callerFlags struct {
 	revokeOld bool
 }
 
-// NewCommand returns the command caller.
+// NewCommand returns the caller command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	f := &callerFlags{Context: c}
 	group := cli.NewGroup("caller", "Manage callers and roles (authentication, authorization)",
@@ -46,7 +46,8 @@ func NewCommand(c *cli.Context) *cobra.Command {
 	return group
 }
 
-// command returns a command with up to one argument. It refuses global flags that resemble its own.
+// command builds a subcommand with at most one argument. It rejects global flags that are easily
+// confused with the subcommand's flags.
 func (f *callerFlags) command(cmd cobra.Command, run func(name string) error) *cobra.Command {
 	cmd.RunE = f.WrapRun(func(cmd *cobra.Command, args []string) error {
 		err := cli.RefuseClientFlags(cmd, map[string]string{
@@ -102,7 +103,7 @@ Two shorthands expand to the roles that console users need:
 			", officer, marketing")
 	flags.StringSliceVar(&f.entry.Tenants, "tenants", nil,
 		"restrict the caller to these tenants, as `NAME,...` (default: all tenants)")
-	cobra.CheckErr(flags.SetAnnotation("tenants", cli.OfOneCall, []string{}))
+	cobra.CheckErr(flags.SetAnnotation("tenants", cli.FlagOnly, []string{}))
 	flags.StringVar(&f.entry.Expires, "expires", "",
 		"`TIME` at which the token expires, such as 2027-06-30 (default: never)")
 	flags.StringVar(&f.entry.Certificate, "certificate", "",
@@ -112,7 +113,7 @@ Two shorthands expand to the roles that console users need:
 	return cmd
 }
 
-// jobs are the roles that people need for their work in the console.
+// jobs maps the --role shorthands for console users to their roles.
 var jobs = map[string][]string{
 	"officer":   {"check", "record", "read", "erase", "observe"},
 	"marketing": {"check", "refuse", "read"},
@@ -164,7 +165,7 @@ func (f *callerFlags) rotate(name string) error {
 
 func callerName(_ *cobra.Command, args []string) error {
 	if len(args) != 1 {
-		return cli.UsageErrorf("name one caller, such as shop-web")
+		return cli.UsageErrorf("expected one caller, such as shop-web")
 	}
 	if err := callers.CheckName(args[0]); err != nil {
 		return cli.UsageErrorf("%w", err)
@@ -182,10 +183,10 @@ type callerOutput struct {
 	Hashes       []string `json:"token_sha256"` // newest first
 	Token        string   `json:"token,omitempty"`
 
-	MaxChecksPerSecond *int64 `json:"max_checks_per_second"` // null for any number
+	MaxChecksPerSecond *int64 `json:"max_checks_per_second"` // null if unlimited
 }
 
-// newCallerOutput describes a caller. It returns nothing of an unknown one.
+// newCallerOutput describes a caller. It returns the zero value for an unknown name.
 func newCallerOutput(list *callers.List, name string) callerOutput {
 	caller := list.ByName(name)
 	if caller == nil {
@@ -205,7 +206,7 @@ func newCallerOutput(list *callers.List, name string) callerOutput {
 	return out
 }
 
-// tokenNames names tokens by the beginnings of their hashes.
+// tokenNames identifies tokens by their hash prefixes.
 func tokenNames(hashes []string) string {
 	var names []string
 	for _, hash := range hashes {
@@ -220,7 +221,7 @@ func (f *callerFlags) add(name string) error {
 			strings.Join(callers.RoleNames(), ", "))
 	}
 	if end, err := callers.ParseExpiry(f.entry.Expires); err == nil && !end.After(time.Now()) {
-		return cli.UsageErrorf("--expires %s is in the past: set a later day, or omit it",
+		return cli.UsageErrorf("--expires %s is in the past: use a later date, or omit it",
 			f.entry.Expires)
 	}
 
@@ -231,7 +232,7 @@ func (f *callerFlags) add(name string) error {
 		f.entry.Token = callers.NewToken()
 	}
 
-	// Adding the entry to an empty file tells a mistake in the flags from a fault in the real file.
+	// Validate the entry against an empty file first, to distinguish flag errors from file errors.
 	if _, err := callers.Add(nil, f.entry, time.Now()); err != nil {
 		return cli.UsageErrorf("%w", err)
 	}
@@ -256,13 +257,13 @@ func (f *callerFlags) add(name string) error {
 	use := "write it to a file that only the application can read, and pass that file with " +
 		"--token-file"
 	if slices.Contains(roles, "read") {
-		use += ". A person signs in to the console with it"
+		use += ". The token also works for signing in to the console"
 	}
-	f.Messagef("consentd: added %s. This is its token, which can't be shown again: %s", name, use)
+	f.Messagef("consentd: added %s. Its token is shown only once: %s", name, use)
 	return f.printToken(out, f.entry.Token)
 }
 
-// expandJobs returns the roles for the values of --role, which may be jobs. Each role is kept once.
+// expandJobs expands the shorthands in --role, and removes duplicates.
 func expandJobs(given []string, hasSomeTenants bool) []string {
 	var roles []string
 	for _, name := range given {
@@ -272,7 +273,7 @@ func expandJobs(given []string, hasSomeTenants bool) []string {
 		}
 
 		for _, role := range expanded {
-			// A caller with some tenants can't observe, which is about the whole cluster.
+			// The observe role is cluster-wide, so a tenant-scoped caller can't have it.
 			isLeftOut := isJob && role == "observe" && hasSomeTenants
 			if !isLeftOut && !slices.Contains(roles, role) {
 				roles = append(roles, role)
@@ -286,7 +287,7 @@ func expandJobs(given []string, hasSomeTenants bool) []string {
 func (f *callerFlags) printToken(out callerOutput, token string) error {
 	out.Token = token
 	if err := f.Print(out, func(w io.Writer) { fmt.Fprintln(w, token) }); err != nil {
-		return fmt.Errorf("the token of %s is lost, because %w: create another one with "+
+		return fmt.Errorf("failed to print the token for %s: %w: create a new one with "+
 			"'consentd caller rotate %[1]s'", out.Name, err)
 	}
 	return nil
@@ -297,7 +298,7 @@ func (f *callerFlags) revoke(name string) error {
 	out, err := f.edit(name, func(text []byte, now time.Time, old callerOutput) ([]byte, error) {
 		if before = old; len(old.Hashes) == 1 {
 			return nil, fmt.Errorf("%s has only one token, so nothing was revoked: run "+
-				"'consentd caller rotate %s' first, and change the application to the new "+
+				"'consentd caller rotate %s' first, and switch the application to the new "+
 				"token", name, name)
 		}
 		return callers.RevokeOldTokens(text, name, now)
@@ -306,7 +307,7 @@ func (f *callerFlags) revoke(name string) error {
 		return err
 	}
 	return f.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "%s keeps the token %s; revoked: %s\n", name, tokenNames(out.Hashes),
+		fmt.Fprintf(w, "%s: kept token %s, revoked %s\n", name, tokenNames(out.Hashes),
 			tokenNames(before.Hashes[len(out.Hashes):]))
 	})
 }
@@ -323,8 +324,8 @@ func (f *callerFlags) remove(name string) error {
 	return f.Print(removed, func(w io.Writer) { fmt.Fprintf(w, "removed %s\n", name) })
 }
 
-// edit changes the callers file, and returns how a caller stands there now. change gets how it
-// stood before. Only Add gets the text of a missing file, which is nil.
+// edit applies change to the callers file, and returns the caller's new entry. change receives the
+// old entry. A missing file is an error, except for the add command, which gets nil text.
 func (f *callerFlags) edit(
 	name string, change func(text []byte, now time.Time, old callerOutput) ([]byte, error),
 ) (out callerOutput, err error) {
@@ -334,7 +335,7 @@ func (f *callerFlags) edit(
 			return nil, fmt.Errorf("%s: %w: 'consentd caller add' creates one", f.file, fs.ErrNotExist)
 		}
 		var old callerOutput
-		if list, err := callers.Parse(text, now); err == nil { // change reports an error
+		if list, err := callers.Parse(text, now); err == nil { // change reports parse errors
 			old = newCallerOutput(list, name)
 		}
 		edited, err := change(text, now, old)
@@ -350,7 +351,7 @@ func (f *callerFlags) edit(
 	return out, err
 }
 
-// fileError adds the name of the file to its faults.
+// fileError adds the file name to a validation error.
 func (f *callerFlags) fileError(err error) error {
 	if _, isFaulty := errors.AsType[*callers.FileError](err); isFaulty {
 		return fmt.Errorf("invalid callers file %s, nothing was changed:\n%w", f.file, err)

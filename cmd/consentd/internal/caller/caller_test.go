@@ -147,7 +147,7 @@ func TestRefusedCallerCommands(t *testing.T) {
 		{"add a --role check", one, cli.ExitFailed, "caller a exists"},
 		{"add b --role check --certificate a", one, cli.ExitFailed, "belongs to the caller a"},
 		{"add b/c --role check", one, cli.ExitUsage, "not a valid caller name"},
-		{"rotate", one, cli.ExitUsage, "name one caller"},
+		{"rotate", one, cli.ExitUsage, "expected one caller"},
 		{"rotate b", one, cli.ExitFailed, "unknown caller \"b\""},
 	}
 	for _, tt := range tests {

@@ -1,4 +1,4 @@
-// Package console has the command console.
+// Package console implements the console command.
 package console
 
 import (
@@ -32,10 +32,10 @@ type consoleFlags struct {
 	cert, key string
 	zone      timeline.Timezone
 	noBrowser bool
-	options   console.Options // the flags write into these
+	options   console.Options // populated by flags
 }
 
-// NewCommand returns the command console.
+// NewCommand returns the console command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	f := &consoleFlags{}
 	cmd := &cobra.Command{
@@ -76,7 +76,7 @@ roles.`,
 			code = strings.ToUpper(strings.TrimSpace(code))
 			f.options.Country = code
 			if lists.CallingCode(code) == "" {
-				return fmt.Errorf("%q is not a country code: use two letters, such as DE", code)
+				return fmt.Errorf("invalid country code %q: use two letters, such as DE", code)
 			}
 			return nil
 		})
@@ -84,7 +84,7 @@ roles.`,
 	return cmd
 }
 
-// connectionFlags returns the given flags by which other commands reach the same servers.
+// connectionFlags returns the connection flags that were set, for use in suggested commands.
 func connectionFlags(cmd *cobra.Command) string {
 	var words []string
 	for _, name := range []string{"addr", "server-name", "ca", "cert", "cert-key", "token-file"} {
@@ -129,8 +129,8 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 		}
 		defer options.Client.Close()
 		options.Announce = func(link string) {
-			c.Messagef("consentd: that link worked once. For another browser, or after the "+
-				"session has ended: %s", link)
+			c.Messagef("consentd: sign-in links are single-use. Link for another browser or a "+
+				"new session: %s", link)
 		}
 	} else {
 		if c.Credentials.Token != "" {
@@ -184,12 +184,12 @@ func requireCallers(ctx context.Context, pages *console.Console, log *slog.Logge
 
 	err := pages.CheckCallers(ctx)
 	if errors.Is(err, console.ErrNoCallers) {
-		return cli.UsageErrorf("--tls-cert lets other machines in: %w", err)
+		return cli.UsageErrorf("a shared console (--tls-cert) requires authentication: %w", err)
 	}
 
 	// The console may start regardless, because nobody can sign in before a server answers.
 	if err != nil {
-		log.Warn("no server answers yet", "error", err)
+		log.Warn("no server is reachable yet", "error", err)
 	}
 	return nil
 }
@@ -206,7 +206,7 @@ func (f *consoleFlags) servePages(
 	if c.OnTerminal() && !f.noBrowser {
 		remove, err := openBrowser(ctx, pages.Link())
 		if err != nil {
-			c.Messagef("consentd: no browser could be opened (%v): open the link yourself", err)
+			c.Messagef("consentd: failed to open a browser (%v): open the link manually", err)
 		}
 		defer remove()
 	}
@@ -234,7 +234,7 @@ func (f *consoleFlags) secure(
 	if err != nil {
 		return nil, nil, err
 	}
-	_, port, _ := net.SplitHostPort(listener.Addr().String()) // a TCP listener has one
+	_, port, _ := net.SplitHostPort(listener.Addr().String()) // TCP addresses always parse
 	leaf := store.Current().Chain[0]
 	names := leaf.DNSNames
 	for _, ip := range leaf.IPAddresses {

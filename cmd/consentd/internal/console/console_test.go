@@ -91,7 +91,7 @@ func TestConsoleServesItsLink(t *testing.T) {
 			t.Errorf("%s: status %d", address, reply.StatusCode)
 		}
 	}
-	if !strings.Contains(messages.String(), "that link worked once") {
+	if !strings.Contains(messages.String(), "sign-in links are single-use") {
 		t.Errorf("there is no next link:\n%s", messages.String())
 	}
 	if code := stop(); code != 0 {

@@ -1,4 +1,4 @@
-// Package importtable implements the command import-table, which migrates a consent table.
+// Package importtable implements the import-table command, which migrates a consent table.
 package importtable
 
 import (
@@ -22,7 +22,7 @@ import (
 // would collect hundreds of times a second.
 const heapGrowth = 16 << 20
 
-// NewCommand returns the command import-table.
+// NewCommand returns the import-table command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{

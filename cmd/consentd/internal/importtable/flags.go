@@ -17,7 +17,7 @@ import (
 )
 
 type flags struct {
-	layout  consenttable.Layout // most flags write into it
+	layout  consenttable.Layout // populated by flags
 	answers []string
 	at      string
 	zone    timeline.Timezone
@@ -91,7 +91,7 @@ func (f *flags) setMap(text string) error {
 
 func (f *flags) setSkip(value string) error { return f.addPurpose(strings.TrimSpace(value)) }
 
-// addPurpose maps a value to further permissions, or skips it if there are none.
+// addPurpose adds permissions to a value's mapping. Without permissions, the value is skipped.
 func (f *flags) addPurpose(value string, permissions ...string) error {
 	if f.layout.Purposes == nil {
 		f.layout.Purposes = map[string][]string{}

@@ -23,7 +23,7 @@ type job struct {
 	table  *consenttable.Table
 
 	out   output
-	epoch uint64 // of the revisions so far; a restore changes it
+	epoch uint64 // epoch of the revisions seen so far; a restore changes it
 }
 
 func (j *job) close() {
@@ -31,7 +31,7 @@ func (j *job) close() {
 	j.server.Close()
 }
 
-// validateSamples finds the errors that only the server knows, such as a missing role.
+// validateSamples dry-runs sample rows to catch server-side errors, such as a missing role.
 func (j *job) validateSamples(ctx context.Context) error {
 	// A row of the table may have two samples, which need different numbers.
 	samples := j.table.Samples
@@ -121,7 +121,7 @@ func (j *job) writeRows(
 	return rejected.err(j.table)
 }
 
-// isRestored reports whether a revision has another epoch than the earlier ones.
+// isRestored reports whether a revision's epoch differs from that of earlier revisions.
 func (j *job) isRestored(token string) bool {
 	revision, err := consent.ParseRevision(token)
 	if err != nil || revision.Index == 0 { // the index is 0 until the server has written a row
@@ -136,11 +136,11 @@ const maxListedRejections = 10
 // rejections are the rows that the server has rejected.
 type rejections struct {
 	count   int
-	numbers []uint64 // of the first rows
+	numbers []uint64 // row numbers of the first rejections
 	reasons []string
 }
 
-// add notes the result of a row, if it is a rejection.
+// add records a row's result if it is a rejection.
 func (r *rejections) add(number uint64, result *consentv1.ImportRowResult) {
 	if result.GetStatus() == nil {
 		return

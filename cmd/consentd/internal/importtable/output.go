@@ -22,8 +22,7 @@ type output struct {
 	Number   uint64   `json:"number,omitempty"` // for --undo
 }
 
-// results are the numbers of rows by their effect. A row is written if it changed the record for
-// any of its permissions.
+// results counts rows by effect. A row counts as written if it changed any of its permissions.
 type results struct {
 	Written    int `json:"written"`
 	Unchanged  int `json:"unchanged"`
@@ -76,7 +75,7 @@ func (out *output) table(w io.Writer) {
 	}
 }
 
-// warn names the consents that allow less than the user may expect.
+// warn prints a warning for imported consents that won't take effect.
 func (j *job) warn() {
 	for _, counts := range j.out.Permissions {
 		if reason := j.whyIneffective(counts.Permission); reason != "" && counts.Consents > 0 {

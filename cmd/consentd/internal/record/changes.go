@@ -13,8 +13,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// changeOutput is a permission with a decision or reason that an event changed. The subject is only
-// set for links, which concern several.
+// changeOutput is a permission whose decision or reason an event changed. Subject is set only if
+// the command involves several ids.
 type changeOutput struct {
 	Subject    string `json:"subject,omitempty"`
 	Permission string `json:"permission"`
@@ -30,8 +30,8 @@ func (o changeOutput) ends() bool {
 	return o.From == allow && o.To != allow
 }
 
-// answerOutput is the answer that holds for a permission after an event: that of check without
-// further flags. The subject is only set for links.
+// answerOutput is a permission's answer after an event, as a check without flags would return it.
+// Subject is set only if the command involves several ids.
 type answerOutput struct {
 	Subject    string `json:"subject,omitempty"`
 	Permission string `json:"permission"`
@@ -39,16 +39,16 @@ type answerOutput struct {
 	Decision   string `json:"decision"`
 	Reason     string `json:"reason"`
 
-	before, after answer // for the table
-	isNamed       bool   // by the event, or probably meant by it
+	before, after answer // used for table output
+	isNamed       bool   // the event names the permission, possibly with a typo
 }
 
-// answer holds the answer to check without further flags, and the one with the most permissive
-// parameters: a business, and similar goods.
+// answer holds the results of a default check (usual), and of a check with the most permissive
+// flags, --business and --similar-goods (widest).
 type answer struct{ usual, widest *consentv1.Answer }
 
-// text returns the usual answer. It adds the answer with a flag of check, if only that answer
-// allows the permission, or names an opt-out.
+// text formats the usual answer. It appends the widest answer and its flag if only the widest
+// answer is ALLOW, or if it reveals an opt-out.
 func (a answer) text() string {
 	text := answerText(a.usual)
 	needsFlag := !isAllowed(a.usual) && isAllowed(a.widest)
@@ -64,7 +64,7 @@ func (a answer) text() string {
 	return fmt.Sprintf("%s (%s with %s)", text, answerText(a.widest), flag)
 }
 
-// mayAllow reports whether check allows the permission, with or without further flags.
+// mayAllow reports whether the usual or the widest answer is ALLOW.
 func (a answer) mayAllow() bool { return isAllowed(a.usual) || isAllowed(a.widest) }
 
 func answerText(a *consentv1.Answer) string {
@@ -75,12 +75,12 @@ func isAllowed(a *consentv1.Answer) bool {
 	return a.GetDecision() == consentv1.Decision_DECISION_ALLOW
 }
 
-// fewAnswers is how many answers record lists even if an event about everything changed none.
+// fewAnswers is the maximum number of answers for which unaffected answers are listed too.
 const fewAnswers = 5
 
-// compare returns the answers that an event is about, and the changes, by subject and in the order
-// of the policy. If no policy covers a name in the event, the answers include those that it
-// probably meant, and all that are still allowed. It returns nil without a policy.
+// compare returns the answers that the event affects, and the changes, ordered by subject and then
+// as in the policy. If the event has an unknown name, the answers also include the likely intended
+// permissions, and all that are still allowed. It returns nil if the tenant has no policy.
 func (w *recordWrite) compare(
 	uncovered []uncoveredName,
 ) (held []answerOutput, changes []changeOutput) {
@@ -99,11 +99,12 @@ func (w *recordWrite) compare(
 	// A short list is shown in full. In a long list, unchanged answers would hide the changes.
 	listsAll := len(named)*len(permissions) <= fewAnswers
 
-	// A confirmation also lists permissions of the policy, whose address it doesn't reach.
-	misspelt := slices.DeleteFunc(slices.Clone(uncovered), func(name uncoveredName) bool {
+	// A confirmation also reports known permissions as uncovered if its method can't confirm their
+	// channel. These aren't typos.
+	misspelled := slices.DeleteFunc(slices.Clone(uncovered), func(name uncoveredName) bool {
 		return slices.Contains(permissions, name.Name)
 	})
-	meant := likelyPermissions(misspelt, permissions)
+	meant := likelyPermissions(misspelled, permissions)
 
 	held, changes = []answerOutput{}, []changeOutput{}
 	for _, person := range subjects {
@@ -125,9 +126,9 @@ func (w *recordWrite) compare(
 			hasChanged := out.before.text() != out.after.text()
 			isConcerned := out.isNamed || hasChanged
 
-			// An opt-out with a misspelt name may have been meant for any permission that is still
-			// allowed.
-			mayBeMissed := len(misspelt) > 0 && out.after.mayAllow()
+			// An opt-out with a misspelled name may have been meant for any permission that is
+			// still allowed.
+			mayBeMissed := len(misspelled) > 0 && out.after.mayAllow()
 			if listsAll || isConcerned || mayBeMissed {
 				held = append(held, out)
 			}
@@ -136,9 +137,9 @@ func (w *recordWrite) compare(
 	return held, changes
 }
 
-// likelyPermissions returns the permissions that misspelt names probably meant.
-func likelyPermissions(misspelt []uncoveredName, permissions []string) (likely []string) {
-	for _, name := range misspelt {
+// likelyPermissions returns the permissions that misspelled names probably meant.
+func likelyPermissions(misspelled []uncoveredName, permissions []string) (likely []string) {
+	for _, name := range misspelled {
 		meant := name.likely(permissions)
 		for _, permission := range permissions {
 			if meant != "" && name.counterpart(permission) == meant {
@@ -180,8 +181,8 @@ func (o *answerOutput) change() changeOutput {
 	}
 }
 
-// reportOpened names the permissions that a link or a fact opens or closes. Nobody named them, and
-// other ids of the person are concerned too.
+// reportOpened prints the permissions that a link, unlink, retraction or attribute newly allows or
+// denies. These events name no permissions, and may affect the person's other ids.
 func reportOpened(c *cli.Context, w *recordWrite) {
 	switch w.events[0].GetKind() {
 	case consentv1.EventKind_EVENT_KIND_LINKED, consentv1.EventKind_EVENT_KIND_UNLINKED,
@@ -241,21 +242,21 @@ func warnBroadWithdrawal(ctx context.Context, c *cli.Context, changes []changeOu
 	switch {
 	case len(ended) == 0:
 	case dryRun:
-		c.Messagef("consentd: --all would also deny what doesn't rest on consent: %s. Use "+
-			"--consents-only to keep that allowed", joinNames(ended))
+		c.Messagef("consentd: --all would also deny permissions not based on consent: %s. Use "+
+			"--consents-only to keep them allowed", joinNames(ended))
 	default:
-		c.Messagef("consentd: --all also denied what doesn't rest on consent: %s. If the person "+
-			"only withdrew consents, undo this event with 'consentd record retract', and use "+
-			"--consents-only", joinNames(ended))
+		c.Messagef("consentd: --all also denied permissions not based on consent: %s. If the "+
+			"person only withdrew consents, undo this event with 'consentd record retract', and "+
+			"use --consents-only", joinNames(ended))
 	}
 }
 
-// reportUnknown reports the subjects without a record before the write, which may be misspelt.
-// Consents and attributes are often the first event of a subject.
+// reportUnknown warns about ids that had no record before the write, and may be misspelled.
+// Consents, refusals and attributes are exempt, because they are often a new user's first event.
 func reportUnknown(c *cli.Context, w *recordWrite) {
 	var unknown []string
 	switch event := w.events[0]; event.GetKind() {
-	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
+	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, consentv1.EventKind_EVENT_KIND_REFUSED:
 		return
 	case consentv1.EventKind_EVENT_KIND_RETRACTED, consentv1.EventKind_EVENT_KIND_LINKED,
 		consentv1.EventKind_EVENT_KIND_UNLINKED:
@@ -303,7 +304,7 @@ func printAnswers(w io.Writer, held []answerOutput) {
 		fmt.Fprintf(w, "%s\t%s\t%s\n", o.Permission, o.before.text(), o.after.text())
 	}
 	if more := len(held) - len(shown); more > 0 {
-		fmt.Fprintf(w, "and %d more, which -o json lists\n", more)
+		fmt.Fprintf(w, "and %d more (use -o json to list all)\n", more)
 	}
 }
 

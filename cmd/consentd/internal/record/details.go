@@ -18,11 +18,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// detail is a key=value argument of record, for a field too rare for a flag. The key is its name.
+// detail is a key=value argument that sets a rarely used event field. The key is the field's name.
 type detail struct {
 	key, value string // the value is an example
 	help       string
-	in         string // the event's field with the message that has the key; empty for the event
+	in         string // the event's submessage that contains the field; empty for the event itself
 }
 
 // clearValue is the value that removes a date or country from the record.
@@ -104,9 +104,9 @@ func (f *recordFlags) setDetail(event *consentv1.Event, v verb, key, value strin
 	i := slices.IndexFunc(all, func(d detail) bool { return d.key == key })
 	switch {
 	case i < 0 && len(all) == 0:
-		return cli.UsageErrorf("record %s takes no %s=", v.name, key)
+		return cli.UsageErrorf("record %s doesn't accept %s=", v.name, key)
 	case i < 0:
-		return cli.UsageErrorf("record %s takes no %s=; available: %s", v.name, key,
+		return cli.UsageErrorf("record %s doesn't accept %s=; available: %s", v.name, key,
 			strings.Join(detailKeys(v), ", "))
 	case value == "":
 		return cli.UsageErrorf("%s= has no value", key)
@@ -125,7 +125,7 @@ func (f *recordFlags) setDetail(event *consentv1.Event, v verb, key, value strin
 	parsed, err := f.parseDetail(field, value)
 	if err == nil && key == "objection" && event.GetObjection() != 0 &&
 		event.GetObjection().Number() != parsed.Enum() {
-		err = errors.New("--marketing sets another kind: remove one of the two")
+		err = errors.New("conflicts with --marketing: remove one of the two")
 	}
 	if err != nil {
 		return cli.UsageErrorf("%s=%s: %w", key, value, err)
@@ -157,7 +157,7 @@ func (f *recordFlags) parseDetail(
 	case key == "notice_hash":
 		hash, fault := hex.DecodeString(value)
 		if parsed = hash; fault != nil || len(hash) != 32 {
-			err = errors.New("a SHA-256 is written as 64 hexadecimal digits")
+			err = errors.New("expected a SHA-256 hash of 64 hexadecimal digits")
 		}
 	case key == "objection":
 		kind, fault := cli.ParseEnum[consentv1.ObjectionKind](value)

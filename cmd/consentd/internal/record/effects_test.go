@@ -27,7 +27,7 @@ func TestChangesOfWithdrawal(t *testing.T) {
 
 	all := clitest.Ask(t, addr, append(withdraw, "--all", "--dry-run")...)
 	if !strings.Contains(all.Stderr,
-		"would also deny what doesn't rest on consent: "+letters+". Use --consents-only") {
+		"would also deny permissions not based on consent: "+letters+". Use --consents-only") {
 		t.Errorf("standard error:\n%s", all.Stderr)
 	}
 	calls := changeOutput{"", "newsletter/phone", "ALLOW", "CONSENT", "DENY", "WITHDRAWN"}
@@ -53,7 +53,7 @@ func TestChangesOfWithdrawal(t *testing.T) {
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--all")
 	if !strings.Contains(got.Stdout,
 		"newsletter/post  ALLOW LEGITIMATE_INTEREST  DENY WITHDRAWN\n") ||
-		!strings.Contains(got.Stderr, "also denied what doesn't rest on consent: "+letters) {
+		!strings.Contains(got.Stderr, "also denied permissions not based on consent: "+letters) {
 		t.Errorf("%+v", got)
 	}
 	if again := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com",
@@ -134,7 +134,8 @@ func TestWriteWhileChecksPause(t *testing.T) {
 		})
 
 		got := clitest.Ask(t, addr, "record", "withdraw", "anna", "p")
-		want := "the event is written, but the answers can't be shown, because checks fail now: " +
+		want := "the event is written, but the answers can't be shown, " +
+			"because checks are failing: " +
 			"the replicas were upgraded (" + reason + ")"
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, want) {
 			t.Errorf("%s: %+v", reason, got)
@@ -270,15 +271,15 @@ func TestRepeatedConsent(t *testing.T) {
 	)
 	clitest.Must(t, addr, append(grant, "--at", "2026-07-10T09:00:00Z")...)
 	const (
-		again  = ", sent again. An opt-out"
+		again  = ". An opt-out"
 		remedy = ". To record a new one, add its own --proof, or its time with --at"
 	)
 	for _, tt := range []struct{ name, event, effect, says string }{
 		{"at once", "", "UNCHANGED",
-			"the event of 2026-07-10T09:00:00Z is recorded already" + remedy},
+			"the event of 2026-07-10T09:00:00Z is already recorded" + remedy},
 		{"after a withdrawal", "withdraw", "SUPERSEDED",
-			"may be the event of 2026-07-10T09:00:00Z" + again},
-		{"after an erasure", "erase", "SUPERSEDED", "may be the event" + again},
+			"may be a replay of the event of 2026-07-10T09:00:00Z" + again},
+		{"after an erasure", "erase", "SUPERSEDED", "may be a replay of the event" + again},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if tt.event != "" {
@@ -298,7 +299,7 @@ func TestRepeatedConsent(t *testing.T) {
 	got = clitest.Ask(t, addr, "record", "grant", "ben@example.com", "newsletter/phone",
 		"--notice-version", "3", "--method", "web_form", "--source", "banner")
 	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
-		!strings.Contains(got.Stderr, "this may be the event, sent again") {
+		!strings.Contains(got.Stderr, "this may be a replay of the event.") {
 		t.Errorf("the first form, without a proof: %+v", got)
 	}
 }
@@ -310,11 +311,11 @@ func TestKnownEvents(t *testing.T) {
 	const crm, page = " --source crm", " newsletter/phone"
 	for _, tt := range []struct{ name, first, since, effect, says string }{
 		{"a lifted objection", "lift-objection anna" + page + crm, "object anna" + page, "SUPERSEDED",
-			", sent again. An opt-out"},
+			". An opt-out"},
 		{"a lifted objection, alone", "lift-objection ben" + page + crm, "set ben business=true",
-			"UNCHANGED", " is recorded already. To record a new one, add its own --proof"},
+			"UNCHANGED", " is already recorded. To record a new one, add its own --proof"},
 		{"one of two facts", "set carla country=DE business=true" + crm, "set carla country=PL",
-			"SUPERSEDED", "some of this may be older"},
+			"SUPERSEDED", "some attributes weren't applied"},
 		{"a refusal with a reference", "refuse dora --proof notes/17" + page + crm, "grant dora" + page +
 			" --proof f/1", "APPLIED", "notes/17 of 20"},
 	} {
@@ -343,7 +344,7 @@ func TestFactsAfterErasure(t *testing.T) {
 		set := []string{"record", "set", subject, fact}
 		got := clitest.Ask(t, addr, set...)
 		if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
-			!strings.Contains(got.Stderr, "add its time, such as --at") {
+			!strings.Contains(got.Stderr, "add the time, such as --at") {
 			t.Errorf("%s: %+v", fact, got)
 		}
 		got = clitest.Ask(t, addr, append(set, "--at", "2026-07-24T14:30:00Z")...)
@@ -415,7 +416,7 @@ func TestPlaceholdersAreRecorded(t *testing.T) {
 	addr := clitest.ShareServer(t)
 	got := clitest.Ask(t, addr, "record", "withdraw", "customer-undefined", "newsletter/email")
 	if got.Code != cli.ExitDone ||
-		!strings.Contains(got.Stderr, `because checks refuse the id "customer-undefined"`) {
+		!strings.Contains(got.Stderr, `the id "customer-undefined" is invalid for checks`) {
 		t.Errorf("%+v", got)
 	}
 	for _, args := range [][]string{
@@ -425,7 +426,7 @@ func TestPlaceholdersAreRecorded(t *testing.T) {
 	} {
 		got := clitest.Ask(t, addr, args...)
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr,
-			"because checks refuse the id") {
+			"is invalid for checks") {
 			t.Errorf("%v: %+v", args, got)
 		}
 	}

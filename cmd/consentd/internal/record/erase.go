@@ -71,7 +71,7 @@ func (f *recordFlags) erasures(v verb, ids []string) ([]*consentv1.Event, error)
 		}
 	}
 	if len(events) > maxWriteEvents {
-		return nil, cli.UsageErrorf("%d ids: name up to %d in a command", len(events),
+		return nil, cli.UsageErrorf("too many ids (%d): the limit is %d per command", len(events),
 			maxWriteEvents)
 	}
 	return events, nil
@@ -82,7 +82,7 @@ func (w *recordWrite) erases() bool {
 	return w.events[0].GetKind() == consentv1.EventKind_EVENT_KIND_ERASED
 }
 
-// printReceipts prints what erasures removed, and what stays.
+// printReceipts prints the erased and the retained events of each id.
 func printReceipts(w io.Writer, receipts []people.Receipt) {
 	if len(receipts) == 0 {
 		return
@@ -92,7 +92,7 @@ func printReceipts(w io.Writer, receipts []people.Receipt) {
 		remark := "-"
 		if r.AgeErased {
 			remark = "a child's age is erased too: if the child consents again, record the birth " +
-				"date too, or it is taken for an adult"
+				"date again, or the child is treated as an adult"
 		}
 		fmt.Fprintf(w, "%s\tERASED\t%s\t-\t%s\n", r.Subject, kindCounts(r.Erased), remark)
 		for _, k := range r.Kept {
@@ -106,7 +106,7 @@ func printReceipts(w io.Writer, receipts []people.Receipt) {
 	}
 }
 
-// kindCounts lists numbers of events by kind.
+// kindCounts formats event counts by kind.
 func kindCounts(counts map[string]int) string {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(counts)) {

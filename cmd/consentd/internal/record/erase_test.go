@@ -17,7 +17,7 @@ func TestReceiptNamesErasedAge(t *testing.T) {
 		clitest.Must(t, addr, "record", "set", id, "birth_date="+born)
 
 		receipt := clitest.Must(t, addr, "record", "erase", id)
-		if warns := strings.Contains(receipt, "taken for an adult"); warns != (age < 18) {
+		if warns := strings.Contains(receipt, "treated as an adult"); warns != (age < 18) {
 			t.Errorf("the receipt for somebody of %d:\n%s", age, receipt)
 		}
 	}

@@ -33,7 +33,7 @@ type recordFlags struct {
 	everywhere    bool
 	consentsOnly  bool
 	strict        bool
-	unlinks       []string // the ids whose links with the subject the events take back
+	unlinks       []string // ids whose links to the subject are retracted
 	times         timeline.TimeParser
 }
 
@@ -59,7 +59,7 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	if v.scope != permissionsOnly && v.scope != otherIDs {
 		flags.BoolVar(&f.all, "all", false, "apply to all permissions")
 	}
-	if v.scope == wholeSubject { // the flag changes nothing there
+	if v.scope == wholeSubject { // accepted, but redundant
 		flags.Lookup("all").Hidden = true
 	}
 
@@ -109,7 +109,7 @@ func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
 		event.Scope = &consentv1.Scope{Everything: true}
 	}
 
-	// A sale without any date is taken for today's, unless another system has sent it.
+	// An undated sale is assumed to be from today, unless --source attributes it to another system.
 	facts := event.GetAttributes()
 	isUndatedSale := facts.GetAddressFromSale() && facts.LastSale == nil && event.OccurredAt == nil
 	if isUndatedSale && f.source == "" {
@@ -183,15 +183,15 @@ func permissionName(arg string) (string, error) {
 	case consent.ValidPermission(name) == nil:
 		return name, nil
 	case strings.Contains(arg, "@"):
-		remedy = "name one id first, and then permissions, such as newsletter/email"
+		remedy = "specify one id, followed by permissions, such as newsletter/email"
 	case strings.Contains(arg, ":"):
 		remedy = `put quotes around a date with its time, such as --at "2026-01-10 09:00"`
 	}
-	return "", cli.UsageErrorf("%q can't be a permission: %s", arg, remedy)
+	return "", cli.UsageErrorf("invalid permission %q: %s", arg, remedy)
 }
 
-// setTime sets the event's time from --at. It refuses a future time, except for a denial: the
-// server never refuses a denial for its date, but uses the current time.
+// setTime sets the event's time from --at. It rejects a future time, except for a blocking event,
+// for which the server substitutes the current time.
 func (f *recordFlags) setTime(event *consentv1.Event) error {
 	if f.at.IsZero() {
 		return nil
@@ -211,20 +211,20 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 		return nil // the date is today, so the current time is used
 	case ahead > 0 && facts != nil:
 		return cli.UsageErrorf("--at %s is in the future%s: record it on that day. Until then, "+
-			"what is already recorded applies", cli.TimeText(at), f.times.ZoneHint())
+			"the current attributes apply", cli.TimeText(at), f.times.ZoneHint())
 	case ahead > 0 && !timeline.IsDenial(event):
 		return cli.UsageErrorf("--at %s is in the future%s: omit it. For a consent that starts "+
 			"later, set valid_from=TIME", cli.TimeText(at), f.times.ZoneHint())
 	case facts != nil && isJustNow(at):
-		// Cut to seconds, the fact would be older than the events of a moment ago.
+		// Truncated to seconds, the attributes would predate events recorded a moment ago.
 		at = time.Now()
 	}
 	event.OccurredAt = timestamppb.New(at)
 	return nil
 }
 
-// isJustNow reports whether a time may be the present, as a script passes it: --at "$(date -Is)".
-// Such a time loses up to a second by the cut, and the start of the command may take another.
+// isJustNow reports whether a time looks like --at "$(date -Is)". Truncation loses up to a second,
+// and starting the command may take another.
 func isJustNow(at time.Time) bool {
 	return at.Nanosecond() == 0 && time.Since(at) < 2*time.Second
 }
@@ -239,7 +239,7 @@ func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 			return nil
 		}
 		return cli.UsageErrorf("only guardian_authorised can apply to single permissions: record " +
-			"other facts in a separate command, without permissions")
+			"other attributes in a separate command, without permissions")
 	}
 
 	switch {
@@ -248,7 +248,7 @@ func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 			"purposes and channels", v.name)
 	case setsFacts && event.GetAttributes() == nil:
 		return cli.UsageErrorf(
-			"expected facts such as relationship=customer; available: %s",
+			"expected attributes such as relationship=customer; available: %s",
 			strings.Join(detailKeys(v), ", "),
 		)
 	case v.scope == permissionsOnly && len(event.GetScope().GetPermissions()) == 0:
@@ -278,14 +278,14 @@ func (f *recordFlags) waitFor() consentv1.WaitFor {
 	return consentv1.WaitFor_WAIT_FOR_UNSPECIFIED
 }
 
-// id returns the given request id. If it is empty, the SDK makes one.
+// id validates and returns --request-id. If it is empty, the SDK generates an id.
 func (f *recordFlags) id() (string, error) {
 	if f.requestID == "" {
 		return "", nil
 	}
 	id, err := uuid.Parse(f.requestID)
 	if err != nil || id.Version() != 7 {
-		return "", cli.UsageErrorf("--request-id %q is not a UUIDv7", f.requestID)
+		return "", cli.UsageErrorf("invalid --request-id %q: must be a UUIDv7", f.requestID)
 	}
 	return id.String(), nil
 }

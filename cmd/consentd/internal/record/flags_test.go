@@ -44,7 +44,7 @@ func TestFactFormats(t *testing.T) {
 		if diff := cmp.Diff(want, records.last(t), protocmp.Transform(), withoutTime); diff != "" {
 			t.Errorf("%s: %s", args, diff)
 		}
-		if explained := strings.Contains(got.Stderr, " means "); got.Code != cli.ExitDone ||
+		if explained := strings.Contains(got.Stderr, "ISO 3166"); got.Code != cli.ExitDone ||
 			explained != (args == "country=UK") {
 			t.Errorf("%s: %+v", args, got)
 		}
@@ -130,7 +130,7 @@ func TestObjectionKinds(t *testing.T) {
 	}
 	got := clitest.Ask(t, addr, "record", "object", "anna", "--all", "--marketing",
 		"objection=profiling")
-	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "--marketing sets another kind: "+
+	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "conflicts with --marketing: "+
 		"remove one of the two") {
 		t.Errorf("%+v", got)
 	}

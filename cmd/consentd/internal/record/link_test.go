@@ -153,7 +153,7 @@ func TestLinkArguments(t *testing.T) {
 	for args, fault := range map[string]string{
 		"1001":                   "expected the other ids",
 		"1001 1001":              "the same as the first",
-		"1001 a b c d e f g h":   "name up to 7",
+		"1001 a b c d e f g h":   "the limit is 7",
 		"1001 anna --all":        "unknown flag",
 		"1001 anna --at 2999-01": "--at",
 	} {

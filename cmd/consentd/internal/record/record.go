@@ -1,4 +1,4 @@
-// Package record has the commands about what is held on a person: record and subject.
+// Package record implements the record and subject commands, which write and read a person's data.
 package record
 
 import (
@@ -16,7 +16,7 @@ import (
 type scopeRule uint8
 
 const (
-	// It must name permissions: a consent to everything isn't valid.
+	// The event must name permissions, because a blanket consent is invalid.
 	permissionsOnly scopeRule = iota
 	anyScope                  // permissions, purposes, channels, or everything with --all
 	wholeSubject              // the subject as a whole, without a scope
@@ -29,7 +29,7 @@ type verb struct {
 	kind     consentv1.EventKind
 	scope    scopeRule
 	short    string
-	examples []string // of arguments
+	examples []string // example argument lists
 }
 
 func verbs() []verb {
@@ -109,7 +109,7 @@ func verbs() []verb {
 	}
 }
 
-// NewCommand returns the command record.
+// NewCommand returns the record command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	var commands []*cobra.Command
 	for _, v := range verbs() {
@@ -142,8 +142,9 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 				return err
 			}
 			if event.GetSaleDayAssumed() {
-				c.Messagef("consentd: this is taken for a sale of today, unless this id has had one, " +
-					"was erased, or a replica is older than 0.5.0. To state the day, record last_sale=DATE")
+				c.Messagef("consentd: assuming the sale was today, unless the id has an earlier " +
+					"sale or was erased, or a replica is older than 0.5.0. To set the date, " +
+					"record last_sale=DATE")
 			}
 			return writeAll(cmd.Context(), c, flags, event)
 		}),

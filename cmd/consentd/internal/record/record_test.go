@@ -173,7 +173,7 @@ func TestConfirmationWithoutGrant(t *testing.T) {
 	clitest.Must(t, addr, "record", "grant", "anna@example.com", "newsletter/email")
 	confirm := []string{"record", "confirm", "anna@example.com", "newsletter/email"}
 	if got := clitest.Ask(t, addr, append(confirm, "--dry-run")...); !strings.Contains(got.Stderr,
-		"name the form that it confirms with --proof") {
+		"identify the form that it confirms with --proof") {
 		t.Errorf("it may be an old one: %+v", got)
 	}
 	if got := clitest.Ask(t, addr, append(confirm, "--proof", "forms/1")...); got.Stderr != "" {
@@ -230,7 +230,7 @@ func TestUncoveredNames(t *testing.T) {
 		got := clitest.Ask(t, addr,
 			append([]string{"record", "confirm", "anna@example.com"}, strings.Fields(args)...)...)
 		if got.Code != 0 || confirmed == strings.Contains(got.Stderr,
-			"newsletter/phone isn't confirmed: name the --method") {
+			"newsletter/phone isn't confirmed: set --method") {
 			t.Errorf("%s: exit code %d, standard error:\n%s", args, got.Code, got.Stderr)
 		}
 	}
@@ -493,6 +493,19 @@ func TestHistoryShowsCallers(t *testing.T) {
 		printHistory(&out, []*consentv1.RecordedEvent{{Event: event, Caller: caller}})
 		if row := strings.ReplaceAll(out.String(), "\t", "  "); !strings.Contains(row, want) {
 			t.Errorf("caller %q: %q isn't in\n%s", caller, want, row)
+		}
+	}
+}
+
+// A refusal is a normal first event. Other opt-outs of an unknown id suggest a typo.
+func TestFirstRefusalPrintsNoWarning(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t)
+	warns := map[string]bool{"refuse": false, "withdraw": true, "object": true}
+	for verb, wantWarning := range warns {
+		got := clitest.Ask(t, addr, "record", verb, verb+"@example.com", "newsletter/email")
+		if got.Code != cli.ExitDone || (got.Stderr != "") != wantWarning {
+			t.Errorf("record %s = %+v, want exit code 0, warning: %t", verb, got, wantWarning)
 		}
 	}
 }

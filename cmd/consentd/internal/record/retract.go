@@ -68,13 +68,13 @@ const eventNameHelp = "revision and position, as 'consentd subject history' list
 // requireSubjectAndEvent checks the arguments of record retract.
 func requireSubjectAndEvent(cmd *cobra.Command, args []string) error {
 	if len(args) > 2 {
-		return cli.UsageErrorf("name one id and one event: %s", eventNameHelp)
+		return cli.UsageErrorf("expected one id and one event: %s", eventNameHelp)
 	}
 	if err := cli.RequireSubject(cmd, args); err != nil {
 		return err
 	}
 	if len(args) < 2 {
-		return cli.UsageErrorf("name the event by %s", eventNameHelp)
+		return cli.UsageErrorf("missing event: specify its %s", eventNameHelp)
 	}
 	return nil
 }
@@ -82,8 +82,8 @@ func requireSubjectAndEvent(cmd *cobra.Command, args []string) error {
 // retraction returns the retraction of the event that is named REVISION or REVISION/POSITION.
 func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, error) {
 	if strings.TrimSpace(f.reason) == "" {
-		return nil, cli.UsageErrorf(`--reason is missing: describe the mistake, such as ` +
-			`--reason "it was another Anna"`)
+		return nil, cli.UsageErrorf(`missing --reason: describe the mistake, such as ` +
+			`--reason "wrong user"`)
 	}
 	author, err := retractionAuthor(f.author)
 	if err != nil {
@@ -99,7 +99,7 @@ func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, erro
 	if hasPosition {
 		number, err := strconv.ParseUint(position, 10, 32)
 		if err != nil {
-			return nil, cli.UsageErrorf("%q is not an event: use %s", eventName, eventNameHelp)
+			return nil, cli.UsageErrorf("invalid event %q: use %s", eventName, eventNameHelp)
 		}
 		retraction.Position = new(uint32(number))
 	}
@@ -146,14 +146,14 @@ links of SUBJECT are kept.`,
 	return cmd
 }
 
-// unlinkIDs takes back the links between a subject and other ids.
+// unlinkIDs retracts the links between a subject and other ids.
 func unlinkIDs(
 	c *cli.Context, cmd *cobra.Command, subject string, ids []string, f *retractFlags,
 ) error {
 	for _, flag := range []string{"at", "notice-version", "method", "source", "proof"} {
 		if cmd.Flags().Changed(flag) {
-			return cli.UsageErrorf("--%s can't be combined with further ids: their links are retracted, "+
-				"as if they had never existed", flag)
+			return cli.UsageErrorf("--%s can't be combined with additional ids: their links are "+
+				"retracted, as if they had never existed", flag)
 		}
 	}
 
@@ -196,14 +196,14 @@ func retractionAuthor(given string) (string, error) {
 	self, err := user.Current()
 	if err != nil || self.Username == "" {
 		return "",
-			cli.UsageErrorf("--author is missing: add the person or team, such as --author " +
+			cli.UsageErrorf("missing --author: add the person or team, such as --author " +
 				`"service desk"`)
 	}
 	return self.Username, nil
 }
 
-// linksBetween returns the links of a subject that name one of the ids. It returns an error if an
-// id has none, or if a link names others too: taking it back would cut the subject from these.
+// linksBetween returns the subject's links that include any of the ids. It fails if an id has no
+// such link, or if a link includes other ids too, which a retraction would also unlink.
 func linksBetween(
 	ctx context.Context, c *cli.Context, subject string, ids []string,
 ) (between []*consentv1.RecordedEvent, err error) {
@@ -222,7 +222,7 @@ func linksBetween(
 			continue
 		}
 		if all := int(link.GetLinkedIds()); named < all {
-			return nil, fmt.Errorf("nothing was written, because the link of %s names %s, and "+
+			return nil, fmt.Errorf("nothing was written, because the link of %s includes %s, and "+
 				"SUBJECT would be unlinked from all of them: name the others too and link the "+
 				"right ones again, or use 'consentd record retract SUBJECT %s'",
 				cli.TimeCell(link.GetEvent().GetOccurredAt()), cli.CountOf(uint64(all), "other id"),
@@ -233,8 +233,8 @@ func linksBetween(
 	return between, nil
 }
 
-// idsByLink returns, for the name of each link, the set of given ids that have the link in their
-// history too. It returns an error if an id has none of the links.
+// idsByLink maps each link's identifier to the given ids whose history contains that link. It fails
+// if an id has none of the links.
 func idsByLink(
 	ctx context.Context, c *cli.Context, links []*consentv1.RecordedEvent, ids []string,
 ) (map[string]map[string]bool, error) {
@@ -258,15 +258,15 @@ func idsByLink(
 		}
 		if !isLinked {
 			return nil, fmt.Errorf("nothing was written, because no link names both SUBJECT and "+
-				"id %d of %d: they aren't linked, or only through another id. Name that id, or "+
-				"no id to unlink SUBJECT from all", i+1, len(ids))
+				"id %d of %d: they aren't linked, or only through another id. Pass that id, or "+
+				"pass only SUBJECT to unlink it from all ids", i+1, len(ids))
 		}
 	}
 	return byLink, nil
 }
 
-// effectiveLinks returns the links in a subject's history that aren't retracted. A link that has
-// ended still shares the opt-outs of its time.
+// effectiveLinks returns the unretracted links in a subject's history. That includes ended links,
+// which still share earlier opt-outs.
 func effectiveLinks(
 	ctx context.Context, c *cli.Context, subject string,
 ) (links []*consentv1.RecordedEvent, err error) {
@@ -280,7 +280,7 @@ func effectiveLinks(
 	return links, err
 }
 
-// reportLinked tells what a write means for ids that are linked with the subject, or were.
+// reportLinked explains how a write affects currently or formerly linked ids.
 func reportLinked(c *cli.Context, w *recordWrite) {
 	takeBack := "undo this with 'consentd record retract', and "
 	if w.flags.dryRun {
@@ -294,8 +294,8 @@ func reportLinked(c *cli.Context, w *recordWrite) {
 	switch kind := w.events[0].GetKind(); {
 	case kind == consentv1.EventKind_EVENT_KIND_UNLINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
-		c.Messagef("consentd: opt-outs until now still apply to all ids that were linked, "+
-			"except to one that was given up with 'invalidate --all' at an exact time. "+
+		c.Messagef("consentd: existing opt-outs still apply to all formerly linked ids, "+
+			"except an id that was reassigned with 'invalidate --all' at an exact time. "+
 			"Later ones only apply to their own id. "+
 			"If the ids never belonged to one person, as with a shared address, "+
 			"%sretract the links: 'consentd record unlink SUBJECT ID'", takeBack)

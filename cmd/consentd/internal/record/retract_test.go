@@ -44,7 +44,7 @@ func TestRetract(t *testing.T) {
 	clitest.Must(t, addr, retract...)
 	allowed(cli.ExitDone)
 	if got := clitest.Ask(t, addr, dryRun...); !strings.Contains(got.Stderr,
-		"it was retracted already") {
+		"was already retracted") {
 		t.Errorf("again: %+v", got)
 	}
 
@@ -74,13 +74,13 @@ func TestRetractUsage(t *testing.T) {
 		args string
 		says string
 	}{
-		{"", "name the person's id"},
-		{"anna", "name the event by revision and position"},
+		{"", "expected the person's id"},
+		{"anna", "missing event: specify its revision and position"},
 		{"anna A/0 B/0 --reason x", "one event"},
 		{"anna A/0", "--reason"},
-		{"anna A/first --reason x", `"A/first" is not an event`},
-		{"anna A/-1 --reason x", `"A/-1" is not an event`},
-		{"anna A/4294967296 --reason x", `"A/4294967296" is not an event`},
+		{"anna A/first --reason x", `invalid event "A/first"`},
+		{"anna A/-1 --reason x", `invalid event "A/-1"`},
+		{"anna A/4294967296 --reason x", `invalid event "A/4294967296"`},
 	} {
 		args := append([]string{"record", "retract"}, strings.Fields(tt.args)...)
 		if got := clitest.Run(t, args...); got.Code != cli.ExitUsage ||
@@ -190,9 +190,9 @@ func TestUnlinkRefuses(t *testing.T) {
 		"1001 nobody":                            "id 1 of 1: they aren't linked",
 		"1001 1002 nobody":                       "id 2 of 2",
 		"anna@example.com 1002":                  "only through another id",
-		"1001 anna@example.com":                  "names 2 other ids",
-		"1001 anna@example.com Anna@Example.com": "names 2 other ids",
-		"1001 1002 --at 2026-01-10":              "--at can't be combined with further ids",
+		"1001 anna@example.com":                  "includes 2 other ids",
+		"1001 anna@example.com Anna@Example.com": "includes 2 other ids",
+		"1001 1002 --at 2026-01-10":              "--at can't be combined with additional ids",
 		"1001 --reason mistake":                  "require ids after SUBJECT",
 	} {
 		got := clitest.Ask(t, addr, append([]string{"record", "unlink"},

@@ -25,12 +25,11 @@ import (
 type signalOutput struct {
 	Revision string           `json:"revision"`
 	Recorded []recordedSignal `json:"recorded"`
-	// IgnoredSignals are those that nothing was written for.
+	// IgnoredSignals lists the signals for which no event was written.
 	IgnoredSignals []string `json:"ignored_signals,omitempty"`
 }
 
-// recordedSignal is the answer that was recorded for one permission, and the decision that holds
-// since. That is empty if it is unknown.
+// recordedSignal is the event recorded for one permission, and the resulting decision, if known.
 type recordedSignal struct {
 	Permission string `json:"permission"`
 	Kind       string `json:"kind"`
@@ -91,7 +90,7 @@ permission that has "gpc: objection". A TC string never revokes that objection.`
 	return cmd
 }
 
-// recordSignal writes the answers of a consent string, and prints them.
+// recordSignal records the choices in a consent string, and prints the result.
 func recordSignal(
 	ctx context.Context, c *cli.Context, request *consentv1.RecordSignalRequest,
 	f *recordFlags,
@@ -112,7 +111,7 @@ func recordSignal(
 	}
 
 	held, settable, err := answersToSignal(ctx, c, request.GetSubject(), reply)
-	standing := reportStanding(c, request, reply, held, settable)
+	standing := reportStillDenied(c, request, reply, held, settable)
 	isWritten := !f.dryRun && len(reply.GetRecorded()) > 0
 	if err != nil && isWritten && !cli.IsDenied(err) {
 		text, _ := c.ErrorText(err)
@@ -131,7 +130,7 @@ func recordSignal(
 		}
 		out.Recorded = append(out.Recorded, recorded)
 
-		// Each explanation is printed once, and reportStanding has explained its permissions.
+		// Each explanation is printed once, and reportStillDenied has explained its permissions.
 		text := effectText(&consentv1.Event{Kind: r.GetKind()}, r.GetEffect())
 		if text != "" && !slices.Contains(reported, text) &&
 			!slices.Contains(standing, r.GetPermission()) {
@@ -170,9 +169,8 @@ func (out *signalOutput) table(w io.Writer) {
 	fmt.Fprintf(w, "\nat revision %s\n", out.Revision)
 }
 
-// answersToSignal returns the answers that hold after a write: for the recorded permissions, and
-// for those that a consent string can allow. These are also returned alone, and unknown to a caller
-// who may not read the policy.
+// answersToSignal returns the answers after a write, for the recorded permissions and for settable,
+// the permissions that a consent string can allow. settable is nil if the policy can't be read.
 func answersToSignal(
 	ctx context.Context, c *cli.Context, subject string, reply *consentv1.RecordSignalResponse,
 ) (held map[string]*consentv1.Answer, settable []string, err error) {
@@ -241,9 +239,9 @@ func addAnswers(
 	return nil
 }
 
-// reportStanding names the permissions that stay denied although the string doesn't refuse them,
-// because an earlier opt-out still applies. It returns those that the string allows.
-func reportStanding(
+// reportStillDenied prints the permissions that an earlier opt-out still denies, although the
+// string doesn't refuse them. It returns the subset that the string consents to.
+func reportStillDenied(
 	c *cli.Context, request *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse,
 	held map[string]*consentv1.Answer, settable []string,
 ) (agreed []string) {
@@ -285,7 +283,7 @@ func reportStanding(
 	}
 	if len(silent) > 0 {
 		c.Messagef("consentd: an earlier opt-out still applies to %s, because the string has no "+
-			"consent to it: if the person took the opt-out back, record that with 'consentd record "+
+			"consent to it: if the person revoked the opt-out, record that with 'consentd record "+
 			"lift-objection'", joinNames(silent))
 	}
 	return agreed

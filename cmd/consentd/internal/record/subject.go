@@ -14,7 +14,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// NewSubjectCommand returns the command subject.
+// NewSubjectCommand returns the subject command.
 func NewSubjectCommand(c *cli.Context) *cobra.Command {
 	return cli.NewGroup("subject", "Show and export what is stored about a person",
 		newSubjectShowCommand(c), newSubjectHistoryCommand(c), newSubjectExportCommand(c))
@@ -62,10 +62,10 @@ func showSubject(
 
 	var linked []linkedOutput
 	if reply.GetRecord().GetLinkedAt() != nil {
-		// The record is printed in any case: it can also be read while checks get no answer.
+		// Print the record even if this fails: records stay readable while checks are unavailable.
 		if linked, err = allowedLinked(ctx, c, id, reply.GetRevision()); err != nil {
 			text, _ := c.ErrorText(err)
-			c.Messagef("consentd: what is allowed under the linked ids isn't known: %s", text)
+			c.Messagef("consentd: failed to check the linked ids: %s", text)
 		}
 		out = append(out, cli.Object{{Name: "allowed_linked", Value: linked}}...)
 	}
@@ -78,7 +78,7 @@ func showSubject(
 
 func oneSubject(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
-		return cli.UsageErrorf("name one id, and nothing else")
+		return cli.UsageErrorf("expected exactly one id")
 	}
 	return cli.RequireSubject(cmd, args)
 }
@@ -110,7 +110,7 @@ func printRecord(w io.Writer, reply *consentv1.GetRecordResponse) {
 		name string
 		at   *timestamppb.Timestamp
 	}{
-		{"guardian authorised consents up to", record.GetAuthorisedUntil()},
+		{"guardian authorized consents up to", record.GetAuthorisedUntil()},
 		{"erased", record.GetErasedAt()}, {"suppressed", record.GetSuppressedAt()},
 		{"restricted", record.GetRestrictedAt()}, {"linked with other ids", record.GetLinkedAt()},
 		{"newest event", record.GetNewestEventAt()},
@@ -120,7 +120,7 @@ func printRecord(w io.Writer, reply *consentv1.GetRecordResponse) {
 		}
 	}
 	if names := record.GetAuthorisedPermissions(); len(names) > 0 {
-		fmt.Fprintf(w, "guardian authorised consents to:\t%s\n", strings.Join(names, ", "))
+		fmt.Fprintf(w, "guardian authorized consents to:\t%s\n", strings.Join(names, ", "))
 	}
 	fmt.Fprintf(w, "revision:\t%s\n", record.GetRevision())
 	if pseudonym := reply.GetPseudonym(); pseudonym != "" { // older servers send none

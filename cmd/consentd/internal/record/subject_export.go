@@ -34,7 +34,7 @@ type exportFlags struct {
 	language string
 	zone     timeline.Timezone
 
-	ids     []string // the files of a list
+	ids     []string // paths from --ids
 	options lists.Options
 	skip    int
 }
@@ -77,7 +77,7 @@ of JSON per person.`,
 			switch name {
 			case exportHTML, exportJSON:
 				f.format = name
-			case string(cli.FormatTable): // the settings may have the default of other commands
+			case string(cli.FormatTable): // the global default, which a config file may set
 			default:
 				return fmt.Errorf("choose %s or %s", exportHTML, exportJSON)
 			}
@@ -103,27 +103,27 @@ of JSON per person.`,
 func (f *exportFlags) check(cmd *cobra.Command, args []string) error {
 	switch {
 	case !slices.Contains(people.Languages(), f.language):
-		return cli.UsageErrorf("--language %q: choose %s", f.language,
+		return cli.UsageErrorf("invalid --language %q: choose %s", f.language,
 			strings.Join(people.Languages(), " or "))
 	case len(f.ids) == 0 && (len(f.options.FurtherColumns)+f.skip > 0 || f.options.Column != ""):
-		return cli.UsageErrorf("--column, --also-column and --skip are for the list of --ids")
+		return cli.UsageErrorf("--column, --also-column and --skip require --ids")
 	case len(f.ids) == 0:
 		if err := oneSubject(cmd, args); err != nil {
 			return err
 		}
 		return cli.CheckFurtherIDs(f.also)
 	case len(args)+len(f.also) > 0:
-		return cli.UsageErrorf("--ids names the people: remove the others, or add them to the list")
+		return cli.UsageErrorf("--ids can't be combined with SUBJECT or --also")
 	case f.format == exportHTML:
-		return cli.UsageErrorf("-o html is a page for one person: use -o json with --ids, or " +
+		return cli.UsageErrorf("-o html supports only one person: use -o json with --ids, or " +
 			"export each person with 'consentd subject export ID -o html'")
 	case f.skip < 0:
-		return cli.UsageErrorf("--skip %d: use a number of rows, such as 100", f.skip)
+		return cli.UsageErrorf("invalid --skip %d: must not be negative", f.skip)
 	}
 	return nil
 }
 
-// exportPerson writes what is held on one person.
+// exportPerson writes one person's stored data.
 func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []string) error {
 	server, err := c.Connect(ctx)
 	if err != nil {
@@ -147,14 +147,14 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 		return err
 	}
 	for _, id := range file.Unknown() {
-		c.Messagef("consentd: nothing is recorded of %s: is it spelt right?", id)
+		c.Messagef("consentd: no record found for %s: check the id", id)
 	}
 	if f.format != exportJSON && file.LacksTexts() {
-		c.Messagef("consentd: the page has lines to fill in: the policy doesn't fully say who gets the " +
-			"data, how long it is kept and where it comes from (recipients, storage_period, origin)")
+		c.Messagef("consentd: the export has blanks to fill in, because the policy is missing " +
+			"recipients, storage_period or origin")
 	}
 	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
-		c.Messagef("consentd: the page says that the data was used after an opt-out: %s",
+		c.Messagef("consentd: the export shows that the data was used after an opt-out (%s)",
 			cli.CountOf(n, "time"))
 	}
 	if n := file.LinkedIDs(); n > 0 {
@@ -164,13 +164,13 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 	return out.Flush()
 }
 
-// exportPeople writes a document for each person of a list. An id that can't be used stops nothing.
+// exportPeople writes one document per person in a list. Invalid rows are reported and skipped.
 func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	list, err := lists.Open(f.ids, f.options)
 	if err != nil {
 		return err
 	}
-	defer list.Close() //nolint:errcheck // it was only read
+	defer list.Close() //nolint:errcheck // read-only
 	c.ReportUnusedIDs(list.UnusedIDColumns())
 
 	server, err := c.Connect(ctx)
@@ -186,21 +186,21 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	var exported, unknown, failed int
 	for row, document := range people.ReadAll(ctx, tenant, exportRows(list, f.skip)) {
 		fault := cmp.Or(row.Err, document.Err)
-		isFaultOfRow := row.Err != nil || errors.Is(fault, client.ErrInvalid)
+		isRowError := row.Err != nil || errors.Is(fault, client.ErrInvalid)
 		switch {
 		case row.listErr != nil:
 			err = row.listErr
 		case fault == nil:
 			if _, err = c.Stdout.Write(document.Text); err != nil {
-				err = fmt.Errorf("standard output can't be written: %w: delete its last line if "+
-					"that is incomplete", err)
+				err = fmt.Errorf("failed to write to standard output: %w: delete the last line if "+
+					"it is incomplete", err)
 				break
 			}
 			exported++
 			if document.IsEmpty {
 				unknown++
 			}
-		case !isFaultOfRow:
+		case !isRowError:
 			err = fault
 		default:
 			text, _ := c.ErrorText(fault)
@@ -214,22 +214,21 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 		progress.Show(uint64(rows), row.done, row.total)
 	}
 	progress.Clear()
-	if err == nil && ctx.Err() == nil { // the list isn't being read any more
+	if err == nil && ctx.Err() == nil { // the reader goroutine has finished
 		c.ReportHashes(list.HashedColumns())
 	}
 
 	err = cmp.Or(err, ctx.Err())
 	if err != nil {
-		c.Messagef("consentd: the documents of %s were written, up to row %d of the list. To go "+
-			"on, add --skip %[2]d, and append the output to this one (>>)",
+		c.Messagef("consentd: exported %s, up to row %d of the list. To resume, "+
+			"add --skip %[2]d, and append the output (>>)",
 			cli.CountOf(exported, "id"), rows)
 		return err
 	}
 
-	c.Messagef("consentd: the documents of %s were written", cli.CountOf(exported, "id"))
+	c.Messagef("consentd: exported %s", cli.CountOf(exported, "id"))
 	if unknown > 0 {
-		c.Messagef("consentd: nothing is recorded of %d of them: is it the right column, and the "+
-			"right --tenant?", unknown)
+		c.Messagef("consentd: no record found for %d of them: check --column and --tenant", unknown)
 	}
 	if failed > 0 {
 		return fmt.Errorf("%s couldn't be exported", cli.CountOf(failed, "row"))
@@ -240,11 +239,11 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 // exportRow is a row of the list, with the progress of reading it.
 type exportRow struct {
 	lists.Row
-	listErr     error // the list can't be read any further
+	listErr     error // fatal read error
 	done, total int64
 }
 
-// exportRows yields the rows after skip with their ids. A row that can't be used has none.
+// exportRows skips the first rows, and yields the rest with their ids. An invalid row has no ids.
 func exportRows(list *lists.Reader, skip int) iter.Seq2[exportRow, []string] {
 	return func(yield func(exportRow, []string) bool) {
 		for n := 0; ; n++ {

@@ -83,22 +83,22 @@ func TestExportPeople(t *testing.T) {
 	}
 	strangers := clitest.WriteFile(t, "ids.txt", "carla\nnobody-1\nnobody-2\n")
 	got = clitest.Ask(t, addr, "subject", "export", "--ids", strangers)
-	if !strings.Contains(got.Stderr, "nothing is recorded of 2 of them") ||
+	if !strings.Contains(got.Stderr, "no record found for 2 of them") ||
 		got.Code != cli.ExitDone {
 		t.Errorf("people without a record: %+v", got)
 	}
 	got = clitest.Ask(t, addr, "subject", "export", "carla", "--also", "nobody-1")
-	if !strings.Contains(got.Stderr, "nothing is recorded of nobody-1") ||
-		strings.Contains(got.Stderr, "recorded of carla") {
+	if !strings.Contains(got.Stderr, "no record found for nobody-1") ||
+		strings.Contains(got.Stderr, "found for carla") {
 		t.Errorf("an id without a record: %+v", got)
 	}
 	for _, tt := range []struct{ args, says string }{
 		{"--ids " + list + " -o html", "use -o json with --ids"},
-		{"anna --ids " + list, "--ids names the people"},
-		{"anna --skip 3", "for the list of --ids"},
+		{"anna --ids " + list, "--ids can't be combined"},
+		{"anna --skip 3", "require --ids"},
 		{"anna --language fr", "choose de or en"},
 		{"anna -o xml", "choose html or json"},
-		{"", "name the person's id"},
+		{"", "expected the person's id"},
 	} {
 		got := clitest.Ask(t, addr, append([]string{"subject", "export"},
 			strings.Fields(tt.args)...)...)
@@ -171,7 +171,7 @@ func TestInterruptedExport(t *testing.T) {
 	stdout, stderr := cancelingWriter{lines: 3, cancel: cancel}, new(strings.Builder)
 	code := clitest.RunCommand(ctx, args, strings.NewReader(""), &stdout, stderr,
 		func() []string { return clitest.SettingsFor(t, addr) })
-	_, skip, found := strings.Cut(stderr.String(), "To go on, add --skip ")
+	_, skip, found := strings.Cut(stderr.String(), "To resume, add --skip ")
 	skip, _, _ = strings.Cut(skip, ",")
 	if code != cli.ExitFailed || !found {
 		t.Fatalf("exit code %d:\n%s", code, stderr)

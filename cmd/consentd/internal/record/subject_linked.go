@@ -19,7 +19,7 @@ type linkedOutput struct {
 	Permission string `json:"permission"`
 	Reason     string `json:"reason"`
 	Pseudonym  string `json:"pseudonym"`
-	// OnlyWith is the flag of check without which the answer is DENY, or "".
+	// OnlyWith is the check flag that the ALLOW depends on, if any.
 	OnlyWith string `json:"only_with,omitempty"`
 }
 

@@ -108,7 +108,7 @@ func TestUnknownHostsAreNamed(t *testing.T) {
 		t.Errorf("a check: %+v", got)
 	}
 	sidecar := clitest.Checked.StartSidecar(t, misspelt, "--allow-plaintext-upstream")
-	sidecar.Log.WaitMessage(t, "a replica of --upstream can't be found")
+	sidecar.Log.WaitMessage(t, "failed to resolve an --upstream address")
 }
 
 // TestWrongPort connects to a port with another protocol, such as --raft-listen.

@@ -91,7 +91,7 @@ func TestErrorsInWords(t *testing.T) {
 		{
 			"shed", clitest.StatusError(t, codes.ResourceExhausted, "OVERLOADED", "overloaded",
 				&errdetails.RetryInfo{RetryDelay: durationpb.New(100 * time.Millisecond)}),
-			cli.ExitFailed, "consentd: overloaded (OVERLOADED)\n  wait 100ms first\n",
+			cli.ExitFailed, "consentd: overloaded (OVERLOADED)\n  retry after 100ms\n",
 		},
 		{
 			"no reason", clitest.StatusError(t, codes.Internal, "", "boom"), cli.ExitFailed,
@@ -195,7 +195,7 @@ func TestTimeout(t *testing.T) {
 				Stdin: "anna\n"}.Run(t)
 			t.Logf("%v: %+v", args, got)
 			return got.Code == cli.ExitFailed &&
-				strings.Contains(got.Stderr, "gave no answer within "+timeout)
+				strings.Contains(got.Stderr, "timed out after "+timeout)
 		})
 		if !isSaid {
 			t.Errorf("%v doesn't say that there was no answer", args)

@@ -133,9 +133,9 @@ func TestSettingsOfSidecar(t *testing.T) {
 	}
 }
 
-// TestFlagsOfOneCallAreNoSettings: bench and caller add have flags that mean something else than
+// TestFlagsFlagOnlyAreNoSettings: bench and caller add have flags that mean something else than
 // the settings of the same name.
-func TestFlagsOfOneCallAreNoSettings(t *testing.T) {
+func TestFlagsFlagOnlyAreNoSettings(t *testing.T) {
 	env := []string{"CONSENTD_CALLERS=callers.yaml", "CONSENTD_TENANTS=shop"}
 	for _, tt := range []struct{ command, flag, want string }{
 		{"bench", "callers", "0"}, {"caller add", "tenants", "[]"},
@@ -156,17 +156,17 @@ func TestSettingsRefused(t *testing.T) {
 	}{
 		{"a misspelt key", "adr: x:1\n", nil, `unknown setting "adr"`},
 		{"a nested key", "serve:\n  listen: x:1\n", nil, `unknown setting "serve.listen"`},
-		{"a mapping of numbers", "addr: {1: x}\n", nil, "must be a single value"},
+		{"a mapping of numbers", "addr: {1: x}\n", nil, "got the mapping"},
 		{"a setting of one call", "dry_run: true\n", nil, `unknown setting "dry_run"`},
 		{"a file in a file", "config: other.yaml\n", nil, `unknown setting "config"`},
 		{"no YAML", "addr: [\n", nil, "failed to read"},
 		{"twice", "addr: x:1\naddr: y:1\n", nil, "failed to read"},
-		{"a list for one value", "addr: [x:1, y:1]\n", nil, "is a list"},
-		{"no duration", "timeout: soon\n", nil, `timeout: "soon" is not a duration`},
+		{"a list for one value", "addr: [x:1, y:1]\n", nil, "got the list"},
+		{"no duration", "timeout: soon\n", nil, `timeout: invalid duration "soon"`},
 		{"no format", "output: xml\n", nil, "output"},
 		{
 			"a value of the environment", "", []string{"CONSENTD_TIMEOUT=soon"},
-			`CONSENTD_TIMEOUT: "soon" is not a duration`,
+			`CONSENTD_TIMEOUT: invalid duration "soon"`,
 		},
 	}
 	for _, tt := range tests {

@@ -15,9 +15,9 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// clientNode is the node as clients may use it: not before it is ready and has the policy file.
-// Until then they get ErrNotReady at once. The server calls one of the methods below first for
-// every request that it has found valid, so only these check it.
+// clientNode wraps the node, and rejects client requests with ErrNotReady until the node is ready
+// and the policy file is applied. Every valid request calls one of the methods below first, so no
+// other method needs the check.
 type clientNode struct {
 	*cluster.Node
 	ready atomic.Bool
@@ -99,10 +99,10 @@ func (n *clientNode) EverywhereWithin() time.Duration {
 }
 
 const (
-	// startPollInterval is the time between two checks whether the node is ready.
+	// startPollInterval is the readiness polling interval during startup.
 	startPollInterval = 10 * time.Millisecond
-	// reminderInterval is the time between two log lines about a slow start. After slowStartAfter
-	// they are warnings.
+	// reminderInterval is the interval between log lines about a slow start. They become warnings
+	// after slowStartAfter.
 	reminderInterval = 5 * time.Second
 	slowStartAfter   = 30 * time.Second
 	// handOverTimeout limits the wait for a new leader. After that, the other replicas elect one.
@@ -111,7 +111,6 @@ const (
 	closeTimeout = 10 * time.Second
 )
 
-// nodeOptions returns the options of the node.
 func (r *replica) nodeOptions() cluster.Options {
 	s := r.config
 	o := cluster.Options{
@@ -156,7 +155,7 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 		if err == nil {
 			return true, nil
 		}
-		// An error after a signal is no failure: the loop ends.
+		// After a signal, errors are ignored and the loop ends.
 		if !isTransient(err) && ctx.Err() == nil {
 			return false, err
 		}
@@ -178,7 +177,7 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 	return false, nil
 }
 
-// tryStart applies the policy if the node is ready, and else returns why the node isn't.
+// tryStart applies the policy if the node is ready, and otherwise returns the readiness error.
 func (r *replica) tryStart(ctx context.Context, node *cluster.Node) error {
 	if err := node.Ready(); err != nil {
 		return err
@@ -186,7 +185,7 @@ func (r *replica) tryStart(ctx context.Context, node *cluster.Node) error {
 	return r.applyPolicy(ctx, node)
 }
 
-// isTransient reports whether an error of a starting replica may go away by itself.
+// isTransient reports whether a startup error is retryable.
 func isTransient(err error) bool {
 	return slices.ContainsFunc([]error{
 		consent.ErrNotReady, consent.ErrStale, consent.ErrNotWritten, consent.ErrOverloaded,
@@ -210,7 +209,7 @@ func (r *replica) runNode(ctx context.Context, node *cluster.Node) (running bool
 		return false, fmt.Errorf("%w: %w", errNodeFailed, err)
 	case err := <-r.served:
 		cancel()
-		return false, fmt.Errorf("serving ended: %w", errors.Join(err, <-started))
+		return false, fmt.Errorf("server stopped unexpectedly: %w", errors.Join(err, <-started))
 	}
 }
 
@@ -238,8 +237,8 @@ func (r *replica) shutDown(node *cluster.Node, services *server.Server) error {
 	return r.Drain(services)
 }
 
-// closeWithin limits the time for closing, which may hang with the disk. After the limit it returns
-// an error. The process may end then, because all acknowledged writes are on disk.
+// closeWithin calls closing with a timeout, because a failed disk can block it. Exiting after the
+// timeout is safe, since all acknowledged writes are on disk.
 func closeWithin(limit time.Duration, closing func() error) error {
 	closed := make(chan error, 1)
 	go func() { closed <- closing() }()
@@ -247,7 +246,7 @@ func closeWithin(limit time.Duration, closing func() error) error {
 	case err := <-closed:
 		return err
 	case <-time.After(limit):
-		return fmt.Errorf("closing took longer than %s, so the process exits without it: check "+
+		return fmt.Errorf("shutdown timed out after %s, exiting anyway: check "+
 			"the disk. Acknowledged writes are safe", limit)
 	}
 }

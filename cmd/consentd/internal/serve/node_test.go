@@ -242,7 +242,7 @@ func TestClosingIsBounded(t *testing.T) {
 	hang := make(chan struct{})
 	defer close(hang)
 	err := closeWithin(time.Millisecond, func() error { <-hang; return nil })
-	if err == nil || !strings.Contains(err.Error(), "closing took longer than 1ms") {
+	if err == nil || !strings.Contains(err.Error(), "shutdown timed out after 1ms") {
 		t.Errorf("closing that hangs ended with %v", err)
 	}
 	failed := errors.New("failed")

@@ -20,7 +20,7 @@ import (
 // plaintextPeersFlag allows connections to other machines without TLS.
 const plaintextPeersFlag = "allow-plaintext-peers"
 
-// peersConfig configures the connections to other replicas. A standalone one has no listen address.
+// peersConfig configures peer connections. A standalone replica has no listen address.
 type peersConfig struct {
 	nodeID          string
 	listen          string
@@ -98,7 +98,7 @@ func (p *peersConfig) validate() error {
 			"be combined with --join")
 	case len(p.join) > 0 && len(p.join) < p.bootstrapExpect-1 && !p.learner:
 		return cli.UsageErrorf("--bootstrap-expect %d requires the addresses of all replicas in "+
-			"--join, and there are %d", p.bootstrapExpect, len(p.join))
+			"--join, but got %d", p.bootstrapExpect, len(p.join))
 	case hasTLS && !hasAllTLSFiles:
 		return cli.UsageErrorf("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be set " +
 			"together")
@@ -111,7 +111,7 @@ func (p *peersConfig) validate() error {
 func (p *peersConfig) checkAddresses() error {
 	host, _, err := splitHostPort(p.listen)
 	if err != nil {
-		return cli.UsageErrorf("--raft-listen %q is not a listen address: use HOST:PORT", p.listen)
+		return cli.UsageErrorf("invalid --raft-listen %q: use HOST:PORT", p.listen)
 	}
 
 	if p.advertise == "" && isUnspecified(host) {
@@ -126,7 +126,7 @@ func (p *peersConfig) checkAddresses() error {
 	return cli.CheckAddresses("a replica to join", p.join)
 }
 
-// isDialable reports whether an address names a certain host and a certain port.
+// isDialable reports whether an address has a specific host and a nonzero port.
 func isDialable(address string) bool {
 	host, port, err := splitHostPort(address)
 	return err == nil && port != 0 && !isUnspecified(host)
@@ -148,7 +148,7 @@ func isUnspecified(host string) bool {
 	return host == "" || err == nil && ip.IsUnspecified()
 }
 
-// peersStopTimeout limits the time for running calls of other replicas during shutdown.
+// peersStopTimeout limits the time for draining peer RPCs during shutdown.
 const peersStopTimeout = 5 * time.Second
 
 // peering holds the connections to and from other replicas. It is nil for a standalone replica.
@@ -158,8 +158,8 @@ type peering struct {
 	server *server.PeerServer // nil until serve is called
 }
 
-// openPeering listens for other replicas. They wait until serve is called. With apiTLS, the API of
-// this replica has TLS, and has to have it on others too.
+// openPeering opens the peer listener. Incoming calls block until serve is called. apiTLS means
+// that this replica's API uses TLS, in which case TLS is required of the other replicas' APIs too.
 func openPeering(
 	ctx context.Context, p *peersConfig, apiTLS bool, log *slog.Logger,
 ) (*peering, error) {
@@ -189,7 +189,7 @@ func openPeering(
 	return n, nil
 }
 
-// certificates returns those by which replicas prove themselves, or nil.
+// certificates returns the mTLS configuration for peers, or nil without TLS.
 func (n *peering) certificates() server.PeerTLS {
 	if n == nil || n.mux.ServerTLS() == nil {
 		return nil
@@ -197,7 +197,7 @@ func (n *peering) certificates() server.PeerTLS {
 	return n.mux
 }
 
-// serve answers other replicas from the node.
+// serve starts the peer RPC server.
 func (n *peering) serve(
 	node *cluster.Node, log *slog.Logger, metrics prometheus.Registerer, served chan<- error,
 ) (err error) {
@@ -213,7 +213,7 @@ func (n *peering) serve(
 	return nil
 }
 
-// stop stops serving other replicas. They repeat calls that were cut off at another replica.
+// stop stops the peer RPC server. Peers retry interrupted calls on another replica.
 func (n *peering) stop() error {
 	if n == nil || n.server == nil {
 		return nil

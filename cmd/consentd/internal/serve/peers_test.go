@@ -51,11 +51,11 @@ func TestUsageOfPeers(t *testing.T) {
 		},
 		{
 			"join no port", []string{raft, "--join", "127.0.0.1:99999"},
-			`"127.0.0.1:99999" is not a valid address of a replica to join`,
+			`invalid address "127.0.0.1:99999" for a replica to join`,
 		},
 		{
 			"join nowhere", []string{raft, "--join", "127.0.0.1:1,n2"},
-			`"n2" is not a valid address of a replica to join`,
+			`invalid address "n2" for a replica to join`,
 		},
 		{"join nobody", []string{raft, "--join", ""},
 			"--join is empty: set the --listen addresses of the replicas"},
@@ -71,7 +71,7 @@ func TestUsageOfPeers(t *testing.T) {
 			"can't be combined with --join",
 		},
 		{"too few for", []string{raft, "--bootstrap-expect", "5", "--join", "a:1,b:2"},
-			"of all replicas in --join, and there are 2"},
+			"of all replicas in --join, but got 2"},
 		{
 			"half of TLS", []string{raft, "--peer-tls-cert", "c.pem", "--peer-tls-ca", "ca.pem"},
 			"must be set together",

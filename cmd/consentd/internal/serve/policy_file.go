@@ -12,14 +12,14 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// policyFile is the policy file that serve was given for a tenant.
+// policyFile is the file passed to serve --policy.
 //
-// A start applies it only if it changed since this replica's last start, or if the tenant has no
-// policy yet. Otherwise the restart of a replica would undo a later `policy apply`.
+// The file is applied at startup only if it changed since this replica's last start, or if the
+// tenant has no policy. Otherwise a restart would undo a later `policy apply`.
 //
-// The note of the last start is written after the policy. After a crash between the two, the next
-// start takes the file for changed again. To detect this, it looks for the file's content among the
-// versions since the note. The same check covers a file that another replica has already applied.
+// The file's checksum (the note) is saved after the policy is applied. After a crash in between,
+// the file looks changed again, so decide also searches the versions since the note for the file's
+// content. That search also detects a file that another replica has already applied.
 type policyFile struct {
 	node     policyNode
 	log      *slog.Logger
@@ -43,12 +43,12 @@ type policyNode interface {
 // fileDecision states whether to apply a policy file, and why.
 type fileDecision struct {
 	apply bool
-	level slog.Level // of the message about a file that isn't applied
+	level slog.Level // log level if the file is skipped
 	why   string
 }
 
-// applyIfDue applies the file if necessary, and saves a note of it. Errors may be transient: see
-// replica.start.
+// applyIfDue applies the file if necessary, and saves its checksum. replica.start retries transient
+// errors.
 func (f *policyFile) applyIfDue(ctx context.Context) error {
 	newest, err := f.node.Policy(ctx, f.tenant, 0)
 	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, consent.ErrUnknownVersion) {
@@ -60,7 +60,7 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 	}
 
 	if newest.Version > 0 && bytes.Equal(newest.Document, f.document) {
-		f.log.Info("policy file is in effect already", f.logAttrs(newest)...)
+		f.log.Info("policy file is already in effect", f.logAttrs(newest)...)
 		f.note(newest)
 		return nil
 	}
@@ -79,7 +79,7 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 	return f.apply(ctx, newest, decision.why)
 }
 
-// apply replaces the newest policy with the file, and saves a note of it. The log gets the reason.
+// apply replaces the newest policy with the file, logs the reason, and saves the checksum.
 func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, reason string) error {
 	id, err := f.node.NewRequestID()
 	if err != nil {
@@ -90,19 +90,20 @@ func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, re
 	})
 	switch {
 	case errors.Is(err, consent.ErrETag):
-		return fmt.Errorf("%w: another policy was applied in this moment: %w", consent.ErrNotReady, err)
+		return fmt.Errorf("%w: another policy was applied concurrently: %w",
+			consent.ErrNotReady, err)
 	case errors.Is(err, consent.ErrUpgrade):
-		// Otherwise no replica could start until all have the version that reads this file.
+		// Don't fail: during a rolling upgrade, no upgraded replica could start.
 		f.log.Warn("policy file needs newer replicas, keeping the tenant's policy until all are "+
 			"upgraded", append(f.logAttrs(newest), "error", err, "hint", f.command())...)
 		return nil
 	case err != nil:
-		return fmt.Errorf("the policy %s can't be applied: %w", f.path, err)
+		return fmt.Errorf("failed to apply policy %s: %w", f.path, err)
 	}
 
 	// The leader has applied the policy. This replica must too, before it reports itself ready.
 	if _, err := f.node.View(ctx, consent.Consistency{AtLeast: applied.Revision}); err != nil {
-		return fmt.Errorf("the policy %s isn't here yet: %w", f.path, err)
+		return fmt.Errorf("policy %s hasn't reached this replica yet: %w", f.path, err)
 	}
 
 	f.log.Info("applied the policy file", append(f.logAttrs(applied), "reason", reason)...)
@@ -121,12 +122,12 @@ func (f *policyFile) decide(
 	note, found, err := f.node.PolicyNote(f.tenant)
 	switch {
 	case err != nil:
-		why := "whether it changed since this replica's last start isn't known: " + err.Error()
+		why := "failed to read the checksum from this replica's last start: " + err.Error()
 		//nolint:nilerr // like a missing note: the policy stays
 		return fileDecision{level: slog.LevelWarn, why: why}, nil
 	case !found:
-		return fileDecision{level: slog.LevelWarn, why: "this replica has no note of an earlier " +
-			"start with a policy file"}, nil
+		return fileDecision{level: slog.LevelWarn, why: "this replica has no record of an " +
+			"earlier start with a policy file"}, nil
 	case note.Sum == sha256.Sum256(f.document):
 		return fileDecision{level: slog.LevelInfo, why: "it hasn't changed since this replica's " +
 			"last start"}, nil
@@ -140,14 +141,15 @@ func (f *policyFile) decide(
 		}
 		if bytes.Equal(earlier.Document, f.document) {
 			return fileDecision{level: slog.LevelWarn, why: fmt.Sprintf(
-				"it was applied since this replica's last start, as version %d, and another "+
-					"policy after it", version)}, nil
+				"it was applied since this replica's last start, as version %d, and later "+
+					"replaced", version)}, nil
 		}
 	}
 	return fileDecision{apply: true, why: "it changed since this replica's last start"}, nil
 }
 
-// note saves the file's hash for the next start. A failure, as on a full disk, stops nothing.
+// note saves the file's checksum for the next start. A failure, such as a full disk, is only
+// logged.
 func (f *policyFile) note(newest consent.PolicyVersion) {
 	note := cluster.PolicyNote{Sum: sha256.Sum256(f.document), Version: newest.Version}
 	if err := f.node.NotePolicy(f.tenant, note); err != nil {

@@ -1,4 +1,4 @@
-// Package serve has the commands that run a server: serve and sidecar.
+// Package serve implements the serve command, which runs a replica.
 package serve
 
 import (
@@ -21,7 +21,7 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// NewCommand returns the command serve.
+// NewCommand returns the serve command.
 func NewCommand(c *cli.Context) *cobra.Command {
 	var s serveConfig
 	cmd := &cobra.Command{
@@ -87,9 +87,9 @@ type replica struct {
 	cli     *cli.Context
 	config  *serveConfig
 	peering *peering
-	policy  []byte // to apply; nil for none
+	policy  []byte // document to apply at startup, or nil
 	clients clientNode
-	served  chan error // errors that ended serving
+	served  chan error // receives the results of the servers' Serve calls
 }
 
 func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
@@ -135,9 +135,8 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	return err
 }
 
-// newServices returns the server for clients. Operators and new replicas are answered at once,
-// because the node may need them to find its cluster. Discovery is only enabled if other replicas
-// can reach this one.
+// newServices builds the API server. Cluster and discovery RPCs are served before the node is
+// ready, because it may need them to find its cluster. A standalone replica has no discovery.
 func (r *replica) newServices() (*server.Server, error) {
 	o := server.Options{
 		State: &r.clients, Records: &r.clients, Policies: &r.clients, Watching: &r.clients,
@@ -154,7 +153,7 @@ func (r *replica) newServices() (*server.Server, error) {
 	return r.NewServer(o)
 }
 
-// devClusterID returns the id by which clients know the cluster of --dev, or "" before it exists.
+// devClusterID returns the cluster id that --dev reports to clients, or "" before bootstrap.
 func (r *replica) devClusterID() string {
 	id := r.clients.ClusterID()
 	if id == "" {
@@ -212,13 +211,13 @@ func (r *replica) ready() error {
 	}
 }
 
-// errNodeFailed is returned for a fault after which the process must end.
+// errNodeFailed wraps a fatal node error, after which the process must exit.
 var errNodeFailed = errors.New("replica failed")
 
 // run serves until a signal, or a failure of the node or the server.
 func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.Server) error {
-	// Only now is an existing ready file certainly stale: before this process had the directory and
-	// the addresses, the file could belong to another one.
+	// An existing ready file is known to be stale only now. Until this process held the data
+	// directory and the addresses, the file could have belonged to a running process.
 	if err := r.RemoveReadyFile(); err != nil {
 		return errors.Join(err, r.Drain(services))
 	}
@@ -257,7 +256,7 @@ func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.
 func (r *replica) waitForStop(ctx context.Context, node *cluster.Node) error {
 	select {
 	case err := <-r.served:
-		return fmt.Errorf("serving ended: %w", err)
+		return fmt.Errorf("server stopped unexpectedly: %w", err)
 	case err := <-node.Failed():
 		return fmt.Errorf("%w: %w", errNodeFailed, err)
 	case <-ctx.Done():
@@ -290,8 +289,9 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 	flags.BoolVar(&s.dev, "dev", false,
 		"run an in-memory server for development and tests; picks free ports and prints its "+
 			"addresses")
-	// No file or variable may set it, because a replica would lose its data.
-	cobra.CheckErr(flags.SetAnnotation("dev", cli.OfOneCall, []string{}))
+	// --dev can't be set by a config file or the environment, because a replica would lose its
+	// data.
+	cobra.CheckErr(flags.SetAnnotation("dev", cli.FlagOnly, []string{}))
 
 	flags.StringVar(&s.dataDir, "data-dir", "", "`DIR` to store data in; created if missing")
 	flags.StringVar(&s.policy, "policy", "",
@@ -415,8 +415,8 @@ func (s *serveConfig) setDev(cmd *cobra.Command) error {
 	return nil
 }
 
-// printDev prints the addresses: the content of the ready file on one line, or commands to try for
-// a permission that needs consent, if there is one.
+// printDev prints the startup output of --dev: sample commands, or for -o json the ready file's
+// content on one line. The samples use a consent-based permission if the policy has one.
 func (r *replica) printDev() error {
 	if !r.config.dev {
 		return nil
@@ -432,7 +432,7 @@ func (r *replica) printDev() error {
 	shown := &policy.Permissions[max(0, slices.IndexFunc(policy.Permissions,
 		func(p consent.Permission) bool { return slices.Contains(p.Bases, consent.BasisConsent) }))]
 	return r.cli.Print(nil, func(w io.Writer) {
-		fmt.Fprintf(w, `consentd is ready. Its data is in memory, and lost when it ends. In another terminal:
+		fmt.Fprintf(w, `consentd is ready. Data is in memory and lost on exit. In another terminal:
 
   export CONSENTD_ADDR=%s
   consentd check anna@example.com %s

@@ -199,7 +199,7 @@ func TestSidecarWithoutReplica(t *testing.T) {
 		cli.ReasonOf(status.Convert(err).Proto()) != "NOT_WRITTEN" {
 		t.Errorf("a write: %v", err)
 	}
-	sidecar.Log.WaitMessage(t, "no replica proves fresh data")
+	sidecar.Log.WaitMessage(t, "no replica confirms freshness")
 
 	clitest.Plain.ReplicaAt(t, addr, data)
 	if before := waitDecision(t, conn, "ALLOW"); slices.Contains(before, "DENY") {
@@ -330,8 +330,8 @@ func TestReadyServers(t *testing.T) {
 		t.Errorf("exit code %d: %s", got.Code, got.Stderr)
 	}
 	for of, want := range map[string]string{
-		testnet.FreeAddress(t): "no server answers", "nowhere": "use host:port",
-		replica.Addr: "no server answers",
+		testnet.FreeAddress(t): "failed to connect", "nowhere": "use host:port",
+		replica.Addr: "failed to connect",
 	} {
 		if got := clitest.Run(t, "ready", of); got.Code == cli.ExitDone || !strings.Contains(got.Stderr, want) {
 			t.Errorf("%s: exit code %d: %s", of, got.Code, got.Stderr)

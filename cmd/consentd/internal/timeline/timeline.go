@@ -1,5 +1,5 @@
-// Package timeline has what the commands about events share: times on the command line, and the
-// history of a person.
+// Package timeline implements the time and time zone flags, and history lookups, for the commands
+// that handle events.
 package timeline
 
 import (
@@ -18,7 +18,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Instant is a flag for a valid time. It is read later, because --timezone may follow it.
+// Instant is a validated time flag. It is resolved later, because --timezone may follow it.
 type Instant struct{ text string }
 
 // Set accepts the formats of lists.ParseTime, so that flags and lists interpret times alike.
@@ -36,7 +36,7 @@ func (i *Instant) IsZero() bool { return i.text == "" }
 // Timezone is the value of --timezone. Without the flag it is nil, which prints as UTC.
 type Timezone struct{ Location *time.Location }
 
-// Set accepts a name of the IANA database, in upper or lower case.
+// Set accepts an IANA time zone name, ignoring case.
 func (z *Timezone) Set(name string) error {
 	for _, spelling := range []string{name, strings.ToUpper(name), Capitalized(name)} {
 		location, err := time.LoadLocation(spelling)
@@ -45,10 +45,10 @@ func (z *Timezone) Set(name string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%q is not a time zone: use a name such as Europe/Berlin", name)
+	return fmt.Errorf("unknown time zone %q: use a name such as Europe/Berlin", name)
 }
 
-// Capitalized returns a zone's name as the database has it: America/New_York for america/new_york.
+// Capitalized capitalizes each word, as in IANA names: america/new_york becomes America/New_York.
 func Capitalized(name string) string {
 	text := []byte(strings.ToLower(name))
 	for i, letter := range text {
@@ -73,18 +73,18 @@ func (r *TimeParser) AddFlag(flags *pflag.FlagSet, unset string) {
 			"(default: "+unset+")", r.zone.Set)
 }
 
-// timeRounding selects an instant if a time is ambiguous, such as a date or an hour that the clock
-// shows twice.
+// timeRounding selects an instant for an ambiguous time, such as a date or a repeated DST hour.
 type timeRounding uint8
 
 // The instants that a time can be rounded to.
 const (
 	EarliestTime timeRounding = iota // the earliest possible instant, for consents
-	LatestTime                       // the latest possible instant, for denials
+	LatestTime                       // the latest possible instant, for blocking events
 	StartTime                        // the start of a date, and the later of two instants
 )
 
-// Parse returns the time of a flag that is set. The name is the flag or key in front of its text.
+// Parse resolves a flag that is set. name is the flag or key, as shown before the value in
+// messages.
 func (r *TimeParser) Parse(name string, i Instant, rounding timeRounding) time.Time {
 	t, _ := lists.ParseTime(i.text, r.zone.Location) // Set has checked it
 	at := t.Earliest
@@ -111,8 +111,8 @@ func (r *TimeParser) note(typed string, at time.Time, isDate bool, rounding time
 	r.notes = append(r.notes, typed+" is read as "+shown)
 }
 
-// ReplacementNote explains that the server replaces the time of a denial by the current time. It is
-// empty if the server keeps the time.
+// ReplacementNote explains that the server replaces a blocking event's out-of-range time with the
+// current time. It returns "" if the time is in range.
 func ReplacementNote(at time.Time) string {
 	switch {
 	case at.After(time.Now()):
@@ -157,13 +157,13 @@ func (r *TimeParser) ZoneHint() string {
 	if len(r.notes) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (read in %s; --timezone names another zone)", r.zone.Location)
+	return fmt.Sprintf(" (read in %s; change it with --timezone)", r.zone.Location)
 }
 
 // IsDenial reports whether an event can only take permissions away.
 func IsDenial(event *consentv1.Event) bool { return people.EventOf(event).IsDenial() }
 
-// PeopleOf returns the people of the tenant that the command is about.
+// PeopleOf returns a people.Tenant for the command's tenant.
 func PeopleOf(c *cli.Context, server *cli.Connection) *people.Tenant {
 	return &people.Tenant{Client: server.Client, Name: c.NamedTenant(), Optional: cli.ExtraCall}
 }

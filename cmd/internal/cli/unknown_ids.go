@@ -22,7 +22,7 @@ var (
 	// OptOutsMissed is for a sample of all ids in a list that is checked.
 	OptOutsMissed = SampleUse{"id", "their opt-outs are missed"}
 	// OptOutsReachNobody is for a sample of the ids whose opt-outs are imported.
-	OptOutsReachNobody = SampleUse{"opted-out id", "these opt-outs reach nobody"}
+	OptOutsReachNobody = SampleUse{"opted-out id", "these opt-outs have no effect"}
 )
 
 // IDSample is a random sample of the ids of a list, by reservoir sampling. The zero value is empty.
@@ -38,7 +38,7 @@ func (s *IDSample) Add(id string) {
 		s.ids = append(s.ids, strings.Clone(id)) // it may be part of a large buffer
 		return
 	}
-	if at := rand.IntN(s.seen); at < SampleSize { //nolint:gosec // no secret
+	if at := rand.IntN(s.seen); at < SampleSize { //nolint:gosec // not security-sensitive
 		s.ids[at] = strings.Clone(id)
 	}
 }
@@ -46,10 +46,10 @@ func (s *IDSample) Add(id string) {
 // IsFull reports whether further ids would replace earlier ones.
 func (s *IDSample) IsFull() bool { return len(s.ids) == SampleSize }
 
-// ReportStrangers warns if at most one in a hundred ids of a list has a record, although the tenant
-// has records. That catches spellings which no reader recognizes, such as a hash or a wrong column.
+// ReportStrangers warns if at most 1 % of a list's ids have a record, although the tenant has
+// records. This catches id mismatches that parsing can't detect, such as hashes or a wrong column.
 //
-// It says nothing if the server can't tell: the list itself is handled all the same.
+// The lookup is best effort: if it fails, nothing is printed.
 func (c *Context) ReportStrangers(
 	ctx context.Context, server *client.Client, sample *IDSample, use SampleUse,
 ) {
@@ -66,30 +66,20 @@ func (c *Context) ReportStrangers(
 		return
 	}
 
-	c.Messagef("consentd: warning: %s, although the tenant has records of other people. The ids "+
-		"look like %s. If they were recorded in another spelling, %s",
-		sample.countText(known, use.noun), sample.examples(), use.consequence)
+	c.Messagef("consentd: warning: no existing record for %s (ids look like %s). If your "+
+		"application uses a different id format, %s",
+		sample.unknownText(known, use.noun), sample.examples(), use.consequence)
 }
 
-func (s *IDSample) countText(known int, noun string) string {
-	asked := "the list's " + CountOf(len(s.ids), noun)
+// unknownText returns the number of ids without a record, such as "995 of 1000 sampled ids".
+func (s *IDSample) unknownText(known int, noun string) string {
 	if s.IsFull() {
-		asked = "a sample of " + CountOf(len(s.ids), noun)
+		noun = "sampled " + noun
 	}
-	if known == 0 {
-		return "no record was found for " + asked
-	}
-	return fmt.Sprintf("only %s found for %s", CountOf(known, "record")+wasOrWere(known), asked)
+	return fmt.Sprintf("%d of %s", len(s.ids)-known, CountOf(len(s.ids), noun))
 }
 
-func wasOrWere(n int) string {
-	if n == 1 {
-		return " was"
-	}
-	return " were"
-}
-
-// examples returns a few ids in quotes, so that blanks and control characters show.
+// examples returns a few ids, quoted so that whitespace and control characters are visible.
 func (s *IDSample) examples() string {
 	const shown = 3
 	var quoted []string

@@ -25,8 +25,8 @@ type CheckFlags struct {
 	fullyConsistent bool
 	Business        bool
 	SimilarGoods    bool
-	At              *timestamppb.Timestamp // of a past answer; nil for one of now
-	Also            []string               // further ids of the person
+	At              *timestamppb.Timestamp // time of a historical check; nil for now
+	Also            []string               // the person's aliases
 	Signals         *consentv1.Signals     // nil if there are none
 }
 
@@ -54,7 +54,7 @@ func (q *CheckFlags) AddSimilarGoods(cmd *cobra.Command) {
 			"no. 2 UWG)")
 }
 
-// Question returns the question about a subject, without a permission.
+// Question builds the check request for a subject, without a permission.
 func (q *CheckFlags) Question(subject string) (client.Question, error) {
 	revision, err := consent.ParseRevision(q.atLeast)
 	if err != nil {
@@ -99,15 +99,15 @@ func FullyConsistent() *consentv1.Consistency {
 	}
 }
 
-// SignalFlags are a person's answers as a request carries them.
+// SignalFlags holds the privacy signal flags: consent strings, GPC and vendors.
 type SignalFlags struct {
 	tcString, gpp string
-	gppSID        []int32 // the numbers of sections
+	gppSID        []int32 // applicable GPP section ids
 	gpc           bool
 	vendors       []uint32 // ids of the Global Vendor List
 }
 
-// Add adds the flags for what a request says of the person.
+// Add adds the signal flags and --vendor.
 func (f *SignalFlags) Add(cmd *cobra.Command) {
 	f.AddChoices(cmd)
 	AddVendorFlag(cmd, &f.vendors,
@@ -121,8 +121,8 @@ func AddVendorFlag(cmd *cobra.Command, ids *[]uint32, usage string) {
 		for id := range strings.SplitSeq(text, ",") {
 			number, err := strconv.ParseUint(strings.TrimSpace(id), 10, 16)
 			if err != nil || number == 0 {
-				return fmt.Errorf("%q is not a vendor id: use ids of the Global Vendor List, such "+
-					"as 12,755", id)
+				return fmt.Errorf("invalid vendor id %q: use ids from the Global Vendor List, "+
+					"such as 12,755", id)
 			}
 			*ids = append(*ids, uint32(number))
 		}
@@ -130,7 +130,7 @@ func AddVendorFlag(cmd *cobra.Command, ids *[]uint32, usage string) {
 	})
 }
 
-// SignalFlagNames returns the flags that send some signals, as "--tc-string, --gpc".
+// SignalFlagNames returns the flag names for a set of signals, such as "--tc-string, --gpc".
 func SignalFlagNames(set wire.SignalSet) string {
 	return "--" + strings.NewReplacer("_", "-", ", ", ", --").Replace(set.String())
 }
@@ -146,7 +146,7 @@ func (f *SignalFlags) AddChoices(cmd *cobra.Command) {
 		"`TEXT` of an IAB GPP string, which can carry US opt-outs (CCPA), or - for standard input")
 	flags.Func("gpp-sid", "applicable `SECTIONS` of the GPP string, such as 2,7 (default: all)",
 		func(text string) error {
-			// with commas, as in URLs, or with underscores, as apps store them
+			// URLs separate the ids with commas, and apps with underscores.
 			ids := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(",_ ", r) })
 			if len(ids) == 0 {
 				return errors.New("no sections: omit the flag if all apply")
@@ -154,7 +154,7 @@ func (f *SignalFlags) AddChoices(cmd *cobra.Command) {
 			for _, id := range ids {
 				number, err := strconv.ParseInt(id, 10, 32)
 				if err != nil {
-					return fmt.Errorf("%q is not a section: use numbers, such as 2,7", id)
+					return fmt.Errorf("invalid section %q: use numbers, such as 2,7", id)
 				}
 				f.gppSID = append(f.gppSID, int32(number))
 			}
@@ -203,7 +203,7 @@ func readConsentString(c *Context, cmd *cobra.Command, flag string, value *strin
 			return fmt.Errorf("--%s: %w", flag, err)
 		}
 		if len(input) > maxSignalBytes {
-			return fmt.Errorf("--%s: standard input is longer than 8 KiB: not a consent string",
+			return fmt.Errorf("--%s: standard input exceeds the 8 KiB limit for consent strings",
 				flag)
 		}
 		*value = string(input)
@@ -212,11 +212,11 @@ func readConsentString(c *Context, cmd *cobra.Command, flag string, value *strin
 	const quotes = "\"' \t\r\n\ufeff"
 	*value = strings.Trim(*value, quotes)
 
-	// An empty string is refused, because the caller believes that the person's answer is in it.
+	// Reject an empty string, because the caller assumes that it carries the person's choice.
 	if *value == "" {
 		return UsageErrorf("--%s: the string is empty: omit the flag if there is none", flag)
 	}
 	return nil
 }
 
-const maxSignalBytes = 8 << 10 // the longest known strings have some 2 KiB
+const maxSignalBytes = 8 << 10 // the longest known strings are about 2 KiB
