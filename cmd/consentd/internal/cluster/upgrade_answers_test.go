@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/ask"
+	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -119,7 +119,7 @@ func TestAnswersAfterAnUpgrade(t *testing.T) {
 
 func upgradeDecision(t *testing.T, addr, subject, permission string) string {
 	t.Helper()
-	out := clitest.Decode[ask.CheckOutput](t, clitest.Ask(t, addr, "check", subject, permission,
+	out := clitest.Decode[check.Output](t, clitest.Ask(t, addr, "check", subject, permission,
 		"--similar-goods", "--fully-consistent", "-o", "json").Stdout)
 	if len(out.Decisions) != 1 || out.Decisions[0].Decision == nil {
 		t.Fatalf("no decision for %s %s: %+v", subject, permission, out)

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/ask"
+	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/cmd/consentd/internal/lists"
 	"github.com/consentd/consentd/cmd/consentd/internal/record"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -259,7 +259,7 @@ func waitChildDecision(t *testing.T, addr string) {
 
 func decision(t *testing.T, addr, subject, permission string) string {
 	t.Helper()
-	out := clitest.Decode[ask.CheckOutput](
+	out := clitest.Decode[check.Output](
 		t, clitest.Ask(t, addr, "check", subject, permission, "--fully-consistent", "-o",
 			"json").Stdout,
 	)

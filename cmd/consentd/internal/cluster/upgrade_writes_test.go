@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/ask"
+	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -157,7 +157,7 @@ func writeHalfWay(t *testing.T, addr string, number int, command string) clitest
 // halfWayAnswers returns the permissions that are allowed for the person of a case.
 func halfWayAnswers(t *testing.T, addr string, number int) (allowed []string) {
 	t.Helper()
-	out := clitest.Decode[ask.CheckOutput](t, clitest.Ask(t, addr, "check",
+	out := clitest.Decode[check.Output](t, clitest.Ask(t, addr, "check",
 		fmt.Sprint("person-", number), "newsletter/email", "newsletter/post", "newsletter/phone",
 		"recommendations/web", "ad_personalization/web", "--similar-goods", "--fully-consistent",
 		"-o", "json").Stdout)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/ask"
+	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
@@ -63,7 +63,7 @@ func (d desk) wantDecision(subject, permission, want string) {
 	printed := clitest.Ask(d.t, d.addr, "check", subject, permission,
 		"--tenant", d.tenant, "--fully-consistent", "-o", "json").Stdout
 
-	got := clitest.Decode[ask.CheckOutput](d.t, printed).Decisions[0]
+	got := clitest.Decode[check.Output](d.t, printed).Decisions[0]
 	if *got.Decision != want {
 		d.t.Errorf("%s of %s: %s (%s), want %s", permission, subject, *got.Decision, got.Reason, want)
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/ask"
+	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/cmd/consentd/internal/record"
 	"github.com/consentd/consentd/cmd/consentd/internal/root"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -56,7 +56,7 @@ func answersOf(t *testing.T, addr string, more ...string) string {
 	got := clitest.Ask(t, addr,
 		append(more, "check", "anna@example.com", "--fully-consistent", "-o", "json")...)
 	var text strings.Builder
-	for _, d := range clitest.Decode[ask.CheckOutput](t, got.Stdout).Decisions {
+	for _, d := range clitest.Decode[check.Output](t, got.Stdout).Decisions {
 		text.WriteString(d.Permission + " " + *d.Decision + " " + d.Reason + "\n")
 	}
 	return text.String()

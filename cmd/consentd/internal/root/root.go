@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/ask"
 	"github.com/consentd/consentd/cmd/consentd/internal/bench"
 	"github.com/consentd/consentd/cmd/consentd/internal/caller"
+	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/cmd/consentd/internal/cluster"
 	"github.com/consentd/consentd/cmd/consentd/internal/console"
 	"github.com/consentd/consentd/cmd/consentd/internal/importtable"
@@ -71,7 +71,7 @@ over the configuration file (--config). See docs/cli.md for exit codes and JSON 
 		commands []*cobra.Command
 	}{
 		{"Checks and events", []*cobra.Command{
-			ask.NewCheckCommand(c), record.NewCommand(c), record.NewSubjectCommand(c),
+			check.NewCommand(c), record.NewCommand(c), record.NewSubjectCommand(c),
 			console.NewCommand(c),
 		}},
 		{"Servers", []*cobra.Command{
@@ -79,7 +79,7 @@ over the configuration file (--config). See docs/cli.md for exit codes and JSON 
 		}},
 		{"Imports and audiences", []*cobra.Command{
 			lists.NewAuditCommand(c), lists.NewImportCommand(c), importtable.NewCommand(c),
-			ask.NewSegmentCommand(c), ask.NewWatchCommand(c),
+			check.NewSegmentCommand(c), check.NewWatchCommand(c),
 		}},
 		{"Administration", []*cobra.Command{
 			policy.NewCommand(c), cluster.NewCommand(c), caller.NewCommand(c),

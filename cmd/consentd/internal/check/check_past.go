@@ -1,4 +1,4 @@
-package ask
+package check
 
 import (
 	"context"
@@ -65,7 +65,7 @@ func explainByAnyPolicy(
 }
 
 // pastHeading returns the heading of a historical check: its time, policy version and release.
-func (out *CheckOutput) pastHeading() string {
+func (out *Output) pastHeading() string {
 	switch {
 	case out.ByNewestPolicy:
 		return fmt.Sprintf("No policy existed at %s.\nAnswer based on all events known today "+
@@ -81,7 +81,7 @@ func (out *CheckOutput) pastHeading() string {
 
 // addLater adds to each answer the events that apply at the given time, but were recorded or
 // retracted after it. Links and the results of people.LearnedLater apply regardless of their time.
-func (out *CheckOutput) addLater(history []*consentv1.RecordedEvent, at time.Time) {
+func (out *Output) addLater(history []*consentv1.RecordedEvent, at time.Time) {
 	learned := people.LearnedLater(history, at)
 	for _, recorded := range history {
 		if !changesHindsight(recorded, at, learned) {

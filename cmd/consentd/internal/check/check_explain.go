@@ -1,4 +1,4 @@
-package ask
+package check
 
 import (
 	"cmp"
@@ -20,7 +20,7 @@ import (
 // explain appends the answers for some permissions, with the steps that led to them.
 func explain(
 	ctx context.Context, c *cli.Context, server *cli.Connection, q *cli.CheckFlags,
-	permissions []string, out *CheckOutput,
+	permissions []string, out *Output,
 ) error {
 	reply, err := explainByAnyPolicy(ctx, server, &consentv1.ExplainRequest{
 		Tenant: c.NamedTenant(), Subject: out.Subject, Permissions: permissions,

@@ -1,5 +1,5 @@
 // Package check implements the check, segment and watch commands.
-package ask
+package check
 
 import (
 	"cmp"
@@ -26,8 +26,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// CheckOutput is the output of check.
-type CheckOutput struct {
+// Output is the output of check.
+type Output struct {
 	Subject       string `json:"subject"`
 	Revision      string `json:"revision"`
 	PolicyVersion int64  `json:"policy_version"`
@@ -87,13 +87,13 @@ type errorOutput struct {
 	Message string `json:"message"`
 }
 
-// NewCheckCommand returns the check command.
-func NewCheckCommand(c *cli.Context) *cobra.Command {
+// NewCommand returns the check command.
+func NewCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	var signals cli.SignalFlags
 	var at timeline.Instant
 	var times timeline.TimeParser
-	out := &CheckOutput{Decisions: []decisionOutput{}}
+	out := &Output{Decisions: []decisionOutput{}}
 
 	cmd := &cobra.Command{
 		Use:   "check SUBJECT [PERMISSION ...]",
@@ -179,7 +179,7 @@ func isWideByDefault(c *cli.Context, q *cli.CheckFlags) bool {
 
 // check checks a person's permissions and prints the answers. The error carries the exit code.
 func check(
-	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *CheckOutput,
+	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *Output,
 ) error {
 	if len(permissions) == 0 && q.At == nil {
 		var err error
@@ -244,7 +244,7 @@ func allPermissions(ctx context.Context, c *cli.Context, subject string) ([]stri
 
 // askServer checks the permissions in chunks, and appends the answers to out.
 func askServer(
-	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *CheckOutput,
+	ctx context.Context, c *cli.Context, q *cli.CheckFlags, permissions []string, out *Output,
 ) error {
 	ask := checkPermissions
 	if out.explain || q.At != nil {
@@ -267,7 +267,7 @@ func askServer(
 }
 
 // describeUnknownPermissions gives each unknown permission a message that lists the known ones.
-func (out *CheckOutput) describeUnknownPermissions(ctx context.Context, c *cli.Context) {
+func (out *Output) describeUnknownPermissions(ctx context.Context, c *cli.Context) {
 	for _, decision := range out.Decisions {
 		if decision.Error == nil || decision.Error.Reason != "UNKNOWN_PERMISSION" {
 			continue
@@ -287,7 +287,7 @@ func lacksEvent(d decisionOutput) bool {
 }
 
 // reportIgnored prints the signals that had no effect on an answer.
-func (out *CheckOutput) reportIgnored(c *cli.Context) {
+func (out *Output) reportIgnored(c *cli.Context) {
 	for _, d := range out.Decisions {
 		if ignored := wire.SignalSetOf(d.IgnoredSignals...); ignored != 0 {
 			c.Messagef("consentd: %s ignores %s: the policy lacks %s", d.Permission,
@@ -298,7 +298,7 @@ func (out *CheckOutput) reportIgnored(c *cli.Context) {
 
 func checkPermissions(
 	ctx context.Context, _ *cli.Context, server *cli.Connection, q *cli.CheckFlags,
-	permissions []string, out *CheckOutput,
+	permissions []string, out *Output,
 ) error {
 	question, err := q.Question(out.Subject)
 	if err != nil {
@@ -321,7 +321,7 @@ func checkPermissions(
 
 // add stores the common fields of a response. It keeps the first response's revision, since later
 // responses are at least as new.
-func (out *CheckOutput) add(revision string, policy int64, age *durationpb.Duration) {
+func (out *Output) add(revision string, policy int64, age *durationpb.Duration) {
 	out.Revision = cmp.Or(out.Revision, revision)
 	out.PolicyVersion, out.age = policy, age
 }
@@ -353,7 +353,7 @@ func newDecision(
 
 // exitStatus returns an error that carries the exit code. A missing answer takes precedence over a
 // denial, so that an error is never mistaken for a denial.
-func (out *CheckOutput) exitStatus(c *cli.Context) error {
+func (out *Output) exitStatus(c *cli.Context) error {
 	isMissing := false
 	for _, decision := range out.Decisions {
 		if decision.Error != nil {
@@ -373,7 +373,7 @@ func (out *CheckOutput) exitStatus(c *cli.Context) error {
 	return nil
 }
 
-func (out *CheckOutput) table(w io.Writer) {
+func (out *Output) table(w io.Writer) {
 	if out.At != "" {
 		fmt.Fprintf(w, "%s:\n\n", out.pastHeading())
 	}
@@ -395,7 +395,7 @@ func (out *CheckOutput) table(w io.Writer) {
 }
 
 // printAnswers prints a header, and a row for each permission.
-func (out *CheckOutput) printAnswers(w io.Writer) {
+func (out *Output) printAnswers(w io.Writer) {
 	fmt.Fprint(w, "PERMISSION\tDECISION\tREASON\tBASIS\tOBLIGATIONS")
 	if out.wide {
 		fmt.Fprint(w, "\tNEXT CHANGE\tCACHE FOR")

@@ -1,4 +1,4 @@
-package ask_test
+package check_test
 
 import (
 	"context"

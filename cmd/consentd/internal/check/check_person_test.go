@@ -1,4 +1,4 @@
-package ask
+package check
 
 import (
 	"context"
@@ -198,7 +198,7 @@ func TestDeniedBy(t *testing.T) {
 		"Recorded under: 1001, a,b\n") {
 		t.Errorf("%+v", got)
 	}
-	out := clitest.Decode[CheckOutput](t, clitest.Run(t, append(args, "-o", "json")...).Stdout)
+	out := clitest.Decode[Output](t, clitest.Run(t, append(args, "-o", "json")...).Stdout)
 	if diff := cmp.Diff([]string{"1001", "a,b"}, out.Decisions[0].DeniedBy); diff != "" {
 		t.Error(diff)
 	}
