@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// findAddresses returns the e-mail addresses in a cell, in their order and without duplicates. It
-// removes the text around them: names, brackets, quotes, mailto:, punctuation, the apostrophe by
-// which spreadsheets mark a text, and invisible characters.
+// findAddresses returns the email addresses in a cell, in order and without duplicates. It strips
+// the surrounding text: names, brackets, quotes, mailto:, punctuation, a spreadsheet's leading
+// apostrophe, and invisible characters.
 //
 // It returns none if any part of the cell looks like an address but can't be parsed. An opt-out in
 // the row may concern that address, so the whole row must be reported.
@@ -97,8 +97,8 @@ var addressPattern = regexp.MustCompile(`(?i)(?:(?:"[^"]*"\s*|[^<>,;|]*)<\s*)?` 
 	`(?:(?:mailto|smtp|e?-?mail):\s*)?` +
 	`[\pL\pN_+][^\s,;<>()\[\]"“”„«»|\\:]*@[\pL\pN\pM._-]*[\pL\pN\pM](?:\?\S*)?`)
 
-// remarkBeside returns the text beside the addresses and phone numbers in a cell, or "" if it says
-// nothing about the person. A sign such as # or ~~ is a remark too.
+// remarkBeside returns the text that remains in a cell without its addresses and phone numbers, or
+// "" if that text is only punctuation or a label. A symbol such as # or ~~ counts as a remark.
 func remarkBeside(cell string) string {
 	cell = strings.TrimSpace(strings.Map(cleanRune, cell))
 	rest := strings.Join(strings.Fields(addressPattern.ReplaceAllString(cell, " ")), " ")
@@ -114,8 +114,8 @@ func remarkBeside(cell string) string {
 	return rest
 }
 
-// hasNothingBut reports whether each word is known and has one of these meanings. A filler hasn't:
-// "old" may matter.
+// hasNothingBut reports whether every word is known and has one of the given meanings. Filler words
+// aren't ignored, because a word such as "old" may matter.
 func (p *phrase) hasNothingBut(means meaning) bool {
 	return p.unknown == 0 && len(p.words) > 0 &&
 		!slices.ContainsFunc(p.words, func(word meaning) bool { return word&means == 0 })
@@ -125,7 +125,7 @@ func isHostLetter(r rune) bool {
 	return unicode.IsLetter(r) || unicode.IsDigit(r) || unicode.IsMark(r)
 }
 
-// isValidAddress reports whether a text is an address with a possible host: localhost, or at least
+// isValidAddress reports whether text is an address with a plausible host: localhost, or at least
 // two non-empty labels of letters, digits, hyphens and underscores.
 func isValidAddress(text string) bool {
 	if !isAddress(text) {
@@ -138,7 +138,8 @@ func isValidAddress(text string) bool {
 	return !strings.ContainsFunc(host, isOdd) && !hasEmptyLabel && isQualified(host)
 }
 
-// isQualified reports whether a host isn't a single label, as in a mistyped "anna@exampleorg".
+// isQualified reports whether host is localhost or has several labels. It catches typos such as
+// "anna@exampleorg".
 func isQualified(host string) bool {
 	return strings.Contains(strings.TrimSuffix(host, "."), ".") || host == "localhost"
 }

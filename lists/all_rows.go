@@ -8,7 +8,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// allRows returns the event that the caller has stated for each row of the file, or 0.
+// allRows returns the event kind that the caller specified for all rows of the file, or 0.
 func (f *file) allRows() consentv1.EventKind {
 	for name, kind := range f.options.ListRows {
 		if f.isCalled(name) {
@@ -18,13 +18,13 @@ func (f *file) allRows() consentv1.EventKind {
 	return f.options.AllRows
 }
 
-// isOneTable reports whether there is a single list, or the parts of one: text files with the same
-// columns, and without a name that sets one apart.
+// isOneTable reports whether the input is a single table, possibly split into parts. Parts are text
+// files with identical columns, and with names that imply no subscription status.
 func (r *Reader) isOneTable() bool {
 	first := r.files[0]
 	shared := r.sharedFolder()
 	isApart := func(f *file) bool {
-		// The folders above all files set none of them apart.
+		// Ignore the directories that all files share.
 		own := *f
 		own.folder = strings.TrimPrefix(f.folder, shared)
 
@@ -37,7 +37,7 @@ func (r *Reader) isOneTable() bool {
 	return len(r.files) == 1 || !slices.ContainsFunc(r.files, isApart)
 }
 
-// sharedFolder returns the longest path that the folders of all files begin with.
+// sharedFolder returns the longest common directory prefix of all files.
 func (r *Reader) sharedFolder() string {
 	shared := r.files[0].folder
 	for _, f := range r.files {
@@ -55,8 +55,8 @@ func (c *consentColumns) showsConsents() bool {
 	})
 }
 
-// ignoresAllRows reports whether the caller has stated an event for each row of the file, which its
-// rows don't get because they say themselves who consented.
+// ignoresAllRows reports whether the caller specified an event kind for all rows, but the file's
+// own consent data takes precedence.
 func (f *file) ignoresAllRows() bool {
 	stated := f.allRows()
 	l, isAuto := f.layout.(*autoLayout)
@@ -73,7 +73,7 @@ func (f *file) ignoresAllRows() bool {
 		stated == consentv1.EventKind_EVENT_KIND_GRANTED && l.consent.hasConsentFlag
 }
 
-// silentStatuses returns the words in columns of statuses that record nothing.
+// silentStatuses returns the values in status columns that produce no event.
 func (s *inferredSchema) silentStatuses(c *consentColumns) []string {
 	var silent []string
 	for _, used := range c.columns {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// columnIndex finds columns by name, without regard to letter case and surrounding space.
+// columnIndex finds columns by name, ignoring case and surrounding whitespace.
 type columnIndex map[string]int
 
 func indexKey(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
@@ -18,7 +18,7 @@ func indexColumns(header []string) columnIndex {
 	return index
 }
 
-// find returns the first column with a name, or -1.
+// find returns the index of the first column with the given name, or -1.
 func (c columnIndex) find(name string) int {
 	if at, found := c[indexKey(name)]; found {
 		return at
@@ -31,8 +31,8 @@ func (c columnIndex) find(name string) int {
 type answerIndex struct {
 	answers *Answers
 	reader  *Reader
-	columns []columnIndex   // by file; nil until they are needed
-	lists   []*answeredList // likewise
+	columns []columnIndex   // by file, built lazily
+	lists   []*answeredList // by file, built lazily
 }
 
 func newAnswerIndex(a *Answers, r *Reader) *answerIndex {
@@ -42,7 +42,7 @@ func newAnswerIndex(a *Answers, r *Reader) *answerIndex {
 	}
 }
 
-// listsOf returns the answers for the files in which there may be a question.
+// listsOf returns the answers for each file that q may apply to.
 func (x *answerIndex) listsOf(q Question) []*answeredList {
 	var lists []*answeredList
 	for i, f := range x.reader.files {

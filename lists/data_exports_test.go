@@ -74,7 +74,7 @@ func TestFirstIDIsNoHeader(t *testing.T) {
 		// An import may ask for the column instead.
 		r, err := Open([]string{path}, objected)
 		if err != nil {
-			hasText(t, ids, err, "no column holds")
+			hasText(t, ids, err, "no id or email column found")
 			continue
 		}
 		equal(t, "an import", idsOf(readAll(t, r)), ids)
@@ -93,10 +93,10 @@ func TestFirstIDIsNoHeader(t *testing.T) {
 
 func TestColumnsWithoutNamesAreRefused(t *testing.T) {
 	for list, want := range map[string]string{
-		"1001|0.9|DE\n1002|0.8|DE\n":      "no column holds",
-		"u1|DE\nu2|DE\n":                  "no column holds",
-		"de|7|x\nde|8|y\n":                "no column holds",
-		"1001\x1f0.9\n1002\x1f0.8\n":      "no column holds",
+		"1001|0.9|DE\n1002|0.8|DE\n":      "no id or email column found",
+		"u1|DE\nu2|DE\n":                  "no id or email column found",
+		"de|7|x\nde|8|y\n":                "no id or email column found",
+		"1001\x1f0.9\n1002\x1f0.8\n":      "no id or email column found",
 		"[\n  \"1001\",\n  \"1002\"\n]\n": "JSON array",
 		"[1001,1002]":                     "JSON array",
 		"[[1001],[1002]]":                 "JSON array",
@@ -121,13 +121,13 @@ func TestRowNumbersAreNoIDs(t *testing.T) {
 
 func TestOptOutsWithoutHeader(t *testing.T) {
 	o := allObjected
-	hasText(t, "no column", listError(t, o, "4201\n4202\n"), `write the line "id" above it`)
+	hasText(t, "no column", listError(t, o, "4201\n4202\n"), `add the header line "id"`)
 
 	for first, rest := range map[string]string{
 		"4201": "\nc-2\n", "7": "\n", "c-9": "\nc-10\n", "c-1": ",DE\nc-2,AT\n",
 	} {
 		o.Column = first
-		hasText(t, first, listError(t, o, first+rest), "no row names the columns")
+		hasText(t, first, listError(t, o, first+rest), "missing header row")
 	}
 
 	for name, list := range map[string]string{

@@ -17,15 +17,15 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// The keys of a document with a person's events, as consentd exports it and prints a history.
+// The keys of a subject document, which is the JSON export or history of one person.
 const (
 	documentSubject = "subject"
 	documentEvents  = "events"
 )
 
-// readEvent sets the event of a row, if it can be recorded. In a document, an event may be within
-// what a history adds to it. readEvent returns false for one that no longer applies: a retracted
-// one, a retraction, and a proof that an erasure kept.
+// readEvent parses an event into row, or sets the row's error. In a history, the event is wrapped
+// in metadata. It returns false for entries to skip: retracted events, retractions, unlinks, and
+// proofs retained after an erasure.
 func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	var recorded struct {
 		Event         singleValue `json:"event"`
@@ -57,9 +57,9 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		kind == consentv1.EventKind_EVENT_KIND_UNLINKED):
 		return false
 	case isHistory && kind == consentv1.EventKind_EVENT_KIND_LINKED:
-		row.Err = rowError(reasonLostDenial, "a history doesn't name the linked ids, whose "+
-			"opt-outs may be missing: import the output of 'consentd subject export', which has "+
-			"them, or record the link again")
+		row.Err = rowError(reasonLostDenial, "a history omits linked ids, so their opt-outs "+
+			"may be missing: import the output of 'consentd subject export' instead, or record "+
+			"the link again")
 		row.LostOptOut = true
 		return true
 	}
@@ -82,27 +82,28 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	return true
 }
 
-// singleValue is the JSON of a key that an object may have once.
+// singleValue is a raw JSON value that rejects duplicate keys.
 type singleValue json.RawMessage
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (v *singleValue) UnmarshalJSON(text []byte) error {
 	if *v != nil {
-		return errors.New("a key has two values")
+		return errors.New("duplicate key")
 	}
 	*v = slices.Clone(text)
 	return nil
 }
 
-// Times with a space before the hour, and with an offset that lacks its colon.
+// Patterns for timestamps that deviate from RFC 3339: a space instead of the T, or an offset
+// without a colon.
 var (
 	spacedTime  = regexp.MustCompile(`("\w+(?:At|_at|From|_from)"\s*:\s*"\d{4}-\d\d-\d\d) (\d\d:)`)
 	shortOffset = regexp.MustCompile(`("\w+(?:At|_at|From|_from)"\s*:\s*"[^"]+:\d\d(?:\.\d+)?)` +
 		` ?([+-]\d\d):?(\d\d)"`)
 )
 
-// ParseEvent returns the event in a JSON object, by the rules for a line of NDJSON. The error wraps
-// a *RowError. The event is nil if it can't be read at all, and else what the error is about.
+// ParseEvent parses a JSON object like a line of NDJSON. The error wraps a *RowError. If the event
+// parses but is invalid, it is returned along with the error.
 func ParseEvent(text []byte, o Options) (*consentv1.Event, error) {
 	event, err := parseEvent(text)
 	if err != nil {
@@ -127,7 +128,7 @@ func parseEvent(text []byte) (*consentv1.Event, error) {
 		}
 	}
 	if hash := event.GetEvidence().GetNoticeHash(); len(hash) == hex.EncodedLen(32)*3/4 {
-		// The digits were read as Base64.
+		// The hex digits were decoded as base64.
 		digits := base64.StdEncoding.EncodeToString(hash)
 		if read, err := hex.DecodeString(digits); err == nil {
 			event.Evidence.NoticeHash = read
@@ -136,13 +137,13 @@ func parseEvent(text []byte) (*consentv1.Event, error) {
 	return event, err
 }
 
-// HeldDenials returns the blocking events that a tenant has of a person.
+// HeldDenials returns the blocking events that a tenant has stored for a person.
 type HeldDenials func(subject string) ([]*consentv1.RecordedEvent, error)
 
-// KeepDenials protects the blocking events that a tenant holds from the documents of people, which
-// come from another tenant. A consent there is a later one only in that tenant, and so is a lifted
-// objection. Next rejects the events that could undo a held blocking event, and returns an error of
-// held, which is called for several people at a time.
+// KeepDenials protects a tenant's blocking events when importing subject documents from another
+// tenant. A consent or revoked objection in that tenant must not override an opt-out in this one.
+// Next rejects the events that could do so, and returns any error from held. held is called
+// concurrently.
 func (r *Reader) KeepDenials(held HeldDenials) {
 	for _, f := range r.files {
 		f.options.held = held
@@ -151,18 +152,18 @@ func (r *Reader) KeepDenials(held HeldDenials) {
 
 // errHeld is returned for an event that could undo a blocking event.
 var errHeld = rowError(reasonHeldDenial, "the person has opted out in this tenant, and a "+
-	"consent from another one doesn't undo that: if they agreed here too, record it with "+
+	"consent from another tenant can't override that: if they also consented here, use "+
 	"'consentd record'")
 
-// heldRowsAhead is the number of rows in a lookup of held blocking events.
+// heldRowsAhead is the number of rows for which stored blocking events are prefetched.
 const heldRowsAhead = 64
 
-// heldRows are the next rows of documents, for a tenant that holds blocking events.
+// heldRows is the read-ahead buffer for KeepDenials.
 type heldRows struct {
 	rows     []heldRow
-	end      error // after them
+	end      error // returned after the buffered rows
 	document string
-	subjects map[string]*heldSubject // of the document
+	subjects map[string]*heldSubject // the ids in the current document
 }
 
 type heldRow struct {
@@ -170,14 +171,13 @@ type heldRow struct {
 	subject *heldSubject // nil for an unusable row
 }
 
-// heldSubject has the blocking events that the tenant had of a person before the import of its
-// document.
+// heldSubject holds the blocking events that were stored for a person before the import.
 type heldSubject struct {
 	read    func() ([]*consentv1.RecordedEvent, error)
-	denials []*consentv1.RecordedEvent // once the first row is returned
+	denials []*consentv1.RecordedEvent // set when the first row is returned
 }
 
-// keepHeld leaves out of a row what could undo a blocking event that the tenant holds.
+// keepHeld rejects the parts of a row that could override a stored blocking event.
 func (r *heldRow) keepHeld() (err error) {
 	s := r.subject
 	if s == nil {
@@ -192,8 +192,8 @@ func (r *heldRow) keepHeld() (err error) {
 		s.read = nil
 	}
 
-	// An interrupted import of the same document may have recorded this blocking event. It then
-	// mustn't keep out the document's other events, which follow the blocking events.
+	// An interrupted import of the same document may have stored this blocking event. In that case,
+	// it must not cause the rest of the document to be rejected. Blocking events are read first.
 	if isDenial(event) {
 		s.denials = slices.DeleteFunc(s.denials, func(held *consentv1.RecordedEvent) bool {
 			return held.GetImportNumber() != 0 && isSameDenial(held.GetEvent(), event)
@@ -207,7 +207,7 @@ func (r *heldRow) keepHeld() (err error) {
 		return nil
 	}
 
-	// The facts that restrict are recorded all the same.
+	// Restrictive attributes are still recorded.
 	event.Attributes = restrictingFacts(event.GetAttributes())
 	if event.Attributes != nil {
 		r.LeftOut = errHeld
@@ -217,7 +217,7 @@ func (r *heldRow) keepHeld() (err error) {
 	return nil
 }
 
-// isSameDenial reports whether two blocking events say the same, at the same time.
+// isSameDenial reports whether two blocking events have the same kind, scope and time.
 func isSameDenial(a, b *consentv1.Event) bool {
 	isSameKind := a.GetKind() == b.GetKind() && a.GetObjection() == b.GetObjection()
 	isSameTime := a.GetOccurredAt().AsTime().Equal(b.GetOccurredAt().AsTime())
@@ -242,7 +242,7 @@ func mayEnd(event *consentv1.Event, denied *consentv1.Scope) bool {
 	})
 }
 
-// restrictingFacts returns the attributes that give no permission, or nil.
+// restrictingFacts returns a without the attributes that grant permissions, or nil if none remain.
 func restrictingFacts(a *consentv1.Attributes) *consentv1.Attributes {
 	if a == nil {
 		return nil

@@ -29,10 +29,10 @@ const (
 type field struct {
 	name  string
 	group fieldGroup
-	kind  consentv1.EventKind // of an eventField
+	kind  consentv1.EventKind // set only for an eventField
 }
 
-// fields are all fields. docs/lists.md describes them.
+// fields lists the mapping targets, which docs/lists.md describes.
 var fields = []field{
 	{"subject", subjectField, 0},
 
@@ -57,7 +57,7 @@ var fields = []field{
 	{"guardian_authorised", factField, 0}, {"birth_date", factField, 0}, {"country", factField, 0},
 }
 
-// Fields returns the names of the fields that columns of CSV can be mapped to.
+// Fields returns the names of the fields that CSV columns can be mapped to.
 func Fields() []string {
 	names := make([]string, len(fields))
 	for i, f := range fields {
@@ -85,10 +85,9 @@ var boolWords = sync.OnceValue(func() map[string]bool {
 func lookupBool(cell string) (value, ok bool) {
 	cell = strings.TrimRight(strings.ToLower(strings.TrimSpace(cell)), ".!")
 	if strings.Contains(cell, "\xef") {
-		cell = norm.NFKC.String(cell) // letters of double width
+		cell = norm.NFKC.String(cell) // full-width letters
 	}
 
-	// A spreadsheet may write 0 or 1 with decimals or an exponent, as 1.00.
 	beginsWithBit := len(cell) > 1 && strings.ContainsRune("01", rune(cell[0]))
 	if beginsWithBit && cell[1] != '0' && strings.Trim(cell[1:], ".,0e+") == "" {
 		cell = cell[:1]
@@ -97,14 +96,14 @@ func lookupBool(cell string) (value, ok bool) {
 	return value, ok
 }
 
-// setField reads a cell that isn't empty into the evidence, dates or attributes of an event.
+// setField parses a non-empty cell into the evidence, terms or attributes of an event.
 func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err error) {
 	a := e.Attributes
 	switch name {
 	case "notice_version":
 		version, err := strconv.ParseUint(cell, 10, 32)
 		if err != nil {
-			return rowError(reasonUnusableValue, "%s is no number", quoteValue(cell))
+			return rowError(reasonUnusableValue, "invalid number %s", quoteValue(cell))
 		}
 		e.Evidence.NoticeVersion = uint32(version)
 		return nil
@@ -124,7 +123,7 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 			return err
 		}
 
-		// A time may be a whole day. The consent gets the shortest term that fits.
+		// A date covers a whole day, so pick the instant that gives the shortest validity.
 		if name == "valid_from" {
 			e.Terms.ValidFrom = at.last()
 		} else {
@@ -156,14 +155,14 @@ func setNoticeHash(evidence *consentv1.Evidence, cell string) error {
 		}
 	}
 	return rowError(reasonUnusableValue,
-		"a SHA-256 has 32 bytes: write it as 64 hexadecimal digits")
+		"invalid SHA-256 hash: expected 64 hexadecimal digits")
 }
 
-// setFlag reads a cell into a field that is yes or no.
+// setFlag parses a cell into a boolean field.
 func setFlag(e *consentv1.Event, name, cell string) error {
 	yes, known := lookupBool(cell)
 	if !known {
-		return rowError(reasonUnusableValue, "%s is neither yes nor no", quoteValue(cell))
+		return rowError(reasonUnusableValue, "invalid value %s: use yes or no", quoteValue(cell))
 	}
 
 	a := e.Attributes
@@ -189,7 +188,7 @@ func setFlag(e *consentv1.Event, name, cell string) error {
 	return nil
 }
 
-// setText sets a text, unless it is longer than the API allows.
+// setText sets *text to cell, or returns errTooLong.
 func setText(text *string, cell string, longest int) error {
 	if len(cell) > longest {
 		return errTooLong
@@ -210,18 +209,18 @@ func parseEnum(value, prefix string, numbers map[string]int32) (int32, error) {
 				names = append(names, strings.ToLower(strings.TrimPrefix(n, prefix)))
 			}
 		}
-		return 0, rowError(reasonUnusableValue, "%s isn't known: write one of %s",
+		return 0, rowError(reasonUnusableValue, "unknown value %s: use one of %s",
 			quoteValue(value), strings.Join(names, ", "))
 	}
 	return number, nil
 }
 
-// parseCountry reads an ISO 3166-1 code of two letters.
+// parseCountry parses a two-letter ISO 3166-1 code.
 func parseCountry(value string) (string, error) {
 	code := strings.ToUpper(value)
 	if len(code) != 2 || strings.Trim(code, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {
-		return "", rowError(reasonUnusableValue, "%s is no country code of two letters, as DE",
-			quoteValue(value))
+		return "", rowError(reasonUnusableValue,
+			"invalid country code %s: use two letters, such as DE", quoteValue(value))
 	}
 	return code, nil
 }

@@ -156,9 +156,9 @@ func TestUnsupportedFiles(t *testing.T) {
 		{"a binary file", "\x00\x01\x02,\x03", "isn't text"},
 		{"an empty file", "\n\r\n", "empty"},
 		{"an empty file with a mark", "\xef\xbb\xbf", "empty"},
-		{"a header that never ends", "\"id,name\n1,x\n", "line 1, which names the columns"},
-		{"a column that is there twice", "email,E-Mail\nx,y\n", "could both hold"},
-		{"no column of subjects", "a,b\n1,2\n", "no column holds e-mail addresses"},
+		{"a header that never ends", "\"id,name\n1,x\n", "invalid header in line 1"},
+		{"a column that is there twice", "email,E-Mail\nx,y\n", "ambiguous id column"},
+		{"no column of subjects", "a,b\n1,2\n", "email column found"},
 	} {
 		hasText(t, tt.name, listError(t, subjectsOnly, tt.content), tt.want)
 	}

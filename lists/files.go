@@ -23,10 +23,10 @@ import (
 
 // file is one list: a file, an entry of a ZIP, a sheet of a workbook, or standard input.
 type file struct {
-	name    string // the last element of its path, for references
-	folder  string // fileSet.above, and its path below the named folder or ZIP; ends with a slash
+	name    string // base name, used in proof references
+	folder  string // fileSet.above plus the relative directory, with a trailing slash
 	earlier int    // the number of files before it with the same name
-	list    string // tells it from all others: its name, with that of a sheet and a number
+	list    string // unique name, with the sheet name and a number if needed
 	options *Options
 	size    int64 // in bytes; 0 if unknown
 	open    func() (io.ReadCloser, error)
@@ -34,28 +34,28 @@ type file struct {
 
 	book  *xlsx.Workbook // the workbook of a sheet; nil for text
 	sheet *xlsx.Sheet
-	marks []int // the marks of its rows that are further columns, behind the others
+	marks []int // the formatting marks that are appended as extra columns
 
 	format     Format // Auto only for a table
 	json       jsonForm
 	isObjects  bool // a table of JSON objects
 	encoding   string
-	hasBOM     bool // it starts with a byte order mark
+	hasBOM     bool // starts with a byte order mark
 	crEndsLine bool // a single carriage return ends a line
 	delimiter  string
-	lineEnd    string // of the header
+	lineEnd    string // the header's line ending
 	startLine  int    // the line of the header, or of the first row if there is none
-	noHeader   bool   // its first row is data
+	noHeader   bool   // the first row is data
 	header     []string
 	head       []string // the header's cells at startLine, without the titles above them
 	titles     []title  // the rows above the header
 	positions  []int    // indexes of its columns in the common header
-	beside     int      // the number of columns beside the table, which follow its own
-	partitions []string // the values of the last columns, which the names of folders add
-	beyond     int      // the most cells in a row behind these
-	nullable   []column // in which the mark of a missing value is an empty cell
+	beside     int      // the number of extra columns for notes next to the table
+	partitions []string // values of the partition columns, which come last
+	beyond     int      // the maximum number of cells beyond the header in any row
+	nullable   []column // columns in which a marker such as NULL means empty
 	layout     layout
-	consent    *consentColumns // of the layout; nil if there is none
+	consent    *consentColumns // the layout's consent columns, or nil
 	known      []Choice        // the columns with a known meaning
 	about      string          // the key of its answers, if other lists have the same columns
 	mayAsk     bool            // a row may have an open question
@@ -66,8 +66,9 @@ type file struct {
 // title is the name of a file or sheet, or a row above its table.
 type title struct {
 	text string
-	// isPartial is set if the title may hold for some of the rows or columns only: it explains a mark,
-	// as in "red = unsubscribed", isn't alone above the first column, or is an ambiguous folder.
+	// isPartial is set if the title may apply to only some rows or columns. That is the case for a
+	// legend ("red = unsubscribed"), a title outside the first column, and an ambiguous directory
+	// name.
 	isPartial bool
 }
 
@@ -105,9 +106,9 @@ func newTitle(cells []string) title {
 		strings.TrimSpace(cells[0]) == "" || countFilled(cells) > 1}
 }
 
-// denialTitle returns the name of the file, its sheet or a folder, or a title above the table, if
-// it states that everybody in the list left, or may state it. If there is none, it returns those
-// that opt out of other channels.
+// denialTitle returns the file name, sheet name, directory name or table title that marks, or may
+// mark, the whole list as opted out. If there is none, it returns the titles that opt out of other
+// channels.
 func (f *file) denialTitle() (text string, meaning status) {
 	channel := f.options.channel()
 	isOneOfSheets := f.book != nil && len(f.book.Sheets) > 1
@@ -123,13 +124,13 @@ func (f *file) denialTitle() (text string, meaning status) {
 			continue
 		}
 
-		// "expire.csv" states no opt-out. If a title explains dashes, each dash is a question.
+		// A name such as "expire.csv" isn't an opt-out. A legend for dashes is handled per cell.
 		p := words().parse(candidate.text)
 		if p.hasNothingBut(limitWord|untilWord|pastWord) || candidate.explainsDashes() {
 			continue
 		}
 
-		// The most restrictive title wins. A title about only some rows is at most a question.
+		// The most restrictive title wins. A partial title can only raise a question.
 		found := statusOfTitle(candidate.text)
 		if candidate.isPartial {
 			found = min(found, statusUnknown)
@@ -145,8 +146,7 @@ func (f *file) denialTitle() (text string, meaning status) {
 	return text, meaning
 }
 
-// plainNames are usual names of sheets that say nothing about the people on them, as are those of
-// words about contacts and newsletters.
+// plainNames are common sheet names that imply no subscription status.
 //
 //nolint:misspell // other languages
 var plainNames = strings.Fields(`
@@ -170,13 +170,12 @@ var extensions = map[Format][]string{
 	NDJSON:    {".ndjson", ".jsonl", ".json"},
 }
 
-// unsupportedExtensions are the extensions of files that may hold a list in an unsupported format,
-// with the advice for them.
+// unsupportedExtensions maps the extensions of unsupported list formats to a hint for the user.
 var unsupportedExtensions = map[string]string{
 	".xls": "save workbooks as .xlsx or CSV", ".xlsb": "save workbooks as .xlsx or CSV",
 	".ods": "save spreadsheets as .xlsx or CSV", ".numbers": "save spreadsheets as .xlsx or CSV",
 	".iwa": "save spreadsheets as .xlsx or CSV", // within .numbers
-	".zip": "name the ZIPs in it, unpacked if they are in a ZIP", ".gz": "unpack what is packed",
+	".zip": "pass nested ZIP files separately", ".gz": "decompress the file first",
 }
 
 // fileSet holds the files of a reader, and its open ZIPs.
@@ -185,9 +184,9 @@ type fileSet struct {
 	files   []*file
 	zips    []io.Closer
 	skipped []string
-	unread  []*file // skipped sheets and texts
-	above   string  // the folders of the path being added that apply to its files
-	// unpacked is the size of the entries of all ZIPs.
+	unread  []*file // skipped sheets and text files
+	above   string  // parent directories that apply to the path being added
+	// unpacked is the total uncompressed size of all ZIP entries.
 	unpacked uint64
 	hasStdin bool
 }
@@ -241,9 +240,9 @@ func (s *fileSet) addPath(name string) error {
 	if err != nil {
 		return err
 	}
-	if !info.IsDir() && !info.Mode().IsRegular() { // it would be empty at the second reading
-		return fmt.Errorf("%s is a pipe or a device, which can be read only once: give it as "+
-			"standard input, and name that -", name)
+	if !info.IsDir() && !info.Mode().IsRegular() { // files are read more than once
+		return fmt.Errorf("%s is a pipe or a device, which can be read only once: redirect it "+
+			"to standard input, and pass - as the file name", name)
 	}
 
 	before := len(s.files)
@@ -263,10 +262,10 @@ func (s *fileSet) addPath(name string) error {
 
 func (s *fileSet) addStdin() error {
 	if s.options.Stdin == nil {
-		return errors.New("there is no standard input to read a list from")
+		return errors.New("standard input isn't available")
 	}
 	if s.hasStdin {
-		return errors.New("standard input is named twice, and can be read once")
+		return errors.New("standard input (-) can be specified only once")
 	}
 	s.hasStdin = true
 	return s.addStream("standard input", s.options.Stdin, true)
@@ -328,7 +327,7 @@ func (s *fileSet) addFolder(folder string) error {
 		return nil
 	})
 	if err == nil && len(s.files) == before {
-		err = fmt.Errorf("%s holds no list: %s", folder, s.missingExtension())
+		err = fmt.Errorf("%s contains no lists: %s", folder, s.missingExtension())
 	}
 	return err
 }
@@ -336,7 +335,7 @@ func (s *fileSet) addFolder(folder string) error {
 // zipSignature is the start of all ZIPs that aren't empty.
 const zipSignature = "PK\x03\x04"
 
-// addFile adds a file, or the lists in it if it is a ZIP, which is recognised by its signature.
+// addFile adds a file, or the lists in it if it has a ZIP signature.
 func (s *fileSet) addFile(name string, size int64) error {
 	in, err := os.Open(name)
 	if err != nil {
@@ -389,7 +388,7 @@ func (s *fileSet) noteSkipped(name string) {
 // missingExtension describes a folder or ZIP without lists, with advice for a file that was skipped
 // because of its format.
 func (s *fileSet) missingExtension() string {
-	text := "none of its files ends in " + strings.Join(extensions[s.options.Format], " or ")
+	text := "no file name ends in " + strings.Join(extensions[s.options.Format], " or ")
 	if name, hint := s.unreadable(); name != "" {
 		text += fmt.Sprintf(" (%s: %s)", name, hint)
 	}
@@ -407,8 +406,8 @@ func (s *fileSet) unreadable() (name, hint string) {
 	return "", ""
 }
 
-// The limits for ZIPs. Lists and sheets compress to about a tenth. A ZIP that unpacks to more than
-// a hundred times its size holds no list, but could occupy a machine for days.
+// Limits against ZIP bombs. Real lists compress about 10:1, so an archive above 100:1 is unlikely
+// to be a list, and could take days to process.
 const (
 	maxUncheckedBytes   = 64 << 20 // allowed with any compression ratio
 	maxCompressionRatio = 100
@@ -426,13 +425,13 @@ func (s *fileSet) checkUnpackedSize(archive *zip.Reader, packed int64) error {
 	}
 	s.unpacked += unpacked
 	if most := s.options.MaxUnpacked; most > 0 && s.unpacked > most {
-		return fmt.Errorf("it unpacks to %d MiB, and may have %d: split the list", s.unpacked>>20,
-			most>>20)
+		return fmt.Errorf("uncompressed size is %d MiB (limit %d MiB): split the list",
+			s.unpacked>>20, most>>20)
 	}
 	//nolint:gosec // a size isn't negative
 	if unpacked > maxUncheckedBytes && unpacked > maxCompressionRatio*uint64(packed) {
 		return fmt.Errorf(
-			"it unpacks to %d MiB, over %d times its size, and isn't read: save the list as CSV",
+			"uncompressed size is %d MiB, over %d times the file size: save the list as CSV",
 			unpacked>>20, maxCompressionRatio)
 	}
 	return nil
@@ -488,8 +487,8 @@ func (s *fileSet) addZIPEntry(zipName string, entry *zip.File) error {
 	base := path.Base(entry.Name)
 	isEncrypted := entry.Flags&1 != 0
 	if isEncrypted || (entry.Method != zip.Store && entry.Method != zip.Deflate) {
-		return fmt.Errorf("%s: %s has a password or an unusual compression: unpack it, and "+
-			"name the folder", zipName, base)
+		return fmt.Errorf("%s: %s has a password or uses unsupported compression: extract "+
+			"the archive, and pass the directory", zipName, base)
 	}
 
 	if strings.HasPrefix(strings.ToLower(path.Ext(base)), ".xls") {
@@ -512,14 +511,14 @@ func (s *fileSet) addZIPStream(name string, in io.Reader) error {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if len(packed) > maxNestedZIPBytes {
-		return fmt.Errorf("%s is larger than %d MiB: name it as a file of its own", name,
+		return fmt.Errorf("%s is larger than %d MiB: pass it as a separate file", name,
 			maxNestedZIPBytes>>20)
 	}
 	return s.addZIP(name, bytes.NewReader(packed), int64(len(packed)))
 }
 
-// addWorkbook adds every visible sheet, and the hidden ones with unusual names. Workbooks often
-// have a sheet for each status, so a skipped sheet could be the one of the unsubscribed.
+// addWorkbook adds all visible sheets, and hidden sheets with unusual names. Workbooks often have
+// one sheet per status, so skipping a sheet could lose opt-outs.
 func (s *fileSet) addWorkbook(name string, archive *zip.Reader) error {
 	book, err := xlsx.Open(archive)
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 // that column out of the files below it.
 type partition struct{ key, value string }
 
-// hiveNull is the value of a partition whose rows have none.
+// hiveNull is Hive's partition value for NULL.
 const hiveNull = "__HIVE_DEFAULT_PARTITION__"
 
-// parsePartition returns the column in the name of a folder, and false if there is none.
+// parsePartition parses a key=value directory name. It returns false for other names.
 func parsePartition(folder string) (partition, bool) {
 	key, value, found := strings.Cut(folder, "=")
 	if value == hiveNull {
@@ -34,8 +34,8 @@ func unescapeFolder(text string) string {
 	return text
 }
 
-// isAboutConsent reports whether a partition may say who agreed or who left. Others, such as
-// dt=2025-01-02, only divide a table.
+// isAboutConsent reports whether a partition may indicate a consent or opt-out. Partitions such as
+// dt=2025-01-02 only split the table.
 func (p partition) isAboutConsent(o *Options, t tool) bool {
 	const answering = reachWords | subscribedWord | allowWord | wishWord | activeWord | endedWord |
 		notWord
@@ -87,18 +87,17 @@ func (f *file) addPartitions() {
 	}
 }
 
-// ownColumns returns the number of columns without those of partitions, which are the last ones.
+// ownColumns returns the number of columns, excluding the trailing partition columns.
 func (f *file) ownColumns() int { return len(f.header) - len(f.partitions) }
 
-// completeCells returns a cell for each column: the row's own, empty ones for those that it lacks,
-// and the values of the partitions.
+// completeCells pads a short row with empty cells, and appends the partition values.
 func (f *file) completeCells(cells []string) []string {
 	cells = append(slices.Clip(cells), make([]string, f.ownColumns()-len(cells))...)
 	return append(cells, f.partitions...)
 }
 
-// folderTitles returns the names of the folders above the file that aren't partitions. Each says
-// what a file of that name says, except that an ambiguous opt-out is only a question.
+// folderTitles returns the file's parent directories as titles, except partitions. They are
+// interpreted like file names, but an ambiguous opt-out only raises a question.
 func (f *file) folderTitles() []title {
 	var titles []title
 	for folder := range strings.SplitSeq(f.folder, "/") {
@@ -109,14 +108,13 @@ func (f *file) folderTitles() []title {
 	return titles
 }
 
-// hasMeaningfulFolder reports whether a folder above the file may say something about its people.
+// hasMeaningfulFolder reports whether a parent directory may imply a subscription status.
 func (f *file) hasMeaningfulFolder() bool {
 	return len(f.partitions) > 0 || slices.ContainsFunc(f.folderTitles(),
 		func(t title) bool { return statusOfTitle(t.text) != statusMissing })
 }
 
-// isBelowOptOuts reports whether a folder above the file is a partition about consent, or says that
-// its people left.
+// isBelowOptOuts reports whether a parent directory is a consent partition or has an opt-out name.
 func (f *file) isBelowOptOuts() bool {
 	for folder := range strings.SplitSeq(f.folder, "/") {
 		p, isPartition := parsePartition(folder)
@@ -128,7 +126,8 @@ func (f *file) isBelowOptOuts() bool {
 		func(t title) bool { return statusOfTitle(t.text).isDenial() })
 }
 
-// placeBelow notes that files came from an entry of a folder or ZIP, which has this path there.
+// placeBelow prepends the directory of entry, a path within a directory or ZIP, to each file's
+// folder.
 func placeBelow(entry string, files []*file) {
 	folder, _ := path.Split(entry)
 	for _, f := range files {
@@ -136,10 +135,10 @@ func placeBelow(entry string, files []*file) {
 	}
 }
 
-// foldersOfFolder returns the folders that apply to the files of a named folder, each with a slash
-// at the end: its own name, and the opt-outs in its path.
+// foldersOfFolder returns the directory names that apply to the files in a directory argument: any
+// opt-out names in its path, and its own name. Each name ends with a slash.
 func foldersOfFolder(folder string, o *Options) (string, error) {
-	absolute, err := filepath.Abs(folder) // "." and ".." have names too
+	absolute, err := filepath.Abs(folder) // resolves "." and ".."
 	if err != nil {
 		return "", err
 	}
@@ -150,14 +149,14 @@ func foldersOfFolder(folder string, o *Options) (string, error) {
 	return optOutFolders(parent, isPartition, o) + meaningfulFolder(name, o), nil
 }
 
-// foldersOfFile returns the folders that apply to a named file, each with a slash at the end. A
-// shell turns unsubscribed/* into the paths of single files.
+// foldersOfFile returns the directory names that apply to a file argument, each with a trailing
+// slash. They matter because a shell expands unsubscribed/* into individual files.
 func foldersOfFile(name string, o *Options) string {
 	return optOutFolders(filepath.Dir(name), true, o)
 }
 
-// meaningfulFolder returns the name of a named folder or ZIP with a slash at the end, or "" if the
-// name says nothing about the people in it.
+// meaningfulFolder returns the name of a directory or ZIP argument with a trailing slash, or "" if
+// the name implies no subscription status.
 func meaningfulFolder(name string, o *Options) string {
 	p, isPartition := parsePartition(name)
 	switch {
@@ -177,13 +176,14 @@ func isAboutContact(name string) bool {
 	return words().parse(name).has(about) && !pipelineFolder.MatchString(name)
 }
 
-// pipelineFolder matches the usual folders of data pipelines that are also words for an opt-out.
+// pipelineFolder matches common data pipeline directories whose names are also opt-out keywords.
 var pipelineFolder = regexp.MustCompile(
 	`(?i)(?:^|[^a-z])(?:invalid|cleaned|junk|dead.?letters?|on.?hold|objects)(?:$|[^a-z])`)
 
-// optOutFolders returns the folders of a path that say that people left, each with a slash at the
-// end. These are partitions, and the last other folder if the path leads to a part of a table. The
-// remaining folders say nothing: they may be above the export, and must give no consent.
+// optOutFolders returns the directories in a path that indicate an opt-out, each with a trailing
+// slash. It considers all partitions and, if leadsToPart is set, the innermost other directory. The
+// rest of the path may be unrelated to the export, and is ignored. The result never implies
+// consent.
 func optOutFolders(folders string, leadsToPart bool, o *Options) (found string) {
 	if o.SubjectsOnly {
 		return ""
@@ -202,22 +202,22 @@ func optOutFolders(folders string, leadsToPart bool, o *Options) (found string) 
 	return found
 }
 
-// mayBeOptOut reports whether the name of a folder is an opt-out, or needs a question to tell.
+// mayBeOptOut reports whether a directory name is a clear or possible opt-out.
 func mayBeOptOut(name string, o *Options) bool {
 	needsQuestion := isAboutContact(name) && statusOfTitle(name) != statusMissing &&
 		!deniesOthers(name, o.channel())
 	return isSureOptOut(name) || needsQuestion
 }
 
-// isSureOptOut reports whether the name of a folder can only be an opt-out, as "unsubscribed" and
-// "do-not-mail" are. "inactive contacts" isn't.
+// isSureOptOut reports whether a directory name is an unambiguous opt-out, such as "unsubscribed"
+// or "do-not-mail", but not "inactive contacts".
 func isSureOptOut(name string) bool {
 	return isAboutContact(name) && statusOfTitle(name).isDenial() &&
 		words().parse(name).has(denialWords|notWord)
 }
 
-// statesOptOut reports whether a partition says that its people left. It reads a list of one
-// address below the partition, so that the rules for columns decide.
+// statesOptOut reports whether a partition indicates an opt-out. To reuse the column rules, it
+// reads a synthetic one-row list in that partition.
 func statesOptOut(partition string, o *Options) bool {
 	const list = "email\nsomebody@example.org\n"
 	options := Options{

@@ -220,7 +220,7 @@ func TestWorkingDirectorySaysNothing(t *testing.T) {
 func TestPartitionAboveNamedPathGivesNoConsent(t *testing.T) {
 	root := writeFolder(t, "status=subscribed/export/data_0.csv", "email\ncy@example.com\n")
 	err := openError(t, exportOptions, filepath.Join(root, "status=subscribed", "export"))
-	hasText(t, "the error", err, "nothing in this list")
+	hasText(t, "the error", err, "no consent or opt-out column")
 }
 
 func TestAnswersInFolderOfOptOutsAreSkipped(t *testing.T) {

@@ -33,7 +33,7 @@ func TestAllRowsOfOneList(t *testing.T) {
 	misspelt.ListRows = map[string]consentv1.EventKind{"Exti": withdrawn}
 	equal(t, "the lists that say nothing", outcomesOf(t, openList(t, all, path)), "agreed no")
 	equal(t, "one list", outcomesOf(t, openList(t, one, path)), "agreed no")
-	hasText(t, "a misspelt name", openError(t, misspelt, path), "nothing in this list")
+	hasText(t, "a misspelt name", openError(t, misspelt, path), "no consent or opt-out column")
 }
 
 // TestEventsAsJSON reads events in the usual arrangements.
@@ -150,7 +150,7 @@ func TestUnusableContactList(t *testing.T) {
 func TestFolderWithoutLists(t *testing.T) {
 	for name, want := range map[string]string{
 		"old.xls": "save workbooks as .xlsx", "list.ods": "save spreadsheets as .xlsx",
-		"lists.zip": "name the ZIPs",
+		"lists.zip": "pass nested ZIP files",
 	} {
 		hasText(t, name, openError(t, subjectsOnly, filepath.Dir(writeList(t, name, "x"))), want)
 		hasText(t, name, openError(t, subjectsOnly, writeZIP(t, name, "x")), want)

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// A spreadsheet executes a cell that begins with one of formulaStarts, unless an apostrophe stands
-// before it. The apostrophe changes an id for every other reader, so ids get it only where needed.
+// formulaStarts are the leading characters that make a spreadsheet evaluate a cell, unless it is
+// escaped with an apostrophe. Other programs see the apostrophe as part of the id, so ids are
+// escaped only where necessary.
 
 const formulaStarts = "=+-@"
 
@@ -43,13 +44,13 @@ func isFormula(cell string) bool {
 	return cell[0] == '\t' || cell[0] == '\r'
 }
 
-// signedCell matches what begins with a sign and is no sum: dashes, a number such as -4.91E+11, or
-// a phone number.
+// signedCell matches harmless values with a leading sign: dashes, a number such as -4.91E+11, or a
+// phone number.
 var signedCell = regexp.MustCompile(
 	`^(-+|[-+][0-9., \x{a0}]*([eE][-+0-9]+)?|\+[0-9 \x{a0}()./-]{7,})$`)
 
-// escapeData is escapeFormula for a cell that programs read. It leaves text unchanged that can
-// call no function or program, such as -Ab7c_2xQ, -inf and "@anna thanks".
+// escapeData is like escapeFormula, for machine-read cells. It doesn't escape text that can't call
+// a function or program, such as -Ab7c_2xQ, -inf and "@anna thanks".
 func escapeData(cell string) string {
 	if !isFormula(cell) || inertCell.MatchString(cell) {
 		return cell
@@ -57,7 +58,7 @@ func escapeData(cell string) string {
 	return "'" + cell
 }
 
-// inertCell matches words behind a sign, and base64 that begins with a plus.
+// inertCell matches plain words after -, + or @, and base64 that begins with +.
 var inertCell = regexp.MustCompile(
 	`^(?:[-+@][\pL\pN _.,:?'@-]*|\+[A-Za-z0-9+/]{15,}={0,2})$`)
 
@@ -106,9 +107,9 @@ func unescapeIDs(cells []string, ids []subjectReader) []string {
 	return cells
 }
 
-// addUnescapedIDs adds the other spelling of each id that looks escaped. Nothing shows whether
-// '-7a is the id, or another tool has escaped -7a. So an opt-out under either spelling applies, and
-// the row's opt-outs are recorded under both.
+// addUnescapedIDs adds the unescaped form of each id that looks escaped. The cell '-7a may be a
+// literal id, or -7a escaped by another tool. So an opt-out under either form applies, and the
+// row's opt-outs are recorded under both.
 func (r *Row) addUnescapedIDs() {
 	for _, further := range r.AlsoKnownAs {
 		if id, looksEscaped := unescapeID(further); looksEscaped {

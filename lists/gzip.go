@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/textfile"
 )
 
-// isGzip reports whether a file with this start is decompressed. A caller that limits the unpacked
-// size gets no gzip, because the size isn't known in advance.
+// isGzip reports whether a file that begins with start should be decompressed. Gzip is disabled if
+// MaxUnpacked is set, because the uncompressed size isn't known in advance.
 func (s *fileSet) isGzip(start []byte) bool {
 	return s.options.MaxUnpacked == 0 && strings.HasPrefix(string(start), textfile.GzipSignature)
 }
@@ -25,8 +25,8 @@ func withoutGzipExtension(name string) string {
 	return name
 }
 
-// isGzippedList reports whether an entry of a folder is named like a compressed list. Warehouses
-// give their parts no other extension than that of gzip.
+// isGzippedList reports whether name looks like a gzipped list. Part files from data warehouses may
+// have .gz as their only extension.
 func (s *fileSet) isGzippedList(name string) bool {
 	plain := withoutGzipExtension(name)
 	return plain != name && (path.Ext(plain) == "" || s.hasListExtension(plain))

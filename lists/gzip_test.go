@@ -109,7 +109,7 @@ func TestGzipBombIsNotUnpacked(t *testing.T) {
 	for _, upload := range []string{packed, packZIP(t, "list.csv.gz", packed)} {
 		files := []MemoryFile{{Name: "list.csv.gz", Data: []byte(upload)}}
 		_, err := OpenFiles(t.Context(), files, exportOptions)
-		hasText(t, "an upload", err, "unpack")
+		hasText(t, "an upload", err, " first")
 	}
 
 	limited := exportOptions

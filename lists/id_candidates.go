@@ -10,35 +10,38 @@ import (
 	"github.com/consentd/consentd/internal/textfile"
 )
 
-// This file finds the rivals of a guessed id column. id_column.go compares them with the records.
+// This file finds the alternatives to a guessed id column. id_column.go checks them against the
+// stored records.
 
-// idGuess is a file's id column, if the reader had to guess it, with the other candidates.
+// idGuess is a file's guessed id column, with its alternatives.
 type idGuess struct {
 	column column
-	// isBare is set for a name that doesn't say whose ids the column holds, such as "id".
+	// isBare is set for a generic name such as "id", which may not refer to people.
 	isBare bool
 	rivals []rival
 }
 
-// rival is a place in a row that may hold the person's id instead of the guessed column.
+// rival is another column, or a part of the guessed cell, that may hold the person's id.
 type rival struct {
 	column column
 	// isFields is set if the ids may be fields of the guessed cell, as in 412::F::25.
 	isFields bool
 	// isPeer is set if the rival matters even if the guessed column has records.
 	isPeer bool
-	// needsEvidence is set if the guess needs records of its own to win against the rival.
+	// needsEvidence is set if the guess wins over this rival only if the guessed ids have records.
 	needsEvidence bool
 	// skipsNumbers is set if the column's numbers are amounts, which match records only by chance.
 	skipsNumbers bool
-	// isPlausible is set if a guess without records deserves a warning that names the rival.
+	// isPlausible is set if the user should be warned about this rival when the guessed ids have no
+	// records.
 	isPlausible bool
 }
 
-// sampledRows is the number of rows that show whether a column can hold ids.
+// sampledRows is the number of rows inspected to decide whether a column can hold ids.
 const sampledRows = 1000
 
-// findGuess returns the file's guess. It has no rivals if the column is certain.
+// findGuess returns the file's id column and its rivals. There are no rivals if the column is
+// certain.
 func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 	subjects := mainSubjectReader(f.layout)
 	if subjects == nil {
@@ -60,7 +63,7 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 		return guess, err
 	}
 
-	// A message goes to the address in the list, whatever other ids its person has.
+	// Messages are sent to the listed address, so it is the right id even if the person has others.
 	kind := o.kindOf(use.Permission)
 	hasAddresses := hasCell(sample, guess.column, hasAddress)
 	hasPhones := subjects.isPhone || hasCell(sample, guess.column, looksLikePrefixedPhone)
@@ -88,8 +91,8 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 	isBare := isBareID(subjects.name)
 	isContact := subjects.isContact || hasCell(sample, subjects.column, hasAddress)
 
-	// A name such as user_id says that the column identifies people. "id" and "email" don't say
-	// that their records are kept under it.
+	// A name such as user_id is strong evidence. With "id" or "email", the records may well be
+	// stored under another column.
 	isVague := isBare || isContact || f.noHeader
 
 	var rivals []rival
@@ -98,18 +101,18 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 		isUsed := func(s subjectReader) bool { return s.column == c }
 		isSomebodyElse := !isBare && namesOtherPerson(name)
 		isRowKey := !isVague && foldName(name) == "id"
-		if c == subjects.column || slices.ContainsFunc(subjects.further, isUsed) ||
+		if c == subjects.column || slices.ContainsFunc(subjects.aliases, isUsed) ||
 			isSomebodyElse || isRowKey {
 			continue
 		}
 
 		r := rival{column: c, isPeer: isVague}
-		lacksName := f.noHeader || (isContact && isNumber(name)) // the header may be a person's row
+		lacksName := f.noHeader || (isContact && isNumber(name)) // the header may be a data row
 		holdsIDs := func(cell string) bool { return len(r.ids(cell, "")) > 0 }
 
 		switch {
 		case isBareID(name):
-			// Beside an address, it may be the user's id.
+			// Next to an address, "id" may be the user id.
 			r.needsEvidence = isContact && !isMailingList
 		case roleOfName(name).in(subjectRoles):
 			r.isPeer = true
@@ -135,7 +138,7 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 	return rivals
 }
 
-// mayIdentifyPeople reports whether a rival's name, or its name and cells, suggest ids of people.
+// mayIdentifyPeople reports whether a rival's name and values suggest that it holds person ids.
 func (f *file) mayIdentifyPeople(r rival, sample []textfile.Record) bool {
 	name := f.header[r.column]
 	if isPersonalID(name) || ownedID.MatchString(normalizeName(name)) {
@@ -158,13 +161,13 @@ func isWordOrTime(cell string) bool {
 	return !shapeOf(cell).hasDigit || questionValue(cell) == AnyDate
 }
 
-// isBareID reports whether a name says that its column holds ids, but not whose.
+// isBareID reports whether name is a generic id name that doesn't say what it identifies.
 func isBareID(name string) bool {
 	return slices.Contains([]string{"id", "uid", "uuid"}, foldName(name))
 }
 
-// mayNameIDs reports whether a column may hold ids for all that its name says. "Age" and "Score"
-// don't, and neither does the index of a DataFrame.
+// mayNameIDs reports whether a column with this name could hold ids. It is false for names such as
+// "Age" and "Score", and for a DataFrame's index.
 func mayNameIDs(name string) bool {
 	if indexName.MatchString(strings.TrimSpace(name)) {
 		return false
@@ -174,13 +177,12 @@ func mayNameIDs(name string) bool {
 
 var (
 	namesOwner = regexp.MustCompile(`^(?:` + idOwners + `)`)
-	// ownedID matches normalized names such as those of ga_client_id and fullVisitorId.
+	// ownedID matches names such as ga_client_id and fullVisitorId after normalization.
 	ownedID = regexp.MustCompile(`(?:` + idOwners + `)u*id$`)
 )
 
-// otherReading returns the column that the caller's number would mean otherwise: its position if it
-// was read as a name, and the first row's cell with that number if it was read as a position. The
-// column is noColumn if there is no other reading.
+// otherReading returns the other interpretation of a numeric Options.Column, which can be a
+// position or a name in the first row. The result's column is noColumn if there is no ambiguity.
 func (f *file) otherReading(chosen column) rival {
 	other := rival{column: noColumn}
 	named := column(slices.IndexFunc(f.head, equalName(f.options.Column)))
@@ -189,7 +191,7 @@ func (f *file) otherReading(chosen column) rival {
 	switch {
 	case f.options.NoHeader, named == noColumn, int(position) >= f.width():
 	case !f.noHeader && numbersColumns(f.head):
-		// Even if the column is the same, the header may be a person's row.
+		// Even if both interpretations select the same column, the header may be a data row.
 		other.column = position
 	case named != chosen:
 		other.column = named
@@ -198,8 +200,8 @@ func (f *file) otherReading(chosen column) rival {
 	return other
 }
 
-// fieldsRival returns the rival for an id cell that may be several fields, because the caller has
-// named no delimiter and the reader has missed it.
+// fieldsRival returns a rival if the id cell may consist of several fields, joined by a delimiter
+// that wasn't specified or detected.
 func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (rival, bool) {
 	r := rival{column: subjects.column, isFields: true}
 	mayBeUnsplit := subjects.isAlone || (f.noHeader && f.options.Column != "")
@@ -212,7 +214,7 @@ func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (r
 	return r, f.options.separator() == "" && mayBeUnsplit && hasFields
 }
 
-// hasCell reports whether a column has a matching cell in some rows.
+// hasCell reports whether any row has a matching cell in column c.
 func hasCell(rows []textfile.Record, c column, matches func(string) bool) bool {
 	return slices.ContainsFunc(rows, func(r textfile.Record) bool { return matches(cellOf(r, c)) })
 }
@@ -234,7 +236,7 @@ func (r rival) ids(cell, country string) []string {
 		if number, err := parsePhone(cell, country); err == nil {
 			found = append(found, number)
 		}
-	case strings.Contains(cell, " "): // a text or a time
+	case strings.Contains(cell, " "): // free text or a timestamp
 		return nil
 	}
 
@@ -250,10 +252,11 @@ func (r rival) ids(cell, country string) []string {
 	})
 }
 
-// fractionBytes separates fractions from longer ids with a dot, such as 1234567890.1699999999.
+// fractionBytes is the length from which a number with a dot counts as an id, such as
+// 1234567890.1699999999, rather than a decimal fraction.
 const fractionBytes = 12
 
-// separatesFields reports whether a character is none of those within ids and addresses.
+// separatesFields reports whether c is a possible delimiter, rather than part of an id or address.
 func separatesFields(c rune) bool { return !isHostLetter(c) && !strings.ContainsRune("-_.@+", c) }
 
 // kindOf returns the kind of a permission's channel: from the policy, or else from its name.
@@ -284,8 +287,9 @@ func sendsMessages(kind consent.Kind) bool {
 		slices.Contains([]consent.Kind{consent.KindEmail, consent.KindPost, consent.KindPush}, kind)
 }
 
-// IsDataTable reports whether the list is data, such as ratings for training, in which a person may
-// have many rows. That is so if Options.Permission has no channel for messages or calls.
+// IsDataTable reports whether the list is a data set, such as ratings for training, in which a
+// person may have many rows. This is assumed if Options.Permission has no channel for messages or
+// calls.
 func (r *Reader) IsDataTable() bool {
 	o := r.options
 	return o.Permission != "" && !sendsMessages(o.kindOf(o.Permission))

@@ -12,32 +12,32 @@ import (
 	"github.com/consentd/consentd/internal/idguess"
 )
 
-// Records answers the questions of [Reader.ConfirmColumn] about one tenant and permission. A method
-// returns [errors.ErrUnsupported] if the server or the caller's role doesn't allow it.
+// Records looks up ids for [Reader.ConfirmColumn], for one tenant and permission. A method returns
+// [errors.ErrUnsupported] if the server or the caller's role doesn't allow it.
 type Records interface {
 	// Count returns how many of up to 1,000 ids have a record.
 	Count(ctx context.Context, ids []string) (int, error)
-	// Check returns the reason of each id's answer, and 0 for an unusable id.
+	// Check returns the decision reason for each id, or 0 for an invalid id.
 	Check(ctx context.Context, ids []string) ([]consent.Reason, error)
 }
 
-// ColumnUse says what the ids of a list are used for.
+// ColumnUse describes how a list's ids will be used.
 type ColumnUse struct {
 	Permission string
-	// IsLasting is set if the ids get events or are watched. A wrong column then does harm even if
-	// it changes no answer today.
+	// IsLasting is set if events will be recorded for the ids, or if the ids will be watched. A
+	// wrong column is then harmful even if it changes no current decision.
 	IsLasting bool
 }
 
-// ConfirmColumn compares a guessed id column with the other columns that may hold the ids. If the
-// guess is doubtful, it returns a *FileError that wraps a *RowError with the candidates. DESIGN.md
-// has the rule.
+// ConfirmColumn checks a guessed id column against the other candidate columns. If the guess is
+// ambiguous, it returns a *FileError that wraps a *RowError with the candidates. See DESIGN.md for
+// the rule.
 //
 // Call it before the first row is read. It reads a list only if there is another candidate, and
 // only until the result is certain. It keeps that part of standard input until Close, in a
 // temporary file if the part is large.
 func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnUse) error {
-	lookup := &recordLookup{records: records, strangers: map[string]struct{}{}}
+	lookup := &recordLookup{records: records, unknownIDs: map[string]struct{}{}}
 	var surveys []*columnSurvey
 
 	for _, f := range r.files {
@@ -49,7 +49,7 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 			continue
 		}
 
-		// The parts of one table share their evidence.
+		// Files that are parts of one table are evaluated together.
 		at := slices.IndexFunc(surveys, func(s *columnSurvey) bool {
 			return s.guess.column == guess.column && slices.Equal(s.file.header, f.header)
 		})
@@ -81,21 +81,21 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 }
 
 const (
-	lookupSize   = 1000    // ids in a call of Records.Count
-	maxStrangers = 100_000 // ids that recordLookup remembers
+	lookupSize    = 1000    // ids per Records.Count call
+	maxUnknownIDs = 100_000 // capacity of the negative cache
 )
 
-// recordLookup asks Records, and replaces an unsupported question with the other one.
+// recordLookup wraps Records, and falls back to Check if Count is unsupported.
 type recordLookup struct {
 	records     Records
 	cannotCount bool
 	cannotCheck bool
-	// strangers have no record that matters. Most columns repeat a few values.
-	strangers map[string]struct{}
+	// unknownIDs caches ids without a relevant record, because most columns repeat a few values.
+	unknownIDs map[string]struct{}
 }
 
-// count returns how many ids have a record. Without Records.Count, it sees only the records that
-// decide an answer.
+// count returns how many ids have a record. Without Records.Count, it counts only the records that
+// affect a decision.
 func (l *recordLookup) count(ctx context.Context, ids []string) (int, error) {
 	if !l.cannotCount {
 		known, err := l.records.Count(ctx, ids)
@@ -109,10 +109,10 @@ func (l *recordLookup) count(ctx context.Context, ids []string) (int, error) {
 	return len(slices.DeleteFunc(answers, func(a idAnswer) bool { return !a.isByRecord })), err
 }
 
-// idAnswer is the answer for an id.
+// idAnswer is the check result for an id.
 type idAnswer struct {
 	isAllowed  bool
-	isByRecord bool // a stranger gets another reason
+	isByRecord bool // the reason differs from an unknown person's
 }
 
 // check returns the answer for each id, or nil without Records.Check.
@@ -137,13 +137,13 @@ func (l *recordLookup) check(ctx context.Context, ids []string) ([]idAnswer, err
 	return answers, nil
 }
 
-func (l *recordLookup) addStranger(id string) {
-	if len(l.strangers) < maxStrangers {
-		l.strangers[strings.Clone(id)] = struct{}{}
+func (l *recordLookup) addUnknownID(id string) {
+	if len(l.unknownIDs) < maxUnknownIDs {
+		l.unknownIDs[strings.Clone(id)] = struct{}{}
 	}
 }
 
-// columnSurvey collects the evidence about one table's guess from all rows.
+// columnSurvey collects the evidence for and against a table's guessed id column.
 type columnSurvey struct {
 	lookup *recordLookup
 	use    ColumnUse
@@ -151,20 +151,20 @@ type columnSurvey struct {
 	guess  idGuess
 	rivals []*rivalEvidence
 
-	pending      []string // guessed ids that wait for a lookup
-	asked, known int      // guessed ids that were looked up, and those with a record
-	decides      bool     // the record of a guessed id decides its answer
-	hasOptOuts   bool     // of the list itself
+	pending      []string // guessed ids queued for lookup
+	asked, known int      // numbers of guessed ids looked up, and found
+	decides      bool     // a guessed id has a record that affects its decision
+	hasOptOuts   bool     // the list contains opt-outs
 }
 
-// rivalEvidence is what the records say about a rival.
+// rivalEvidence holds the lookup results for a rival.
 type rivalEvidence struct {
 	rival
-	ids      []string // wait for a lookup
-	subjects []string // the guessed id in the row of each
+	ids      []string // queued for lookup
+	subjects []string // subjects[i] is the guessed id in the row of ids[i]
 
 	hasRecords bool
-	// contradicts is set if the record of one of its ids gives a row another outcome.
+	// contradicts is set if using this column would change the outcome for any row.
 	contradicts bool
 }
 
@@ -198,7 +198,7 @@ func (s *columnSurvey) hasRival(r rival) bool {
 	return slices.ContainsFunc(s.rivals, func(e *rivalEvidence) bool { return e.rival == r })
 }
 
-// addHeader adds the header's cells that have digits, because the header may be a person's row.
+// addHeader queues the header cells that contain digits, because the header may be a data row.
 func (s *columnSurvey) addHeader(f *file) {
 	for _, r := range s.rivals {
 		if f.noHeader || int(r.column) >= len(f.head) {
@@ -229,18 +229,18 @@ func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) err
 }
 
 func (s *columnSurvey) addCell(r *rivalEvidence, cell, subject, country string) {
-	if _, isStranger := s.lookup.strangers[cell]; isStranger {
+	if _, isUnknown := s.lookup.unknownIDs[cell]; isUnknown {
 		return
 	}
 	for _, id := range r.rival.ids(cell, country) {
-		if _, isStranger := s.lookup.strangers[id]; !isStranger && id != subject {
+		if _, isUnknown := s.lookup.unknownIDs[id]; !isUnknown && id != subject {
 			r.ids = append(r.ids, id)
 			r.subjects = append(r.subjects, subject)
 		}
 	}
 }
 
-// lookUp looks up the ids of each column for which at least this many wait.
+// lookUp flushes each lookup queue that has reached the length fewest.
 func (s *columnSurvey) lookUp(ctx context.Context, fewest int) error {
 	if len(s.pending) >= fewest {
 		if err := s.lookUpGuess(ctx); err != nil {
@@ -279,7 +279,7 @@ func (s *columnSurvey) lookUpRival(
 	}
 	if known == 0 {
 		for _, id := range ids {
-			s.lookup.addStranger(id)
+			s.lookup.addUnknownID(id)
 		}
 		return nil
 	}
@@ -290,7 +290,7 @@ func (s *columnSurvey) lookUpRival(
 		return err
 	}
 	if answers == nil {
-		r.contradicts = true // nothing shows that the records agree
+		r.contradicts = true // without Check, assume a conflict
 		return nil
 	}
 
@@ -303,7 +303,7 @@ func (s *columnSurvey) lookUpRival(
 		isHeader := subjects[i] == ""
 		switch {
 		case !other.isByRecord:
-			s.lookup.addStranger(id)
+			s.lookup.addUnknownID(id)
 		case other.isAllowed != guessed.isAllowed, keepsConsent, isHeader:
 			r.contradicts = true
 		}
@@ -311,7 +311,7 @@ func (s *columnSurvey) lookUpRival(
 	return nil
 }
 
-// matters reports whether a rival can still make the guess doubtful.
+// matters reports whether a rival can still cause the guess to be rejected.
 func (s *columnSurvey) matters(r *rivalEvidence) bool { return r.isPeer || s.known == 0 }
 
 // isSettled reports whether further rows can't change the verdict.
@@ -322,7 +322,7 @@ func (s *columnSurvey) isSettled() bool {
 	return isRefuted || !slices.ContainsFunc(s.rivals, s.matters)
 }
 
-// doubts reports whether a rival makes the guess doubtful.
+// doubts reports whether the guess must be rejected because of r.
 func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	switch {
 	case !s.matters(r):
@@ -335,7 +335,8 @@ func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	case r.hasRecords && s.known == 0:
 		return true
 	case canWarn && r.isPlausible && !r.hasRecords && !s.guess.isBare:
-		// No record speaks against the guess. A bare "id" is too often a row number to be accepted.
+		// No record contradicts the guess, so a warning is enough. A bare "id" is excluded, because
+		// it is often a row number.
 		return false
 	}
 
@@ -343,7 +344,7 @@ func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	isSupported := s.known > 0 && (!s.guess.isBare || 2*s.known > s.asked)
 	isConfirmed := isSupported && (!r.hasRecords || s.decides)
 
-	// A consent under another id of the same person allows nobody who hasn't agreed.
+	// Recording a consent under another id of the same person is harmless.
 	isWatched := s.file.options.SubjectsOnly
 	mayHarm := s.hasOptOuts || isWatched || s.guess.isBare || r.isFields
 	return r.needsEvidence && !isConfirmed && mayHarm
@@ -360,11 +361,11 @@ func (s *columnSurvey) plausibleRivals() (names []string) {
 	return names
 }
 
-// verdict returns an error that names the candidates if the guess is doubtful.
+// verdict returns an error that lists the candidate columns if the guess is ambiguous.
 func (s *columnSurvey) verdict(canWarn bool) error {
 	f := s.file
 	names := []string{f.candidateName(s.guess.column)}
-	cause := "the records don't show which one does"
+	cause := "existing records don't identify the right one"
 
 	for _, r := range s.rivals {
 		switch {
@@ -372,16 +373,16 @@ func (s *columnSurvey) verdict(canWarn bool) error {
 			continue
 		case r.isFields:
 			return optionError(OptionSeparator, reasonSeveralSubjects,
-				"the ids may be several fields each, such as an id and a rating")
+				"the ids appear to contain several fields, such as an id and a rating")
 		case f.options.Column != "":
-			return optionError(OptionNoHeader, reasonSeveralSubjects, "the column %s may be a "+
-				"position or a name in the first row", quoteValue(f.options.Column))
+			return optionError(OptionNoHeader, reasonSeveralSubjects, "ambiguous column %s: it "+
+				"may be a position or a name in the first row", quoteValue(f.options.Column))
 		}
 
 		name := f.candidateName(r.column)
 		names = append(names, name)
 		if r.hasRecords {
-			cause = "there are records under ids in " + quoteValue(name)
+			cause = "records exist for ids in " + quoteValue(name)
 		}
 	}
 
@@ -390,8 +391,8 @@ func (s *columnSurvey) verdict(canWarn bool) error {
 	}
 	return &RowError{
 		reason: reasonSeveralSubjects, missing: OptionColumn, columns: names,
-		message: fmt.Sprintf("the columns %s could each hold the ids, and %s", quoteNames(names),
-			cause),
+		message: fmt.Sprintf("ambiguous id column: the candidates are %s, and %s",
+			quoteNames(names), cause),
 	}
 }
 

@@ -18,16 +18,17 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// eventRows returns the events of a JSON file.
+// eventRows iterates over the events in a JSON file.
 type eventRows struct {
 	lines     *textfile.Lines
 	values    *textfile.Values    // nil if each line is an event
-	documents *textfile.Documents // nil if the events aren't in documents of people
+	documents *textfile.Documents // nil unless the file contains subject documents
 	file      *file
 	held      heldRows
 }
 
-// next is like read, and looks up the blocking events of the people of the next rows meanwhile.
+// next is like read, but applies KeepDenials, and prefetches the stored blocking events for
+// upcoming rows.
 func (e *eventRows) next(row *Row) (err error) {
 	if e.documents == nil || e.file.options.held == nil {
 		*row, _, err = e.read()
@@ -47,7 +48,7 @@ func (e *eventRows) next(row *Row) (err error) {
 	return err
 }
 
-// readAhead fills the queue of rows, and starts the lookups of their people.
+// readAhead fills the row queue, and starts a lookup for each new person.
 func (e *eventRows) readAhead() {
 	queue := &e.held
 	for queue.end == nil && len(queue.rows) < heldRowsAhead {
@@ -102,11 +103,11 @@ func (f *file) eventRows(in io.Reader) (*eventRows, error) {
 	return events, nil
 }
 
-// eventText is the JSON of an event, which may be faulty.
+// eventText is the raw JSON of an event, which may be invalid.
 type eventText struct {
 	text     json.RawMessage
 	line     int
-	document string // the id of its document, if it is in one
+	document string // the subject of the enclosing document, if any
 	isLong   bool   // text is missing, because the line is too long
 }
 
@@ -125,7 +126,7 @@ func (e *eventRows) nextText() (next eventText, err error) {
 	return next, err
 }
 
-// read returns the next event that applies, with the id of its document if it is in one.
+// read returns the next event to import, and the subject of its enclosing document, if any.
 func (e *eventRows) read() (row Row, document string, err error) {
 	for {
 		next, err := e.nextText()
@@ -166,7 +167,7 @@ func (o *Options) applyDefaults(event *consentv1.Event) error {
 		return errNoTime
 	case !event.OccurredAt.IsValid() || !isRecordable(event.OccurredAt.AsTime()):
 		return rowError(reasonUnreadableTime,
-			"the event's time lies outside the years 1970 to 2248")
+			"the event's time is outside the years 1970 to 2248")
 	}
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED &&
 		event.GetEvidence().GetNoticeVersion() == 0 &&
@@ -179,7 +180,7 @@ func (o *Options) applyDefaults(event *consentv1.Event) error {
 
 // jsonError returns the error for an invalid line.
 func jsonError(err error) error {
-	return rowError(reasonUnreadableRow, "the line is no event of consent.v1 as JSON: %s",
+	return rowError(reasonUnreadableRow, "invalid consent.v1.Event JSON: %s",
 		strings.TrimPrefix(err.Error(), strictjson.Root+": "))
 }
 
@@ -188,31 +189,31 @@ type jsonForm uint8
 
 const (
 	jsonLines     jsonForm = iota // one per line
-	jsonValues                    // one after the other, on several lines each
+	jsonValues                    // concatenated multi-line values
 	jsonArray                     // in one array
-	jsonDocuments                 // in an array of each of several objects, one for a person
+	jsonDocuments                 // in subject documents, one per person
 )
 
-// errNotEvents is returned for JSON with other contents.
-var errNotEvents = errors.New("the JSON holds neither contacts nor events of consentd, in an " +
-	"array or one a line: export the list as CSV")
+// errNotEvents is returned for JSON that contains neither events nor contacts.
+var errNotEvents = errors.New("unsupported JSON (expected contacts or consentd events, in an " +
+	"array or one per line): export the list as CSV")
 
 // errWatched is returned for the output of consentd watch.
-var errWatched = errors.New("the file is the output of 'consentd watch', which says what was " +
-	"recorded, and nothing that people said: leave it out")
+var errWatched = errors.New("the file is the output of 'consentd watch', which contains " +
+	"decisions, not events: omit it")
 
 // inspectEvents detects the arrangement of the events in a JSON file. An incomplete document is
 // rejected before its first event is used, unless it is a stream.
 func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 	if textfile.AreDocuments(start, documentSubject, documentEvents) {
 		f.json = jsonDocuments
-		if f.stream != nil { // its start may end before the first event
+		if f.stream != nil { // the buffered prefix may end before the first event
 			return nil
 		}
 		return f.checkDocument()
 	}
 	isEmpty, isArray := len(start) == 0, bytes.HasPrefix(bytes.TrimSpace(start), []byte("["))
-	first, err := firstNonBlankLine(lines) // start isn't valid from here on
+	first, err := firstNonBlankLine(lines) // invalidates start
 	text := strings.TrimSpace(first.Text)
 	switch {
 	case errors.Is(err, io.EOF) && f.stream != nil && !isEmpty: // more may follow
@@ -242,7 +243,7 @@ func (f *file) checkDocument() error {
 	return cmp.Or(err, empty)
 }
 
-// maxObjectKeys limits the columns of a table of JSON objects.
+// maxObjectKeys limits the number of columns in a JSON table.
 const maxObjectKeys = 1000
 
 // isAudience reports whether a list is only checked, so that none of its consents are used.
@@ -272,7 +273,7 @@ func (f *file) inspectObjects() error {
 			return errNotEvents
 		}
 		if f.stream != nil {
-			return nil // it may be cut off within an object
+			return nil // the buffered prefix may end inside an object
 		}
 		return err
 	})
@@ -297,22 +298,22 @@ func (f *file) inspectObjects() error {
 	case !f.options.isAudience():
 		return errNotEvents
 	case !slices.ContainsFunc(f.header, namesIDs):
-		return optionError(OptionColumn, reasonNoSubject, "no key is named after ids; there are %s",
+		return optionError(OptionColumn, reasonNoSubject, "no id key found among %s",
 			quoteNames(f.header))
 	}
 	f.layout, err = newLayout(f.options, f)
 	return err
 }
 
-// objectReader returns the objects of a JSON document as records, below one with their keys.
+// objectReader converts JSON objects into records. The first record is a header with their keys.
 type objectReader struct {
 	values  *textfile.Values
 	header  []string       // keys in the order of their first appearance
 	columns map[string]int // index in header
-	known   int            // the number of keys that the inspection found; 0 while it goes on
+	known   int            // the number of keys found by inspection; 0 during inspection
 	started bool
 	options *Options
-	text    string // of the last record
+	text    string // raw JSON of the last record
 }
 
 func (f *file) objects(in io.Reader) (*objectReader, error) {
@@ -357,7 +358,7 @@ func (r *objectReader) Next() (textfile.Record, error) {
 	return row, nil
 }
 
-// lastObject returns the JSON of the row that was just read, or "" if it is no object.
+// lastObject returns the raw JSON of the last row read, or "" if the list isn't a JSON table.
 func (r *Reader) lastObject() string {
 	if table, isTable := r.rows.(*tableRows); isTable {
 		if objects, isJSON := table.records.(*objectReader); isJSON {
@@ -367,7 +368,8 @@ func (r *Reader) lastObject() string {
 	return ""
 }
 
-// readMembers reads each member of an object into a cell, whose name ends with the member's key.
+// readMembers reads each member of an object into a cell. name is the column prefix for a nested
+// object.
 func (r *objectReader) readMembers(row *textfile.Record, object gjson.Result, name string) error {
 	for member, value := range object.ForEach {
 		key := member.Str
@@ -406,8 +408,9 @@ func (r *objectReader) isFlattened(name string) bool {
 	return isInside(o.Column) || slices.ContainsFunc(o.FurtherColumns, isInside)
 }
 
-// readItems reads an array into one cell. It becomes a list of words, unless it is nested or could
-// then be taken for an id.
+// readItems reads an array into one cell as a comma-separated list. It keeps the raw JSON if the
+// array is nested, or if the result could be mistaken for an id. A nested array is an error if
+// consents are read.
 func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name string) error {
 	o := r.options
 	var items []string
@@ -417,7 +420,7 @@ func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name 
 		case o.SubjectsOnly, o.DenialsOnly && (isNested || len(items) > 0 && r.holdsIDs(name)):
 			return r.set(row, name, array.Raw)
 		case isNested:
-			return fmt.Errorf("%s holds a list of objects, which may say anything: export the "+
+			return fmt.Errorf("%s contains an unsupported nested array: export the "+
 				"list as CSV", name)
 		}
 		items = append(items, textfile.ValueText(item))
@@ -425,7 +428,7 @@ func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name 
 	return r.set(row, name, strings.Join(items, ", "))
 }
 
-// holdsIDs reports whether a key may be that of the ids or aliases.
+// holdsIDs reports whether the key name may be the id column or an alias column.
 func (r *objectReader) holdsIDs(name string) bool {
 	isNamed := func(column string) bool { return normalizeName(column) == normalizeName(name) }
 	return isSubjectName(name) || isNamed(r.options.Column) ||
@@ -443,9 +446,9 @@ func scalarText(value json.Token) string {
 // either may be an opt-out.
 func (r *objectReader) set(row *textfile.Record, name, text string) error {
 	at, known := r.columns[name]
-	if !known && r.known > 0 { // a stream has a key that its beginning lacks
-		return fmt.Errorf("the key %q isn't in the objects before it: save the list as a file, "+
-			"and name that", name)
+	if !known && r.known > 0 { // the key wasn't in the stream's inspected prefix
+		return fmt.Errorf("key %q is missing from the first objects of the stream: save the "+
+			"list to a file, and pass that file", name)
 	}
 	if !known {
 		at = len(r.header)
@@ -454,7 +457,7 @@ func (r *objectReader) set(row *textfile.Record, name, text string) error {
 		row.Cells = append(row.Cells, "")
 	}
 	if cell := row.Cells[at]; cell != "" && cell != text {
-		return fmt.Errorf("the key %q has two values", name)
+		return fmt.Errorf("duplicate key %q", name)
 	}
 	row.Cells[at] = text
 	return nil

@@ -58,7 +58,7 @@ func TestAuditScansNestedLists(t *testing.T) {
 
 func TestUnusableJSONTable(t *testing.T) {
 	for text, want := range map[string]string{
-		`{"count": 3}`:                         `no key is named after ids; there are "count"`,
+		`{"count": 3}`:                         `no id key found among "count"`,
 		"{\"user_id\": 1}\n{\"user_id\": 2\n":  "line 2: the JSON is broken",
 		"{\"user_id\": 1}\n{\"user_id\": NaN}": "line 2: the JSON is broken",
 	} {

@@ -5,24 +5,25 @@ import (
 	"time"
 )
 
-// lastChange is the time at which a row last changed, as in a column updated_at. The row's answer
-// is no newer than that. It may be much older, because any other cell may have changed.
+// lastChange is a row's last-modified time, from a column such as updated_at. It is only an upper
+// bound for the time of the consent or opt-out, because any other cell may have changed since.
 type lastChange struct {
-	// A row may have several such columns. A consent gets the first time, and an opt-out the last.
+	// first and last are the earliest and latest times, if there are several such columns. Consents
+	// use first, and opt-outs use last.
 	first, last interval
-	err         error // of a cell that can't be read
+	err         error // from parsing a cell
 }
 
 var (
-	// wholeRow matches the words that don't limit a change to a part of the row.
+	// wholeRow matches name parts that still refer to the whole row, such as "last" and "record".
 	wholeRow = regexp.MustCompile(`(?i)last|latest|row|record|user|customer|profile|utc|_ts$|` +
 		`zuletzt|letzte|derni[eè]re|[uú]ltima|laatste?`)
-	// timeOfUpdate matches the names in which "update" is a change, and not a newsletter or a note.
+	// timeOfUpdate matches names in which "update" means a modification rather than a newsletter.
 	timeOfUpdate = regexp.MustCompile(`(?i)last.?updated?|update.?(?:at|date|time(?:stamp)?|ts)`)
 )
 
-// namesLastChange reports whether a column has the time of the last change to its row, or to the
-// consent. "Address changed" and "Updated by" don't.
+// namesLastChange reports whether name denotes the last-modified time of the row or the consent.
+// "Address changed" and "Updated by" don't.
 func namesLastChange(name string) bool {
 	name = timeOfUpdate.ReplaceAllString(name, " updated ")
 	p := words().parse(wholeRow.ReplaceAllString(name, " "))
@@ -35,7 +36,7 @@ func namesLastChange(name string) bool {
 	return p.has(changeWord) && p.isOnly(allowed) && isTime
 }
 
-// changeColumns returns the columns with the last change of each row.
+// changeColumns returns the last-modified columns.
 func (s *inferredSchema) changeColumns(header []string) []consentColumn {
 	var found []consentColumn
 	for i, name := range header {
@@ -47,7 +48,7 @@ func (s *inferredSchema) changeColumns(header []string) []consentColumn {
 	return found
 }
 
-// add reads a cell of a column with last changes.
+// add reads a cell from a last-modified column.
 func (c *lastChange) add(column *consentColumn, cell string) {
 	if isNull(cell) || isZeroTime(cell) {
 		return
@@ -62,16 +63,16 @@ func (c *lastChange) add(column *consentColumn, cell string) {
 	c.last = latest(c.last, at)
 }
 
-// endsBy reports whether all instants of an interval precede a time. It is false for the zero
-// interval.
+// endsBy reports whether the interval ends at or before t. It is false for the zero interval.
 func (i interval) endsBy(t time.Time) bool {
 	return !i.isZero() && !i.start.Add(i.length).After(t)
 }
 
-// undatedConsentTime returns the time of a consent that has none of its own: the earlier of the
-// row's last change and Options.At. It returns the zero interval if there is neither.
+// undatedConsentTime returns the time for a consent without a timestamp: the earlier of the row's
+// last-modified time and Options.At. It returns the zero interval if neither is set.
 func (c *lastChange) undatedConsentTime(o *Options) (interval, error) {
-	// The row may be years older than Options.At, which would revive an expired consent.
+	// Don't fall back to Options.At: the row may be years older, so that could revive an expired
+	// consent.
 	if c.err != nil {
 		return interval{}, c.err
 	}
@@ -85,13 +86,13 @@ func (c *lastChange) undatedConsentTime(o *Options) (interval, error) {
 	return at, nil
 }
 
-// tracksAnswers reports whether a new answer updates the last change of its row. Mailing tools may
-// store answers apart from the contact: see tool.LastChangeCoversStatus.
+// tracksAnswers reports whether a consent change updates the row's last-modified time. Mailing
+// tools may store subscriptions separately from the contact: see tool.LastChangeCoversStatus.
 func (c *consentColumns) tracksAnswers() bool { return c.tool.Name == "" }
 
-// limitConsentTime returns the time that a row states for its consent, or the row's last change if
-// that is earlier. One of the two is then wrong, so the consent is undated and overrides no
-// opt-out. A time in the future stays, and is rejected.
+// limitConsentTime caps the stated consent time at the row's last-modified time. If the cap
+// applies, one of the two is wrong, so the consent is marked undated and can't override an opt-out.
+// A future time is returned unchanged, and rejected later.
 func (c *consentColumns) limitConsentTime(r *consentState, stated interval) interval {
 	changed := r.lastChange.first
 	if !c.tracksAnswers() || !changed.endsBy(stated.start) || stated.start.After(c.now) {
@@ -103,8 +104,8 @@ func (c *consentColumns) limitConsentTime(r *consentState, stated interval) inte
 	return changed
 }
 
-// optOutTimeByChange returns the row's last change as the time of an opt-out that has none of its
-// own. It returns the zero interval if the opt-out may be newer.
+// optOutTimeByChange returns the row's last-modified time, for an opt-out without a timestamp. It
+// returns the zero interval if the opt-out may be newer.
 //
 // The result is dated. Anna opts out in 2024, consents in 2025, and opts out again in 2026. As an
 // undated event, her second opt-out would be a duplicate of the first.

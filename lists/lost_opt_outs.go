@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// hidesOptOut reports whether the error of a table's row may have cost an opt-out.
+// hidesOptOut reports whether a table row's error may have caused an opt-out to be lost.
 func (f *file) hidesOptOut(r *Row) bool {
 	err := r.Err
-	if r.Undecided { // else an opt-out of the permission is among its events
+	if r.Undecided { // other partial rows already include their opt-out
 		err = r.LeftOut
 	}
 	why, isRejected := errors.AsType[*RowError](err)
@@ -18,7 +18,7 @@ func (f *file) hidesOptOut(r *Row) bool {
 		return false
 	case why.reason == reasonLostDenial:
 	case why.reason == reasonUnreadableRow:
-		return !f.excludesOptOuts() // its cells may say anything
+		return !f.excludesOptOuts() // the row's content is unknown
 	case errors.Is(err, errNoStatus): // an unsubscribed contact without a time looks the same
 	case r.Err != nil && r.MissedPhone != nil: // the number is the only id
 	default:
@@ -27,8 +27,8 @@ func (f *file) hidesOptOut(r *Row) bool {
 	return true
 }
 
-// excludesOptOuts reports whether the file is an export of Mailchimp without the people who left,
-// who have files of their own.
+// excludesOptOuts reports whether the file is a Mailchimp export of subscribers only. Mailchimp
+// exports unsubscribed contacts to separate files.
 func (f *file) excludesOptOuts() bool {
 	l, isAuto := f.layout.(*autoLayout)
 	if !isAuto || l.mailchimp == nil || isDenialKind(l.allRows) || len(f.partitions) > 0 {
@@ -37,14 +37,13 @@ func (f *file) excludesOptOuts() bool {
 	return l.mailchimp.status == statusSubscribed && !l.mailchimp.hasStatusColumn
 }
 
-// listsOptOut reports whether a row is an opt-out by its place: below a title that says so, or in a
-// list of which all rows are.
+// listsOptOut reports whether a line is in an opt-out section, or in a list of opt-outs.
 func (l *autoLayout) listsOptOut(line int) bool {
-	isExportOfLeavers := l.mailchimp != nil && l.mailchimp.status.isDenial()
-	return isDenialKind(l.allRows) || l.answeredSection(line).meaning.isDenial() || isExportOfLeavers
+	isOptOutExport := l.mailchimp != nil && l.mailchimp.status.isDenial()
+	return isDenialKind(l.allRows) || l.answeredSection(line).meaning.isDenial() || isOptOutExport
 }
 
-// hasOptOut reports whether the cells of a row have an opt-out, whoever it is about.
+// hasOptOut reports whether a row contains an opt-out, even if its id is invalid.
 func (l *mappedLayout) hasOptOut(cells []string) bool {
 	b := &eventBuilder{options: l.options}
 	_ = l.addEvents(b, cells) // blocking events are added despite an error

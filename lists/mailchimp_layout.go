@@ -9,23 +9,22 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// mailchimpExport is what Mailchimp's exports say beyond the roles of their columns.
+// mailchimpExport implements the Mailchimp-specific rules that column roles can't express.
 type mailchimpExport struct {
 	options *Options
 	file    string
-	// status is the status of every contact. It is statusMissing in an export of all kinds, whose
-	// rows show their own.
+	// status applies to every contact in the file. It is statusMissing for a mixed export.
 	status          status
-	hasStatusColumn bool // tools for Mailchimp's API add one
+	hasStatusColumn bool // added by tools that use Mailchimp's API
 
 	optinTime, confirmIP column
 	lastChanged          consentColumn
-	// others are the columns of tool.Others. Only an abuse complaint is read there.
+	// others are the columns in tool.Others. They are only searched for abuse complaints.
 	others []column
 }
 
 var errNoStatus = rowError(reasonNoTime,
-	"neither UNSUB_TIME nor CLEAN_TIME says what became of the contact")
+	"unknown contact status: UNSUB_TIME and CLEAN_TIME are both empty")
 
 // newMailchimpExport finds the kind of export by its columns UNSUB_TIME and CLEAN_TIME. Exports of
 // non-subscribed contacts have the same columns as those of subscribers; only the file name
@@ -59,7 +58,7 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 	hasLeft, isCleaned := found["UNSUB_TIME"] != noColumn, found["CLEAN_TIME"] != noColumn
 	switch {
 	case hasLeft && isCleaned:
-		// The file has contacts of several kinds, so each row has to say its status.
+		// In a mixed export, the status comes from each row.
 	case hasLeft:
 		m.status = statusUnsubscribed
 	case isCleaned:
@@ -70,7 +69,7 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 		m.status = statusSubscribed
 		for _, name := range []string{"OPTIN_TIME", "CONFIRM_TIME"} {
 			if _, err := requireColumn(f.header, name); err != nil {
-				return nil, fmt.Errorf("%w: this is no export of a Mailchimp audience", err)
+				return nil, fmt.Errorf("%w: not a Mailchimp audience export", err)
 			}
 		}
 	}
@@ -81,7 +80,7 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 //
 // Without OPTIN_TIME the address was imported, and CONFIRM_TIME is the time of the import. With
 // OPTIN_TIME the row proves an opt-in. It is a double opt-in if CONFIRM_TIME is later and
-// CONFIRM_IP shows that the person confirmed. LAST_CHANGED dates what has no other time.
+// CONFIRM_IP shows that the person confirmed. LAST_CHANGED is the fallback timestamp.
 func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	for _, c := range m.others {
 		if strings.Contains(strings.ToLower(c.cell(cells)), "abuse complaint") {
@@ -141,7 +140,7 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 func (m *mailchimpExport) evidence(line int, cells []string) *consentv1.Evidence {
 	e := &consentv1.Evidence{NoticeVersion: m.options.NoticeVersion}
 	if m.optinTime.cell(cells) != "" {
-		const longest = 480 // bytes of the file's name
+		const longest = 480 // maximum file name length in bytes
 		file := strings.ToValidUTF8(m.file[:min(len(m.file), longest)], "")
 		e.Method, e.Source = consentv1.Method_METHOD_WEB_FORM, string(Mailchimp)
 		e.Reference = fmt.Sprintf("%s:%d", file, line)

@@ -41,10 +41,10 @@ func TestMailchimpRows(t *testing.T) {
 			{"impossible time", "a,A,,2019-02-30 10:11:12,,,,9,",
 				`! OPTIN_TIME: "2019-02-30 10:11:12" is no time: there is no such day`},
 			{"an hour from now", "a,A,,2026-06-01 13:00:00,ip,,,,",
-				"! 2026-06-01 13:00:00 UTC lies in the future: import the row again once that has passed"},
+				"! 2026-06-01 13:00:00 UTC is in the future: import the row again after that time"},
 			{"now", "a,A,,2026-06-01 12:00:00,ip,,,,", "granted 2026-06-01T12:00:00 proven"},
-			{"no address", "nobody,A,,1,,,,,", "! the row holds no e-mail address"},
-			{"empty address", ",A,,1,,,,,", "! the row names no person"},
+			{"no address", "nobody,A,,1,,,,,", "! no valid email address"},
+			{"empty address", ",A,,1,,,,,", "! missing id"},
 			{"too few cells", "a,A,", "! " + errNoTime.Error()},
 		}},
 		{unsubscribedHeader, [][3]string{
@@ -57,7 +57,7 @@ func TestMailchimpRows(t *testing.T) {
 				"time: write it as 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
 			{"in the future", "a,2026-06-01 13:00:00,ip,,,2026-06-01 14:00:00,,spam,,",
 				"withdrawn 2026-06-01T14:00:00; objected 2026-06-01T14:00:00 all to marketing; but " +
-					"2026-06-01 13:00:00 UTC lies in the future: import the row again once that has passed"},
+					"2026-06-01 13:00:00 UTC is in the future: import the row again after that time"},
 			{"before the opt-in, which would undo it", "a,4,ip,5,ip,3,,,,", "withdrawn 3"},
 			{"before the confirmation", "a,1,ip,5,ip,3,,,,", "granted 1 proven; withdrawn 3"},
 			{"on a day", "a,,,,,2020-02-03,,,,", "withdrawn 2020-02-03T23:59:59.999"},
@@ -229,7 +229,7 @@ func TestGroupBySubject(t *testing.T) {
 	)
 	const unread = `OPTIN_TIME: "long ago" is no time`
 	want := []string{anna, bert, cleo,
-		"! another row of the same person, line 6 of in.csv, can't be used: " + unread,
+		"! another row of the same person (line 6 of in.csv) is invalid: " + unread,
 		"! " + unread, anna, cleo}
 	for i := range want {
 		if !strings.HasPrefix(got[i], want[i]) {

@@ -16,10 +16,10 @@ type mappedLayout struct {
 	consent         *consentColumns     // the columns that aren't mapped
 	defaultsToGrant bool                // a row without any event is a consent
 	allRows         consentv1.EventKind // 0 if there is none
-	// grantsAtChange is set if granted_at is mapped to the last change. Each row has that time,
-	// whatever the person answered.
+	// grantsAtChange is set if granted_at is mapped to the last-modified column, which is filled
+	// even for people who didn't consent.
 	grantsAtChange bool
-	// needsYes is set if a row is a consent only if another column says so.
+	// needsYes is set if a consent also requires a yes in an unmapped column.
 	needsYes bool
 }
 
@@ -31,12 +31,12 @@ type mappedField struct {
 }
 
 var (
-	errNothingToRecord = rowError(reasonNothing, "the row says nothing that could be recorded")
-	errTooLong         = rowError(reasonUnusableValue, "longer than the contract allows")
-	errFactsTime       = optionError(OptionAt, reasonNoTime, "nothing says since when the facts "+
-		"hold: map facts_at to a column, and fill it")
+	errNothingToRecord = rowError(reasonNothing, "the row has nothing to record")
+	errTooLong         = rowError(reasonUnusableValue, "value is too long")
+	errFactsTime       = optionError(OptionAt, reasonNoTime, "missing timestamp for the "+
+		"attributes: map facts_at to a non-empty column")
 	errGrantTime = optionError(OptionAt, reasonNoTime,
-		"the consent has no time: map granted_at to a column, and fill it")
+		"missing consent timestamp: map granted_at to a non-empty column")
 )
 
 func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
@@ -62,7 +62,7 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	}
 	l.defaultsToGrant = !hasFacts && (o.Columns["granted_at"] != "" || !hasEvents)
 
-	// Cells beside the table may move the mapped columns, so the fields get them anew.
+	// inferSchema may shift the indexes in mapped when it adds columns for side notes.
 	s, err := f.inferSchema(o, mapped)
 	if err != nil {
 		return nil, err
@@ -131,8 +131,8 @@ func (l *mappedLayout) readEvents(row *Row, b *eventBuilder, cells []string) {
 	b.addOtherChannels(row, b.elsewhere, nil, nil)
 }
 
-// addEvents adds the events of the mapped columns, and the opt-outs in the others. It returns the
-// reason why the row can't be used, or only in part.
+// addEvents adds the events from the mapped columns, and the opt-outs from unmapped columns. It
+// returns an error if the row is wholly or partly invalid.
 func (l *mappedLayout) addEvents(b *eventBuilder, cells []string) error {
 	state := l.consent.read(cells)
 	err := l.addMapped(b, &state, cells)
@@ -142,7 +142,7 @@ func (l *mappedLayout) addEvents(b *eventBuilder, cells []string) error {
 	if len(b.events) > 0 && !slices.ContainsFunc(b.events, isConsent) {
 		doubt = nil
 	}
-	// Another column may show that the person hasn't consented, or not be understood.
+	// An unmapped column may contradict the consent, or contain an unrecognized value.
 	isUnanswered := state.status == statusPending || state.status == statusNone
 	lacksConsent := doubt != nil || isUnanswered || l.lacksYes(&state)
 	if lacksConsent {
@@ -157,7 +157,7 @@ func (l *mappedLayout) addEvents(b *eventBuilder, cells []string) error {
 	return err
 }
 
-// lacksYes reports whether the column of the consent says no, or is empty where it has to say yes.
+// lacksYes reports whether the consent column says no, or is empty although a yes is required.
 func (l *mappedLayout) lacksYes(state *consentState) bool {
 	isEmpty := state.status == statusMissing && state.agreed.isZero() && len(state.open) == 0
 	return state.deniesConsent || (l.needsYes && isEmpty)
@@ -210,7 +210,7 @@ func (l *mappedLayout) addMapped(b *eventBuilder, state *consentState, cells []s
 
 // defaultGrantTime returns the time of a consent without a mapped time.
 func (l *mappedLayout) defaultGrantTime(state *consentState) (interval, error) {
-	// A last change alone is no consent: either the row or the caller has to state one.
+	// A last-modified time alone doesn't imply consent. The row or the caller must state it.
 	if l.options.At.IsZero() && state.status != statusSubscribed {
 		return interval{}, errGrantTime
 	}
@@ -222,7 +222,7 @@ func (l *mappedLayout) defaultGrantTime(state *consentState) (interval, error) {
 	return at, err
 }
 
-// mappedRow holds the values of a row's mapped cells that don't become an event at once.
+// mappedRow holds the mapped values that must be combined before they become events.
 type mappedRow struct {
 	details             *consentv1.Event // holds the evidence, the terms and the facts
 	granted, factsSince interval
@@ -230,7 +230,7 @@ type mappedRow struct {
 	errs                [factField + 1]error // the first error of each group of fields
 }
 
-// readFields reads the mapped cells. It adds the events that need nothing but their own cell.
+// readFields parses the mapped cells, and adds the events that depend on a single cell.
 func (l *mappedLayout) readFields(b *eventBuilder, cells []string) mappedRow {
 	row := mappedRow{details: &consentv1.Event{Evidence: l.options.evidence(),
 		Terms: &consentv1.GrantTerms{}, Attributes: &consentv1.Attributes{}}}
@@ -285,7 +285,7 @@ func (r *mappedRow) addGrant(b *eventBuilder) {
 	}
 }
 
-// addFacts adds the event that sets the facts about the person.
+// addFacts adds the event that sets the person's attributes.
 func (l *mappedLayout) addFacts(b *eventBuilder, row *mappedRow) error {
 	if err := row.errs[factField]; err != nil {
 		return err

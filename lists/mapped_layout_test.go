@@ -41,8 +41,8 @@ func TestMappedColumns(t *testing.T) {
 				`2020-01-02T23:59:59.999; but granted_at: "05/06/2019": day and month can't be told apart`},
 		{"a future request beside an objection",
 			"requested_at=2026-06-01 12:00:01;objected_at=2026-06-01",
-			"objected 2026-06-01T23:59:59.999; but 2026-06-01 12:00:01 UTC lies in the future: import " +
-				"the row again once that has passed"},
+			"objected 2026-06-01T23:59:59.999; but 2026-06-01 12:00:01 UTC is in the future: import " +
+				"the row again after that time"},
 		{"an unreadable denial beside another",
 			"granted_at=2019-01-02;withdrawn_at=05/06/2019;suppressed_at=2020-01-02",
 			"withdrawn default; suppressed 2020-01-02T23:59:59.999 all; granted 2019-01-02 v1"},
@@ -71,19 +71,19 @@ func TestMappedColumns(t *testing.T) {
 			"attributes_set default all born=none country=none"},
 
 		{"an early date", "granted_at=1969-12-31", `! granted_at: "1969-12-31" is a placeholder, not a date`},
-		{"an unknown method", "method=telepathy", `! method: "telepathy" isn't known: write one of ` +
+		{"an unknown method", "method=telepathy", `! method: unknown value "telepathy": use one of ` +
 			"app, banner, bought_list, email, implied, in_person, paper, phone, pre_ticked, sms, web_form"},
-		{"no number", "notice_version=-3", `! notice_version: "-3" is no number`},
+		{"no number", "notice_version=-3", `! notice_version: invalid number "-3"`},
 		{"no hash", "notice_hash=abcd",
-			"! notice_hash: a SHA-256 has 32 bytes: write it as 64 hexadecimal digits"},
-		{"neither yes nor no", "business=maybe", `! business: "maybe" is neither yes nor no`},
+			"! notice_hash: invalid SHA-256 hash: expected 64 hexadecimal digits"},
+		{"neither yes nor no", "business=maybe", `! business: invalid value "maybe": use yes or no`},
 		{"no country", "country=Österreich",
-			`! country: "Österreich" is no country code of two letters, as DE`},
-		{"an address in place of a time", "granted_at=b@example.org", "! granted_at: the value is no " +
+			`! country: invalid country code "Österreich": use two letters, such as DE`},
+		{"an address in place of a time", "granted_at=b@example.org", "! granted_at: (redacted) is no " +
 			"time: write it as 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
 		{"no subject", "subject= ;source=x", "! " + errNoSubject.Error()},
 		{"too long a subject", "subject=" + long[:257] + ";source=x",
-			"! the id has 257 bytes, and may have 256"},
+			"! id is too long: 257 bytes (limit 256)"},
 	} {
 		t.Run(tt[0], func(t *testing.T) {
 			at := time.Date(2021, 7, 8, 9, 10, 11, 0, time.UTC)
@@ -147,14 +147,13 @@ func TestNDJSON(t *testing.T) {
 		{4, "withdrawn - all"},
 		{5, "! the event has no kind"},
 		{6, "! " + errNoSubject.Error()},
-		{7, "! the line is no event of consent.v1 as JSON: "},
-		{8, "! the line is no event of consent.v1 as JSON"},
-		{9, "! 2090-01-02 03:04:05 UTC lies in the future: import the row again once that has " +
-			"passed"},
+		{7, "! invalid consent.v1.Event JSON: "},
+		{8, "! invalid consent.v1.Event JSON"},
+		{9, "! 2090-01-02 03:04:05 UTC is in the future: import the row again after that time"},
 		{10, "withdrawn 0001-01-02T03:04:05 all"},
 		{11, "! " + errEncoding.Error()},
 		{12, "! " + errNoTime.Error()},
-		{13, "! the event's time lies outside the years 1970 to 2248"},
+		{13, "! the event's time is outside the years 1970 to 2248"},
 		{14, "! " + textfile.ErrRowTooLong.Error()},
 	}
 	tooLong := "\n" + strings.Repeat("x", textfile.RowBytes+1)

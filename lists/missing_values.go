@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// isMissingMark reports whether a cell has the mark of R, pandas or a warehouse for a missing
-// value. Unlike those of isNull, such a mark may be a value in other columns: NA is Namibia.
+// isMissingMark reports whether cell is a missing-value marker from R, pandas or a data warehouse.
+// Unlike the values that isNull accepts, these can be real data in some columns: NA is Namibia.
 func isMissingMark(cell string) bool {
 	cell = strings.TrimSpace(cell)
 	if cell == "NA" || cell == "NaT" { // "Na" and "Nat" are names
@@ -27,14 +27,14 @@ func (o *Options) holdsTimesOrAnswers(name string, role columnRole) bool {
 	return role.in(consentRoles | denialRoles | timeRoles | 1<<rolePending | 1<<roleSignUp)
 }
 
-// isTime reports whether the values of a field are times or days.
+// isTime reports whether the field holds timestamps or dates.
 func (f field) isTime() bool {
 	return f.group == eventField ||
 		slices.Contains([]string{"valid_from", "expires_at", "facts_at", "birth_date"}, f.name)
 }
 
-// withoutMissingMarks returns the cells of a row, with empty ones for the marks of missing values
-// in columns of times, consents and opt-outs. It doesn't change its argument.
+// withoutMissingMarks blanks the missing-value markers in time, consent and opt-out columns. It
+// doesn't modify its argument.
 func (f *file) withoutMissingMarks(cells []string) []string {
 	isMarked := func(c column) bool { return isMissingMark(cells[c]) }
 	if !slices.ContainsFunc(f.nullable, isMarked) {

@@ -11,8 +11,8 @@ import (
 // This file decides which files of a folder or ZIP must not be skipped, because each of their rows
 // may be an opt-out.
 
-// isAmongOptOuts reports whether the caller or a folder says that the file's rows may be opt-outs,
-// whatever they look like.
+// isAmongOptOuts reports whether the options or a parent directory mark the file as possible
+// opt-outs, regardless of its content.
 func (f *file) isAmongOptOuts() bool {
 	if f.options.SubjectsOnly || f.isAuxiliary() {
 		return false
@@ -21,19 +21,19 @@ func (f *file) isAmongOptOuts() bool {
 }
 
 var (
-	// auxiliaryName matches the names of files and sheets that describe an export. The
-	// command line keeps its answers in the folder that it imports.
+	// auxiliaryName matches the names of metadata files and sheets. This includes the answers file,
+	// which the CLI writes into the imported directory.
 	auxiliaryName = regexp.MustCompile(`(?i)^(?:read_?me|liesmich|licen[cs]e|changelog|notes|` +
 		`notizen|manifest|metadata|schema|consentd-answers)\b`)
-	// auxiliaryExtensions are those of checksums, documents and pictures.
+	// auxiliaryExtensions are the extensions of checksums, documents and images.
 	auxiliaryExtensions = strings.Fields(
 		".crc .md5 .sha256 .metadata .md .html .css .pdf .png .jpg .jpeg .gif .svg .ini")
 )
 
-// isAuxiliary reports whether the name of a file shows that it accompanies lists, and is none.
+// isAuxiliary reports whether the file's name marks it as metadata rather than a list.
 func (f *file) isAuxiliary() bool {
 	extension := f.extension()
-	isMarker := strings.Contains("/"+f.folder+f.name, "/_") // as _SUCCESS and _delta_log/
+	isMarker := strings.Contains("/"+f.folder+f.name, "/_") // _SUCCESS, _delta_log/
 
 	switch {
 	case f.sheet != nil:
@@ -53,19 +53,19 @@ func (f *file) hasRows() bool {
 	return !slices.ContainsFunc(f.header, isName) || f.hasRecords()
 }
 
-// checkSkippable returns an error if opt-outs may be lost with a file that isn't read.
+// checkSkippable returns an error if skipping the file could lose opt-outs.
 func (f *file) checkSkippable(content fileContent) error {
 	if content != activityReport || !f.isAmongOptOuts() {
 		return nil
 	}
-	return fmt.Errorf("%s looks like a report of opens and clicks, but may say who left: import it "+
-		"on its own, or move it elsewhere", f.fullName())
+	return fmt.Errorf("%s looks like a report of opens and clicks, but may contain opt-outs: "+
+		"import it separately, or move it elsewhere", f.fullName())
 }
 
 // partName matches the names that Hadoop, Spark and Hive give to parts without an extension.
 var partName = regexp.MustCompile(`^(?:part(?:-[mr])?-[0-9]+|[0-9]{6}_[0-9]+)[\w-]*$`)
 
-// entry returns a file with only the name and place of an entry of a folder or ZIP.
+// entry returns a stub file for a directory or ZIP entry, with only its name and path.
 func (s *fileSet) entry(name string) *file {
 	folder, base := path.Split(name)
 	return &file{name: base, folder: s.above + folder, options: s.options}
@@ -80,8 +80,8 @@ func (s *fileSet) isList(name string) bool {
 	return partName.MatchString(f.name) && !f.isAuxiliary() || f.isAmongOptOuts()
 }
 
-// leaveOut notes an entry of a folder or ZIP that isn't read. It returns an error if opt-outs may
-// be lost with the entry.
+// leaveOut records a skipped directory or ZIP entry. It returns an error if skipping the entry
+// could lose opt-outs.
 func (s *fileSet) leaveOut(name string) error {
 	hasAdvice := unsupportedExtensions[strings.ToLower(path.Ext(name))] != "" // see unreadable
 	if !hasAdvice && s.entry(name).isAmongOptOuts() {
@@ -92,11 +92,11 @@ func (s *fileSet) leaveOut(name string) error {
 	return nil
 }
 
-// checkIrregular returns an error if opt-outs may be lost with a link or pipe in a folder.
+// checkIrregular returns an error if skipping a symlink or pipe could lose opt-outs.
 func (s *fileSet) checkIrregular(name string) error {
 	if !s.entry(name).isAmongOptOuts() {
 		return nil
 	}
-	return fmt.Errorf("%s may say who left, and is a link or a pipe: replace it by a copy, or "+
-		"move it elsewhere", name)
+	return fmt.Errorf("%s may contain opt-outs, but is a link or a pipe: replace it with a copy, "+
+		"or move it elsewhere", name)
 }

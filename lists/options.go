@@ -20,7 +20,7 @@ import (
 // Format is the file format of a list.
 type Format string
 
-// The formats.
+// Supported formats.
 const (
 	Auto      Format = "auto"      // any tool's export, with automatic detection of the columns
 	Mailchimp Format = "mailchimp" // exports of Mailchimp audiences
@@ -34,13 +34,14 @@ func ParseFormat(name string) (Format, error) {
 	case Auto, Mailchimp, CSV, NDJSON:
 		return format, nil
 	}
-	return "", fmt.Errorf("format %q: choose %s, %s, %s or %s", name, Auto, Mailchimp, CSV, NDJSON)
+	return "", fmt.Errorf("unknown format %q: choose %s, %s, %s or %s",
+		name, Auto, Mailchimp, CSV, NDJSON)
 }
 
 // DateOrder is the order of day and month in numeric dates.
 type DateOrder uint8
 
-// The orders.
+// Supported date orders.
 const (
 	DateOrderUnknown = DateOrder(dates.UnknownOrder)
 	DayFirst         = DateOrder(dates.DayFirst)
@@ -60,7 +61,7 @@ func ParseDateOrder(name string) (DateOrder, error) {
 			return order, nil
 		}
 	}
-	return 0, fmt.Errorf("date order %q: choose dmy (25/05/2023) or mdy (05/25/2023)", name)
+	return 0, fmt.Errorf("invalid date order %q: choose dmy (25/05/2023) or mdy (05/25/2023)", name)
 }
 
 // Options configure how lists are read.
@@ -71,8 +72,7 @@ type Options struct {
 	// Mailchimp requires one with a channel. CSV requires one unless only facts about people are
 	// mapped. NDJSON ignores it, because events name their permissions.
 	Permission string
-	// Policy has the channels that an opt-out in the list may be about. Nil means that they are
-	// unknown.
+	// Policy, if set, supplies the channels that opt-outs in the list can refer to.
 	Policy *consent.Policy
 	// NoticeVersion is the default notice version of consents. 0 means unknown.
 	NoticeVersion uint32
@@ -90,12 +90,12 @@ type Options struct {
 	// Country is the ISO 3166-1 code, such as DE, for phone numbers without a country prefix. If it
 	// is empty, such numbers can't be used.
 	Country string
-	// AllRows is the event that each row of a plain list of ids records: GRANTED, WITHDRAWN, OBJECTED,
-	// UNDELIVERABLE or SUPPRESSED. If it is zero, Auto rejects such lists. It doesn't apply to lists
-	// with consents of their own, if there are others.
+	// AllRows is the event kind to record for each row of a plain id list: GRANTED, WITHDRAWN,
+	// OBJECTED, UNDELIVERABLE or SUPPRESSED. If it is zero, Auto rejects such lists. If several
+	// lists are read, it doesn't apply to those with consent columns.
 	AllRows consentv1.EventKind
-	// Method, Source and Proof are the default evidence of consents. With METHOD_BOUGHT_LIST, the list
-	// comes from somebody else: see IsBought.
+	// Method, Source and Proof are the default evidence of consents. METHOD_BOUGHT_LIST marks a
+	// third-party list: see IsBought.
 	Method        consentv1.Method
 	Source, Proof string
 	// Statuses map words of a status column or a remark to a meaning: subscribed, confirmed,
@@ -104,19 +104,19 @@ type Options struct {
 	// ColumnMeanings map names of columns to consent, denial or nothing, for columns whose names
 	// don't show their meaning.
 	ColumnMeanings map[string]string
-	// Answers are a person's answers to the questions of earlier lists. Nil means none.
+	// Answers, if set, holds the user's answers to earlier questions.
 	Answers *Answers
 	// Confirmed declares that the tool asked every subscriber for a confirmation. Each consent is
 	// then a double opt-in.
 	Confirmed bool
-	// ListRows is like AllRows for single lists, by the name of the file or sheet.
+	// ListRows overrides AllRows for individual lists, by file or sheet name.
 	ListRows map[string]consentv1.EventKind
-	// Lists are the options of single lists, by Schema.List. Each replaces these options as a whole,
-	// except for those about the files: Format, Permission, Answers, SubjectsOnly, Unmarked, Stdin,
-	// MaxUnpacked, IgnoreBought and Now.
+	// Lists overrides the options for individual lists, by Schema.List. An entry replaces all
+	// options except Format, Permission, Answers, SubjectsOnly, Unmarked, Stdin, MaxUnpacked,
+	// IgnoreBought and Now.
 	Lists map[string]Options
-	// Undecided also accepts a plain list of ids without AllRows. Only the blocking events in it are
-	// read, and Schema.IsPlain tells that a meaning is missing.
+	// Undecided accepts a plain id list even without AllRows. Only its blocking events are read,
+	// and Schema.IsPlain is set.
 	Undecided bool
 	// NewConsents declares that the consents without a time were given at At. Otherwise such a consent
 	// never overrides a blocking event, whether the blocking event was recorded earlier or later.
@@ -144,22 +144,22 @@ type Options struct {
 	// SubjectsOnly reads only the ids of CSV, without events. A file with one column may then lack a
 	// header.
 	SubjectsOnly bool
-	// KeepBlank returns the rows of a text whose cells are all empty, too, as rows without an id.
-	// In a list of one column, each empty line is such a row.
+	// KeepBlank returns the blank rows of a text file as rows without an id, instead of skipping
+	// them. In a single-column list, this includes empty lines.
 	KeepBlank bool
 	// Unmarked disables Row.Duplicate, so that memory use doesn't depend on the length of the list.
 	Unmarked bool
 	// Stdin is read for the path "-". It can be read only once, so its first 64 KiB decide its
 	// encoding.
 	Stdin io.Reader
-	// MaxUnpacked limits the bytes to which all ZIPs and workbooks unpack. 0 sets no limit but that
-	// on their compression ratio.
+	// MaxUnpacked limits the total uncompressed size of all ZIPs and workbooks, in bytes. If it is
+	// 0, only the compression ratio is limited.
 	MaxUnpacked uint64
-	// Now is the time after which a consent lies in the future. Zero means the current time when
-	// the row is read.
+	// Now is the reference time for rejecting future consents. Zero means the time at which each
+	// row is read.
 	Now time.Time
 
-	held HeldDenials // of Reader.KeepDenials
+	held HeldDenials // set by Reader.KeepDenials
 }
 
 // Whitespace is the Options.Separator that stands for any run of spaces and tabs.
@@ -173,8 +173,8 @@ func (o *Options) separator() string {
 	return o.Separator
 }
 
-// IsBought reports whether the list comes from somebody else, such as an agency. Only its opt-outs
-// and bounces are events then. Its consents prove nothing.
+// IsBought reports whether the list comes from a third party, such as an agency. Its consents prove
+// nothing, so only its opt-outs and bounces become events.
 func (o Options) IsBought() bool { return o.Method == consentv1.Method_METHOD_BOUGHT_LIST }
 
 func (o *Options) now() time.Time { return cmp.Or(o.Now, time.Now()) }
@@ -185,9 +185,9 @@ func (o *Options) defaultTime() interval {
 	return interval{start: o.At.UTC(), length: length, undated: true}
 }
 
-// importTime returns the time of blocking events without a time: the default time, or now. Auto
-// uses now unless all rows are blocking events, because At is then the time of the consents, and a
-// blocking event beside them came later.
+// importTime returns the time for blocking events without a timestamp: At if set, or else now. Auto
+// uses At only if all rows are blocking events. Otherwise At is the time of the consents, and the
+// list's opt-outs must be later.
 func (o *Options) importTime() interval {
 	if !o.At.IsZero() && (o.Format != Auto || isDenialKind(o.AllRows)) {
 		return o.defaultTime()
@@ -229,16 +229,16 @@ func isDelimiter(c rune) bool {
 	return utf8.ValidRune(c)
 }
 
-// checkValues validates the options that are checked for all formats.
+// checkValues validates the options that apply to all formats.
 func (o *Options) checkValues() error {
 	if d := o.Delimiter; d != 0 && !isDelimiter(d) {
-		return fmt.Errorf("delimiter %q can't separate cells", d)
+		return fmt.Errorf("invalid delimiter %q", d)
 	}
 	if strings.ContainsFunc(o.Separator, func(c rune) bool { return !isDelimiter(c) }) {
-		return fmt.Errorf("delimiter %q can't separate cells", o.Separator)
+		return fmt.Errorf("invalid delimiter %q", o.Separator)
 	}
 	if !o.At.IsZero() && !isRecordable(o.At) {
-		return fmt.Errorf("the time %s can't be recorded: choose one from 1970 to 2248",
+		return fmt.Errorf("invalid time %s: the year must be from 1970 to 2248",
 			o.At.Format(time.RFC3339))
 	}
 
@@ -247,12 +247,13 @@ func (o *Options) checkValues() error {
 	}
 	for name, meaning := range o.ColumnMeanings {
 		if _, known := columnMeanings[meaning]; !known {
-			return fmt.Errorf("column %s=%s: choose consent, denial or nothing", name, meaning)
+			return fmt.Errorf("invalid column meaning %s=%s: choose consent, denial or nothing",
+				name, meaning)
 		}
 	}
 
 	if len(o.FurtherColumns) > 0 && o.Format == NDJSON {
-		return errors.New("aliases are read from the columns of a table, and ndjson has none")
+		return errors.New("format ndjson doesn't support alias columns")
 	}
 
 	for _, kind := range append(slices.Collect(maps.Values(o.ListRows)), o.AllRows) {
@@ -261,8 +262,8 @@ func (o *Options) checkValues() error {
 			consentv1.EventKind_EVENT_KIND_OBJECTED, consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
 			consentv1.EventKind_EVENT_KIND_SUPPRESSED:
 		default:
-			return fmt.Errorf("all rows can't be %s: choose granted, withdrawn, objected, "+
-				"undeliverable or suppressed", kind)
+			return fmt.Errorf("invalid event kind %s for all rows: choose granted, withdrawn, "+
+				"objected, undeliverable or suppressed", kind)
 		}
 	}
 	return nil
@@ -271,16 +272,15 @@ func (o *Options) checkValues() error {
 // checkOtherFormat rejects the options that don't suit a format other than CSV.
 func (o *Options) checkOtherFormat() error {
 	if len(o.Columns) > 0 {
-		return fmt.Errorf("fields are mapped for the format %s alone, and %s names its own", CSV,
-			o.Format)
+		return fmt.Errorf("a field mapping requires format %s, not %s", CSV, o.Format)
 	}
 	if o.Column != "" && o.Format == NDJSON {
-		return fmt.Errorf("there are no columns in the format %s: each event names its person",
+		return fmt.Errorf("format %s doesn't support an id column: each event has a subject",
 			NDJSON)
 	}
 	if o.Format == Mailchimp && o.channel() == "" {
-		return fmt.Errorf("permission %q: Mailchimp reaches people over a channel, so name one, "+
-			"as newsletter/email", o.Permission)
+		return fmt.Errorf("invalid permission %q: format mailchimp requires a channel, "+
+			"as in newsletter/email", o.Permission)
 	}
 	return nil
 }
@@ -290,8 +290,8 @@ var columnMeanings = map[string]columnRole{
 	"consent": roleConsent, "denial": roleUnsubscribed, "nothing": roleOther,
 }
 
-// roleGiven returns the role from ColumnMeanings. A column of aliases is about something else,
-// unless its name has a role.
+// roleGiven returns the role that ColumnMeanings assigns to a column. An alias column with an
+// unrecognized name gets roleOther.
 func (o *Options) roleGiven(name string) (role columnRole, given bool) {
 	for column, meaning := range o.ColumnMeanings {
 		if foldName(column) == foldName(name) {
@@ -299,11 +299,11 @@ func (o *Options) roleGiven(name string) (role columnRole, given bool) {
 		}
 	}
 
-	isFurther := slices.ContainsFunc(o.FurtherColumns, func(further string) bool {
+	isAlias := slices.ContainsFunc(o.FurtherColumns, func(further string) bool {
 		at := parsePosition(further)
 		return foldName(further) == foldName(name) || (at != noColumn && name == positionName(at))
 	})
-	if isFurther && roleOfName(name) == roleUnclear {
+	if isAlias && roleOfName(name) == roleUnclear {
 		return roleOther, true
 	}
 	return roleUnclear, false
@@ -315,11 +315,11 @@ func (o *Options) normalizeColumns() error {
 	for name, column := range o.Columns {
 		at := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
 		if at < 0 {
-			return fmt.Errorf("field %q isn't known: map one of %s", name,
+			return fmt.Errorf("unknown field %q: use one of %s", name,
 				strings.Join(Fields(), ", "))
 		}
 		if strings.TrimSpace(column) == "" {
-			return fmt.Errorf("field %s is mapped to no column", name)
+			return fmt.Errorf("missing column name for field %s", name)
 		}
 
 		group := fields[at].group
@@ -327,12 +327,12 @@ func (o *Options) normalizeColumns() error {
 		hasFacts = hasFacts || group == factField
 	}
 	if _, both := o.Columns["customer"]; both && o.Columns["relationship"] != "" {
-		return errors.New("map customer or relationship, not both: they say the same")
+		return errors.New("map customer or relationship, not both")
 	}
 
 	if subject := o.Columns["subject"]; subject != "" {
 		if o.Column != "" && o.Column != subject {
-			return fmt.Errorf("the id is mapped to both column %q and column %q: name one",
+			return fmt.Errorf("the id is mapped to both column %q and column %q: choose one",
 				o.Column, subject)
 		}
 		o.Column = subject
@@ -345,16 +345,16 @@ func (o *Options) normalizeColumns() error {
 	switch {
 	case o.SubjectsOnly:
 	case o.Permission == "" && (hasEvents || !hasFacts):
-		return errors.New("name the permission that this list is about, as newsletter/email")
+		return errors.New("missing permission for the list, such as newsletter/email")
 	case o.Columns["undeliverable_at"] != "" && o.channel() == "":
-		return fmt.Errorf("permission %q: what can't be delivered fails on a channel, so name "+
-			"one, as newsletter/email", o.Permission)
+		return fmt.Errorf("invalid permission %q: undeliverable_at requires a channel, "+
+			"as in newsletter/email", o.Permission)
 	}
 	return nil
 }
 
-// UndatedFacts returns the mapped facts if neither facts_at nor At gives their time. Only the
-// blocking events of rows with such facts can be used.
+// UndatedFacts returns the mapped attribute fields if neither facts_at nor At supplies their time.
+// Rows with such attributes yield only their blocking events.
 func (o Options) UndatedFacts() []string {
 	if o.Columns["facts_at"] != "" || !o.At.IsZero() {
 		return nil
@@ -368,7 +368,7 @@ func (o Options) UndatedFacts() []string {
 	return names
 }
 
-// channel returns that of the permission. It is empty if the purpose has no channels.
+// channel returns the permission's channel, or "" if the purpose has no channels.
 func (o *Options) channel() string {
 	_, channel := consent.SplitPermission(o.Permission)
 	return channel

@@ -12,21 +12,20 @@ import (
 	"github.com/consentd/consentd/lists/internal/xlsx"
 )
 
-// AddedColumn begins the names of columns that consentd adds to a list. They repeat the records, so
-// they say nothing when the list is read again.
+// AddedColumn is the name prefix of the columns that consentd adds to a list. They only reflect
+// stored records, so they are ignored when the list is read again.
 const AddedColumn = "consentd: "
 
 func isAddedColumn(name string) bool {
 	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(AddedColumn))
 }
 
-// Output is the form in which rows of a list are written back: a workbook for a workbook, and else
-// CSV with the separator and line ends of the list. It holds none of the rows, so that it can
-// outlive the reader.
+// Output is the format for writing a list back: a workbook if the input was one, or else CSV with
+// the input's delimiter and line ending. It holds no rows, so it can outlive the reader.
 type Output struct {
 	header     []string
-	kept       []int // indexes of the columns that aren't added ones
-	ids        []int // indexes in header of the columns with ids
+	kept       []int // indexes of the original columns
+	ids        []int // indexes of the id columns in header
 	noHeader   bool
 	isWorkbook bool
 	encoding   string
@@ -35,7 +34,7 @@ type Output struct {
 	isData     bool
 }
 
-// Output returns the form in which the rows are written back. It fails for a list without columns.
+// Output returns the format for writing the rows back. It fails for a list without columns.
 func (r *Reader) Output() (*Output, error) {
 	if len(r.header) == 0 {
 		return nil, errNoColumns
@@ -69,7 +68,7 @@ func (r *Reader) Output() (*Output, error) {
 
 var errNoColumns = errors.New("this list has no columns, and can't be written back")
 
-// IsDataTable is [Reader.IsDataTable].
+// IsDataTable returns the result of [Reader.IsDataTable] for the list.
 func (o *Output) IsDataTable() bool { return o.isData }
 
 // Extension returns the extension of the file's name: ".xlsx" or ".csv".
@@ -92,20 +91,20 @@ func (o *Output) Cells(row Row) []string {
 	return cells
 }
 
-// OutputWriter writes rows in the form of an Output.
+// OutputWriter writes rows in the format of an Output.
 type OutputWriter struct {
 	book *xlsx.Writer // nil for CSV
 	text *Writer
-	end  io.Closer // of the encoding; nil for UTF-8
-	ids  []int     // as in Output
+	end  io.Closer // flushes the encoder; nil for UTF-8
+	ids  []int     // see Output.ids
 }
 
-// NewWriter returns a writer of the list's columns, followed by others. Where a spreadsheet would
-// execute a cell, CSV has an apostrophe before it. Ids that can call nothing, such as -Ab7c_2xQ,
+// NewWriter returns a writer for the list's columns, followed by the added columns. In CSV, cells
+// that a spreadsheet would evaluate are escaped with an apostrophe. Harmless ids such as -Ab7c_2xQ
 // stay unchanged.
 //
-// CSV keeps the encoding of the list if no column is added, and is UTF-8 otherwise. Spreadsheets read
-// UTF-8 as Windows-1252 unless it has a byte order mark, which is only needed if not all is ASCII.
+// CSV keeps the list's encoding if no column is added, and is UTF-8 otherwise. Unless isASCII is
+// set, UTF-8 gets a byte order mark, without which spreadsheets assume Windows-1252.
 func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputWriter, error) {
 	header := slices.Clone(o.header)
 	for _, name := range added {
@@ -156,7 +155,7 @@ func (w *OutputWriter) Write(cells []string) error {
 	return w.text.write(escaped)
 }
 
-// Close completes the file. It doesn't close the writer below.
+// Close completes the file. It doesn't close the underlying writer.
 func (w *OutputWriter) Close() error {
 	if w.book != nil {
 		return w.book.Close()

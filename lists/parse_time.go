@@ -13,12 +13,12 @@ import (
 	"github.com/consentd/consentd/internal/dates"
 )
 
-// interval is a time with the precision of its text: a second, a minute, a day, or the range of
-// possible time zones.
+// interval is the range of instants that a written time can mean, given its precision and possible
+// time zones.
 type interval struct {
 	start   time.Time
 	length  time.Duration
-	undated bool // the time is the import's, because the event's own is unknown
+	undated bool // a fallback, because the event's real time is unknown
 	// neverNew is set if the row contradicts Options.NewConsents, so that the event stays undated.
 	neverNew bool
 }
@@ -42,34 +42,35 @@ func quoteValue(value string) string {
 	const longest = 40
 	if strings.Contains(value, "@") || utf8.RuneCountInString(value) > longest ||
 		!utf8.ValidString(value) {
-		return "the value"
+		return "(redacted)"
 	}
 	return fmt.Sprintf("%q", value)
 }
 
-// ParseDate reads a day in the usual formats, and returns it as 2006-01-02. It accepts days before
-// 1970, for dates of birth.
+// ParseDate parses a date such as 1984-05-25 or 25.05.1984, and returns it in the first form. It
+// accepts dates before 1970, for dates of birth.
 func ParseDate(value string) (string, error) {
 	for _, layout := range []string{"2006-1-2", "2.1.2006"} {
 		if day, err := time.Parse(layout, value); err == nil {
 			return day.Format(time.DateOnly), nil
 		}
 	}
-	return "", rowError(reasonUnusableValue, "%s is no date: write it as 1984-05-25 or 25.05.1984",
+	return "", rowError(reasonUnusableValue, "invalid date %s: use YYYY-MM-DD or DD.MM.YYYY",
 		quoteValue(value))
 }
 
-// TimeRange is the range of instants that a written time may mean. It has a length if the text
-// names only a minute or a day, and if a clock was set back and shows the same time twice.
+// TimeRange is the range of instants that a written time can mean. It covers more than one instant
+// if the text gives only a minute or a day, or falls in the repeated hour at the end of daylight
+// saving time.
 type TimeRange struct {
-	// Earliest is the time of a consent with this text.
+	// Earliest is the instant to use for a consent.
 	Earliest time.Time
-	// Latest is the time of an opt-out with this text, so that a consent on the same day doesn't
+	// Latest is the instant to use for an opt-out, so that a consent on the same day doesn't
 	// override it.
 	Latest time.Time
-	// Start is the instant from which a condition holds that starts at the written time.
+	// Start is the instant to use for the start of a period.
 	Start   time.Time
-	HasZone bool // the text names its zone
+	HasZone bool // the text includes a time zone
 	IsDate  bool // the text has no time of day
 }
 
@@ -91,11 +92,11 @@ func ParseTime(text string, zone *time.Location) (TimeRange, error) {
 // timeColumn reads the times of a column.
 type timeColumn struct {
 	*dates.Column
-	zone *time.Location // of times that don't name one; nil means unknown
+	zone *time.Location // default time zone; nil means unknown
 }
 
 // errNoTimes is returned for a column that isn't expected to hold times.
-var errNoTimes = rowError(reasonUnreadableTime, "the column holds no times")
+var errNoTimes = rowError(reasonUnreadableTime, "not a timestamp column")
 
 // read returns the time in a cell, which is a whole day if there is no time of day. An empty cell
 // returns the zero interval. A placeholder such as 0000-00-00 is an error with the reason NO_TIME;
@@ -114,10 +115,10 @@ func (c *timeColumn) read(cell string) (interval, error) {
 	}
 	at := read.Range(c.zone)
 	if !isRecordable(at.Earliest) {
-		return interval{}, rowError(reasonUnreadableTime, "%s lies outside the years 1970 to 2248",
+		return interval{}, rowError(reasonUnreadableTime, "%s is outside the years 1970 to 2248",
 			quoteValue(text))
 	}
-	length := at.Latest.Sub(at.Earliest) + time.Millisecond // both are included
+	length := at.Latest.Sub(at.Earliest) + time.Millisecond // both ends are inclusive
 	return interval{start: at.Earliest.UTC(), length: length}, nil
 }
 

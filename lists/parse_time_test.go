@@ -132,7 +132,7 @@ func TestParseDateOrder(t *testing.T) {
 func TestQuotedValues(t *testing.T) {
 	for value, want := range map[string]string{
 		strings.Repeat("ü", 40): `"` + strings.Repeat("ü", 40) + `"`,
-		strings.Repeat("ü", 41): "the value", "a@example.org": "the value", "\xff": "the value",
+		strings.Repeat("ü", 41): "(redacted)", "a@example.org": "(redacted)", "\xff": "(redacted)",
 	} {
 		equal(t, value, quoteValue(value), want)
 	}

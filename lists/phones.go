@@ -16,27 +16,26 @@ import (
 
 // The errors for phone numbers don't quote the cell, because a phone number is an id.
 var (
-	errNoPhone = rowError(reasonUnusableSubject, "the row holds no phone number")
-	errRounded = rowError(reasonUnusableSubject, "a spreadsheet has rounded the phone number, as "+
-		"4.91714E+11, and its last digits are lost: export the list again, and don't "+
-		"save it by a spreadsheet, or give the column the format Text there first")
-	errBesidePhone = rowError(reasonUnusableSubject, "a cell for a phone number holds something "+
-		"else, and an opt-out could be missed: keep only the number in it")
+	errNoPhone = rowError(reasonUnusableSubject, "no valid phone number")
+	errRounded = rowError(reasonUnusableSubject, "a spreadsheet has rounded the phone number "+
+		"(as in 4.91714E+11): export the list again, and format the column as Text before "+
+		"saving it in a spreadsheet")
+	errBesidePhone = rowError(reasonUnusableSubject, "unexpected text in a phone number cell, "+
+		"so an opt-out could be missed: keep only the number")
 	errNoCountry = optionError(OptionCountry, reasonUnusableSubject,
-		"the phone number names no country, as +49 does")
-	errAmbiguousPhone = rowError(reasonUnusableSubject, "the phone number may begin with the "+
-		"country's code or with that of a place: write it with a plus, as +49 30 12345678")
+		"the phone number has no country code, such as +49")
+	errAmbiguousPhone = rowError(reasonUnusableSubject, "the phone number may start with a "+
+		"country code or an area code: use the international format, such as +49 30 12345678")
 	errSeveralPhones = rowError(reasonUnusableSubject,
-		"the row holds several phone numbers in one cell: give each a row of its own")
+		"several phone numbers in one cell: put each in a separate row")
 )
 
 // parsePhone returns the E.164 form of the phone number in a cell, such as +491713920001. The
 // country, as an ISO 3166-1 code, applies to numbers without an international prefix. It is empty
 // if unknown.
 //
-// Lists lose the plus of international numbers. Without a country, at least eleven digits are
-// therefore also read as an international number if it is a mobile phone's: few national numbers
-// match that.
+// Exports often drop the leading +. So as a last resort, 11 or more digits are accepted if they
+// form a valid international mobile number. Few national numbers do.
 func parsePhone(cell, country string) (string, error) {
 	text, err := cleanPhone(cell)
 	if err != nil {
@@ -45,7 +44,7 @@ func parsePhone(cell, country string) (string, error) {
 	country = strings.ToUpper(country)
 	if country != "" && !phonenumbers.GetSupportedRegions()[country] {
 		return "", rowError(reasonUnusableSubject,
-			"country %s has no phone numbers: choose one as DE", quoteValue(country))
+			"unknown country %s for phone numbers: use a code such as DE", quoteValue(country))
 	}
 
 	if text[0] == '+' {
@@ -81,8 +80,8 @@ func parseInternationalPhone(text string) (string, error) {
 	})
 }
 
-// parseNationalPhone reads a number by a country's rules, and also with the country's own code but
-// without a plus. 493012345678 is in Berlin, or in the place with the area code 04930.
+// parseNationalPhone parses a number in a country's national format, or with its country code but
+// no +. This can be ambiguous: 493012345678 may be +49 30 (Berlin), or have the area code 04930.
 func parseNationalPhone(text, country string) (string, error) {
 	national, err := e164(text, country, phonenumbers.IsValidNumber)
 	digits := phoneDigits(text)
@@ -102,8 +101,8 @@ func parseNationalPhone(text, country string) (string, error) {
 	return "", errAmbiguousPhone
 }
 
-// findPhones returns the phone numbers in a cell, in the E.164 form and without duplicates. Any
-// text may be around them. If a number can't be read, there is an error beside the others.
+// findPhones extracts the distinct phone numbers from a cell, in E.164 form. If one number is
+// invalid, it returns the valid numbers along with an error.
 func findPhones(cell, country string) (found []string, err error) {
 	cell = strings.ReplaceAll(cell, "\n", ";")
 	text, err := cleanPhone(cell)
@@ -125,7 +124,7 @@ func findPhones(cell, country string) (found []string, err error) {
 	return found, err
 }
 
-// readPhones returns the different numbers in the parts of a cell, and the first error.
+// readPhones returns the distinct numbers in the parts of a cell, and the first error.
 func readPhones(parts []string, country string) (found []string, err error) {
 	previous := ""
 	for i := 0; i < len(parts); i++ {
@@ -161,8 +160,8 @@ func appendNumber(numbers []string, number string) []string {
 	return append(numbers, number)
 }
 
-// withEnding returns a phone number with other last digits, as in "030 2810001/02" and "030
-// 2810001, 2810002", or "" if the digits are a number of their own.
+// withEnding replaces the last digits of number with those in text, for shorthand such as "030
+// 2810001/02" and "030 2810001, 2810002". It returns "" if text is a complete number.
 func withEnding(number, text string) string {
 	digits := phoneDigits(text)
 	if number == "" || digits == "" || len(digits) > len(number)-len("+49") {
@@ -176,8 +175,8 @@ func withEnding(number, text string) string {
 	return other
 }
 
-// phonesInText returns the parts of a text that are written like phone numbers, without dates and
-// hours. One may be several numbers.
+// phonesInText returns the substrings that look like phone numbers, excluding dates and times. A
+// substring may contain several numbers.
 func phonesInText(text string) (found []string) {
 	text = strings.Map(cleanRune, withoutAddresses(text))
 	text = strings.Join(slices.DeleteFunc(strings.Fields(text), func(word string) bool {
@@ -191,9 +190,9 @@ func phonesInText(text string) (found []string) {
 	return found
 }
 
-// beginsWithPhone reports whether a cell begins with a phone number. Unless the column's name is
-// that of phones, the number needs a prefix: hardly any other number begins with a plus or a single
-// zero.
+// beginsWithPhone reports whether a cell begins with a phone number. Unless isNamed marks the
+// column as a phone column, the number needs a prefix: few other numbers begin with + or a single
+// 0.
 func beginsWithPhone(cell string, isNamed bool) bool {
 	isPrefixed := cell != "" && strings.ContainsRune("+0(", rune(cell[0])) &&
 		!strings.HasPrefix(cell, "0.") && !strings.HasPrefix(cell, "000")
@@ -204,10 +203,10 @@ func beginsWithPhone(cell string, isNamed bool) bool {
 	return len(found) > 0 && strings.HasPrefix(cell, found[0])
 }
 
-// cutPhone reads the first phone number of a text, and returns the text behind it. There may be
-// only a space or a slash between two numbers, as within them, so both need enough digits.
+// cutPhone parses the first phone number in text, and returns the rest. Spaces and slashes occur
+// both within and between numbers, so it splits only where both sides have enough digits.
 func cutPhone(text, country string) (number, rest string, err error) {
-	const longest = 64 // a phone number with its separators
+	const longest = 64 // maximum length, including separators
 	for _, next := range nextPhone {
 		start := text[:min(len(text), longest)]
 		for _, at := range slices.Backward(next.FindAllStringIndex(start, -1)) {
@@ -243,7 +242,8 @@ func isMobile(number *phonenumbers.PhoneNumber) bool {
 // columns.
 var scientificNumber = regexp.MustCompile(`^([0-9])(?:[.,]([0-9]*))?[eE]\+?([0-9]{1,2})$`)
 
-// cleanPhone returns the text of a cell that may be a phone number, as it was typed.
+// cleanPhone strips quotes, a tel: prefix and spreadsheet formatting from a phone number. It
+// returns an error if the cell can't be a single number.
 func cleanPhone(cell string) (string, error) {
 	text := strings.Trim(cleanText(cell), ` '"=;,.`)
 	if prefix := "tel:"; len(text) > len(prefix) && strings.EqualFold(text[:len(prefix)], prefix) {
@@ -261,9 +261,8 @@ func cleanPhone(cell string) (string, error) {
 	return text, nil
 }
 
-// wholeNumber returns the digits of a number that a program wrote as 1001.0 or 1.001E+03, and any
-// other text unchanged. It returns false if digits are lost. Programs with floating-point numbers
-// append .0 to each.
+// wholeNumber returns the digits of an integer that was formatted as a float, such as 1001.0 or
+// 1.001E+03. Other text is returned unchanged. exact is false if digits were lost.
 func wholeNumber(text string) (digits string, exact bool) {
 	if parts := scientificNumber.FindStringSubmatch(text); parts != nil {
 		exponent, err := strconv.Atoi(parts[3])
@@ -293,24 +292,24 @@ func phoneDigits(text string) string {
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789") == "" }
 
-// phoneInText matches the digits of phone numbers in any text, and signs in the place of lost ones.
+// phoneInText matches phone numbers in free text, including masked digits such as XXXX.
 var phoneInText = regexp.MustCompile(`(?:^|[^\pL\pN-]|[^\pL\pN]-)` + // not KD-30123456
 	`([+(]*[0-9][0-9 /().–‐‑·-]*[0-9](?:[\pL*]+| [xX*]{2,})?)`)
 
-// noDigit matches anything but digits and the signs for lost ones.
+// noDigit matches everything except digits and characters that replace masked or mistyped digits.
 var noDigit = regexp.MustCompile(`[^0-9xXoOlI*]+`)
 
-// otherEnding matches a phone number, and further last digits of another one.
+// otherEnding matches a phone number followed by alternative last digits, as in 2810001/02.
 var otherEnding = regexp.MustCompile(`^(.*[0-9]{4}) ?/[ -]*([0-9]{1,2})$`)
 
-// nextPhone matches the signs between two phone numbers, with the surest sign first.
+// nextPhone matches the separators between two phone numbers, most reliable first.
 var nextPhone = []*regexp.Regexp{
 	regexp.MustCompile(` ?/ ?[(0+]`), regexp.MustCompile(` / `),
 	regexp.MustCompile(`[ .–‐‑·-]\(?(?:\+|00?[1-9])`), regexp.MustCompile(`/`),
 }
 
-// otherNumber matches the folded names of columns with numbers that may begin with a zero too:
-// those of customers, accounts, taxes and places.
+// otherNumber matches the folded names of non-phone columns whose values may start with 0:
+// customer, account and tax numbers, and postal codes.
 var otherNumber = regexp.MustCompile(`(?:kunden?|kd|kto|custom(?:er)?|client|member|mitglieds?|user|` +
 	`account|order|invoice|contract|vertrags?|auftrags?|bestell|rechnungs?|personal|artikel)` +
 	`(?:id|no?|nr|num|number|nummer|code)$|(?:n|no|numero|code)(?:de)?(?:client|compte|adherent)|` +
@@ -320,13 +319,13 @@ var otherNumber = regexp.MustCompile(`(?:kunden?|kd|kto|custom(?:er)?|client|mem
 // americanPhone matches a phone number without a prefix, as it is written in North America.
 var americanPhone = regexp.MustCompile(`^[0-9]{3}[ .-][0-9]{3}[ .-][0-9]{4}(?:[^0-9]|$)`)
 
-// phonePlace matches the folded names of columns that only say where a phone is.
+// phonePlace matches the folded names of phone columns that give only a location, such as "Office".
 var phonePlace = regexp.MustCompile(`^(?:buro|office|bureau|oficina|ufficio|kantoor|work|travail|` +
 	`arbeit|trabajo|lavoro|werk|home|domicile|casa|thuis|privat|private|prive|privato|privado|` +
 	`geschaftlich|dienstlich|notfall|emergency|urgence|zentrale)[0-9]*$`)
 
-// phoneText matches digits and the usual separators, with an optional extension. "XXXX" is none,
-// but has lost digits. The library would convert words to digits by the letters on phone keys, and
-// extract numbers from sentences.
+// phoneText matches digits and the usual separators, with an optional extension. It rejects masked
+// digits such as "XXXX". Without this check, the library would convert letters to keypad digits,
+// and extract numbers from sentences.
 var phoneText = regexp.MustCompile(`^[ +–‐‑/().·-]*\p{Nd}[\p{Nd} +–‐‑/().·-]*` +
 	`(?:(?i:x|ext|extn|extension)[ .:]*[0-9]+)?$`)

@@ -11,7 +11,7 @@ import (
 
 // This file reads tables without a header, whose columns the caller names by position.
 
-// positionPrefix begins the generated name of a column.
+// positionPrefix is the prefix of generated column names.
 const positionPrefix = "column "
 
 // positionName returns the generated name of a column. The first one is "column 1".
@@ -27,9 +27,9 @@ func parsePosition(name string) column {
 	return column(position - 1)
 }
 
-// headerForPosition decides whether the first row is a header, if the caller has named the id
-// column by a number. In doubt the row is data, because a header would hide a person. firstData is
-// the index of the first row with a contact, or -1.
+// headerForPosition decides whether the first row is a header when the id column is given as a
+// number. If in doubt, it treats the row as data, so that no person is dropped. firstData is the
+// index of the first row with a contact, or -1.
 func headerForPosition(name string, rows []textfile.Record, firstData int) headerCandidate {
 	first, at := rows[0], parsePosition(name)
 	if firstData > 0 {
@@ -48,7 +48,8 @@ func headerForPosition(name string, rows []textfile.Record, firstData int) heade
 	return headerCandidate{row: first, isData: true}
 }
 
-// isNameOfIDs reports whether the first cell of a column is a name such as user_id, and no id.
+// isNameOfIDs reports whether the first cell of a column is a name such as user_id, rather than an
+// id.
 func isNameOfIDs(at column, rows []textfile.Record) bool {
 	cells := make([]textfile.Record, len(rows))
 	for i, row := range rows {
@@ -69,8 +70,8 @@ func cellOf(r textfile.Record, at column) string {
 	return at.cell(r.Cells)
 }
 
-// numbersColumns reports whether a header counts its columns from 0 or 1, as pandas does if they
-// have no names. Columns with names may follow.
+// numbersColumns reports whether a header consists of consecutive numbers from 0 or 1, as pandas
+// writes for unnamed columns. Named columns may follow.
 func numbersColumns(header []string) bool {
 	if len(header) == 0 {
 		return false
@@ -110,13 +111,13 @@ func syntheticHeader(o *Options, cells []string) ([]string, error) {
 func findUnnamedSubject(o *Options, cells []string) (column, error) {
 	switch at := parsePosition(o.Column); {
 	case int(at) >= len(cells):
-		return noColumn, fmt.Errorf("no row names the columns, and there is no column %d: the "+
-			"first row ends with column %d. Check the position and the delimiter", at+1, len(cells))
+		return noColumn, fmt.Errorf("missing header row, and column %d is out of range "+
+			"(maximum %d): check the position and the delimiter", at+1, len(cells))
 	case at != noColumn:
 		return at, nil
 	}
 
-	// Names of columns, and formats that read columns by name, need a real header.
+	// Selecting columns by name requires a real header.
 	readsByName := !o.SubjectsOnly && o.Format != Auto
 	if o.Column != "" || readsByName {
 		return noColumn, errNoHeader

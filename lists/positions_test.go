@@ -37,7 +37,7 @@ func TestColumnByPosition(t *testing.T) {
 	o.Column, o.NoHeader = "1", true
 	equal(t, "no header", idsOf(readList(t, o, "1,2\n3,4\n")), "1 3")
 	o.Column = "3"
-	hasText(t, "too far", listError(t, o, "1,2\n3,4\n"), "there is no column 3")
+	hasText(t, "too far", listError(t, o, "1,2\n3,4\n"), "column 3 is out of range")
 }
 
 func TestSeparatorsRoundTrip(t *testing.T) {

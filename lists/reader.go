@@ -15,20 +15,21 @@ import (
 
 // Row is a row of a list.
 type Row struct {
-	File   string // the file's path below the named folder or ZIP, or else its name
-	List   string // as in Schema.List
-	Line   int    // where the row begins in the file, from 1
-	Number uint64 // counts the rows of all files, from 1
-	// Subject is the id that the list gives the row's person. It is also set in unusable rows, if it
+	File   string // the path within the given directory or ZIP, or else the file name
+	List   string // see Schema.List
+	Line   int    // the row's first line in the file, starting at 1
+	Number uint64 // the row's position across all files, starting at 1
+	// Subject is the person's id as it appears in the list. It is also set in invalid rows, if it
 	// could be read.
 	Subject string
-	// AlsoKnownAs are the ids in the cells of Options.FurtherColumns that aren't empty. An id with
-	// an apostrophe that may escape a formula, such as '-7a, adds its spelling without it.
+	// AlsoKnownAs holds the aliases from Options.FurtherColumns. If an id looks formula-escaped,
+	// such as '-7a, it also holds the unescaped form.
 	AlsoKnownAs []string
-	// OtherIDs are further addresses and phone numbers of the person. They share its opt-outs.
+	// OtherIDs are the person's other addresses and phone numbers, which also get the row's
+	// opt-outs.
 	OtherIDs []string
-	// Duplicate is set if an earlier usable row had the same id. E-mail addresses are compared without
-	// regard to letter case.
+	// Duplicate is set if an earlier valid row had the same id. Email addresses are compared
+	// case-insensitively.
 	Duplicate bool
 	// Events are the events that the row records. It is empty if only ids are read, and for Mailchimp
 	// contacts without a subscription.
@@ -44,17 +45,18 @@ type Row struct {
 	// LeftOut is set if only the opt-outs of the row can be used: Events then holds nothing else. It
 	// gives the reason, and wraps a *RowError.
 	LeftOut error
-	// OtherChannels are the channels that the row says no to beside that of Options.Permission, such
-	// as phone. Each has an event, whose scope may name others of its kind: see OtherChannel.
+	// OtherChannels lists the channels that the row opts out of, other than the channel of
+	// Options.Permission. Each has one event, which may cover several channels of that kind: see
+	// OtherChannel.
 	OtherChannels []string
-	// Undecided is set if the row has opt-outs from other channels only, and LeftOut may hide one of
-	// the permission. The person can't be taken for allowed then.
+	// Undecided is set if the row's events concern only other channels, and the part that was left
+	// out may contain an opt-out from the permission. The person must not be treated as allowed.
 	Undecided bool
-	// MissedPhone is set if the row has an opt-out that would apply to a phone number in it, too,
-	// which can't be read. It gives the reason, and wraps a *RowError.
+	// MissedPhone is set if an opt-out also applies to a phone number in the row that can't be
+	// parsed. It gives the reason, and wraps a *RowError.
 	MissedPhone error
-	// LostOptOut is set if the row has an opt-out that Events lacks or has under a damaged id, or
-	// if it can't be read well enough to tell. Err or LeftOut gives the reason.
+	// LostOptOut is set if the row has, or may have, an opt-out that is missing from Events or has
+	// a mangled id. Err or LeftOut gives the reason.
 	LostOptOut bool
 }
 
@@ -63,12 +65,12 @@ type Reader struct {
 	fileSet
 	unclearSource
 
-	mixed      *unclear.Table // has rows for other purposes, so that no row can be used
+	mixed      *unclear.Table // a table that mixes purposes; if set, all rows are rejected
 	header     []string       // column names of all files
 	questions  []Question
 	current    int                 // index of the file that is being read
-	rows       rowSource           // of the current file; nil until it is opened
-	row        Row                 // the row that is being read; a local one would be allocated
+	rows       rowSource           // reads the current file; nil until it is opened
+	row        Row                 // the current row, reused to avoid an allocation
 	number     uint64              // rows returned so far
 	in         io.Closer           // the current file
 	read       int64               // bytes read so far
@@ -76,7 +78,7 @@ type Reader struct {
 	seed       maphash.Seed
 	duplicates uint64 // rows with an id that was seen before
 
-	// copiesJSON adds the text of each JSON object as a last cell, for the Writer that has set it.
+	// copiesJSON appends each object's raw JSON as an extra cell. NewCopyWriter sets it.
 	copiesJSON bool
 }
 
@@ -119,7 +121,7 @@ func open(sources []source, o Options) (*Reader, error) {
 		return nil, err
 	}
 	if len(sources) == 0 {
-		return nil, errors.New("name a list to read")
+		return nil, errors.New("no list specified")
 	}
 	r := &Reader{fileSet: fileSet{options: &o}, seen: map[uint64]struct{}{},
 		seed: maphash.MakeSeed()}
@@ -144,8 +146,9 @@ func open(sources []source, o Options) (*Reader, error) {
 	return r, nil
 }
 
-// separateAnswers gives files with the same columns answers of their own, so that none applies to a
-// file that it wasn't about. They apply to a later file of that name, too.
+// separateAnswers scopes the answers per file if several files have the same columns, so that an
+// answer about one file doesn't affect another. The answers also apply to later files with the same
+// name.
 func (r *Reader) separateAnswers() {
 	earlier := map[string]int{} // the number of files so far, by name
 	for i, f := range r.files {
@@ -173,8 +176,8 @@ func (r *Reader) separateAnswers() {
 	}
 }
 
-// nameInAnswers returns the name under which the answers about a file are kept. It lacks a folder
-// that says nothing, so that the answers also apply in the next day's folder.
+// nameInAnswers returns the key for a file's answers. It omits directories that imply no status, so
+// that the answers also apply to an export in the next day's directory.
 func (f *file) nameInAnswers() string {
 	if f.hasMeaningfulFolder() {
 		return f.fullName()
@@ -182,22 +185,23 @@ func (f *file) nameInAnswers() string {
 	return strings.TrimPrefix(f.fullName(), f.folder)
 }
 
-// isCalled reports whether a name is that of the file, with or without its folder, or of its sheet.
+// isCalled reports whether name matches the file's name, path or sheet name.
 func (f *file) isCalled(name string) bool {
 	return slices.ContainsFunc([]string{f.sheetName(), f.name, f.folder + f.name}, equalName(name))
 }
 
-// limitAllRows keeps Options.AllRows from lists that show who consented, if there are others, and
-// checks the names in Options.ListRows.
+// limitAllRows validates the names in Options.ListRows and Options.ColumnMeanings. If there are
+// several tables, it disables Options.AllRows for those with consent columns.
 func (r *Reader) limitAllRows() error {
 	for name := range r.options.ListRows {
 		if !slices.ContainsFunc(r.files, func(f *file) bool { return f.isCalled(name) }) {
-			return fmt.Errorf("there is no file or sheet %s", quoteValue(name))
+			return fmt.Errorf("file or sheet %s not found", quoteValue(name))
 		}
 	}
 	for name := range r.options.ColumnMeanings {
 		if !slices.ContainsFunc(r.header, func(other string) bool { return foldName(other) == foldName(name) }) {
-			return fmt.Errorf("there is no column %s; there are %s", quoteValue(name), quoteNames(r.header))
+			return fmt.Errorf("column %s not found (available: %s)",
+				quoteValue(name), quoteNames(r.header))
 		}
 	}
 	if r.isOneTable() {
@@ -311,7 +315,7 @@ func (r *Reader) completeRow(row *Row, f *file) {
 	row.List = f.list
 	row.Number = r.number
 
-	// The cells move to their places in the joint header of all files.
+	// Reorder the cells to match the common header.
 	if row.Fields != nil && len(r.files) > 1 {
 		cells := make([]string, len(r.header))
 		for i, at := range f.positions {
@@ -327,7 +331,7 @@ func (r *Reader) completeRow(row *Row, f *file) {
 		row.Err, row.LeftOut = rowError(reasonUnusableValue, "%w", r.mixed), nil
 	}
 
-	// No opt-out of an ignored list is meant to be recorded, so none is lost.
+	// Opt-outs in an ignored list are dropped on purpose, so they don't count as lost.
 	isIgnored := r.options.IgnoreBought && f.options.IsBought()
 	if isIgnored {
 		row.LostOptOut = false
@@ -337,14 +341,14 @@ func (r *Reader) completeRow(row *Row, f *file) {
 		return
 	}
 
-	// The events are filtered here, because files of events have no layout that could do it.
+	// Filter here rather than in the layout, because NDJSON files have no layout.
 	if f.options.DenialsOnly {
 		row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
 			if !f.options.IsBought() {
 				return isConsent(e)
 			}
 
-			// A bought list keeps only blocking events, and no invalid consent among them.
+			// A bought list keeps only blocking events, excluding invalid consents.
 			isGrant := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
 			return isGrant || !isDenial(e)
 		})
@@ -393,7 +397,7 @@ type RowError struct {
 	reason, message string
 	missing         Option
 	open            []openCell // the open questions of the row
-	columns         []string   // that could hold the ids
+	columns         []string   // candidate id columns
 	cause           error      // nil if there is none
 }
 
@@ -402,7 +406,7 @@ type Option string
 
 // The options that can make a row usable.
 const (
-	OptionAnswers    Option = "Answers" // a value isn't understood: see Reader.Questions
+	OptionAnswers    Option = "Answers" // a value is unrecognized: see Reader.Questions
 	OptionAllRows    Option = "AllRows"
 	OptionAt         Option = "At"
 	OptionColumn     Option = "Column"
@@ -423,7 +427,7 @@ const (
 // Missing returns the option that can make the row or list usable, or "" if there is none.
 func (e *RowError) Missing() Option { return e.missing }
 
-// Columns returns the columns that could all hold the ids, if OptionColumn is missing.
+// Columns returns the candidate id columns, if Missing returns OptionColumn.
 func (e *RowError) Columns() []string { return e.columns }
 
 // Unwrap returns the cause.
@@ -435,21 +439,21 @@ func (e *RowError) Error() string { return e.message }
 // Reason returns a stable code in upper snake case, for statistics.
 func (e *RowError) Reason() string { return e.reason }
 
-// The reasons.
+// Values of RowError.Reason.
 const (
 	reasonUnreadableRow = "UNREADABLE_ROW" // can't be split, decoded or parsed
 	reasonNoSubject     = "NO_SUBJECT"     // the id is missing
 	// The id is too long, or isn't the required address or phone number.
 	reasonUnusableSubject = "UNUSABLE_SUBJECT"
-	reasonSeveralSubjects = "SEVERAL_SUBJECTS" // a consent of more than one person
+	reasonSeveralSubjects = "SEVERAL_SUBJECTS" // one consent for several people
 	reasonNoTime          = "NO_TIME"          // the event has no time
 	reasonUnreadableTime  = "UNREADABLE_TIME"  // ambiguous, impossible, or not a time
 	reasonFutureTime      = "FUTURE_TIME"      // a consent in the future
 	reasonUnusableValue   = "UNUSABLE_VALUE"   // a cell that is invalid for its field
 	reasonUnknownStatus   = "UNKNOWN_STATUS"   // a word without a known meaning
-	reasonLostDenial      = "LOST_DENIAL"      // an opt-out of an unusable id
-	reasonHeldDenial      = "HELD_DENIAL"      // the tenant holds an opt-out that the event could undo
-	reasonLeftOut         = "LEFT_OUT"         // by an answer
+	reasonLostDenial      = "LOST_DENIAL"      // an opt-out with an invalid id
+	reasonHeldDenial      = "HELD_DENIAL"      // the event could override a stored opt-out
+	reasonLeftOut         = "LEFT_OUT"         // excluded by the user's answer
 	reasonNothing         = "NOTHING_TO_RECORD"
 )
 
@@ -460,7 +464,7 @@ func rowError(reason, format string, args ...any) error {
 // unreadableRow returns the error for a row that can't be split, decoded or parsed.
 func unreadableRow(cause error) error { return rowError(reasonUnreadableRow, "%w", cause) }
 
-// optionError returns an error that an option would prevent.
+// optionError returns an error that the caller can fix by setting an option.
 func optionError(missing Option, reason, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 	return &RowError{reason: reason, missing: missing, message: err.Error(),

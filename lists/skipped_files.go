@@ -27,7 +27,7 @@ const (
 	// activityReport lists contacts with their opens and clicks, but nothing about their consent.
 	activityReport
 	noContacts
-	emptyPart // has nothing, or only the header of another file
+	emptyPart // empty, or only a header shared with another file
 )
 
 // addInspected adds the files of a source and inspects them. If there are several, files without a
@@ -67,14 +67,14 @@ func (r *Reader) addInspected(from source) error {
 
 	// One of several lists may hold the opt-outs, so they can't all be declared consents.
 	if len(lists) > 1 && r.options.AllRows == consentv1.EventKind_EVENT_KIND_GRANTED {
-		return fmt.Errorf("%s and %s both name people, and can't all be consents unseen: save the "+
-			"one that is meant as a file of its own, and name that", lists[0].label(len(lists)),
-			lists[1].label(len(lists)))
+		return fmt.Errorf("can't treat all rows as consents, because %s and %s are separate "+
+			"lists: save the list of consents to a separate file, and pass that file",
+			lists[0].label(len(lists)), lists[1].label(len(lists)))
 	}
 	return nil
 }
 
-// nameLists gives each file from an index on a unique name, and the options for that name.
+// nameLists assigns a unique name and the matching options to each file in r.files[first:].
 func (r *Reader) nameLists(first int) error {
 	added := r.files[first:]
 	for i, f := range added {
@@ -94,8 +94,8 @@ func (r *Reader) nameLists(first int) error {
 	return nil
 }
 
-// inspectGroup returns the content of each file, and the error of its inspection. It fails if a
-// file that may be a list can't be used.
+// inspectGroup inspects and classifies each file. It returns the per-file errors in failures, and
+// fails only if a file that may be a list is invalid.
 func inspectGroup(group []*file) (contents []fileContent, failures []error, err error) {
 	// All files are inspected first, because isEmptyPart compares their headers.
 	failures = make([]error, len(group))
@@ -127,7 +127,7 @@ func (r *Reader) keepLists(group []*file, contents []fileContent, failures []err
 			r.skipped = append(r.skipped, f.fullName())
 			continue
 		}
-		if hasList && content == noContacts && f.namesPeopleWhoLeft() {
+		if hasList && content == noContacts && f.isOptOutNameList() {
 			return fmt.Errorf("%s says who left, and has no addresses: add a column with them",
 				f.label(len(group)))
 		}
@@ -153,7 +153,7 @@ func (f *file) hasIDColumn() bool {
 		return true
 	}
 
-	// Reports have columns named "subject" or "id" too, as has a generated header of a sheet.
+	// "id" and "subject" aren't enough: reports use them too, and so do generated sheet headers.
 	return slices.ContainsFunc(f.header, func(name string) bool {
 		switch normalizeName(name) {
 		case "id":
@@ -165,8 +165,8 @@ func (f *file) hasIDColumn() bool {
 	})
 }
 
-// namesPeopleWhoLeft reports whether a file has a column about people, and a title with an opt-out.
-func (f *file) namesPeopleWhoLeft() bool {
+// isOptOutNameList reports whether a file has a column about people, and a title with an opt-out.
+func (f *file) isOptOutNameList() bool {
 	isAboutPeople := func(name string) bool { return namesPeople.MatchString(foldName(name)) }
 	if !slices.ContainsFunc(f.header, isAboutPeople) {
 		return false
@@ -176,8 +176,8 @@ func (f *file) namesPeopleWhoLeft() bool {
 	return meaning.isDenial()
 }
 
-// namesPeople matches the folded names of columns with names and numbers of people. Reports have
-// others: "Reason", "Month".
+// namesPeople matches the folded names of columns with personal names or customer numbers, as
+// opposed to report columns such as "Reason" and "Month".
 var namesPeople = regexp.MustCompile(`nam|^p?r?e?nom$|nombre|nome$|imie|navn|^(kund|mitgl|customer|member)`)
 
 // label returns the name of a file in messages, with its folder. Sheets of a workbook with several
@@ -189,7 +189,7 @@ func (f *file) label(files int) string {
 	return fmt.Sprintf("%s, sheet %q", f.folder+f.name, f.sheet.Name)
 }
 
-// fullName returns the name of a file, with that of the sheet if its workbook has several.
+// fullName returns the file's name, including the sheet name if the workbook has several sheets.
 func (f *file) fullName() string {
 	if f.book == nil {
 		return f.label(1)
@@ -197,7 +197,7 @@ func (f *file) fullName() string {
 	return f.label(len(f.book.Sheets))
 }
 
-// numbered returns the name of a file with a number, if earlier files have the same.
+// numbered appends a counter to name if earlier files have the same name.
 func numbered(name string, earlier int) string {
 	if earlier > 0 {
 		name += fmt.Sprintf(" (%d)", earlier+1)
@@ -208,7 +208,7 @@ func numbered(name string, earlier int) string {
 // FileError is returned by Open for a file that can't be used.
 type FileError struct {
 	File    string
-	List    string   // as in Schema.List
+	List    string   // see Schema.List
 	Columns []string // the names of its columns, if they could be read
 	cause   error
 }
@@ -227,14 +227,14 @@ func (f *file) wrapError(err error, files int) error {
 	return &FileError{File: f.label(files), List: f.list, Columns: f.header, cause: err}
 }
 
-// isEmptyPart reports whether a text file is what Spark and the like write for a partition without
-// rows: nothing, or the header of the other parts. The error is the result of its inspection.
+// isEmptyPart reports whether a text file is an empty partition from a tool such as Spark: it has
+// no content, or only the header of the other parts. inspected is the error from f.inspect.
 func (f *file) isEmptyPart(inspected error, group []*file) bool {
 	switch {
 	case f.sheet != nil:
 		return false
 	case errors.Is(inspected, errEmpty):
-		// An empty unsubscribed.csv is no part: its export may have failed.
+		// An empty unsubscribed.csv may be a failed export, so it isn't skipped.
 		return !statusOfTitle(f.stem()).isDenial()
 	case f.head == nil, f.noHeader, len(f.titles) > 0, f.hasRecords():
 		return false
@@ -254,7 +254,7 @@ func (f *file) hasRecords() bool {
 	return found || err != nil
 }
 
-// classify looks for contacts in a file. The error is the result of its inspection.
+// classify looks for contacts in a file. inspected is the error from f.inspect.
 func (f *file) classify(inspected error) fileContent {
 	var err error
 	hasContact := false
@@ -292,8 +292,8 @@ func (f *file) classify(inspected error) fileContent {
 	return noContacts
 }
 
-// mayHoldContact reports whether a record has a contact, or can't be read. A note such as
-// "Printer: printer@example.org" in a file that failed its inspection is no contact.
+// mayHoldContact reports whether a record contains a contact, or is unreadable. In a file that
+// failed inspection, a note such as "Printer: printer@example.org" doesn't count.
 func (f *file) mayHoldContact(r textfile.Record, inspected error) bool {
 	if r.Err != nil {
 		return true
@@ -306,8 +306,8 @@ func (f *file) mayHoldContact(r textfile.Record, inspected error) bool {
 	})
 }
 
-// isActivityReport reports whether a table has opens or clicks, and neither its columns, its name
-// nor its folder may say anything about consent.
+// isActivityReport reports whether a table has open or click columns, and no sign of consent data
+// in its columns, name or directory.
 func (f *file) isActivityReport() bool {
 	if f.format == NDJSON || !slices.ContainsFunc(f.header, isActivityColumn) {
 		return false
@@ -323,14 +323,14 @@ func (f *file) isActivityReport() bool {
 		!namesSubscribers(f.name) && !f.hasMeaningfulFolder()
 }
 
-// mayHoldNotes reports whether a file may be a text about people, and no broken table.
+// mayHoldNotes reports whether a file may be free-form notes rather than a malformed table.
 func (f *file) mayHoldNotes() bool {
 	return f.sheet != nil || f.extension() == ".txt" ||
 		words().parse(f.name+" "+strings.Join(f.header, " ")).has(noteWord)
 }
 
-// skip leaves a file out. It is searched for opt-outs, unless a tool wrote it: JSON, or a report of
-// opens and clicks, which only counts opt-outs.
+// skip marks a file as skipped. It will still be searched for opt-outs, unless it is
+// machine-generated JSON or an activity report.
 func (s *fileSet) skip(f *file) {
 	s.skipped = append(s.skipped, f.fullName())
 	if f.mayHoldNotes() || f.format != NDJSON && !slices.ContainsFunc(f.header, isActivityColumn) {
@@ -338,8 +338,8 @@ func (s *fileSet) skip(f *file) {
 	}
 }
 
-// findNotes adds the texts of skipped files that may be an opt-out to the questions about the first
-// list.
+// findNotes searches the skipped files for possible opt-outs, and adds them to the first list's
+// questions.
 func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	list := r.files[0]
 	for _, f := range r.unread {
@@ -370,8 +370,8 @@ func (f *file) mayBeOptOutNote(text string) bool {
 	return p.has(denialWords) || isNegativeSentence || isContact
 }
 
-// Notes returns the questions about texts in skipped files, unless their owner has answered that
-// they say nothing. They name people, but no ids: nobody but the owner can record their opt-outs.
+// Notes returns the possible opt-outs in skipped files, except those answered with SaysNothing.
+// These notes mention people without an id, so the user has to record the opt-outs manually.
 func (r *Reader) Notes() []Question {
 	return slices.DeleteFunc(slices.Clone(r.questions), func(q Question) bool {
 		return q.Column != NotesColumn || r.options.Answers != nil &&
@@ -388,7 +388,7 @@ func (f *file) eachLine(visit func(textfile.Line) bool) error {
 	}
 	return f.read(func(in io.Reader) error {
 		return each(f.sheet.Rows(in, 1).Next, func(row xlsx.Row) bool {
-			// The name may be in another cell than the opt-out.
+			// Join the cells, because the person's name and the opt-out may be in different ones.
 			return visit(textfile.Line{Number: row.Line, Text: strings.Join(row.Cells, " ")})
 		})
 	})

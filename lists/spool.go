@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/internal/textfile"
 )
 
-// recordStream lets the caller read standard input once beyond its buffered start. The returned
-// function puts the bytes back that were read. It does nothing for any other file.
+// recordStream allows one extra pass over standard input, by spooling everything that is read. The
+// returned function rewinds the stream. For a regular file, both are no-ops.
 func (r *Reader) recordStream(f *file) (rewind func()) {
 	stream := f.stream
 	if stream == nil {

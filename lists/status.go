@@ -39,7 +39,7 @@ func parseStatuses(meanings map[string]string) (map[string]status, error) {
 	for word, name := range meanings {
 		meaning, known := statusNames[strings.ToLower(strings.TrimSpace(name))]
 		if !known {
-			return nil, fmt.Errorf("status %s=%s: choose subscribed, confirmed, pending, "+
+			return nil, fmt.Errorf("invalid status %s=%s: choose subscribed, confirmed, pending, "+
 				"unsubscribed, bounced, complained or none", word, name)
 		}
 		given[statusKey(word)] = meaning
@@ -47,8 +47,8 @@ func parseStatuses(meanings map[string]string) (map[string]status, error) {
 	return given, nil
 }
 
-// statusKey returns the normalized form of a status: its letters and digits, or the cell itself if
-// it has none or a symbol.
+// statusKey normalizes a status to its letters and digits. A value that contains a symbol, or has
+// no letters or digits, is only trimmed.
 func statusKey(word string) string {
 	if key := foldName(word); key != "" && !strings.ContainsFunc(word, isSymbol) {
 		return key
@@ -56,7 +56,7 @@ func statusKey(word string) string {
 	return strings.TrimSpace(word)
 }
 
-// denial returns the kind of opt-out that the words of a text are by themselves.
+// denial returns the kind of opt-out that the phrase's keywords indicate.
 func (p *phrase) denial() status {
 	switch {
 	case p.has(complainedWord):
@@ -67,8 +67,8 @@ func (p *phrase) denial() status {
 	return statusUnsubscribed
 }
 
-// status returns the meaning of a text in a status column. A text of which a word isn't known is
-// never a consent.
+// status returns the meaning of a phrase in a status column. A phrase with an unknown word is never
+// a consent.
 func (p *phrase) status() status {
 	if p.has(denialWords) {
 		if p.has(notWord) {
@@ -77,10 +77,10 @@ func (p *phrase) status() status {
 		return p.denial()
 	}
 
-	// A text that begins with a no and goes on, as "No, thanks", is an opt-out.
+	// A "no" followed by more words, as in "No, thanks", is an opt-out.
 	beginsWithNo := len(p.words) > 0 && p.words[0]&noWord != 0
-	goesOn := len(p.words)+p.unknown > 1
-	if beginsWithNo && goesOn && !p.has(subscribedWord) {
+	hasMoreWords := len(p.words)+p.unknown > 1
+	if beginsWithNo && hasMoreWords && !p.has(subscribedWord) {
 		return statusUnsubscribed
 	}
 
@@ -110,14 +110,14 @@ func (p *phrase) status() status {
 	return statusUnknown
 }
 
-// remark is the meaning of a text about a person.
+// remark is the interpretation of a free-text note about a person.
 type remark struct {
-	denial status // statusMissing if it isn't one
-	isOpen bool   // only a person knows what it means
+	denial status // statusMissing unless the note is an opt-out
+	isOpen bool   // the user has to interpret the note
 }
 
-// remark returns the meaning of a text about a person: an opt-out, if each of its words belongs to
-// one. Any other text is open.
+// remark interprets the phrase as a note. It is an opt-out only if all words are known and
+// consistent with one. Any other phrase raises a question.
 func (p *phrase) remark(channel string) remark {
 	const about = reachWords | wishWord | allowWord | subscribedWord
 	possible, _ := p.concerns(channel)
@@ -125,7 +125,7 @@ func (p *phrase) remark(channel string) remark {
 	switch {
 	case p.unknown > 0, !possible, p.has(limitWord | pastWord),
 		p.has(yesWord) && p.has(noWord) && named&(named-1) != 0, // "calls: no, mail: yes"
-		p.has(otherWord) && !p.isOnly(objectedWord):             // "Robinson" is a register here
+		p.has(otherWord) && !p.isOnly(objectedWord):             // except the "Robinson" register
 	case p.has(denialWords) && !p.has(notWord):
 		return remark{denial: p.denial()}
 	case p.has(endedWord) && !p.has(notWord), p.has(notWord|noWord) && p.has(about) &&
@@ -135,8 +135,8 @@ func (p *phrase) remark(channel string) remark {
 	return remark{isOpen: true}
 }
 
-// widest returns the opt-out from a subscription, or of all marketing if the text names neither a
-// channel nor a subscription, as in "no advertising" and "deceased".
+// widest returns the scope of an opt-out phrase. It is statusComplained (all marketing) for a
+// general phrase such as "no advertising" or "deceased", and statusUnsubscribed otherwise.
 func (p *phrase) widest() status {
 	refusesMarketing := p.has(notWord|noWord) && p.has(marketingWord|contactWord)
 	isNarrow := p.has(channelWords | subscribedWord)
@@ -146,8 +146,8 @@ func (p *phrase) widest() status {
 	return statusUnsubscribed
 }
 
-// statusOfTitle returns the opt-out that the name of a file or sheet, or a title above a table,
-// states of everybody in it. It is statusUnknown if the title may mean that they left.
+// statusOfTitle returns the opt-out that a file name, sheet name or table title implies for all
+// rows. It returns statusUnknown if the title is ambiguous.
 func statusOfTitle(title string) status {
 	p := words().parse(title)
 	const denials = denialWords | endedWord | notWord
@@ -157,7 +157,7 @@ func statusOfTitle(title string) status {
 		p.has(limitWord|untilWord|pastWord) && p.unknown == 0 &&
 			!p.has(subscribedWord|newsletterWord|confirmedWord|activeWord),
 		!p.has(denialWords) && len(p.words) > 1 && p.words[len(p.words)-1]&noWord != 0:
-		return statusUnknown // "newsletter_no" may be the Norwegian one
+		return statusUnknown // in "newsletter_no", "no" may mean Norway
 	case p.has(subscribedWord) && !p.has(notWord), !p.has(denials),
 		p.unknown > 0 && p.has(offWord) && !p.has(denialWords):
 		return statusMissing // "subscribed and unsubscribed"
@@ -170,8 +170,8 @@ func statusOfTitle(title string) status {
 	return p.widest()
 }
 
-// statusOfGroup returns the same for a text that divides the people of a file: a title between
-// rows, or the name of one of several sheets. It is also statusUnknown if a word isn't known.
+// statusOfGroup is like statusOfTitle, for a section title or the name of one of several sheets. It
+// also returns statusUnknown if the title contains an unknown word.
 func statusOfGroup(title string) status {
 	found := statusOfTitle(title)
 	p := words().parse(title)
@@ -189,33 +189,34 @@ func namesSubscribers(title string) bool {
 	return p.has(subscribedWord|confirmedWord|activeWord) && !p.has(denialWords|endedWord|notWord)
 }
 
-// denialKinds are the events for an opt-out of everybody in a list.
+// denialKinds maps a list-wide opt-out status to its event kind.
 var denialKinds = map[status]consentv1.EventKind{
 	statusUnsubscribed: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
 	statusBounced:      consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
 	statusComplained:   consentv1.EventKind_EVENT_KIND_OBJECTED,
 }
 
-// isNull reports whether a cell is empty, or has what tools and people write for a missing value.
+// isNull reports whether a cell is empty, or holds a common placeholder for a missing value.
 func isNull(cell string) bool {
 	return isDash(cell) || slices.Contains([]string{"", "null", "nil", `\n`, "[]", "{}", "undefined",
 		"nan", "#n/a"}, strings.ToLower(strings.TrimSpace(cell)))
 }
 
-// isDash reports whether a cell has a dash or the like, which means no if others are empty.
+// isDash reports whether a cell is a dash or an equivalent such as "n/a". This can mean no if other
+// cells in the column are empty.
 func isDash(cell string) bool {
 	return slices.Contains([]string{"-", "--", "–", "—", "n/a", "k.a.", "entfällt"},
 		strings.ToLower(strings.TrimSpace(cell)))
 }
 
-// isZeroTime reports whether a cell holds a time that databases write for a missing one.
+// isZeroTime reports whether a cell holds a placeholder timestamp that means unset.
 func isZeroTime(cell string) bool {
 	cell = strings.TrimSpace(cell)
 	return cell == "0" ||
 		slices.ContainsFunc(zeroDays, func(zero string) bool { return strings.HasPrefix(cell, zero) })
 }
 
-// zeroDays are the first and last days of the calendars of programs.
+// zeroDays are the minimum and maximum dates that programs use as placeholders.
 var zeroDays = []string{
 	"0000-00-00", "00.00.0000", "00/00/0000", // MySQL
 	"0001-01-01",

@@ -13,9 +13,9 @@ import (
 )
 
 var errSeveralSubjects = rowError(reasonSeveralSubjects,
-	"the row names several people, and a consent belongs to one: write a row for each")
+	"the row has several ids, but a consent belongs to one person: use one row per person")
 
-var errNoAddress = rowError(reasonUnusableSubject, "the row holds no e-mail address")
+var errNoAddress = rowError(reasonUnusableSubject, "no valid email address")
 
 // subjectReader reads the ids of rows.
 type subjectReader struct {
@@ -27,12 +27,12 @@ type subjectReader struct {
 	// isPhone is set if the column's name identifies phone numbers.
 	isPhone bool
 
-	name      string // of the column; "" if the file has no header
+	name      string // the column name; "" if the file has no header
 	isAlone   bool   // the file has no other column, so a separator may have been missed
-	isContact bool   // the name is one of e-mail addresses or phone numbers
-	hasHashes bool   // such a column had a hash in a row so far
+	isContact bool   // the name indicates email addresses or phone numbers
+	hasHashes bool   // a hash was seen in an email or phone column
 
-	further []subjectReader // of the columns with aliases of the same person
+	aliases []subjectReader // readers for the alias columns
 }
 
 // newSubjectReader returns a reader for a column with ids.
@@ -53,9 +53,9 @@ func (f *file) newSubjectReader(o *Options, c column) subjectReader {
 	return r
 }
 
-// read returns the ids of a row. A cell can name several. The result has at least one element even
-// if there is an error. It may share the memory of cells, so callers must not change it. All
-// commands read all columns of ids by it.
+// read returns the ids in the row's id cell, which may hold several. The result has at least one
+// element, even on error. It may alias cells, so callers must not modify it. All commands parse
+// their id columns with this function.
 func (s *subjectReader) read(cells []string) ([]string, error) {
 	cell := cells[s.column]
 	whole := s.wholeCell(cells)
@@ -66,10 +66,10 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 
 	if strings.Contains(cell, "@") {
 		if hasControlSeparator(text) {
-			return whole, damagedID(cell, faultJoined)
+			return whole, damagedID(cell, problemJoined)
 		}
 
-		// In a column that the caller named, "okta|anna@example.org" is an id as a whole.
+		// In a column that the caller specified, keep an id such as "okta|anna@example.org" intact.
 		found := findAddresses(cell)
 		if len(found) > 0 && (!s.columnGiven || !isOpaqueID(cell, found)) {
 			found = append(found, joinSplitAddress(cell)...)
@@ -85,7 +85,7 @@ func (s *subjectReader) wholeCell(cells []string) []string {
 	return slices.Clip(cells[s.column : s.column+1])
 }
 
-// readWithoutAddress is read for a cell with phone numbers, or with an id of another kind.
+// readWithoutAddress handles an id cell that holds phone numbers or an opaque id.
 func (s *subjectReader) readWithoutAddress(cells []string) ([]string, error) {
 	cell := cells[s.column]
 	whole := s.wholeCell(cells)
@@ -119,8 +119,8 @@ func (s *subjectReader) readWithoutAddress(cells []string) ([]string, error) {
 	return whole, s.checkID(cell)
 }
 
-// isOpaqueID reports whether a cell that contains an address is an id as a whole, such as
-// "okta|anna@example.org": its other letters and digits are neither a name nor a label.
+// isOpaqueID reports whether the address in a cell is only part of a larger id, such as
+// "okta|anna@example.org". That is the case if the surrounding text is neither a name nor a label.
 func isOpaqueID(cell string, found []string) bool {
 	cell = strings.TrimSpace(strings.Map(cleanRune, cell))
 	before, after, isWhole := strings.Cut(cell, found[0])
@@ -178,7 +178,7 @@ func isPlainAddress(text string) bool {
 // comparisons, whose outcome is hard to predict in a mix of letters and digits.
 var isAddressByte = alphanumericsAnd("._%+-")
 
-// alphanumericsAnd returns a table that marks the letters and digits of ASCII, and further bytes.
+// alphanumericsAnd returns a lookup table for ASCII letters, digits and the given extra bytes.
 func alphanumericsAnd(further string) (table [256]bool) {
 	for c := range table {
 		table[c] = isAlphanumeric(byte(c)) || strings.IndexByte(further, byte(c)) >= 0
@@ -201,27 +201,26 @@ func newSubjectLayout(o *Options, f *file) (*subjectLayout, error) {
 	return &subjectLayout{subjects: f.newSubjectReader(o, subject)}, nil
 }
 
-// addFurtherColumns adds the readers of Options.FurtherColumns to the reader of the ids.
-func (f *file) addFurtherColumns(o *Options, subjects *subjectReader) error {
+// addAliasColumns adds a reader for each of Options.FurtherColumns to subjects.
+func (f *file) addAliasColumns(o *Options, subjects *subjectReader) error {
 	for _, name := range o.FurtherColumns {
 		c, err := requireColumn(f.header, name)
 		if err != nil {
 			return err
 		}
 		if c == subjects.column {
-			return optionError(OptionColumn, reasonSeveralSubjects, "the column %s holds "+
-				"the ids, and can't hold further ids too", quoteValue(name))
+			return optionError(OptionColumn, reasonSeveralSubjects, "column %s can't be both "+
+				"the id column and an alias column", quoteValue(name))
 		}
 		further := f.newSubjectReader(o, c)
 		further.columnGiven = true
-		further.channel = "" // an alias needn't be an address of the channel
-		subjects.further = append(subjects.further, further)
+		further.channel = "" // an alias can be any kind of id
+		subjects.aliases = append(subjects.aliases, further)
 	}
 	return nil
 }
 
-// findListedSubject returns the column of the ids. It reads the rows only if the names are
-// ambiguous.
+// findListedSubject returns the id column. It reads the rows only if the names are ambiguous.
 func findListedSubject(o *Options, f *file) (column, error) {
 	holdsAddresses := func(name string) bool { return roleOfName(name) == roleAddress }
 	if first := slices.IndexFunc(f.header, holdsAddresses); o.Column == "" && first >= 0 &&
@@ -246,8 +245,8 @@ func (l *subjectLayout) read(row *Row, cells []string) {
 	}
 }
 
-// findSubject returns the column of the ids: the one from the options, the tool's own column, or
-// the only one that could hold them.
+// findSubject returns the id column: Options.Column, the tool's address column, or the only
+// candidate.
 func (s *inferredSchema) findSubject(o *Options, header []string) (column, error) {
 	if o.Column != "" {
 		return requireColumn(header, o.Column)
@@ -272,13 +271,13 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 		return found, err
 	}
 
-	// A list for e-mail needs addresses. If its column has none, each row reports an error.
+	// An email list needs addresses. If the email column has none, each row reports an error.
 	if channel == "email" && s.profile.rows > 0 {
 		if named := s.columnsWithRole(roleAddress); len(named) == 1 {
 			return column(named[0]), nil
 		}
 		return noColumn, optionError(OptionColumn, reasonNoSubject,
-			"no column holds e-mail addresses; there are %s", quoteNames(header))
+			"no email column found among %s", quoteNames(header))
 	}
 
 	found, err = findSubjectColumn(o, header)
@@ -337,10 +336,9 @@ func (s *inferredSchema) columnsWithRole(role columnRole) (found []int) {
 	return found
 }
 
-// uniqueColumn returns the only column with addresses or phone numbers, whichever the role is for,
-// and an error if there are several. Columns with the role are candidates. So are other columns
-// with addresses in most rows, unless the name identifies another person or the column repeats
-// earlier addresses.
+// uniqueColumn returns the only address or phone column, depending on role, or an error if there
+// are several. A column without the role is also a candidate if most rows have an address in it,
+// unless its name refers to another person or it repeats an earlier column.
 func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column, error) {
 	found := noColumn
 	var names []string
@@ -356,7 +354,7 @@ func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column,
 	}
 	return noColumn, &RowError{
 		reason: reasonSeveralSubjects, missing: OptionColumn, columns: names,
-		message: fmt.Sprintf("the columns %s could both hold the ids", quoteNames(names)),
+		message: fmt.Sprintf("ambiguous id column: the candidates are %s", quoteNames(names)),
 	}
 }
 
@@ -367,7 +365,7 @@ func (s *inferredSchema) mayHoldSubjects(i int, name string, role columnRole) bo
 	case role == rolePhone:
 		return s.roles[i] == rolePhone && c.phones > 0
 	case c.repeated >= c.addresses:
-		// The column has no addresses of its own.
+		// The column has no addresses, or only repeats another column's.
 		return false
 	case s.roles[i] == roleAddress:
 		return true
@@ -391,7 +389,7 @@ type SubjectGroups struct {
 
 // subjectGroup holds the events of one person from all of its rows.
 type subjectGroup struct {
-	first  uint64 // the number of the person's first row as long as its events are missing, else 0
+	first  uint64 // the person's first row number; 0 once that row's events are added
 	events []*consentv1.Event
 	err    error
 }
@@ -413,14 +411,14 @@ func GroupBySubject(paths []string, o Options) (*SubjectGroups, error) {
 // GroupBySubject merges the rows of each person, and rewinds the reader. Standard input can't be
 // read twice.
 //
-// It reads the lists once, and keeps only the events of further rows of a person in memory. The
-// first row shows too late that others follow, so Events adds its events. Therefore Events has to
-// be called for every row, in the order of Next.
+// It makes one pass, and keeps only the events from each person's second and later rows in memory.
+// Events adds the first row's events later, so it must be called for every row, in the order of
+// Next.
 func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 	g := &SubjectGroups{subjects: map[string]*subjectGroup{}}
-	first := map[uint64]uint64{} // the number of the first row by the hash of the id
+	first := map[uint64]uint64{} // first row number by id hash
 	unmarked := r.options.Unmarked
-	r.options.Unmarked = true // the rows are compared here
+	r.options.Unmarked = true // duplicates are detected below
 	defer func() { r.options.Unmarked = unmarked }()
 	return g, r.eachRow(func(row Row) {
 		for _, subject := range row.subjects() {
@@ -441,7 +439,7 @@ func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 	})
 }
 
-// subjects returns the normalized ids of a row. A cell can name several.
+// subjects returns the distinct normalized ids in a row.
 func (r *Row) subjects() []string {
 	if r.Subject == "" {
 		return nil
@@ -471,7 +469,7 @@ func (g *SubjectGroups) addFirst(row Row) {
 	}
 }
 
-// undecided returns why the row doesn't say whether its person may be contacted, or nil.
+// undecided returns the error that prevents a decision for the row's person, or nil.
 func (r *Row) undecided() error {
 	if r.Undecided {
 		return r.LeftOut
@@ -479,13 +477,13 @@ func (r *Row) undecided() error {
 	return r.Err
 }
 
-// groupError returns the error of a row for the other rows of its person.
+// groupError returns the row's error, worded for the same person's other rows.
 func (r *Row) groupError() error {
 	err := r.undecided()
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("another row of the same person, line %d of %s, can't be used: %w",
+	return fmt.Errorf("another row of the same person (line %d of %s) is invalid: %w",
 		r.Line, r.File, err)
 }
 
@@ -530,6 +528,6 @@ func (r *Reader) eachRow(visit func(Row)) error {
 	return err
 }
 
-// errMissingFirst is returned for a row before the first one of its person.
+// errMissingFirst is returned if Events hasn't been called for the person's first row.
 var errMissingFirst = errors.New(
 	"the first row of the person is missing: pass every row to Events, in the order of Next")

@@ -86,7 +86,7 @@ func TestPhoneCells(t *testing.T) {
 	for _, cell := range []string{"", "-", "kein", "siehe Mobil"} {
 		row := readList(t, o, "Telefon;Mobil;Bemerkung\n"+cell+";0171 5700006;nicht mehr anrufen\n")[0]
 		equal(t, "no number but "+cell, formatRow(row),
-			"withdrawn 2026-06-01T12:00:00 newsletter/phone undated; but the row names no person")
+			"withdrawn 2026-06-01T12:00:00 newsletter/phone undated; but missing id")
 	}
 	o.Column = ""
 	equal(t, "times of calls", outcomes(t, o, "Telefon;Letzter Anruf;Bemerkung\n"+

@@ -15,19 +15,19 @@ type recordSource interface {
 	Next() (textfile.Record, error)
 }
 
-// tableRows returns the rows of a table.
+// tableRows iterates over the rows of a table.
 type tableRows struct {
-	records recordSource
-	file    *file
-	leavers []column // columns that may name other people who left
+	records       recordSource
+	file          *file
+	optOutColumns []column // opt-out columns that may list other people's addresses
 
-	subjects *subjectReader  // of the layout; nil while the file is profiled
+	subjects *subjectReader  // the layout's id reader; nil during profiling
 	escaped  []subjectReader // the id columns of a report
 
-	hasEnded bool // the line with the number of rows was read
+	hasEnded bool // the row count footer was read
 }
 
-// width returns the number of columns without those beside the table and those of partitions.
+// width returns the number of columns, excluding side notes and partitions.
 func (f *file) width() int { return f.ownColumns() - f.beside }
 
 func (t *tableRows) next(row *Row) error {
@@ -53,7 +53,7 @@ func (t *tableRows) read(row *Row, rec textfile.Record) {
 		return
 	}
 
-	// Of a row with too many cells that can be joined, only the opt-outs are used.
+	// If an unquoted comma has split a cell, rejoin it, and use only the row's opt-outs.
 	width := t.file.width()
 	cells := rec.Cells
 	if joined := joinCells(cells, width); joined != nil {
@@ -75,8 +75,8 @@ func (t *tableRows) read(row *Row, rec textfile.Record) {
 			row.Err = tooManyCells(len(cells), width)
 			return
 		}
-		row.Err = rowError(reasonLostDenial, "the row has %d cells beside the table, which may be an "+
-			"opt-out: save the list as a file, and name that", beyond)
+		row.Err = rowError(reasonLostDenial, "the row has %d extra cells, which may contain an "+
+			"opt-out: save the list to a file, and pass that file", beyond)
 		return
 	}
 
@@ -94,11 +94,11 @@ func (t *tableRows) read(row *Row, rec textfile.Record) {
 }
 
 func tooManyCells(cells, width int) error {
-	return rowError(reasonUnreadableRow, "the row has %d cells, and the header %d", cells, width)
+	return rowError(reasonUnreadableRow, "the row has %d cells, expected %d", cells, width)
 }
 
-// leaverColumns returns the columns that are named after opt-outs, but not after their author.
-func leaverColumns(header []string) []column {
+// findOptOutColumns returns the opt-out columns, except those that record who made the change.
+func findOptOutColumns(header []string) []column {
 	isBy := func(word string) bool {
 		return slices.Contains([]string{"by", "von", "durch", "par", "por", "da", "door"}, word)
 	}
@@ -110,7 +110,7 @@ func leaverColumns(header []string) []column {
 		isNo := p.has(noWords) && p.isOnly(noWords|reachWords|wishWord)
 		namesOptOut := p.has(denialWords) && p.isOnly(denialWords|otherWord|channelWords)
 
-		// A column such as "Unsubscribed by" says who has acted, and not who has left.
+		// "Unsubscribed by" identifies the actor, not the unsubscribed person.
 		nameWords := strings.Fields(strings.ToLower(name))
 		if (isNo || namesOptOut) && !slices.ContainsFunc(nameWords, isBy) {
 			found = append(found, column(i))
@@ -127,26 +127,27 @@ func (t *tableRows) readCells(row *Row, cells []string) {
 		return
 	}
 
-	for i := range t.subjects.further {
-		ids, err := t.subjects.further[i].readFurther(cells)
+	for i := range t.subjects.aliases {
+		ids, err := t.subjects.aliases[i].readAlias(cells)
 		row.AlsoKnownAs = append(row.AlsoKnownAs, ids...)
 		row.Err = cmp.Or(row.Err, err)
 	}
 }
 
-// readByLayout reads a row by the file's layout. Unsubscribed addresses may be beside the table: in
-// a column of opt-outs, or in a text such as "anna@example.org wants no mail" in a row without an
-// id. The opt-out is theirs, and not that of the row's person.
+// readByLayout reads a row with the file's layout. It also handles other people's addresses in an
+// opt-out column, or in a note such as "anna@example.org wants no mail" in a row without an id.
+// Such an opt-out is recorded for that address, not for the row's person.
 func (t *tableRows) readByLayout(row *Row, cells []string) {
 	t.file.layout.read(row, cells)
-	if row.Subject != "" && len(t.leavers) == 0 {
+	if row.Subject != "" && len(t.optOutColumns) == 0 {
 		return
 	}
 
 	var denials []*consentv1.Event
 	own := slices.Clone(cells)
 	for c, cell := range cells {
-		if !slices.Contains(t.leavers, column(c)) && (row.Subject != "" || !deniesAddress(cell)) {
+		isOptOutColumn := slices.Contains(t.optOutColumns, column(c))
+		if !isOptOutColumn && (row.Subject != "" || !deniesAddress(cell)) {
 			continue
 		}
 		for _, address := range findAddresses(cell) {
@@ -170,7 +171,7 @@ func (t *tableRows) readByLayout(row *Row, cells []string) {
 	row.Events = append(row.Events, denials...)
 }
 
-// deniesAddress reports whether a cell has an address, and an opt-out beside it.
+// deniesAddress reports whether a cell contains both an address and an opt-out remark.
 func deniesAddress(cell string) bool {
 	if !strings.Contains(cell, "@") || isPlainAddress(strings.TrimSpace(cell)) {
 		return false
@@ -179,11 +180,11 @@ func deniesAddress(cell string) bool {
 	return p.remark("").denial != statusMissing
 }
 
-var errBesideAddress = rowError(reasonUnknownStatus, "the text beside the address may be an answer "+
-	"about contact: write it in a column of its own")
+var errBesideAddress = rowError(reasonUnknownStatus, "the text next to the address may be an "+
+	"opt-out: move it to a separate column")
 
-// hasRemark reports whether there is a text beside the person's address or phone number. A consent
-// is ignored then.
+// hasRemark reports whether the id cell has extra text next to the address or phone number. The
+// row's consent is then ignored.
 func (t *tableRows) hasRemark(r *Row) bool {
 	subject, country := strings.TrimSpace(r.Subject), t.file.options.Country
 	isAddress := strings.Contains(subject, "@")
@@ -200,16 +201,15 @@ func (t *tableRows) hasRemark(r *Row) bool {
 	if at < 0 || strings.TrimSpace(r.Fields[at]) == subject {
 		return false
 	}
-	if _, err := parsePhone(r.Fields[at], country); err == nil { // with an extension, perhaps
+	if _, err := parsePhone(r.Fields[at], country); err == nil { // an extension isn't a remark
 		return false
 	}
 	remark := remarkBeside(r.Fields[at])
 	return remark != "" && !deniesOthers(remark, t.file.options.channel())
 }
 
-// joinCells reconstructs the cells of a row with more cells than the header, because people write
-// text with a comma and a space but without quotes. It returns nil for any other row, and if that
-// is ambiguous.
+// joinCells repairs a row with too many cells by rejoining text that was split at an unquoted ", ".
+// It returns nil if the row isn't too long, or if the result has the wrong width.
 func joinCells(cells []string, columns int) []string {
 	if len(cells) <= columns {
 		return nil

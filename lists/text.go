@@ -12,7 +12,7 @@ import (
 // foldName returns the letters and digits of a name or word, in lower case and without accents. ä
 // and ae are equal. Words in other alphabets keep their letters.
 func foldName(name string) string {
-	l := newLetters().add(name)
+	l := newLetters().fold(name)
 	if slices.Contains(l.text, otherLetter) {
 		return normalizeName(name)
 	}
@@ -21,7 +21,7 @@ func foldName(name string) string {
 
 var umlauts = strings.NewReplacer("ae", "a", "oe", "o", "ue", "u")
 
-// letters are the folded letters and digits of a text, with the borders of its words.
+// letters holds the folded letters and digits of a string, with its word boundaries.
 type letters struct {
 	text   []byte
 	starts []bool // whether a word starts at this position; has one more element than text
@@ -38,9 +38,9 @@ func newLetters() letters {
 	return letters{make([]byte, 0, usual), make([]bool, 0, usual+1), 0}
 }
 
-// add folds a text. A capital letter after a small one starts a word: HasOptedOut has three words.
-func (l letters) add(text string) letters {
-	isStart, afterSmall := true, false
+// fold appends the folded form of text. Camel case separates words, so HasOptedOut has three.
+func (l letters) fold(text string) letters {
+	isStart, afterLower := true, false
 	for _, c := range text {
 		folded := foldLetter(c)
 		if folded <= combining && isSymbol(c) {
@@ -50,15 +50,15 @@ func (l letters) add(text string) letters {
 		switch folded {
 		case 0:
 			// Any character but a letter or a digit ends the word.
-			isStart, afterSmall = true, false
+			isStart, afterLower = true, false
 			continue
 		case combining:
 			continue
 		}
 
 		isUpper := isCapital(c)
-		isStart = isStart || (afterSmall && isUpper) || l.changesKind(folded)
-		afterSmall = !isUpper && folded >= 'a'
+		isStart = isStart || (afterLower && isUpper) || l.changesKind(folded)
+		afterLower = !isUpper && folded >= 'a'
 
 		// "ae" is a spelling of "ä", which is folded to "a".
 		if folded == 'e' && !isStart && strings.IndexByte("aou", l.text[len(l.text)-1]) >= 0 {
@@ -98,7 +98,7 @@ func (l *letters) next(at int) int {
 	return at
 }
 
-// combining is the result of foldLetter for an accent on its own.
+// combining is the result of foldLetter for a combining accent.
 const combining = 1
 
 // foldLetter returns a letter without its accent, a digit, or 0 for any other character.
@@ -126,8 +126,8 @@ func foldLetter(c rune) byte {
 	return otherLetter
 }
 
-// isSymbol reports whether a character is none of a plain text: no letter, digit, accent or
-// punctuation. A line through a letter is a symbol too.
+// isSymbol reports whether c is unusual in plain text, such as an emoji or a strikethrough. Check
+// marks and currency signs aren't symbols.
 func isSymbol(c rune) bool {
 	const firstOverlay, lastOverlay = 0x334, 0x338
 	switch {
@@ -146,16 +146,16 @@ const latinLetters = "aaaaaaaceeeeiiiidnooooo\x00ouuuuytsaaaaaaaceeeeiiiidnooooo
 // otherLatin are letters that Unicode doesn't decompose.
 var otherLatin = map[rune]byte{'ł': 'l', 'đ': 'd', 'ı': 'i', 'œ': 'o', 'ħ': 'h', 'ŧ': 't'}
 
-// phrase is a text, split into words of the vocabulary.
+// phrase is a string parsed into vocabulary words.
 type phrase struct {
 	words   []meaning // the known words
-	all     meaning   // their meanings together
+	all     meaning   // the union of words
 	unknown int       // the number of other words and symbols
 }
 
 func (p phrase) has(means meaning) bool { return p.all&means != 0 }
 
-// isOnly reports whether all words are known, and have one of these meanings or none.
+// isOnly reports whether every word is known, and is a filler or has an allowed meaning.
 func (p *phrase) isOnly(allowed meaning) bool {
 	return p.unknown == 0 && !slices.ContainsFunc(p.words, func(word meaning) bool {
 		return word&(allowed|fillerWord) == 0
@@ -170,11 +170,11 @@ func (p *phrase) add(word meaning) {
 type wordTrie struct{ nodes []wordNode }
 
 type wordNode struct {
-	next      [26]uint16
-	means     meaning // 0 if no word ends here
-	borders   uint32  // the positions at which the word may be written as two
-	hasEnding bool    // the word may have any ending
-	leadsToNo bool    // a word that ends here or further down may be part of an opt-out
+	next          [26]uint16
+	means         meaning // 0 if no word ends here
+	borders       uint32  // bit set of the positions at which the word may be split
+	hasEnding     bool    // the word may have any ending
+	leadsToOptOut bool    // this subtree contains an opt-out keyword
 }
 
 // words returns the vocabulary.
@@ -195,10 +195,10 @@ var words = sync.OnceValue(func() *wordTrie {
 // add adds a word as it is written in the vocabulary.
 func (t *wordTrie) add(word string, means meaning) {
 	word, hasEnding := strings.CutSuffix(word, "*")
-	l := newLetters().add(word)
+	l := newLetters().fold(word)
 	isSingleLetter := len(l.text) == 1 && means != fillerWord
 	if len(l.text) == 0 || isDigit(l.text[0]) || isSingleLetter {
-		return // a mark, which only a whole cell can be
+		return // marks such as "x" match only whole cells
 	}
 	at, borders := uint16(0), uint32(0)
 	for i, c := range l.text {
@@ -212,7 +212,7 @@ func (t *wordTrie) add(word string, means meaning) {
 			t.nodes[at].next[c-'a'] = next
 		}
 		at = next
-		t.nodes[at].leadsToNo = t.nodes[at].leadsToNo || means&partOfDenial != 0
+		t.nodes[at].leadsToOptOut = t.nodes[at].leadsToOptOut || means&partOfDenial != 0
 	}
 	n := &t.nodes[at]
 	n.means, n.borders, n.hasEnding = n.means|means, n.borders|borders, n.hasEnding || hasEnding
@@ -221,11 +221,11 @@ func (t *wordTrie) add(word string, means meaning) {
 // parse splits a text into words.
 func (t *wordTrie) parse(text string) phrase {
 	var p phrase
-	l := newLetters().add(text)
+	l := newLetters().fold(text)
 	p.unknown = l.symbols
 
 	for at := 0; at < len(l.text); {
-		// The "no" of "List no. 5" is no answer.
+		// In "List no. 5", "no" abbreviates "number".
 		beginsWithNo := len(l.text) > at+2 && l.text[at] == 'n' && l.text[at+1] == 'o'
 		isNumberSign := beginsWithNo && l.starts[at] && isDigit(l.text[at+2])
 		if isDigit(l.text[at]) || isNumberSign {
@@ -255,8 +255,8 @@ func (t *wordTrie) parse(text string) phrase {
 	return p
 }
 
-// match adds the words that start at a position, up to the end of a written word, and returns that
-// end. It returns 0 if some of the letters aren't known. A written word can be a compound.
+// match adds the vocabulary words from position at to a word boundary, splitting compounds. It
+// returns the end position, or 0 if any part is unknown.
 func (t *wordTrie) match(l *letters, at int, p *phrase) int {
 	type candidate struct{ end, node int }
 	var found [12]candidate
@@ -286,8 +286,7 @@ func (t *wordTrie) match(l *letters, at int, p *phrase) int {
 	return 0
 }
 
-// matchRest reads the letters of a written word after a known one: the rest of a compound, or an
-// ending.
+// matchRest matches the letters that follow a known word, as the rest of a compound or as a suffix.
 func (t *wordTrie) matchRest(l *letters, at, from int, n *wordNode, p *phrase) int {
 	border := l.next(from)
 	rest := string(l.text[from:border])
@@ -311,15 +310,16 @@ func (t *wordTrie) matchRest(l *letters, at, from int, n *wordNode, p *phrase) i
 	return 0
 }
 
-// wordEndings are the endings that every longer word may have.
+// wordEndings are the inflection suffixes allowed on words of more than three letters.
 var wordEndings = []string{"s", "e", "n", "en", "er", "es", "em"}
 
 // denialAt returns the opt-out that starts at a position within a word, or 0.
 func (t *wordTrie) denialAt(l *letters, at int) meaning {
-	const shortest = 5 // shorter ones are parts of other words
+	const shortest = 5 // shorter keywords occur in unrelated words
 	node := 0
 	for i := at; i < len(l.text) && l.text[i] >= 'a'; i++ {
-		if node = int(t.nodes[node].next[l.text[i]-'a']); node == 0 || !t.nodes[node].leadsToNo {
+		node = int(t.nodes[node].next[l.text[i]-'a'])
+		if node == 0 || !t.nodes[node].leadsToOptOut {
 			return 0
 		}
 		if found := t.nodes[node].means & denialWords; found != 0 && i-at+1 >= shortest {
@@ -332,15 +332,14 @@ func (t *wordTrie) denialAt(l *letters, at int) meaning {
 	return 0
 }
 
-// mayDeny reports whether a text has a word that is part of opt-outs. It is fast, because most
-// texts have none.
+// mayDeny reports whether text may contain an opt-out keyword. It is a fast prefilter for parse.
 func (t *wordTrie) mayDeny(text string) bool {
-	l := newLetters().add(text)
+	l := newLetters().fold(text)
 	for at := range l.text {
 		node := 0
 		for i := at; i < len(l.text) && l.text[i] >= 'a'; i++ {
 			node = int(t.nodes[node].next[l.text[i]-'a'])
-			if node == 0 || !t.nodes[node].leadsToNo {
+			if node == 0 || !t.nodes[node].leadsToOptOut {
 				break
 			}
 			means := t.nodes[node].means
@@ -356,9 +355,8 @@ func (t *wordTrie) mayDeny(text string) bool {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// cleanText returns a cell's text without surrounding space and quotes, without the apostrophe by
-// which spreadsheets mark a text, and without invisible characters. All kinds of spaces become
-// plain ones.
+// cleanText trims whitespace, quotes and a spreadsheet's leading apostrophe from a cell. It also
+// removes invisible characters, and normalizes Unicode spaces.
 func cleanText(value string) string {
 	if !isPrintableASCII(value) {
 		value = strings.Map(cleanRune, value)

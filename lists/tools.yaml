@@ -1,17 +1,17 @@
-# The exports of mailing tools, where they differ from the general names of columns. Names are folded:
-# no capitals, accents, spaces and signs, and a, o, u for ä, ö, ü and ae, oe, ue.
+# Export formats of mailing tools, where they differ from the generic column rules. Names are
+# folded: lowercase, without accents, spaces or punctuation, and with a, o, u for ä, ö, ü and ae, oe, ue.
 #
-#   headers              groups of columns. An export of the tool has all names of one group
+#   headers              sets of column names. A header that contains a whole set identifies the tool
 #   address              the tool's own column for e-mail addresses, if there are several
-#   columns              what columns say about contact
-#   others               columns about something else. A * stands for any letters
-#   statuses             words with another meaning than in other tools
+#   columns              the role of each column
+#   others               unrelated columns; * is a wildcard
+#   statuses             status values with a tool-specific meaning
 #   entry                columns with the year, month, day, hour, minute and second of the entry
 #   month_first          05/06/2024 is 6 May
 #   utc                  times without a zone are in UTC
 #   has_customers        the tool also stores customers without a subscription
-#   changes_with_status  a change of the status updates the time of the last change
-#   is_address_book      notes and groups are all that it knows about consents
+#   changes_with_status  a status change updates the last-modified time
+#   is_address_book      consent data can appear only in notes and groups
 #
 # testdata/exports.txt has an export of each tool with all of its columns.
 
@@ -103,7 +103,7 @@
   headers: [donotmodifycontact, donotmodifylead, donotallowbulkemails]
   address: email
   columns: {donotallowbulkemails: opt-out}
-  # Mails are letters.
+  # "Mail" means postal mail.
   others: status statusreason donotmodifycontact donotmodifylead donotmodifymodifiedon
     donotmodifyrowchecksum donotallowmails donotallowbulkmails preferredmethodofcontact
   statuses: {allow: none, donotallow: unsubscribed}
@@ -146,7 +146,7 @@
 - name: Sendy
   headers: [name email lastactivity status]
   columns: {joined: consent, signedupfrom: source}
-  # GDPR is "Yes" for whoever saw the text of the checkbox.
+  # GDPR is "Yes" for anyone who was shown the checkbox.
   others: lastactivity addedvia gdpr ipaddress
 - name: Braze
   headers: [unsubscribedfromemailsat optedintoemailsat]

@@ -38,7 +38,7 @@ func (o *Options) topic() topic {
 	name := words().parse(purpose)
 	switch {
 	case kind == consent.KindNone && channel != "":
-		// Only the policy has the kind of a custom channel, and the policy is unknown.
+		// Without the policy, the kind of a custom channel has to be guessed from its name.
 		if namesMessages(name) || namesMessages(words().parse(channel)) {
 			return topicChannel
 		}
@@ -75,19 +75,18 @@ type relevance uint8
 
 const (
 	relevant   relevance = iota
-	doubtful             // its consents and opt-outs are questions
-	irrelevant           // it isn't read
+	doubtful             // its values raise questions
+	irrelevant           // the column is ignored
 )
 
-// The vocabulary gives "subscribed" the meaning of "consent", and "inactive" that of "refused".
-// That is right only in a mailing list.
+// The vocabulary treats "subscribed" as a consent and "inactive" as an opt-out, which is correct
+// only for mailing lists.
 var (
 	subscription = regexp.MustCompile(`(?i)subscri|unsub`)
 	inactive     = regexp.MustCompile(`(?i)ina[ck]ti[fv]`)
 )
 
-// assignRelevance decides which columns are about the permission, and takes the roles of the other
-// columns away.
+// assignRelevance decides which columns concern the permission, and clears the roles of the rest.
 func (s *inferredSchema) assignRelevance(o *Options, header []string) {
 	if s.topic == topicChannel {
 		return
@@ -107,7 +106,8 @@ func (s *inferredSchema) assignRelevance(o *Options, header []string) {
 	for i, role := range s.roles {
 		c := &s.profile.columns[i]
 
-		// Every row has a last change. Without any column of answers, each would be a consent.
+		// Every row has a last-modified time, so ignoring the only consent column would turn every
+		// row into a consent.
 		mayBeOnlyAnswer := c.role.in(meaningfulRoles) && mapsLastChange && !hasAnswers
 		if c.relevance == irrelevant && mayBeOnlyAnswer {
 			c.relevance = doubtful
@@ -135,8 +135,8 @@ func (s *inferredSchema) relevanceOf(o *Options, c *columnProfile, name string) 
 		return found
 	}
 
-	// The column is declared as nothing. A general column, such as status or notes, may still hold
-	// an explicit opt-out.
+	// The caller declared the column unrelated. A general column, such as status or notes, may
+	// still hold an explicit opt-out.
 	if found == relevant && (c.name.unknown == 0 || c.name.has(noteWord)) {
 		return relevant
 	}
@@ -183,8 +183,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 	return relevant
 }
 
-// noConsentError returns the error for a table without answers. It names the first column that
-// would have been an answer in a mailing list.
+// noConsentError returns the error for a table without consent columns. It mentions the first
+// column that would have qualified in a mailing list.
 func (s *inferredSchema) noConsentError(o *Options, header []string) error {
 	for i, name := range header {
 		if c := &s.profile.columns[i]; c.relevance == irrelevant && c.role.in(meaningfulRoles) {
@@ -259,8 +259,8 @@ func (c *consentColumns) doubtsOptOut(column *consentColumn, cell string) bool {
 	return !holdsAnswers && !p.has(unsubscribedWord|objectedWord|subscribedWord)
 }
 
-// isHarmless reports whether a cell that would be a question in a mailing list says nothing about
-// the permission. Free text in a note may still be an opt-out.
+// isHarmless reports whether a cell that would raise a question in a mailing list can be ignored
+// for this permission. Free text in a notes column can't.
 func (c *consentColumns) isHarmless(column *consentColumn, cell string) bool {
 	if c.topic.isMailing() || column.role != roleOther || column.words.has(noteWord) {
 		return false
@@ -268,8 +268,8 @@ func (c *consentColumns) isHarmless(column *consentColumn, cell string) bool {
 	return column.isDeclared || (inactive.MatchString(cell) && !strings.Contains(cell, " "))
 }
 
-// deniesDoubtfulOptOut reports whether a cell says false in a doubtful column of opt-outs. Such a
-// cell has no effect, whatever the column is about.
+// deniesDoubtfulOptOut reports whether a cell is false in an opt-out column of doubtful relevance.
+// Such a cell has no effect either way.
 func (c *consentColumn) deniesDoubtfulOptOut(cell string) bool {
 	if c.relevance != doubtful || !c.words.has(denialWords) || c.words.has(notWord|statusWord) {
 		return false

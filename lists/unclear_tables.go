@@ -16,9 +16,9 @@ import (
 // unexported.
 type unclearSource = unclear.Source
 
-// findUnclear returns the first table that prevents an import, or nil. A mailing list has its
-// certain opt-outs recorded despite open questions. In any other table, the answer to a question
-// may show that an opt-out was about something else.
+// findUnclear returns the first table that blocks the import, or nil. Open questions don't block a
+// mailing list, whose clear opt-outs are recorded anyway. They do block any other table, because an
+// answer may show that an apparent opt-out is unrelated to the permission.
 func (r *Reader) findUnclear() *unclear.Table {
 	if r.mixed != nil {
 		return r.mixed
@@ -172,7 +172,8 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 		}
 	}
 
-	// A department may be called "analytics" by chance, and so may most tags of a mailing list.
+	// A value may match a purpose by coincidence, such as a department called "analytics" or a
+	// mailing list tag.
 	isTag := s.topic.isMailing() && foldName(name) != "purpose"
 	isChance := own == 0 && (isTag || (roleOfName(name) == roleOther && 2*others <= c.filled))
 
@@ -214,7 +215,7 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 	t, o := c.table, c.options
 	profile := &s.profile.columns[used.column]
 
-	// An empty column of times is recognized by its name.
+	// An empty timestamp column is recognized by its name.
 	holdsTimes := used.hasTimes || (profile.filled == 0 && used.words.has(dateWord))
 	switch {
 	case holdsTimes && used.role == roleConsent && t.GrantedAt == "":
@@ -301,7 +302,7 @@ func (c *consentColumns) meaningOfCell(used *consentColumn, cell string) unclear
 // portableTime matches the start of a time in ISO 8601 format, or a Unix time.
 var portableTime = regexp.MustCompile(`^(?:\d{4}-\d\d-\d\d|\d{9,})`)
 
-// describeTimes adds the columns with the times of the answers to the description.
+// describeTimes adds the timestamp columns to the table's description.
 func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 	t := c.table
 	mapped := func(field string) string {
@@ -348,7 +349,7 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 		for word := range profile.words {
 			t.IsPortable = t.IsPortable && (portableTime.MatchString(word) || isMissingMark(word))
 
-			// The profile's LacksZone doesn't count days.
+			// The profile's LacksZone ignores dates without a time of day.
 			isDay := strings.Contains(word, "-") && !strings.Contains(word, ":")
 			t.LacksZone = t.LacksZone || isDay
 		}

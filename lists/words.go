@@ -5,20 +5,20 @@ import _ "embed"
 // meaning is a set of meanings of a word.
 type meaning uint64
 
-// The meanings of words, with their names in the vocabulary.
+// Word meanings. meaningNames maps the names in words.txt to them.
 const (
 	unsubscribedWord meaning = 1 << iota
 	objectedWord
 	complainedWord
 	bouncedWord
-	endedWord // the end of anything: an opt-out if nothing else ended
-	offWord   // means that only if no other word is beside it
+	endedWord // something ended, possibly the subscription
+	offWord   // an endedWord that is clear only in isolation
 	notWord
 	limitWord // contact is limited to the other words: "only invoices"
 	pastWord
 
 	subscribedWord
-	vagueWord // may be about something else than contact, such as a course: "signed up"
+	vagueWord // not necessarily about contact: "signed up"
 	confirmedWord
 	doubleOptInWord
 	pendingWord
@@ -27,14 +27,14 @@ const (
 	allowWord
 	wishWord
 
-	gotWord // something arrived or was sent, perhaps
+	gotWord // may describe a past delivery: "received"
 
 	contactWord
 	marketingWord
-	newsletterWord // e-mail, unless another channel is beside it
+	newsletterWord // email, unless another channel is mentioned
 	emailWord
-	mailWord   // e-mail, or perhaps letters
-	letterWord // letters, or perhaps a newsletter
+	mailWord   // email, or possibly postal mail
+	letterWord // postal mail, or possibly a newsletter
 	postWord
 	phoneWord
 	autocallWord
@@ -58,15 +58,15 @@ const (
 	noticeWord
 	noteWord // remarks
 
-	otherWord // about something else than contact
-	factWord  // the same with yes or no
+	otherWord // unrelated to contact
+	factWord  // an unrelated yes/no attribute
 	ownerWord // somebody other than the person
 	fillerWord
 	yesWord
 	noWord
 )
 
-// channelNames are the channels that a word means, with the certain one first.
+// channelNames maps a word to the channels that it can mean, with the primary meaning first.
 var channelNames = map[meaning][]string{
 	newsletterWord: {"email"}, emailWord: {"email"}, mailWord: {"email", "post"},
 	letterWord: {"post", "email"}, postWord: {"post"}, phoneWord: {"phone", "autocall"},
@@ -82,7 +82,7 @@ const (
 	phoneWords = phoneWord | autocallWord | messengerWord | whatsappWord | smsWord | faxWord
 	// registerWord is an opt-out register for one channel, such as dnc, or a name, such as Robinson.
 	registerWord = objectedWord | otherWord
-	// partOfDenial are the words of which an opt-out has at least one.
+	// partOfDenial is the set of opt-out keywords. Every opt-out phrase contains at least one.
 	partOfDenial = denialWords | endedWord | notWord | noWord | limitWord | pastWord
 	reachWords   = contactWord | marketingWord | channelWords
 )
@@ -107,10 +107,10 @@ var meaningNames = map[string]meaning{
 	"yes": yesWord, "no": noWord,
 }
 
-// vocabulary has the words of column names, cells, and names of files and sheets alike: each line
-// is a meaning, a language and its words. A hyphen is a border at which a word may be written as
-// two, and * matches any ending. Accents are ignored. It grows no further: a new word for an
-// opt-out is a question, because it isn't written like a name.
+// vocabulary lists the known words in column names, cells, and file and sheet names. Each line has
+// a meaning, a language and its words. A hyphen marks an optional word break, and * matches any
+// suffix. Accents are ignored. Don't extend it: an unknown opt-out phrase already raises a
+// question, because it doesn't look like a name.
 //
 //go:embed words.txt
 var vocabulary string

@@ -310,6 +310,6 @@ func TestBrokenWorkbooks(t *testing.T) {
 		noError(t, errors.Join(err, rawErr, w.Close()))
 		hasText(t, "a bomb with "+part,
 			openError(t, subjectsOnly, writeList(t, "bomb.zip", packed.String())),
-			"over 100 times its size")
+			"over 100 times the file size")
 	}
 }

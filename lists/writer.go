@@ -31,9 +31,9 @@ type Writer struct {
 
 	// escape is applied to the list's own cells. It is nil if they stay unchanged.
 	escape func(cell string) string
-	// ids has the id columns of each list, whose cells don't get escape.
+	// ids holds each list's id columns, which are exempt from escape.
 	ids      map[string]idColumns
-	isReport bool // the ids are escaped by EscapeID, and otherwise copied
+	isReport bool // escape ids with EscapeID instead of copying them
 	isJSON   bool // the rows are copied as JSON Lines
 }
 
@@ -66,8 +66,8 @@ func NewWriter(w io.Writer, r *Reader, extra ...string) (*Writer, error) {
 	return newWriter(w, r, false, extra)
 }
 
-// NewDefusedWriter is like NewWriter, but also the list's own cells get a leading apostrophe if a
-// spreadsheet would execute them as formulas. Ids are escaped by EscapeID.
+// NewDefusedWriter is like NewWriter, but also escapes formulas in the list's own cells with a
+// leading apostrophe. Ids are escaped by EscapeID.
 func NewDefusedWriter(w io.Writer, r *Reader, extra ...string) (*Writer, error) {
 	return newWriter(w, r, true, extra)
 }
@@ -84,7 +84,8 @@ func newWriter(w io.Writer, r *Reader, isDefused bool, extra []string) (*Writer,
 		}
 	}
 	if len(positions) > 0 && len(positions) < len(extra) {
-		return nil, fmt.Errorf("the list has a column %q already: rename it", r.header[positions[0]])
+		return nil, fmt.Errorf("the list already has a column %q: rename it",
+			r.header[positions[0]])
 	}
 	if len(positions) == 0 {
 		for i := range extra {
@@ -119,8 +120,8 @@ func (w *Writer) start(out io.Writer, r *Reader, needsMark bool, header []string
 }
 
 // Write writes a row with the values of the additional columns. Values that a spreadsheet would
-// execute as formulas get a leading apostrophe. The list's own cells only change if the writer is
-// defused or copies.
+// execute as formulas get a leading apostrophe. The list's own cells are escaped only by writers
+// from NewDefusedWriter and NewCopyWriter.
 func (w *Writer) Write(row Row, extra ...string) error {
 	if row.Fields == nil {
 		return ErrUnsplit
@@ -129,7 +130,7 @@ func (w *Writer) Write(row Row, extra ...string) error {
 		return w.writeObject(row.Fields[w.columns])
 	}
 	if w.isJSON || len(row.Fields) != w.columns || len(extra) != len(w.extra) {
-		return fmt.Errorf("a row of %d and %d cells doesn't fit a list of %d and %d columns",
+		return fmt.Errorf("row has %d cells and %d extra values, expected %d and %d",
 			len(row.Fields), len(extra), w.columns, len(w.extra))
 	}
 
@@ -158,7 +159,7 @@ func (w *Writer) writeObject(object string) error {
 	return err
 }
 
-// ownCells returns a copy of the row's cells, as they are written.
+// ownCells returns a copy of the row's cells, escaped for output.
 func (w *Writer) ownCells(row *Row) []string {
 	cells := slices.Clone(row.Fields)
 	if w.escape == nil {
@@ -176,7 +177,8 @@ func (w *Writer) ownCells(row *Row) []string {
 		case w.isReport:
 			cells[at] = EscapeID(cell)
 		case cell == row.Subject || slices.Contains(row.AlsoKnownAs, cell):
-			// Text around an address is no part of the id, so such a cell stays escaped.
+			// Only a cell that is exactly an id is exempt. An address with other text stays
+			// escaped.
 			cells[at] = cell
 		}
 	}
@@ -225,8 +227,8 @@ func (w *Writer) needsQuotes(cell string) bool {
 
 // NewCopyWriter returns a writer that copies rows of the list with its columns, delimiter and
 // encoding. Files in several encodings are written as UTF-8. Ids and numbers don't change. Other
-// cells that a spreadsheet would execute as formulas get a leading apostrophe, except for plain
-// words behind a sign if the list [Reader.IsDataTable].
+// cells that a spreadsheet would execute as formulas get a leading apostrophe. In a data table (see
+// [Reader.IsDataTable]), harmless text such as -inf doesn't.
 func NewCopyWriter(w io.Writer, r *Reader) (*Writer, error) {
 	_, wantsJSON := w.(textfile.JSONLinesFile)
 	if wantsJSON && !slices.ContainsFunc(r.files, func(f *file) bool { return !f.isObjects }) {
@@ -254,8 +256,8 @@ func NewCopyWriter(w io.Writer, r *Reader) (*Writer, error) {
 	return out.start(w, r, needsMark, header)
 }
 
-// newEncoder returns a writer of UTF-8 in another encoding, or nil for UTF-8. That of UTF-16 writes
-// the byte order mark.
+// newEncoder returns a writer that converts UTF-8 to encoding, or nil if no conversion is needed.
+// The UTF-16 writer emits a byte order mark.
 func newEncoder(w io.Writer, encoding string) *transform.Writer {
 	switch encoding {
 	case textfile.Windows:

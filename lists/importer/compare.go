@@ -17,34 +17,34 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// maxComparedEvents is the number of events at which Compare asks the server.
+// maxComparedEvents is the batch size of Compare.
 const maxComparedEvents = 500
 
 // Changes are the answers that an import would change.
 type Changes struct {
-	Permissions []Change `json:"permissions"` // by name
+	Permissions []Change `json:"permissions"` // sorted by name
 	// Incomplete is set if some answers aren't known, so there may be more changes.
 	Incomplete bool `json:"incomplete"`
-	// Blocked are the ids that lose a permission, sorted. "" stands for ids that are only linked
-	// with ids of the list.
+	// Blocked lists the ids that would lose a permission, sorted. "" represents linked ids that
+	// aren't in the list.
 	Blocked []string `json:"-"`
 }
 
-// Change has the numbers of people whose answer for a permission would change.
+// Change counts the people whose decision for a permission would change.
 type Change struct {
 	Permission string `json:"permission"`
 	Allowed    int    `json:"allowed"`
-	// OptedOut is the number of the allowed people who had opted out. It is nil if the server is too
-	// old to tell.
+	// OptedOut counts the newly allowed people who had opted out. It is nil if the server is too
+	// old to report this.
 	OptedOut *int `json:"opted_out"`
 	Denied   int  `json:"denied"`
 }
 
-// Compare asks the server which answers an import of a list would change, and records nothing. The
-// list must be one that can be rewound. visit is called for each row. After an error, Compare
-// returns the changes until then.
+// Compare returns the decisions that importing a list would change, and records nothing. The list
+// must be rewindable. visit is called for each row. On error, Compare also returns the changes
+// found so far.
 //
-// It needs the role check or read, beside the roles for the import.
+// It requires the check or read role, in addition to the roles for the import.
 func Compare(
 	ctx context.Context, server *client.Client, list *lists.Reader, o Options,
 	visit func(*lists.Row),
@@ -58,13 +58,13 @@ func Compare(
 	return c.result(), err
 }
 
-// comparison is a running call of Compare.
+// comparison is the state of one Compare call.
 type comparison struct {
 	server  *client.Client
 	options Options
-	seen    idSet // the people of the rows so far
+	seen    idSet // the people seen so far
 
-	// events are the events of the next call. personOf has the person of each id in them.
+	// events is the pending batch. personOf maps each id in the batch to its row's primary id.
 	events   []*consentv1.Event
 	personOf map[string]string
 
@@ -121,7 +121,7 @@ func (c *comparison) joinedEvents(groups *lists.SubjectGroups, row lists.Row) []
 		events = slices.Clone(ofPerson)
 	}
 
-	// A row may also have events for further ids, such as a phone number.
+	// A row may also have events for aliases, such as a phone number.
 	for _, event := range row.Events {
 		if event.GetSubject() != row.Subject {
 			events = append(events, event)
@@ -130,8 +130,8 @@ func (c *comparison) joinedEvents(groups *lists.SubjectGroups, row lists.Row) []
 	return events
 }
 
-// add adds a person's events to the next call. An id that checks refuse is left out, because the
-// server would compare nothing in such a call.
+// add appends a person's events to the batch. It skips ids that are invalid in a check, because one
+// such id would make the server omit the whole comparison.
 func (c *comparison) add(person string, events []*consentv1.Event) {
 	for _, event := range events {
 		_, fault := consent.CheckableSubject(event.GetSubject(), false)
@@ -143,7 +143,7 @@ func (c *comparison) add(person string, events []*consentv1.Event) {
 	}
 }
 
-// ask has the server compare the answers before and after the collected events.
+// ask sends the pending batch as a dry run, and counts the changed decisions.
 func (c *comparison) ask(ctx context.Context) error {
 	if len(c.events) == 0 {
 		return nil
@@ -158,7 +158,7 @@ func (c *comparison) ask(ctx context.Context) error {
 	c.incomplete = c.incomplete || reply.GetComparison() == nil
 
 	for i, subject := range reply.GetComparison().GetSubjects() {
-		// The server doesn't know the names of linked ids.
+		// The server can't return linked ids in plain text.
 		person := cmp.Or(c.personOf[subject.GetSubject()], fmt.Sprint("linked ", i))
 		for _, answer := range subject.GetAnswers() {
 			c.count(person, subject.GetSubject(), answer)
@@ -170,11 +170,11 @@ func (c *comparison) ask(ctx context.Context) error {
 	return nil
 }
 
-// count notes a person if the decision for one of their ids changes.
+// count adds a person to the totals if the decision for one of their ids changes.
 func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) {
 	before, after := answer.GetBefore().GetAllowed(), answer.GetAfter().GetAllowed()
 	if before == after {
-		// A customer may still gain or lose mails about similar goods.
+		// The decision may still change for a customer's mail about similar products.
 		before, after = answer.GetWidestBefore().GetAllowed(), answer.GetWidestAfter().GetAllowed()
 	}
 	if before == after {
@@ -217,7 +217,7 @@ func (c *comparison) result() *Changes {
 	return changes
 }
 
-// idSet has the hashes of ids. The spellings of an id have the same hash.
+// idSet is a set of hashes of normalized ids.
 type idSet map[uint64]struct{}
 
 var idSeed = maphash.MakeSeed()

@@ -1,5 +1,8 @@
-// Package importer records what mailing lists say. It has the rules of 'consentd import' for other
-// applications.
+// Package importer records the events from mailing lists. It provides the logic of 'consentd
+// import' to other applications.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package importer
 
 import (
@@ -24,54 +27,55 @@ import (
 )
 
 const (
-	maxNames     = 100 // in Summary.Uncovered
-	progressRows = 100 // between two looks at the reader's progress
+	maxNames     = 100 // maximum length of Summary.Uncovered
+	progressRows = 100 // rows between progress updates
 )
 
 // Options configure an import.
 type Options struct {
-	Tenant string // whose blocking events are kept; empty for the server's default tenant
+	// Tenant is the tenant whose stored blocking events are protected: see
+	// lists.Reader.KeepDenials. Empty means the server's default tenant.
+	Tenant string
 	// ValidateOnly returns the effects of each row as if it were the only one, and writes nothing.
 	ValidateOnly bool
-	// RefusalsOnly records only events that can do nothing but deny. The role refuse is enough for
-	// them.
+	// RefusalsOnly records only the events that IsRefusal accepts, so the refuse role is
+	// sufficient.
 	RefusalsOnly bool
-	// Interrupted is called before a broken import continues, with the cause. It may be nil.
+	// Interrupted, if set, is called with the cause before an interrupted import resumes.
 	Interrupted func(error)
 }
 
-// Counts are the rows of an import by their results. Each row is counted once: as rejected if it
-// can't be used; else as written if any of its events changed the record; else as superseded if an
-// existing event overrides any of them; else as unchanged. Partial counts the rows among the latter
-// three of which only the blocking events were used.
+// Counts tallies an import's rows by outcome. Each row counts once, under the first outcome that
+// applies: rejected if it is invalid, written if any of its events changed the record, superseded
+// if an existing event overrides any of them, and otherwise unchanged. Partial counts the accepted
+// rows from which only the blocking events were used.
 type Counts struct {
 	Rows       int            `json:"rows"`
 	Written    int            `json:"written"`
 	Unchanged  int            `json:"unchanged"`
 	Superseded int            `json:"superseded"`
 	Rejected   int            `json:"rejected"`
-	ByReason   map[string]int `json:"by_reason"` // of the rejected rows
+	ByReason   map[string]int `json:"by_reason"` // rejected rows by reason
 	Revision   string         `json:"revision"`
-	Number     uint64         `json:"number,omitempty"` // by which the import is undone
+	Number     uint64         `json:"number,omitempty"` // identifies the import for an undo
 	Partial    int            `json:"partial"`
 	// LostOptOuts counts the rows that have, or may have, an opt-out that isn't recorded.
 	LostOptOuts int `json:"lost_opt_outs,omitempty"`
 }
 
-// Contents are what the usable rows say.
+// Contents summarizes the events in the accepted rows.
 type Contents struct {
-	// Events are those that lists.Row.IsCounted counts, by the name of their kind.
+	// Events counts events by kind. It includes only those for which lists.Row.IsCounted is true.
 	Events map[string]int `json:"events"`
-	// Undated counts the consents that are only dated by Options.At of the list. Any blocking event
-	// overrides them.
+	// Undated counts the consents without an explicit timestamp. Any blocking event overrides them.
 	Undated int `json:"undated_consents"`
 	// FromSale counts the addresses that came from a sale. Only the seller may use them without a
 	// consent.
 	FromSale int `json:"addresses_from_sale"`
-	// OtherChannels counts the rows that opt out of another channel than that of the permission.
+	// OtherChannels counts the opt-outs from channels other than the permission's, by channel.
 	OtherChannels map[string]int `json:"other_channels,omitempty"`
-	// UnknownChannels are those among them that no permission of the policy has. Each opt-out is
-	// recorded, and applies as soon as one has it.
+	// UnknownChannels lists the OtherChannels that aren't in the policy. Their opt-outs are
+	// recorded, and take effect if the channel is added.
 	UnknownChannels []string `json:"unknown_channels,omitempty"`
 }
 
@@ -80,30 +84,30 @@ type Summary struct {
 	Counts
 	Contents
 
-	Uncovered []UncoveredName // by their number of rows
-	// IsRestored is set if a backup was restored during the import, so that consents from before are
-	// missing.
+	Uncovered []UncoveredName // sorted by row count, descending
+	// IsRestored is set if a backup was restored during the import. Consents imported before the
+	// restore are then missing.
 	IsRestored bool
 	// Done and Total are the progress of the reader, as lists.Reader.Progress returns it.
 	Done, Total int64
 }
 
-// UncoveredName is a name in an imported list that no policy has. Events with that name alone
-// change no decision.
+// UncoveredName is a name in an imported list that no policy defines. Events that refer only to
+// that name change no decision.
 type UncoveredName struct {
 	Kind string `json:"kind"` // tenant, permission, purpose or channel
 	Name string `json:"name"`
 	Rows int    `json:"rows"`
-	File string `json:"file"` // of the first row
+	File string `json:"file"` // first occurrence
 	Line int    `json:"line"`
 
-	IsDenied bool `json:"-"` // a blocking event has the name
+	IsDenied bool `json:"-"` // used by a blocking event
 }
 
 // Row is a row with its result.
 type Row struct {
 	lists.Row
-	Effects []consentv1.Effect // of its events
+	Effects []consentv1.Effect // one per event
 	Refused *statuspb.Status   // why the server refused the row, or nil
 }
 
@@ -130,21 +134,21 @@ func (r *Row) IsWritten() bool {
 		slices.Contains(r.Effects, consentv1.Effect_EFFECT_UNCOVERED)
 }
 
-// run is a running import.
+// run is the state of one Import call.
 type run struct {
 	list  *lists.Reader
 	o     Options
 	visit func(*Summary, *Row)
 
-	mutex     sync.Mutex // rows are read in another goroutine, and guards the fields below
+	mutex     sync.Mutex // guards the fields below; another goroutine reads the rows
 	summary   *Summary
-	uncounted []lists.Row // rows without a result yet, and those after them
-	epoch     uint64      // of the last reply's revision
+	uncounted []lists.Row // rows in list order, from the first without a result
+	epoch     uint64      // from the last response
 }
 
-// Import records a list, and calls visit for each row with its result, in the order of the list. It
-// returns the errors of client.Client.Import, with the summary until then. Importing the same list
-// again changes nothing.
+// Import records a list, and calls visit with each row's result, in list order. If
+// client.Client.Import fails, Import returns its error and the summary so far. Importing the same
+// list again changes nothing.
 //
 // Unless the permission sends messages or makes calls, Import records nothing and returns an error
 // while the list has open questions, or if it has rows for other purposes.
@@ -214,8 +218,8 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 	}
 }
 
-// IsRefusal reports whether an event is a blocking event by its kind alone. An invalid consent
-// isn't one.
+// IsRefusal reports whether e's kind alone makes it a blocking event. It is false for erasures and
+// invalid consents.
 func IsRefusal(e *consentv1.Event) bool {
 	kind := consent.Event{Kind: consent.EventKind(e.GetKind())} //nolint:gosec // small numbers
 	return kind.IsDenial() && e.GetKind() != consentv1.EventKind_EVENT_KIND_ERASED
@@ -224,7 +228,7 @@ func IsRefusal(e *consentv1.Event) bool {
 // isSendable reports whether a row has events to record.
 func isSendable(row lists.Row) bool { return row.Err == nil && len(row.Events) > 0 }
 
-// countReply counts the results of some rows.
+// countReply adds a batch of results to the summary.
 func (r *run) countReply(reply *consentv1.ImportEventsResponse) {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
@@ -245,7 +249,7 @@ func (r *run) countReply(reply *consentv1.ImportEventsResponse) {
 	}
 }
 
-// countUnsendable counts the rows before the next one with a result.
+// countUnsendable counts the leading queued rows that aren't sent to the server.
 func (r *run) countUnsendable() {
 	for len(r.uncounted) > 0 && !isSendable(r.uncounted[0]) {
 		r.count(&Row{Row: r.uncounted[0]})
@@ -317,7 +321,7 @@ func (s *Summary) countEvents(row *Row) {
 	}
 }
 
-// isOtherChannel reports whether a row opts out of a channel beside the channel of its list.
+// isOtherChannel reports whether any row opts out of channel, and channel isn't the list's own.
 func isOtherChannel(rows []lists.Row, channel string) bool {
 	for _, row := range rows {
 		for _, event := range row.Events {
@@ -332,7 +336,7 @@ func isOtherChannel(rows []lists.Row, channel string) bool {
 
 // countUncovered counts the rows with a name that the policy lacks, and notes the first of them.
 func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row) {
-	// The list doesn't spell the name of such a channel: see Contents.UnknownChannels.
+	// Such a channel name was inferred, so it isn't a typo. Contents.UnknownChannels reports it.
 	if name.GetKind() == "channel" && isOtherChannel(rows, name.GetName()) {
 		return
 	}
@@ -364,8 +368,8 @@ func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row
 
 func isBlocking(e *consentv1.Event) bool { return people.EventOf(e).IsDenial() }
 
-// LaterRow is a row of an import whose person has events that were recorded after the import began.
-// They still apply after an undo. All but the row's number need the list.
+// LaterRow is an imported row whose person has events recorded after the import began. Those events
+// still apply after an undo. Only Row is set if the list isn't available.
 type LaterRow struct {
 	Row     uint64 `json:"row"`
 	Subject string `json:"subject,omitempty"`
@@ -373,8 +377,8 @@ type LaterRow struct {
 	Line    int    `json:"line,omitempty"`
 }
 
-// LaterRows returns the rows of client.UndoneImport. Only if the list is that of the import, read
-// with the same options, they have names. The list may be nil.
+// LaterRows resolves the row numbers from a client.UndoneImport to ids and file positions. list
+// must be the imported list, opened with the same options. If it is nil, only Row is set.
 func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 	slices.Sort(sent)
 	rows := make([]LaterRow, len(sent))
@@ -401,7 +405,7 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 		if row.Number < named[i].Row {
 			continue
 		}
-		// The number has a checksum of the ids so far, which differs for another list.
+		// The row number includes a running checksum of the ids, which detects a different list.
 		if number != sent[i] {
 			return rows, ErrOtherList
 		}
@@ -411,9 +415,9 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 	return named, nil
 }
 
-// ErrOtherList is returned if the rows of a list aren't those of the import.
-var ErrOtherList = errors.New("nobody is named, because this isn't the list of that import, or was " +
-	"read with other flags: look up the rows in the right list")
+// ErrOtherList is returned if a list doesn't match the import.
+var ErrOtherList = errors.New("can't show ids, because the list or the flags differ from the " +
+	"original import: look up the row numbers in the original list")
 
-// RowOf returns the list's number of a row, given the one that the server has.
+// RowOf converts a row number as sent to the server into the row's position in the list.
 func RowOf(sent uint64) uint64 { return rownumber.Position(sent) }

@@ -16,7 +16,7 @@ func TestFurtherIDs(t *testing.T) {
 	german := furtherIDs
 	german.Country = "DE"
 	const number = "1001 +491713920003"
-	const several, other = "several phone numbers", "holds something else"
+	const several, other = "several phone numbers", "unexpected text in a phone number cell"
 	for _, tt := range []struct {
 		cells string
 		o     Options
@@ -25,9 +25,9 @@ func TestFurtherIDs(t *testing.T) {
 		{"1001;anna@example.org;+491713920001", furtherIDs, "1001 anna@example.org +491713920001"},
 		{"1001; ;", furtherIDs, "1001"},
 		{"1001;Anna <anna@example.org>;", furtherIDs, "1001 anna@example.org"},
-		{"1001;anna@example.org, a.vogt@example.org;", furtherIDs, "a cell holds several"},
-		{";anna@example.org;", furtherIDs, "the row names no person"},
-		{"1001;" + strings.Repeat("x", 300) + ";", furtherIDs, "the id has"},
+		{"1001;anna@example.org, a.vogt@example.org;", furtherIDs, "several aliases in one cell"},
+		{";anna@example.org;", furtherIDs, "missing id"},
+		{"1001;" + strings.Repeat("x", 300) + ";", furtherIDs, "id is too long"},
 		{"1001; 2002 ;", furtherIDs, "1001  2002  2002"},
 		{"1001;NA;\\N", furtherIDs, "1001"},
 		{"1001;2002,0;", furtherIDs, "1001 2002,0 2002"},
@@ -38,7 +38,7 @@ func TestFurtherIDs(t *testing.T) {
 		{"1001;2e11;", furtherIDs, "1001 2e11"},
 		{"1001;;+49-171-3920001", furtherIDs, "1001 +49-171-3920001 +491713920001"},
 		{"1001;;0171/3920001", german, "1001 0171/3920001 +491713920001"},
-		{"1001;;0171/3920001", furtherIDs, "the phone number names no country"},
+		{"1001;;0171/3920001", furtherIDs, "the phone number has no country code"},
 		{"1001;;4.91714E+11", furtherIDs, "a spreadsheet has rounded"},
 		{"1001;;n/a", furtherIDs, "1001"},
 		{"1001;;-", german, "1001"},
@@ -81,11 +81,11 @@ func TestFurtherColumnsThatCannotBeRead(t *testing.T) {
 		file, want string
 	}{
 		{Options{SubjectsOnly: true, Column: "customer", FurtherColumns: []string{"mobile"}}, file,
-			`there is no column "mobile"; there are "customer", "email", "phone"`},
+			`column "mobile" not found (available: "customer", "email", "phone")`},
 		{Options{SubjectsOnly: true, FurtherColumns: further}, file,
-			`the column "email" holds the ids`},
+			`column "email" can't be both`},
 		{Options{SubjectsOnly: true, FurtherColumns: further}, "1001\n1002\n",
-			`there is no column "email"`},
+			`column "email" not found`},
 	} {
 		tt.o.Format = CSV
 		hasText(t, "further columns", listError(t, tt.o, tt.file), tt.want)

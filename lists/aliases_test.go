@@ -87,7 +87,7 @@ func TestOtherIDs(t *testing.T) {
 		})
 	}
 	rows := readList(t, exportOptions, "E-Mail;Telefon;Keine Werbung\na@x.org;0171 1234567;x\n")
-	hasText(t, "without a country", rows[0].MissedPhone, "names no country")
+	hasText(t, "without a country", rows[0].MissedPhone, "has no country code")
 }
 
 // TestDenialOfNationalNumber reads a list of people who don't want calls. Their "no" isn't lost,
@@ -102,7 +102,7 @@ func TestDenialOfNationalNumber(t *testing.T) {
 		if !errors.As(row.Err, &why) || why.Missing() != OptionCountry {
 			t.Errorf("%s: the error is %v, and has to lack a country", formatRow(row), row.Err)
 		}
-		hasText(t, "the lost number", row.MissedPhone, "names no country")
+		hasText(t, "the lost number", row.MissedPhone, "has no country code")
 	}
 	o.Country = "DE"
 	for _, row := range readList(t, o, list) {
@@ -130,7 +130,7 @@ func TestRowsWithOnlyAnotherNumber(t *testing.T) {
 		equal(t, permission, outcome(readAll(t, r)[0]), "UNKNOWN_STATUS")
 		o.Country = ""
 		row := readList(t, o, strings.Replace(list, "%s", "keine Werbung", 1))[0]
-		hasText(t, permission+" without a country", row.Err, "names no country")
+		hasText(t, permission+" without a country", row.Err, "has no country code")
 	}
 }
 

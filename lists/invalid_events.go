@@ -10,11 +10,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// eventOutline is what can be told of JSON that may not be a valid event.
+// eventOutline is the result of leniently parsing JSON that may not be a valid event.
 type eventOutline struct {
-	keys []string            // of the object, up to a fault in its syntax
+	keys []string            // top-level keys before the first syntax error
 	kind consentv1.EventKind // 0 if it is missing, unknown or given twice
-	// hasScope is set if scope is an object, which no cell of a table is.
+	// hasScope is set if "scope" is an object, which rules out a table row.
 	hasScope bool
 }
 
@@ -48,7 +48,7 @@ func outlineEvent(text []byte) eventOutline {
 	return outline
 }
 
-// isEvent reports whether the JSON is meant as an event, whatever its faults.
+// isEvent reports whether the JSON looks like an event, even an invalid one.
 func (o eventOutline) isEvent() bool {
 	has := func(key string) bool { return slices.Contains(o.keys, key) }
 	switch {
@@ -62,19 +62,19 @@ func (o eventOutline) isEvent() bool {
 	return has("subject") && has("kind") && has("scope")
 }
 
-// rejectEvent rejects the row of an unreadable event. It may be an opt-out unless it is a whole
-// object of another kind: a line that is cut off may run into the next one.
+// rejectEvent rejects a row whose event can't be parsed. The row counts as a lost opt-out unless it
+// is valid JSON with a non-blocking kind, because a truncated line may have merged with the next.
 func (r *Row) rejectEvent(text []byte, why error) {
 	kind := outlineEvent(text).kind
 	r.Err = why
 	r.LostOptOut = kind == 0 || isDenialKind(kind) || !json.Valid(text)
 }
 
-// maxSampledEvents is the number of values that show whether a file holds events.
+// maxSampledEvents is the number of JSON values that holdsEvents inspects.
 const maxSampledEvents = 20
 
-// holdsEvents reports whether a JSON file holds events, and not a table of contacts. A fault in its
-// first event doesn't make it a table.
+// holdsEvents reports whether a JSON file contains events rather than a contact table. It tolerates
+// an invalid first event.
 func (f *file) holdsEvents() (bool, error) {
 	if f.json == jsonDocuments {
 		return true, nil
@@ -92,24 +92,23 @@ func (f *file) holdsEvents() (bool, error) {
 			return err
 		}
 		_, invalid := parseEvent(first.text)
-		// In an audience, {"subject": "anna"} is a row, and no event without a kind.
+		// In an audience, {"subject": "anna"} is a table row, not an event with a missing kind.
 		found = (invalid == nil && !f.options.isAudience()) || outlineEvent(first.text).isEvent()
 
 		for i := 1; i < maxSampledEvents && !found; i++ {
-			// After the end or a fault there is no text. Reading the rows reports the fault.
+			// The text is empty at EOF or on error. The error is reported when the rows are read.
 			next, _ := events.nextText()
 			found = outlineEvent(next.text).isEvent()
 		}
 		return nil
 	})
-	if errors.Is(err, io.EOF) { // a stream, of which more may follow
+	if errors.Is(err, io.EOF) { // a stream may have more data after the sample
 		return true, nil
 	}
 	return found, err
 }
 
-// hasSecondEvent reports whether the second line of a text is an event. The first one may have lost
-// its start.
+// hasSecondEvent reports whether the second line is an event. The first line may be truncated.
 func hasSecondEvent(start []byte) bool {
 	_, rest, _ := bytes.Cut(start, []byte("\n"))
 	second, _, _ := bytes.Cut(rest, []byte("\n"))

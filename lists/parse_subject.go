@@ -14,17 +14,16 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// ParseSubject reads a person's id that somebody typed, or copied from a mail, by the rules for the
-// cells of a list. It returns the e-mail addresses in the text, or the phone number in E.164. Any
-// other text is an id as a whole, and comes back without invisible characters.
+// ParseSubject parses an id that a user typed or pasted, with the same rules as for list cells. It
+// returns the email addresses in text, or the phone number in E.164 form. Any other text is
+// returned as a single id, without invisible characters.
 //
-// Typing errors are fixed if the address can only be meant in one way, as in "ida @example,org".
-// Otherwise all ids that may be meant are returned. 30123456 may be the number of a phone or of a
-// customer, so both are.
+// Unambiguous typos such as "ida @example,org" are corrected. If text is ambiguous, all candidates
+// are returned: 30123456 may be a phone number or a customer number.
 //
-// The country, such as DE, applies to phone numbers without an international prefix. If one needs
-// it, the error is a *RowError, OptionCountry is Missing, and the ids are the addresses beside the
-// number. Other errors are for numbers that can't be read for sure.
+// country, such as DE, applies to phone numbers without an international prefix. If it is needed
+// but empty, ParseSubject returns any addresses in text, and a *RowError whose Missing method
+// returns OptionCountry. Other errors mean that a phone number is ambiguous.
 func ParseSubject(text, country string) (ids []string, err error) {
 	text = strings.TrimSpace(strings.Map(cleanRune, strings.Map(narrow, text)))
 	if typedAt.MatchString(text) {
@@ -38,7 +37,7 @@ func ParseSubject(text, country string) (ids []string, err error) {
 	return parseTypedNumber(text, country)
 }
 
-// parseTypedAddresses is ParseSubject for a text with an @, or with a spelling of it.
+// parseTypedAddresses handles text that contains an @, or a variant such as "(at)".
 func parseTypedAddresses(text, country string) (ids []string, err error) {
 	found := findAddresses(text)
 	if slices.ContainsFunc(found, hasUnknownEnding) || len(found) == 0 {
@@ -67,8 +66,8 @@ func parseTypedAddresses(text, country string) (ids []string, err error) {
 	return appendNumberBeside(found, text, country)
 }
 
-// appendNumberBeside appends the phone number that a text has beside its addresses, because an
-// opt-out for an address isn't recorded for the number. Only a missing country is an error.
+// appendNumberBeside appends the phone number in text, if any, because an opt-out for an address
+// doesn't cover the number. The only error is a missing country.
 func appendNumberBeside(addresses []string, text, country string) ([]string, error) {
 	beside := numberInText.FindString(wordWithAt.ReplaceAllString(text, " "))
 	number, err := parsePhone(strings.TrimLeft(beside, notDialled), country)
@@ -108,28 +107,28 @@ var dialledNumber = regexp.MustCompile(`(?:^|[\s:.,'"])\(?[+0][^\pL]*$`)
 // (mobile)".
 var numberInText = regexp.MustCompile(`(?:^|[\s:.,;/'"<‹])\(?[+0][\d\s()./-]{5,}\d`)
 
-// notDialled has what the patterns allow before a number.
+// notDialled lists the characters that the patterns above allow before a number.
 const notDialled = " \t:.,;/'\"<‹"
 
-// wordWithAt matches an address with its brackets.
+// wordWithAt matches a word that contains an @.
 var wordWithAt = regexp.MustCompile(`[^\s,;/<>()]*@[^\s,;/<>()]*`)
 
 var (
-	// typedAt matches the sign in an address as people type it.
+	// typedAt matches an @, or a variant such as "(at)".
 	typedAt = regexp.MustCompile(`(?i)\s*(?:@[\s@]*|[(\[{]\s*(?:at|@)\s*[)\]}]\s*)`)
 	// typedDot matches a dot that is written as a word.
 	typedDot = regexp.MustCompile(`(?i)\s*[(\[{]\s*(?:dot|punkt)\s*[)\]}]\s*`)
-	// nextLabel matches a further part of a domain, with what is typed in place of the dot.
+	// nextLabel matches the next domain label, preceded by a possibly mistyped dot.
 	nextLabel = regexp.MustCompile(`^(\s*[.,;]+\s*)([\pL\pN\pM_-]+)`)
 	hostLabel = regexp.MustCompile(`^[\pL\pN\pM_-]+`)
-	// nextName matches the beginning of the next address, up to its sign.
+	// nextName matches the local part of the next address.
 	nextName = regexp.MustCompile(`[^\s,;<(\["]*$`)
-	// nameWithComma matches an address whose name has a comma, probably for a dot.
+	// nameWithComma matches an address whose local part has a comma, probably a mistyped dot.
 	nameWithComma = regexp.MustCompile(`^(\p{Ll}+),(\p{Ll}[^\s,]*@[^\s,]+)$`)
 )
 
-// narrow replaces letters, digits and signs of double width, which East Asian keyboards type, and the
-// apostrophe of phones.
+// narrow maps full-width characters from East Asian keyboards, and the typographic apostrophe, to
+// ASCII.
 func narrow(r rune) rune {
 	const first, last, distance = '！', '～', '！' - '!'
 	switch {
@@ -143,13 +142,13 @@ func narrow(r rune) rune {
 	return r
 }
 
-// repairAddresses returns a text with the e-mail addresses that are probably meant. It isn't sure
-// if something else than an address could be meant.
+// repairAddresses corrects likely typos in the email addresses in text. isSure is false if a
+// correction is a guess.
 func repairAddresses(text string) (repaired string, isSure bool) {
 	parts := typedAt.Split(typedDot.ReplaceAllString(text, "."), -1)
 	repaired, isSure = parts[0], true
 	for i, part := range parts[1:] {
-		// The end of the text between two @ is the name of the next address.
+		// The last word before the next @ is the local part of the next address.
 		next := ""
 		if i+2 < len(parts) {
 			next = nextName.FindString(part)
@@ -164,8 +163,8 @@ func repairAddresses(text string) (repaired string, isSure bool) {
 	return repaired, isSure
 }
 
-// cutTypedHost cuts a host off a text, and replaces mistyped separators by dots. It isn't sure if a
-// separator such as ", " may end the address instead.
+// cutTypedHost splits the host off the start of text, and replaces mistyped separators with dots.
+// isSure is false if a separator such as ", " may end the address instead.
 func cutTypedHost(text string) (host, rest string, isSure bool) {
 	host = hostLabel.FindString(text)
 	rest = text[len(host):]
@@ -188,20 +187,20 @@ func cutTypedHost(text string) (host, rest string, isSure bool) {
 	}
 }
 
-// continuesHost reports whether a label behind a separator belongs to a host.
+// continuesHost reports whether the label after a separator is part of host.
 func continuesHost(host, separator, label string) bool {
 	longer := host + "." + label
 	if hasUnknownEnding(host) {
-		// Anything but dots is only a mistyped dot if the label completes the host.
+		// Treat another separator as a mistyped dot only if the label completes the host.
 		return !hasUnknownEnding(longer) || strings.Trim(separator, ".") == ""
 	}
 
-	// Only a part of the ending may follow a complete host, as in "example.co,uk".
+	// A complete host can only be extended to a longer public suffix, as in "example.co,uk".
 	ending, isKnown := publicsuffix.PublicSuffix(strings.ToLower(longer))
 	return isKnown && strings.Contains(ending, ".") && !strings.Contains(separator, " ")
 }
 
-// addMissingDot puts a dot before a common ending, if the host has no dot: "examplecom".
+// addMissingDot inserts a dot before a common top-level domain in a host such as "examplecom".
 func addMissingDot(host string) string {
 	if strings.Contains(host, ".") {
 		return host
@@ -215,16 +214,15 @@ func addMissingDot(host string) string {
 	return host
 }
 
-// hasUnknownEnding reports whether the domain of an address, or a domain, has no ending of the
-// public internet. It may be a mistyped one, or that of a network of its own.
+// hasUnknownEnding reports whether an address or domain lacks a known public suffix, because it is
+// mistyped or private.
 func hasUnknownEnding(address string) bool {
 	host := strings.ToLower(address[strings.IndexByte(address, '@')+1:])
 	ending, isKnown := publicsuffix.PublicSuffix(host)
 	return len(ending) == len(host) || !isKnown && !strings.Contains(ending, ".")
 }
 
-// CallingCode returns the code before the phone numbers of a country, such as +49 for DE. It is
-// empty for an unknown country.
+// CallingCode returns a country's calling code, such as +49 for DE, or "" for an unknown country.
 func CallingCode(country string) string {
 	code := phonenumbers.GetCountryCodeForRegion(strings.ToUpper(country))
 	if code == 0 {
@@ -233,8 +231,8 @@ func CallingCode(country string) string {
 	return "+" + strconv.Itoa(code)
 }
 
-// CountryOfCode returns the country with a calling code, such as DE for +49 and 0049, or the largest
-// of several. It is empty for an unknown code.
+// CountryOfCode returns the country for a calling code, such as DE for +49 or 0049. For a shared
+// code, it returns the main country. It returns "" for an unknown code.
 func CountryOfCode(code string) string {
 	digits := strings.TrimLeft(strings.TrimSpace(code), "+0")
 	number, err := strconv.Atoi(digits)
@@ -242,7 +240,7 @@ func CountryOfCode(code string) string {
 		return ""
 	}
 	country := phonenumbers.GetRegionCodeForCountryCode(number)
-	if CallingCode(country) == "" { // the library's names for no country
+	if CallingCode(country) == "" { // an unknown or non-geographic region
 		return ""
 	}
 	return country

@@ -25,12 +25,12 @@ func TestDamagedIDs(t *testing.T) {
 
 	for cause, cells := range map[string][]string{
 		"rounded": {"9.06123E+17", "9,06E+17", "1e+05", "9007199254740993.0"},
-		"separators of thousands": {
+		"thousands separators": {
 			"1.002", "1,002", "1 002", "1'002", "1,002.00", "1.002,0", "1002,0", "16.000",
 		},
 		"missing value":  {`\N`, "#N/A", "NA", " NA ", "NaT", "<NA>", "NULL", "nan", "***", "?"},
 		"unset variable": {"undefined", "customer-None", "0.0"},
-		"several values": {
+		"several delimited values": {
 			"1002\x010.8", "bo@example.com\x011002", "1002\tDE", "1002;DE", "1002 DE", "3 1002",
 			"u1002 0.8", "1002 2025-02-01", "17 2025-02-01", "3 123456789", "1002\n1003",
 		},
@@ -38,7 +38,7 @@ func TestDamagedIDs(t *testing.T) {
 			`"1002"`, `"1002",`, "[1002", "1002]", "'1002", `="1002"`, "(1002,)", "'bo'", "[bo]",
 			`["bo"`, `"bo"]`, `[["bo"]]`, "[1, 2]", `{"id": 7}`,
 		},
-		"cut off": {"6f9619ff-8b86-d01..."},
+		"is truncated": {"6f9619ff-8b86-d01..."},
 	} {
 		for _, cell := range cells {
 			list := "user_id,unsubscribed_at\n" + inCSV(cell) + ",2025-02-01\n"
@@ -137,5 +137,5 @@ func TestHashedColumns(t *testing.T) {
 	}
 
 	o := Options{Format: Auto, Permission: "newsletter/email", DenialsOnly: true}
-	hasText(t, "for e-mails", readList(t, o, "Email\n"+hash+"\n")[0].Err, "holds a hash")
+	hasText(t, "for e-mails", readList(t, o, "Email\n"+hash+"\n")[0].Err, "found a hash")
 }

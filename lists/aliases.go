@@ -13,10 +13,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// addOtherIDs adds the row's opt-outs for the further addresses and phone numbers of its person,
-// each for what it is used for: "no advertising" in a list for e-mails ends the permission's
-// purpose for the phone number, and "no e-mails" nothing there. Opt-outs from other channels come
-// last.
+// addOtherIDs copies the row's opt-outs to the person's other addresses and phone numbers, where
+// they apply. In an email list, "no advertising" also withdraws the purpose for the phone number,
+// but "no emails" doesn't. Opt-outs from other channels are appended last.
 func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelDenial,
 	cells []string) {
 	hasDenial := slices.ContainsFunc(row.Events, isDenial)
@@ -48,27 +47,28 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	b.addOtherChannels(row, elsewhere, phones, addresses)
 }
 
-// readWithoutAddress reads a row whose id can't be read, for the reason err. Its opt-outs apply to
-// its phone numbers. A number that only lacks a country can be read as soon as that is known.
+// readWithoutAddress reads a row whose id failed with err, and records its opt-outs under the row's
+// other ids. A phone number that only lacks a country code isn't reported as lost, because
+// Options.Country can fix it.
 func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consentState,
 	cells []string, err error) {
 	cell := l.subjects.cell(cells)
 	phones, _ := l.phonesOf(cells)
 
-	// In a list for phones, a cell without a digit, such as "see mobile", counts as empty.
+	// In a phone list, a cell without digits, such as "see mobile", counts as empty.
 	isForPhones := len(phones) > 0 && isPhoneChannel(l.options.channel())
 	if isForPhones && !strings.ContainsFunc(cell, unicode.IsDigit) {
 		cell = ""
 		err = errNoSubject
 	}
 
-	// An opt-out is lost if the cell stands for a person whom the import can't name.
+	// The opt-out is lost if the cell refers to a real person who can't be identified.
 	isLost := l.subjects.hidesPerson(cell) &&
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
 	if isLost && !isNational {
 		err = rowError(reasonLostDenial,
-			"the row has an opt-out, and %w: correct it, and import it again", err)
+			"%w (the row has an opt-out: correct it, and import it again)", err)
 	}
 
 	if !l.subjects.keepsOptOut(b.subject, err) {
@@ -107,8 +107,8 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	row.Undecided = true
 }
 
-// hidesPerson reports whether an unusable cell stands for somebody whose opt-outs matter. Contacts
-// may lack an address or phone number, but nobody lacks a customer number.
+// hidesPerson reports whether an invalid id cell refers to a person whose opt-outs matter. An empty
+// address or phone number is normal, but an empty customer number isn't.
 func (s *subjectReader) hidesPerson(cell string) bool {
 	if cell != "" {
 		return cell != s.name // a repeated header
@@ -134,9 +134,9 @@ func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 
 func coversEverything(e *consentv1.Event) bool { return isDenial(e) && e.GetScope() == nil }
 
-// deniesGenerally reports whether a row has an opt-out that isn't about single channels. The
-// exports of mailing tools are about e-mails. A row that agrees to calls says of each channel what
-// it means.
+// deniesGenerally reports whether a row has an opt-out that isn't limited to specific channels. It
+// is false for exports from mailing tools, which cover only email, and for rows that explicitly
+// allow another channel.
 func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 	if l.consent.tool.Name != "" {
 		return false
@@ -162,8 +162,8 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 	return found
 }
 
-// copyDenials adds the row's opt-outs of the permission for another id of the person. Of an id that
-// the permission's channel doesn't reach, a general opt-out applies to the whole purpose.
+// copyDenials copies the row's opt-outs to another id of the person. If the permission's channel
+// doesn't use that kind of id, a general opt-out is widened to the whole purpose.
 func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	if strings.EqualFold(id, strings.TrimSpace(b.subject)) {
 		return
@@ -176,7 +176,7 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 		isNarrow := event.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE ||
 			(event.GetScope() != nil && !isGeneral)
 
-		// A bounce of a mail, or an opt-out from a newsletter, says nothing about a phone.
+		// An email bounce or a newsletter opt-out doesn't apply to a phone number.
 		missesPhone := isPhone && !isReached && isNarrow
 		if !isOwn || missesPhone {
 			continue
@@ -188,17 +188,16 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	}
 }
 
-// readFurther returns the further ids in a cell: none if it is empty, a mark for a missing value,
-// or an advertising id of zeros. Further ids only add opt-outs, so an id is returned in each
-// spelling under which it may be recorded. A cell that can't be read is an error: the opt-outs of
-// its id would be lost.
-func (s *subjectReader) readFurther(cells []string) ([]string, error) {
+// readAlias returns the alias in a cell, or nothing for an empty cell, a missing-value marker or
+// an all-zero advertising id. Aliases only add opt-outs, so it returns every form under which the
+// alias may be stored. An invalid cell is an error, because the alias's opt-outs would be missed.
+func (s *subjectReader) readAlias(cells []string) ([]string, error) {
 	cell := strings.TrimSpace(cells[s.column])
 	if cell == "" || isMissingID(cell) || subjectid.IsHiddenDevice(cell) {
 		return nil, nil
 	}
 	if s.isPhone && !isPlainAddress(cell) && !isHash(cell) {
-		return s.readFurtherPhone(cell)
+		return s.readAliasPhone(cell)
 	}
 	if digits := ungroup(cell); digits != "" {
 		return []string{cell, digits}, nil
@@ -209,16 +208,16 @@ func (s *subjectReader) readFurther(cells []string) ([]string, error) {
 		return nil, err
 	}
 	if len(found) > 1 {
-		return nil, rowError(reasonSeveralSubjects, "a cell holds several further ids of the "+
-			"person: give each a column of its own")
+		return nil, rowError(reasonSeveralSubjects, "several aliases in one cell: put each in "+
+			"a separate column")
 	}
 
-	restored, _ := subjectid.Restore(found[0]) // servers of earlier releases don't restore it
+	restored, _ := subjectid.Restore(found[0]) // older servers don't restore aliases
 	return slices.Compact([]string{found[0], restored}), nil
 }
 
-// readFurtherPhone returns the phone number in a cell as it is written, and in the E.164 form.
-func (s *subjectReader) readFurtherPhone(cell string) ([]string, error) {
+// readAliasPhone returns the phone number in a cell as it is written, and in the E.164 form.
+func (s *subjectReader) readAliasPhone(cell string) ([]string, error) {
 	if isNull(cell) {
 		return nil, nil
 	}
@@ -241,9 +240,8 @@ func (s *subjectReader) readFurtherPhone(cell string) ([]string, error) {
 // HasFurtherColumns reports whether Options.FurtherColumns names a column.
 func (r *Reader) HasFurtherColumns() bool { return len(r.options.FurtherColumns) > 0 }
 
-// UnusedIDColumns returns the columns that may hold further ids of the people by their names, and
-// that neither Options.Column nor Options.FurtherColumns names. It is empty unless only ids are
-// read.
+// UnusedIDColumns returns the columns whose names suggest aliases, but that aren't selected by
+// Options.Column or Options.FurtherColumns. It is empty unless only ids are read.
 func (r *Reader) UnusedIDColumns() (names []string) {
 	for _, f := range r.files {
 		l, isList := f.layout.(*subjectLayout)
@@ -264,7 +262,7 @@ func (r *Reader) UnusedIDColumns() (names []string) {
 	return names
 }
 
-// idName matches the folded names of columns with numbers of customers and accounts.
+// idName matches the folded names of customer and account id columns.
 var idName = regexp.MustCompile(`^(?:customer|kunden?|user|` +
 	`(?:customer|client|kunden?|klant|member|mitglieds?|user|benutzer|nutzer|account|subscriber|` +
 	`contact|person|cookie|device|visitor|distinct|anonymous|userpseudo)` +

@@ -13,58 +13,57 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// A cell that a tool has damaged looks like the id of a stranger. A legitimate interest would allow
-// that stranger, and an opt-out would be recorded for nobody. So such a cell is unusable.
+// This file rejects ids that an export tool has mangled. A mangled id looks like an unknown person:
+// a legitimate interest would allow it, and an opt-out recorded under it would have no effect.
 //
-// Blanks at the ends of an id, and a whole number written as 16.0, are no damage. The server needs
-// that spelling, and finds the other: see subjectid.Restore.
+// Surrounding whitespace and integers written as 16.0 are accepted. The server needs the original
+// form, and looks up the restored form too: see subjectid.Restore.
 
-// errDamagedID is the cause of the errors for such cells.
-var errDamagedID = errors.New("the id is damaged")
+// errDamagedID is wrapped by all errors for mangled ids.
+var errDamagedID = errors.New("malformed id")
 
-// damagedID returns the error for a cell with a fault.
-func damagedID(cell, fault string) error {
+// damagedID returns the error for a mangled id.
+func damagedID(cell, problem string) error {
 	return &RowError{
 		reason: reasonUnusableSubject, cause: errDamagedID,
-		message: "the id " + quoteValue(cell) + " " + fault,
+		message: "the id " + quoteValue(cell) + " " + problem,
 	}
 }
 
-// keepsOptOut reports whether an opt-out is recorded under a cell that has an error. A damaged id
-// may be somebody's all the same: 612 345 678 is a phone number in Spain.
+// keepsOptOut reports whether an opt-out should be recorded under cell despite err. An id that
+// looks mangled may still be real: 612 345 678 is a Spanish phone number.
 func (s *subjectReader) keepsOptOut(cell string, err error) bool {
 	_, isAccepted := consent.NormalizeSubject(cell, false)
 	return errors.Is(err, errDamagedID) && isAccepted && s.hidesPerson(strings.TrimSpace(cell))
 }
 
-// The faults of ids.
+// Descriptions of mangled ids. Each follows the quoted id in an error message.
 const (
-	faultMissing = "is a mark for a missing value: fill in the person's id"
-	faultHeader  = "is the name of the column: remove the repeated header"
-	faultGrouped = "is a number with separators of thousands or a decimal comma: export the ids " +
+	problemMissing = "is a marker for a missing value: fill in the person's id"
+	problemHeader  = "is the column name: remove the repeated header"
+	problemGrouped = "contains thousands separators or a decimal comma: export the ids " +
 		"as text or as integers"
-	faultJoined = "holds several values with a separator between them: export the list as CSV, " +
-		"with the names of its columns in the first line"
-	faultQuoted = "has quotes or brackets around it, as in JSON: write the id alone"
-	faultDrawn  = "is a part of a table that was drawn for display: export the list as CSV"
-	faultCut    = "was cut off for display: export the list as CSV"
+	problemJoined    = "contains several delimited values: export the list as CSV with a header row"
+	problemQuoted    = "is enclosed in quotes or brackets: remove them"
+	problemBorder    = "contains table border characters: export the list as CSV"
+	problemTruncated = "is truncated: export the list as CSV"
 )
 
 // checkID returns an error if a cell without an e-mail address in it can't be used as an id.
 func (s *subjectReader) checkID(cell string) error {
-	if fault := s.faultOf(strings.TrimSpace(cell)); fault != "" {
-		return damagedID(cell, fault)
+	if problem := s.problemOf(strings.TrimSpace(cell)); problem != "" {
+		return damagedID(cell, problem)
 	}
 	return nil
 }
 
-// faultOf returns what is wrong with a trimmed cell, or "".
-func (s *subjectReader) faultOf(id string) string {
-	if fault := faultOfValue(id); fault != "" {
-		return fault
+// problemOf describes the problem with a trimmed id, or returns "" if it is valid.
+func (s *subjectReader) problemOf(id string) string {
+	if problem := problemOfValue(id); problem != "" {
+		return problem
 	}
 	if id == s.name {
-		return faultHeader
+		return problemHeader
 	}
 	if isPlainID(id) {
 		return ""
@@ -74,23 +73,23 @@ func (s *subjectReader) faultOf(id string) string {
 	mayBePhone := s.isPhone || isPhoneChannel(s.channel)
 	switch {
 	case !mayBePhone && ungroup(id) != "":
-		return faultGrouped
+		return problemGrouped
 	case strings.ContainsFunc(id, isBoxDrawing):
-		return faultDrawn
+		return problemBorder
 	case quotedID.MatchString(id):
-		return faultQuoted
+		return problemQuoted
 	case strings.Trim(id, punctuation) == "":
-		return faultMissing
+		return problemMissing
 	case strings.HasSuffix(id, "..."), strings.HasSuffix(id, "…"):
-		return faultCut
+		return problemTruncated
 	case strings.ContainsFunc(id, unicode.IsControl), s.joinsByBar(id),
 		!mayBePhone && joinsNumbers(id):
-		return faultJoined
+		return problemJoined
 	}
 	return ""
 }
 
-// joinsByBar reports whether a bar in an id is a separator of columns that was missed.
+// joinsByBar reports whether a pipe in id is an undetected column delimiter.
 func (s *subjectReader) joinsByBar(id string) bool {
 	switch {
 	case !s.isAlone || s.columnGiven || !strings.Contains(id, bar):
@@ -99,51 +98,53 @@ func (s *subjectReader) joinsByBar(id string) bool {
 		return true
 	}
 
-	// A header with one name shows that there is one column.
+	// A single-column header rules out a missed delimiter.
 	return s.name == "" && !prefixedID.MatchString(id)
 }
 
 var scoreBehindBar = regexp.MustCompile(`\|-?[0-9]+\.[0-9]+(?:\||$)`)
 
-// faultOfValue returns why a trimmed id is nobody's in any format of file, or "".
-func faultOfValue(id string) string {
+// problemOfValue is the part of problemOf that applies to all file formats.
+func problemOfValue(id string) string {
 	switch {
 	case isMissingID(id):
-		return faultMissing
+		return problemMissing
 	case subjectid.IsRounded(id):
 		return subjectid.Rounded
 	}
 
 	// The server applies an opt-out to an address with text around it, so only placeholders count.
-	if _, fault := subjectid.Checkable(id, false); fault != "" && subjectid.Placeholder(id) != "" {
-		return fault
+	_, problem := subjectid.Checkable(id, false)
+	if problem != "" && subjectid.Placeholder(id) != "" {
+		return problem
 	}
 	return ""
 }
 
-// CheckOptOut returns a *RowError if an event is an opt-out that may reach nobody, because its id
-// is a rounded number, a placeholder or a mark for a missing value. Record the event all the same.
+// CheckOptOut returns a *RowError if event is an opt-out that may have no effect, because its id is
+// a rounded number, a placeholder or a missing-value marker. The caller should still record the
+// event.
 func CheckOptOut(event *consentv1.Event) error {
 	id := event.GetSubject()
 	if !isDenial(event) || hasAddress(id) {
 		return nil
 	}
 
-	fault := faultOfValue(strings.TrimSpace(id))
-	if fault == "" {
+	problem := problemOfValue(strings.TrimSpace(id))
+	if problem == "" {
 		return nil
 	}
-	return rowError(reasonLostDenial, "the opt-out may reach nobody, because %w",
-		damagedID(id, fault))
+	return rowError(reasonLostDenial, "the opt-out may have no effect, because %w",
+		damagedID(id, problem))
 }
 
 const punctuation = " !\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"
 
-// isBoxDrawing reports whether a character is a line of a table, as DuckDB and Polars print them.
+// isBoxDrawing reports whether r is a box-drawing character, as in DuckDB and Polars output.
 func isBoxDrawing(r rune) bool { return r >= '\u2500' && r <= '\u257f' }
 
-// isPlainID reports whether an id consists of letters, digits, and hyphens or underscores after
-// the first of these. Almost all ids do, and need no further look.
+// isPlainID reports whether id consists of letters, digits, hyphens and underscores, and starts
+// with a letter or digit. Almost all ids do, and can skip the slower checks.
 func isPlainID(id string) bool {
 	for i := range len(id) {
 		if !isIDByte[id[i]] {
@@ -156,8 +157,8 @@ func isPlainID(id string) bool {
 // isIDByte marks the bytes of a plain id.
 var isIDByte = alphanumericsAnd("-_")
 
-// isMissingID reports whether a trimmed cell is what R, pandas, databases or spreadsheets write for
-// a missing value. Letter case matters: Nat and Na are names.
+// isMissingID reports whether a trimmed cell is a missing-value marker from R, pandas, a database
+// or a spreadsheet. It is case-sensitive, because Nat and Na are names.
 func isMissingID(cell string) bool {
 	switch cell {
 	case "NA", "<NA>", "NaT", "NaN", "nan", "None", "NA_character_", "NA_integer_", "NA_real_",
@@ -175,12 +176,12 @@ var quotedID = regexp.MustCompile(`^(?:` + strings.Join([]string{
 	`(?:\[+|\{)\s*["'].*|\[+[0-9A-Fa-f.-]+`, // the start of an array or object
 	`.*["']\]+|[0-9A-Fa-f.-]+\]+`,           // the end of an array
 	`.*(?:[,;]|,\))`,                        // an item of an array or tuple
-	`b'.*'|(?:np\.\w+|UUID|Decimal)\(.*\)`,  // as Python prints values
-	`'[0-9]+|#[A-Z/0]+[!?]`,                 // a spreadsheet's text or failed formula
+	`b'.*'|(?:np\.\w+|UUID|Decimal)\(.*\)`,  // a Python repr
+	`'[0-9]+|#[A-Z/0]+[!?]`,                 // a spreadsheet's text prefix or formula error
 }, "|") + `)$`)
 
-// ungroup returns the digits of a whole number with separators of thousands or a decimal comma,
-// and "" for any other text.
+// ungroup returns the digits of an integer formatted with thousands separators or a decimal comma.
+// It returns "" for any other text.
 func ungroup(text string) string {
 	if text == "" || !isDigit(text[0]) {
 		return ""
@@ -202,8 +203,8 @@ var (
 	notDigits = regexp.MustCompile(`[^0-9]+`)
 )
 
-// joinsNumbers reports whether a text is a row of values: a number with something behind a
-// separator, or anything with a score behind one. A leading zero begins a phone number.
+// joinsNumbers reports whether text looks like an unsplit row: it starts with a number and a
+// separator, or has a decimal score after a separator. Phone numbers are excluded.
 func joinsNumbers(text string) bool {
 	return strings.ContainsAny(text, " ;,") && joinedNumbers.MatchString(text) &&
 		!isSpacedPhone(text)
@@ -212,8 +213,8 @@ func joinsNumbers(text string) bool {
 var joinedNumbers = regexp.MustCompile(
 	`^(?:0|[1-9][0-9]*)(?:\.0+)?[ ;,]|^[^+0(].*[ ;,]-?[0-9]+\.[0-9]+(?:[ ;,]|$)`)
 
-// isSpacedPhone reports whether a text is written like a phone number that begins with the code of
-// its country or area, without a plus or a zero: 1 555 123 4567.
+// isSpacedPhone reports whether text looks like a phone number without a leading + or 0, such as 1
+// 555 123 4567.
 func isSpacedPhone(text string) bool {
 	const fewestDigits, mostDigits = 7, 15
 	digits := len(notDigits.ReplaceAllString(text, ""))
@@ -223,22 +224,22 @@ func isSpacedPhone(text string) bool {
 
 var (
 	spacedPhone = regexp.MustCompile(`^[0-9]{1,3}(?:[ -](?:[0-9]+|\([0-9]+\)))+$`)
-	// numberedValue matches a number before a date, and the number of a row before an id.
+	// numberedValue matches a number followed by a date, or a row number followed by an id.
 	numberedValue = regexp.MustCompile(` [0-9]{4}-[0-9]{2}-[0-9]{2}|^[0-9] [0-9]+$`)
 )
 
-// hasControlSeparator reports whether a control character that is no space stands between the
-// values of a cell, as Hive's byte 1 does. Removing it would join them.
+// hasControlSeparator reports whether a cell contains values separated by a non-whitespace control
+// character, such as Hive's \x01. Stripping that character would merge the values.
 func hasControlSeparator(cell string) bool {
 	return strings.ContainsFunc(strings.TrimFunc(cell, unicode.IsControl), isControlSeparator)
 }
 
 func isControlSeparator(r rune) bool { return r < ' ' && !unicode.IsSpace(r) }
 
-// isHash reports whether a text is written like a hash: MD5, SHA-1, SHA-256 or SHA-512 in
-// hexadecimal, or SHA-256 in base64.
+// isHash reports whether text looks like a hash: MD5, SHA-1, SHA-256 or SHA-512 in hex, or SHA-256
+// in base64.
 func isHash(text string) bool {
-	text = strings.TrimPrefix(strings.TrimPrefix(text, "0x"), `\x`) // of SQL Server and PostgreSQL
+	text = strings.TrimPrefix(strings.TrimPrefix(text, "0x"), `\x`) // SQL Server, PostgreSQL
 	switch len(text) {
 	case 32, 40, 64, 128:
 		return strings.Trim(text, "0123456789abcdefABCDEF") == ""
@@ -248,11 +249,11 @@ func isHash(text string) bool {
 	return false
 }
 
-var errHashedAddress = rowError(reasonUnusableSubject, "the row holds a hash, and no e-mail "+
-	"address: export the addresses, or name the column if the records are under the same hashes")
+var errHashedAddress = rowError(reasonUnusableSubject, "found a hash instead of an email "+
+	"address: export the addresses, or specify the id column if the records use the same hashes")
 
-// HashedColumns returns the columns that are named after e-mail addresses or phone numbers, but had
-// hashes in the rows read so far. A hash matches only the records under the same hash.
+// HashedColumns returns the email and phone columns that contained hashes in the rows read so far.
+// A hash matches only records stored under the same hash.
 func (r *Reader) HashedColumns() (names []string) {
 	for _, f := range r.files {
 		for _, s := range subjectReadersOf(f.layout) {
@@ -264,13 +265,13 @@ func (r *Reader) HashedColumns() (names []string) {
 	return names
 }
 
-// subjectReadersOf returns the readers of a layout's columns with ids.
+// subjectReadersOf returns the readers for a layout's id and alias columns.
 func subjectReadersOf(l layout) []subjectReader {
 	subjects := mainSubjectReader(l)
 	if subjects == nil {
 		return nil
 	}
-	return append([]subjectReader{*subjects}, subjects.further...)
+	return append([]subjectReader{*subjects}, subjects.aliases...)
 }
 
 // mainSubjectReader returns the reader of a layout's id column, or nil if it has none.

@@ -11,8 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// tool describes the exports of a mailing tool where they differ from the general column names, as
-// tools.yaml explains.
+// tool describes a mailing tool's export format. tools.yaml documents the fields.
 type tool struct {
 	Name                   string
 	Headers                []string
@@ -46,21 +45,21 @@ func (r *columnRole) UnmarshalText(name []byte) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%q is no role", name)
+	return fmt.Errorf("unknown role %q", name)
 }
 
 // UnmarshalText reads one of statusNames.
 func (s *status) UnmarshalText(name []byte) (err error) {
 	if *s = statusNames[string(name)]; *s == statusMissing {
-		err = fmt.Errorf("%q is no status", name)
+		err = fmt.Errorf("unknown status %q", name)
 	}
 	return err
 }
 
-// ownerColumns are the columns of many tools in which the owner writes texts.
+// ownerColumns matches common free-text columns.
 const ownerColumns = "*note *notes comment comments memo description customfield* extra* misc"
 
-// toolColumns are columns of many tools about something else.
+// toolColumns matches common columns that are unrelated to consent.
 const toolColumns = ownerColumns + " tag tags taglist label labels list lists emaillists segment " +
 	"segments group groups category categories metadata " +
 	"utm* *ip ip*address *host *rate *count *score *code *timezone *source* " +
@@ -68,12 +67,12 @@ const toolColumns = ownerColumns + " tag tags taglist label labels list lists em
 	"organization associatedcompany jobtitle zipcode zip extid foreignid linkedin twitter skypeid " +
 	"mailingstreet mailingcity mailingstate* mailingzip* mailingcountry message adtracking"
 
-// auditColumns are the columns that consentd audit adds to a list. They repeat the records, so they
-// are no answers of the people.
+// auditColumns are the columns that consentd audit adds to a list. They only reflect stored
+// records, so they are never read as consents or opt-outs.
 var auditColumns = []string{"decision", "reason", "basis", "obligations", "failedconditions",
 	"remedy", "advice"}
 
-// detectTool returns the tool that wrote a file with this header, or a tool without a name.
+// detectTool returns the tool that writes this header, or the zero tool.
 func detectTool(header []string) tool {
 	folded := make([]string, len(header))
 	for i, name := range header {
@@ -90,7 +89,8 @@ func detectTool(header []string) tool {
 	return tool{}
 }
 
-// roleOf returns the role of a column in the tool's exports, and whether the tool states it.
+// roleOf returns the role of a column in the tool's exports. isOwn is set if the role is
+// definitive.
 func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 	folded := foldName(name)
 	if role, known := t.Columns[folded]; known {
@@ -105,12 +105,13 @@ func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 	isNeutral := role == roleUnclear &&
 		!p.has(denialWords|endedWord|notWord|limitWord|wishWord|allowWord)
 	if isTool && isNeutral && matchesName(toolColumns, folded) {
-		return roleOther, false // the owner may have added it
+		return roleOther, false // may be a custom column
 	}
 	return role, t.Name != "" && role == roleOther
 }
 
-// matchesName reports whether a folded name is one of a list, in which * matches any letters.
+// matchesName reports whether a folded name matches one of the space-separated glob patterns in
+// list.
 func matchesName(list, folded string) bool {
 	return slices.ContainsFunc(strings.Fields(umlauts.Replace(list)), func(own string) bool {
 		isOne, _ := path.Match(own, folded)
