@@ -14,7 +14,7 @@ import (
 )
 
 var errOtherRow = errors.New(
-	"another row of this person can't be used, so an opt-out could be missed")
+	"another row of this person is invalid, so an opt-out could be missed")
 
 // person holds the aliases from all rows of one subject. An opt-out under any of them applies
 // to each of these rows.
@@ -26,7 +26,7 @@ type person struct {
 	decisive []string // see decisiveIDs
 }
 
-// people are the subjects that have aliases or unusable rows, by personKey.
+// people holds the subjects that have aliases or invalid rows, keyed by personKey.
 type people map[string]*person
 
 func personKey(subject string) string {
@@ -76,14 +76,14 @@ func (all people) add(row *lists.Row) {
 	p.unusable = p.unusable || row.Err != nil
 	for _, id := range row.AlsoKnownAs {
 		if len(p.ids) == 0 || p.ids[len(p.ids)-1] != id {
-			p.ids = append(p.ids, strings.Clone(id)) // it shares the memory of its line
+			p.ids = append(p.ids, strings.Clone(id)) // don't retain the whole line
 		}
 	}
 }
 
-// setFurtherIDs sets the aliases that a row's questions name, or rejects the row.
-func (a *Auditor) setFurtherIDs(ctx context.Context, row *Row) (err error) {
-	row.further = row.AlsoKnownAs
+// setAliases sets the aliases to send with a row's checks, or rejects the row.
+func (a *Auditor) setAliases(ctx context.Context, row *Row) (err error) {
+	row.aliases = row.AlsoKnownAs
 	if a.people == nil || row.Rejected != nil {
 		return nil //nolint:nilerr // the row is reported as rejected
 	}
@@ -92,16 +92,16 @@ func (a *Auditor) setFurtherIDs(ctx context.Context, row *Row) (err error) {
 	case p == nil:
 	case p.unusable:
 		row.Rejected = errOtherRow
-	case len(p.ids) <= maxFurtherIDs:
-		row.further = p.ids
+	case len(p.ids) <= maxAliases:
+		row.aliases = p.ids
 	default:
-		row.further, err = a.decisiveIDs(ctx, *row, p)
+		row.aliases, err = a.decisiveIDs(ctx, *row, p)
 	}
 	return err
 }
 
-// decisiveIDs returns as many of a person's ids as one question takes: the first group with which
-// the person isn't allowed, or else the last group.
+// decisiveIDs picks the aliases for a person who has more than one check accepts. It returns the
+// first batch that causes a denial, or else the last batch.
 func (a *Auditor) decisiveIDs(ctx context.Context, row Row, p *person) ([]string, error) {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
@@ -109,7 +109,7 @@ func (a *Auditor) decisiveIDs(ctx context.Context, row Row, p *person) ([]string
 		return p.decisive, nil
 	}
 
-	for row.further = range slices.Chunk(p.ids, maxFurtherIDs) {
+	for row.aliases = range slices.Chunk(p.ids, maxAliases) {
 		explanations, err := a.explainOnce(ctx, []*Row{&row})
 		if err != nil {
 			return nil, err
@@ -118,6 +118,6 @@ func (a *Auditor) decisiveIDs(ctx context.Context, row Row, p *person) ([]string
 			break
 		}
 	}
-	p.decisive = row.further
+	p.decisive = row.aliases
 	return p.decisive, nil
 }

@@ -1,5 +1,8 @@
-// Package audit decides for each subject of a mailing list whether it may still be contacted, and
-// how a denial could change.
+// Package audit checks whether each person on a mailing list may still be contacted, and suggests a
+// remedy for each denial.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package audit
 
 import (
@@ -20,36 +23,37 @@ import (
 
 const (
 	chunkRows         = 1_000
-	chunks            = 2   // that are decided at the same time
-	maxSupposedEvents = 100 // the server's limit for one call
-	maxFurtherIDs     = 7   // and for one question
+	chunks            = 2   // chunks checked concurrently
+	maxSupposedEvents = 100 // the server's limit per call
+	maxAliases        = 7   // the server's limit per check
 )
 
 // Options configure an Auditor.
 type Options struct {
 	Permission   string // required
-	SimilarGoods bool   // what is advertised is similar to what the people bought
-	RecordsOnly  bool   // the events of the list are ignored
-	Detailed     bool   // each row needs its own failed conditions, as NewWriter writes them
+	SimilarGoods bool   // the advertised products are similar to past purchases
+	RecordsOnly  bool   // ignore the events in the list
+	Detailed     bool   // fetch each row's failed conditions, which NewWriter needs
 	// EveryRow is for a table in which a person has many rows. No row is a duplicate then, so a
 	// Summary counts rows instead of people, and NewAllowedWriter keeps every allowed row.
 	EveryRow bool
-	// DatesIn is the zone of Reason.Months, which need Detailed too. Nil leaves them out.
+	// DatesIn is the time zone for Reason.Months, which also requires Detailed. If it is nil,
+	// months aren't counted.
 	DatesIn *time.Location
 }
 
-// Auditor decides every row of a list and keeps their order.
+// Auditor checks every row of a list, and reports the results in list order.
 type Auditor struct {
 	o      Options
 	server *client.Client
 	list   *lists.Reader
-	groups *lists.SubjectGroups // all rows by subject; nil if only the records count
-	people people               // nil without further columns
+	groups *lists.SubjectGroups // rows grouped by subject; nil with RecordsOnly
+	people people               // nil without alias columns
 	known  knownExplanations
 }
 
-// New returns an auditor. It reads the whole list to compare rows, unless only the records count
-// and the list has no further columns.
+// New returns an auditor. It reads the whole list to group the rows by person, unless RecordsOnly
+// is set and the list has no alias columns.
 func New(server *client.Client, list *lists.Reader, o Options) (*Auditor, error) {
 	a := &Auditor{o: o, server: server, list: list, known: knownExplanations{
 		detailed: o.Detailed, samples: map[answer]*consentv1.Explanation{},
@@ -74,9 +78,9 @@ type Row struct {
 	Answer   *consentv1.Explanation // nil for a rejected row
 	Rejected error                  // why the row can't be used
 
-	checked client.Result      // by the records alone
-	events  []*consentv1.Event // of the list
-	further []string           // the aliases in its questions
+	checked client.Result      // the result from stored records only
+	events  []*consentv1.Event // the person's events in the list
+	aliases []string           // the aliases to check
 	month   time.Time          // see deniedIn
 }
 
@@ -86,25 +90,25 @@ func (r *Row) IsAllowed() bool {
 		r.Answer.GetAnswer().GetDecision() == consentv1.Decision_DECISION_ALLOW
 }
 
-// Remedy returns what can be done about the condition that decided on a denial.
+// Remedy returns the remedy for the condition that caused a denial.
 func (r *Row) Remedy() consentv1.Remedy { return r.decided().GetRemedy() }
 
-// deniedIn returns the first day of the month of the blocking event that denies. It is zero if that
-// event has no date, or if none decided, as with an expired consent.
+// deniedIn returns the first day of the month of the blocking event that caused a denial. It is
+// zero if that event is undated, or if there is none, as with an expired consent.
 func deniedIn(x *consentv1.Explanation, zone *time.Location) (month time.Time) {
 	// The events are sorted oldest first, so the newest blocking event with a date wins.
 	for _, decidedBy := range x.GetDecidedBy() {
 		event := decidedBy.GetEvent()
 		if zone != nil && !event.GetUndated() && consent.EventKind(event.GetKind()).IsDenial() {
 			at := event.GetOccurredAt().AsTime().In(zone)
-			// The hour is noon, because a change of the clocks may skip midnight.
+			// Use noon, because a DST transition may skip midnight.
 			month = time.Date(at.Year(), at.Month(), 1, 12, 0, 0, 0, zone)
 		}
 	}
 	return month
 }
 
-// decided returns the condition that decided on a denial, or nil.
+// decided returns the condition that caused a denial, or nil.
 func (r *Row) decided() *consentv1.FailedCondition {
 	for _, failed := range r.Answer.GetFailed() {
 		if failed.GetReason() == r.Answer.GetAnswer().GetReason() {
@@ -200,7 +204,7 @@ func (a *Auditor) read() (*chunk, error) {
 		}
 		if len(row.events) > maxSupposedEvents && row.Rejected == nil {
 			// A dropped event could be a withdrawal.
-			row.Rejected = fmt.Errorf("the list has %d events of this id, and at most %d can be "+
+			row.Rejected = fmt.Errorf("the list has %d events for this id, but only %d can be "+
 				"checked without an import: import the list first", len(row.events),
 				maxSupposedEvents)
 		}
@@ -211,13 +215,13 @@ func (a *Auditor) read() (*chunk, error) {
 	return c, nil
 }
 
-// Summary counts the rows of a list. Each counts once: as rejected if it can't be used, else as a
-// duplicate if an earlier row had the same subject, else as allowed or denied.
+// Summary tallies the rows of a list. Each row counts once, under the first outcome that applies:
+// rejected, duplicate, and then allowed or denied.
 type Summary struct {
 	Rows       int            `json:"rows"`
 	Allowed    int            `json:"allowed"`
 	Denied     int            `json:"denied"`
-	ByReason   map[string]int `json:"by_reason"` // of those allowed and denied
+	ByReason   map[string]int `json:"by_reason"` // allowed and denied rows by reason
 	Rejected   int            `json:"rejected"`
 	Duplicates int            `json:"duplicates"`
 
@@ -225,14 +229,14 @@ type Summary struct {
 	Reasons map[string]Reason `json:"-"`
 }
 
-// Reason describes the rows with a reason. Remedy and advice are those of a denial.
+// Reason describes the rows that share a decision reason. Remedy and Advice apply only to denials.
 type Reason struct {
 	Number  consentv1.Reason
 	Allowed bool
 	Remedy  consentv1.Remedy
 	Advice  string
-	// Months has the number of people by the month of the blocking event that denies them. Those
-	// whose rows have events aren't in it.
+	// Months counts the denied people by the month of their blocking event. It excludes people with
+	// events in the list.
 	Months map[time.Time]int
 }
 
@@ -278,7 +282,8 @@ func (r *Row) Reason() string {
 	return strings.TrimPrefix(r.Answer.GetAnswer().GetReason().String(), "REASON_")
 }
 
-// MissingProof returns the options that could prove more consents: most tools' exports lack them.
+// MissingProof returns the unset options that could validate more consents, by supplying evidence
+// that most exports lack.
 func (s *Summary) MissingProof(o lists.Options) (missing []lists.Option) {
 	if o.DenialsOnly || o.SubjectsOnly || o.IsBought() {
 		return nil

@@ -20,13 +20,13 @@ type ColumnUse struct {
 	Server    *client.Client
 	Tenant    string // the tenant of Server
 	Question  client.Segment
-	IsLasting bool // as in lists.ColumnUse
+	IsLasting bool // see lists.ColumnUse
 }
 
 // ConfirmColumn calls [lists.Reader.ConfirmColumn] with a server's records. The command line and
 // the console both use it, so they choose columns in the same way. Call it before New.
 func ConfirmColumn(ctx context.Context, list *lists.Reader, use ColumnUse) error {
-	// The server doesn't report a denied extra call, because the command can do without it.
+	// Mark the calls as optional, so that the server doesn't report a missing role.
 	ctx = metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	return list.ConfirmColumn(ctx, serverRecords(use), lists.ColumnUse{
 		Permission: use.Question.Permission, IsLasting: use.IsLasting,
@@ -61,8 +61,8 @@ func (s serverRecords) Check(ctx context.Context, ids []string) ([]consent.Reaso
 	return reasons, nil
 }
 
-// markUnsupported returns errors.ErrUnsupported for an error that a retry would get too: the server
-// is older, the caller lacks the role, or the tenant has no policy yet.
+// markUnsupported maps permanent errors to errors.ErrUnsupported: the server is too old, the caller
+// lacks the role, or the tenant has no policy yet.
 func markUnsupported(err error) error {
 	isFinal := slices.Contains([]codes.Code{
 		codes.Unimplemented, codes.PermissionDenied, codes.NotFound, codes.FailedPrecondition,

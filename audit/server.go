@@ -18,26 +18,26 @@ import (
 )
 
 const (
-	concurrency   = 8   // concurrent calls of Explain for a chunk
-	explainedRows = 125 // rows of one call
+	concurrency   = 8   // concurrent Explain calls per chunk
+	explainedRows = 125 // rows per Explain call
 )
 
-// decide gets the answers for some rows. An explanation costs more than a check, so it is only
-// requested where the answer of a check doesn't tell enough.
+// decide fetches the answers for rows. Explain costs more than a check, so it is called only for
+// rows that need more detail.
 func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 	questions := make([]client.Question, len(rows))
 	for i, row := range rows {
-		if err := a.setFurtherIDs(ctx, row); err != nil {
+		if err := a.setAliases(ctx, row); err != nil {
 			return err
 		}
 		questions[i] = client.Question{
 			Subject: row.Subject, Permission: a.o.Permission,
-			SimilarGoods: a.o.SimilarGoods, AlsoKnownAs: client.NewIDs(row.further...),
+			SimilarGoods: a.o.SimilarGoods, AlsoKnownAs: client.NewIDs(row.aliases...),
 		}
 	}
 
-	// The audit can do without this call: a server doesn't report it if the caller may explain, and
-	// not check. Then all results have errors.
+	// The check is optional, so the server doesn't report a caller that may only explain. For such
+	// a caller, every result has an error, and all rows fall back to Explain.
 	extra := metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	var checked []client.Result
 	err := a.server.Retry(extra, func(ctx context.Context) (err error) {
@@ -68,7 +68,8 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 	return group.Wait()
 }
 
-// explain gets explanations for rows, in one call if possible. An unusable row is no error here.
+// explain fetches the explanations for rows, in one call if possible. An invalid row is marked as
+// rejected, and doesn't fail the call.
 func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 	explanations, err := a.explainOnce(ctx, rows)
 	if err != nil {
@@ -88,7 +89,7 @@ func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 		}
 	}
 
-	// The rows that the call hasn't explained get a call each.
+	// Fall back to one call per remaining row.
 	for _, row := range rows[len(explanations):] {
 		if err := a.explain(ctx, []*Row{row}); err != nil {
 			return err
@@ -97,8 +98,8 @@ func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 	return nil
 }
 
-// explainOnce makes one call. It returns the explanations of the first rows: only that of the first
-// one from an older server, and none if the call is too large for several.
+// explainOnce makes one Explain call, and returns the explanations for a prefix of rows. An older
+// server explains only the first row. A batch that is invalid or too large yields none.
 func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Explanation, error) {
 	request := a.explainRequest(rows[0])
 	for _, row := range rows[1:] {
@@ -111,7 +112,7 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 		return err
 	})
 
-	// An invalid question rejects its row. Among several rows, single calls find out which it is.
+	// An invalid request rejects its row. For a batch, the caller retries row by row to find it.
 	if s, _ := status.FromError(err); s.Code() == codes.InvalidArgument && len(rows) == 1 {
 		return []*consentv1.Explanation{{Status: s.Proto()}}, nil
 	}
@@ -126,7 +127,7 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 	explanations := make([]*consentv1.Explanation, len(replies))
 	for i, one := range replies {
 		if len(replies) > len(rows) || len(one.GetExplanations()) != 1 {
-			return nil, errors.New("the server's explanations don't match the questions")
+			return nil, errors.New("the server's explanations don't match the request")
 		}
 		explanations[i] = one.GetExplanations()[0]
 	}
@@ -134,7 +135,8 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 }
 
 func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
-	// The deciding events come with the steps, at several times the cost. Strangers have none.
+	// The deciding events are returned only with the steps, which cost several times as much. So
+	// request them only if a blocking event may have caused the denial.
 	reason := row.checked.Reason
 	mayBeBlocked := reason != consent.ReasonNoConsent &&
 		slices.ContainsFunc(reason.Events(), consent.EventKind.IsDenial)
@@ -143,7 +145,7 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 	return &consentv1.ExplainRequest{
 		Subject: row.Subject, Permissions: []string{a.o.Permission},
 		SimilarGoods: a.o.SimilarGoods, Suppose: row.supposed(), OmitSteps: !isDated,
-		AlsoKnownAs: row.further,
+		AlsoKnownAs: row.aliases,
 	}
 }
 
@@ -162,7 +164,7 @@ func (r *Row) supposed() []*consentv1.Event {
 	return events
 }
 
-// answer is an answer without its time.
+// answer is the time-independent part of a check result, used as a cache key.
 type answer struct {
 	allowed     bool
 	reason      consent.Reason
@@ -174,7 +176,7 @@ func newAnswer(r client.Result) answer {
 	return answer{r.Allowed, r.Reason, r.Basis, r.Obligations}
 }
 
-// knownExplanations has an explanation for each answer so far.
+// knownExplanations caches one explanation per distinct answer.
 type knownExplanations struct {
 	detailed bool // the failed conditions of each row are needed
 
@@ -182,10 +184,10 @@ type knownExplanations struct {
 	samples map[answer]*consentv1.Explanation
 }
 
-// find returns an explanation that also holds for another row with this answer, or nil.
+// find returns a cached explanation that is also valid for row, or nil.
 //
-// Without failed conditions, the policy's first basis allows. Further consents don't change that,
-// so the answer holds with and without those of the list.
+// If no condition failed, the policy's first legal basis allows the use. Additional consents from
+// the list can't change that.
 func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 	if row.checked.Err != nil {
 		return nil
@@ -209,7 +211,7 @@ func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 	return nil
 }
 
-// add keeps a row's explanation, unless the list's events or a later write changed the answer.
+// add caches a row's explanation, unless the list's events or a later write changed the answer.
 func (k *knownExplanations) add(row *Row) {
 	checked, answer := row.checked, row.Answer.GetAnswer()
 	isAllowed := answer.GetDecision() == consentv1.Decision_DECISION_ALLOW

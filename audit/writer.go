@@ -17,14 +17,14 @@ func Columns() []string {
 	}
 }
 
-// Writer writes a list back: all rows with Columns, or the allowed ones as they stand in the list.
+// Writer writes a list back: either all rows with Columns added, or only the allowed rows.
 type Writer struct {
 	out         *lists.Writer
 	allowedOnly bool
 }
 
-// NewWriter returns a writer of all rows. They need an Auditor with Options.Detailed. If defused is
-// set, no spreadsheet executes a cell of the list as a formula.
+// NewWriter returns a writer for all rows, which must come from an Auditor with Options.Detailed.
+// If defused is set, spreadsheet formulas in the list's cells are escaped.
 func NewWriter(w io.Writer, list *lists.Reader, defused bool) (*Writer, error) {
 	open := lists.NewWriter
 	if defused {
@@ -41,7 +41,7 @@ func NewAllowedWriter(w io.Writer, list *lists.Reader) (*Writer, error) {
 	return &Writer{out: out, allowedOnly: true}, err
 }
 
-// Write writes a row, if the writer is for such rows. It returns lists.ErrUnsplit for a row that
+// Write writes a row, unless the writer filters it out. It returns lists.ErrUnsplit for a row that
 // couldn't be split into columns.
 func (w *Writer) Write(row *Row) error {
 	switch {

@@ -19,46 +19,46 @@ import (
 // grounds. It proves a consent to an authority (Art. 5(2), 7(1) GDPR).
 type DecisionReport struct {
 	Subject, Permission string
-	At                  time.Time // The report is about this time.
+	At                  time.Time // the time that the report is about
 	IsNow               bool
 
 	Allowed bool
 	Partly  bool // allowed only to a business, or for goods similar to those bought
-	// Reason is that of the allowed use if Partly is set.
+	// Reason is the reason for the decision. If Partly is set, it refers to the allowed use.
 	Reason consent.Reason
-	Source string    // of the rule, as in docs/decisions.md; "" if unknown
-	Since  time.Time // of the consent or the opt-out that decided; zero if no event did
-	// Unknown is set if entries of that time have been removed since, or can't be read. Nothing was
-	// allowed then, as far as anybody can prove.
+	Source string    // the rule's legal source (docs/decisions.md); "" if unknown
+	Since  time.Time // the time of the deciding consent or opt-out; zero if none
+	// Unknown is set if events from that time have been removed or can't be read, so that no
+	// permission can be proven.
 	Unknown bool
 	Unclear bool // see PastDecision
 
 	// Elsewhere is the answer under a linked id, if that allows more.
 	Elsewhere *Answer
 
-	// Then is what a check answered at the past time, if that was different: because something was
-	// recorded later, or retracted since.
+	// Then is the answer that a check returned at the time, if it differs because events were
+	// recorded or retracted later.
 	Then *consentv1.Answer
-	// Policy is the version that decided, without its document, or nil if there is none.
-	// ByLaterRules is set if the time is before the first version, so that the newest decided.
+	// Policy is the policy version that was applied, without its document, or nil if there is none.
+	// ByLaterRules is set if At precedes the first version, in which case the newest is applied.
 	Policy       *consentv1.Policy
 	ByLaterRules bool
 
-	// Events are those about the permission, but for uses, oldest first.
+	// Events lists the events for the permission, oldest first, excluding uses.
 	Events []*consentv1.RecordedEvent
 
 	policy    *consent.Policy            // the rules of that version
-	newest    *consent.Policy            // for the sender of a letter, and the texts of notices
-	lastSale  *consent.Date              // at that time; it may follow from the day of another fact
+	newest    *consent.Policy            // supplies the letter's sender and the notice texts
+	lastSale  *consent.Date              // as of At; may be derived from another attribute's date
 	elsewhere []*consentv1.RecordedEvent // see replayer
-	mayDiffer bool                       // linked ids may allow more, and the server can't say
+	mayDiffer bool                       // the server is too old to answer for linked ids
 
 	guardianRefused bool // see hasGuardianRefusal
 
-	// leftOther is set if an opt-out of other advertising at the address decided. Events lacks that
-	// opt-out, so history has all events of the id.
-	leftOther bool
-	history   []*consentv1.RecordedEvent
+	// byOtherOptOut is set if the denial comes from an opt-out from other advertising to the same
+	// address. That opt-out isn't in Events, so history then holds all of the id's events.
+	byOtherOptOut bool
+	history       []*consentv1.RecordedEvent
 }
 
 // DecisionReport returns the report on a permission at a time. The zero time is now.
@@ -139,9 +139,9 @@ func (r *DecisionReport) setAnswer(answer Answer, isLinked bool) {
 	}
 }
 
-// setGrounds adds the time of the event behind the answer, and the source of the rule that decided.
-// Both come from the replayer, and only if it arrives at the server's reason. It also notes a
-// guardian's refusal.
+// setGrounds adds the time of the deciding event and the rule's legal source. Both come from the
+// local replay, and are used only if it agrees with the server's reason. It also notes a guardian's
+// refusal.
 func (r *DecisionReport) setGrounds(replay *replayer, today Answer) {
 	r.elsewhere = replay.elsewhere
 	history := historyAt(replay.events, consent.TimeOf(r.At))
@@ -160,12 +160,12 @@ func (r *DecisionReport) setGrounds(replay *replayer, today Answer) {
 	r.lastSale = decision.record.Expand(replay.names).Attributes.LastSale
 	if optOut := replay.otherOptOut(decision, question); optOut != nil {
 		r.Since = optOut.OccurredAt.Std()
-		r.leftOther = true
+		r.byOtherOptOut = true
 		r.history = replay.subject.Events
 	}
 
-	// Several bases may fail for the same reason, under different laws. The age may have replaced
-	// the reason, and then no step of the deciding basis has it.
+	// Several bases may fail for the same reason under different laws, so prefer the deciding
+	// basis. It may have no matching step if decideWithAge replaced the reason.
 	for _, step := range decision.explanation.Steps {
 		if !step.Matched || step.Reason != r.Reason {
 			continue
@@ -177,8 +177,8 @@ func (r *DecisionReport) setGrounds(replay *replayer, today Answer) {
 	}
 }
 
-// aboutPermission returns the events about a permission that aren't uses, with the corrected ones
-// and the proofs that an erasure kept. They name no other permission.
+// aboutPermission returns the events that cover a permission, including retracted events and
+// retained proofs, but not uses or links. Other permissions are removed from their scopes.
 func aboutPermission(
 	events []*consentv1.RecordedEvent, permission string,
 ) (list []*consentv1.RecordedEvent) {
@@ -201,7 +201,7 @@ func aboutPermission(
 	return list
 }
 
-// consentEvent returns the consent that decided, or that an opt-out ended; nil if there was none.
+// consentEvent returns the deciding consent, or the consent that an opt-out ended, or nil.
 func (r *DecisionReport) consentEvent() *consentv1.RecordedEvent {
 	until := r.At
 	if isConsentReason(r.Reason) && !r.Since.IsZero() {
@@ -219,14 +219,14 @@ func (r *DecisionReport) consentEvent() *consentv1.RecordedEvent {
 	return nil
 }
 
-// denialEvent returns the opt-out that decided, or nil if it wasn't one under this id.
+// denialEvent returns the deciding opt-out, or nil if none was recorded under this id.
 func (r *DecisionReport) denialEvent() *consentv1.RecordedEvent {
 	if r.Since.IsZero() {
 		return nil
 	}
 
 	events := r.Events
-	if r.leftOther {
+	if r.byOtherOptOut {
 		events = r.history
 	}
 
@@ -239,7 +239,7 @@ func (r *DecisionReport) denialEvent() *consentv1.RecordedEvent {
 	return nil
 }
 
-// isConsentReason reports whether the time behind a reason is that of a consent.
+// isConsentReason reports whether the deciding event for reason is a consent.
 func isConsentReason(reason consent.Reason) bool {
 	switch reason {
 	case consent.ReasonConsent, consent.ReasonUnconfirmed, consent.ReasonExpired,
@@ -249,8 +249,8 @@ func isConsentReason(reason consent.Reason) bool {
 	return false
 }
 
-// facts returns the facts about the person that applied, and the event with the age. Any of them
-// may have ruled out a basis, whatever the reason is.
+// facts returns the person's attributes as of the report's time, and the event with the birth date.
+// All attributes are included, because any of them may have ruled out a legal basis.
 func (r *DecisionReport) facts() (all *consentv1.Attributes, born *consentv1.RecordedEvent) {
 	all = &consentv1.Attributes{}
 	learned := slices.Concat(LearnedLater(r.Events, r.At), r.elsewhere)
@@ -281,12 +281,12 @@ func (r *DecisionReport) facts() (all *consentv1.Attributes, born *consentv1.Rec
 	return all, born
 }
 
-func isOfMinor(reason consent.Reason) bool {
+func isAgeReason(reason consent.Reason) bool {
 	return reason == consent.ReasonMinorProtected || reason == consent.ReasonMinorNoGuardian
 }
 
-// HTML writes the report as a page for an authority, in one of Languages. It needs no other file,
-// and names who recorded each event.
+// HTML writes the report as a self-contained page for an authority, in one of Languages. It shows
+// who recorded each event.
 func (r *DecisionReport) HTML(w io.Writer, tag string, zone *time.Location) error {
 	return r.write(w, "report", Letter{Language: tag, Zone: zone})
 }

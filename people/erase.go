@@ -17,7 +17,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Receipt says what an erasure removed of one id, and what stays.
+// Receipt describes what an erasure removed and retained for one id.
 type Receipt struct {
 	Subject string `json:"subject"`
 	// Erased has the number of removed events by kind, such as GRANTED.
@@ -26,17 +26,17 @@ type Receipt struct {
 	// LinkedIDs is the number of other ids that are linked with this one, and weren't erased with
 	// it. Their data stays, unless another command erased it.
 	LinkedIDs int `json:"linked_ids"`
-	// AgeErased is true if the erasure removed a birth date under 18. The person is taken for an adult
-	// if they consent again.
+	// AgeErased is true if the erasure removed a minor's birth date. The person is treated as an
+	// adult if they consent again.
 	AgeErased bool `json:"age_erased,omitzero"`
 }
 
-// Kept are events that an erasure leaves for one reason.
+// Kept counts the events that an erasure retains for one reason.
 type Kept struct {
 	Events map[string]int `json:"events"`
 	Reason string         `json:"reason"`
 	Law    string         `json:"law"`
-	// Until is the time by which the last of them is removed. Nil means that they stay.
+	// Until is when the last of these events is removed. Nil means never.
 	Until *time.Time `json:"until"`
 }
 
@@ -59,8 +59,8 @@ var (
 	}
 )
 
-// Erase writes erasures, and returns a receipt for each. It only says what would happen if the
-// request is for validation. A caller that may erase, and not read, gets no receipts.
+// Erase writes erasures, and returns a receipt for each. With ValidateOnly, the receipts are
+// predictions. A caller without read access gets no receipts.
 func (t *Tenant) Erase(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, []Receipt, error) {
@@ -75,17 +75,17 @@ func (t *Tenant) Erase(
 	if err != nil || readErr != nil {
 		return reply, nil, err
 	}
-	receipts, _ := t.receipts(reading, r, reply, before) // the data is erased, whatever can be read
+	receipts, _ := t.receipts(reading, r, reply, before) // the erasure succeeded regardless
 	return reply, receipts, nil
 }
 
-// holding is what a tenant holds under an id, before or after an erasure.
+// holding is the data stored under an id, before or after an erasure.
 type holding struct {
-	events []*consentv1.RecordedEvent // with the proofs that an erasure kept
-	facts  *consentv1.Attributes      // of the record
+	events []*consentv1.RecordedEvent // includes retained proofs
+	facts  *consentv1.Attributes      // the record's attributes
 }
 
-// receipts returns a receipt for each erasure of a write, given what was held before it.
+// receipts returns a receipt for each erasure in a write, given the data stored before the write.
 func (t *Tenant) receipts(
 	ctx context.Context, r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
 	before []holding,
@@ -95,7 +95,7 @@ func (t *Tenant) receipts(
 		return nil, err
 	}
 
-	// The server removes a long history in steps, some of which follow its reply.
+	// The server erases a long history in steps, and may respond before it has finished.
 	isErasedInSteps := func(h holding) bool { return len(h.events) >= 10_000 }
 	var after []holding
 	if r.GetValidateOnly() || slices.ContainsFunc(before, isErasedInSteps) {
@@ -134,12 +134,12 @@ func (r *Receipt) countEvents(before, after []*consentv1.RecordedEvent, p *conse
 		r.keep(e, p)
 	}
 
-	// The erasure itself is new, so its number is negative.
+	// Drop the kinds that lost no events. The new erasure event has a negative count.
 	maps.DeleteFunc(r.Erased, func(_ string, n int) bool { return n <= 0 })
 }
 
-// isChild reports whether the facts of a record have the birth date of somebody under 18. The last
-// date of the history may be another one: a CRM that repeats its date corrects nothing.
+// isChild reports whether a record's birth date is that of a person under 18. It uses the record,
+// because the last date in the history may be a replay that had no effect.
 func isChild(facts *consentv1.Attributes, now time.Time) bool {
 	born, err := time.Parse(time.DateOnly, facts.GetBirthDate())
 	if err != nil {
@@ -153,7 +153,7 @@ func isChild(facts *consentv1.Attributes, now time.Time) bool {
 	return now.Before(daystart.In(country, born.AddDate(adultAge, 0, 0)))
 }
 
-// holdings returns what is held under each subject of a request.
+// holdings returns the data stored for each subject in a request.
 func (t *Tenant) holdings(
 	ctx context.Context, r *consentv1.WriteEventsRequest, required *consentv1.Consistency,
 ) (all []holding, err error) {
@@ -167,7 +167,7 @@ func (t *Tenant) holdings(
 			return nil, err
 		}
 
-		// A receipt needs the record only for the age, so most people are spared that call.
+		// The record is needed only for the age, so skip the call if there is no birth date.
 		var record *consentv1.SubjectRecord
 		if slices.ContainsFunc(events, hasBirthDate) {
 			if record, err = t.Record(ctx, erasure.GetSubject(), AtLeast(revision)); err != nil {
@@ -179,14 +179,14 @@ func (t *Tenant) holdings(
 	return all, nil
 }
 
-// expectedAfter returns what an erasure would leave of a holding, if it is written at a time.
+// expectedAfter predicts the data that remains after an erasure written at stamp.
 func (h holding) expectedAfter(
 	erasure *consentv1.Event, stamp *timestamppb.Timestamp, p *consent.Policy,
 ) (left holding) {
 	erasure = proto.CloneOf(erasure)
 	erasure.OccurredAt = cmp.Or(erasure.GetOccurredAt(), stamp)
 
-	// The proofs that an earlier erasure kept are no part of the history, and stay as they are.
+	// Proofs retained by an earlier erasure aren't part of the history, and are unaffected.
 	var history []consent.Event
 	var recorded []*consentv1.RecordedEvent
 	for _, e := range h.events {
@@ -199,14 +199,14 @@ func (h holding) expectedAfter(
 	}
 
 	for i, effect := range consent.ErasureEffects(history, EventOf(erasure), p) {
-		isProof := effect.RetainedUntil > timeOf(stamp) // a proof whose time is over goes at once
+		isProof := effect.RetainedUntil > timeOf(stamp) // expired proofs are removed immediately
 		if effect.Folded || effect.Answer != nil || isProof {
 			kept := proto.CloneOf(recorded[i])
 			kept.RetainedUntil = protoevent.Timestamp(effect.RetainedUntil)
 			left.events = append(left.events, kept)
 		}
 
-		// The record keeps its birth date if an event with that date goes on applying.
+		// The record keeps its birth date if an event with that date still applies.
 		born := recorded[i].GetEvent().GetAttributes().GetBirthDate()
 		if effect.Folded && recorded[i].GetRetractedAt() == nil && born == h.facts.GetBirthDate() {
 			left.facts = h.facts
@@ -241,8 +241,8 @@ func (r *Receipt) keep(e *consentv1.RecordedEvent, p *consent.Policy) {
 	}
 }
 
-// isKeptByLaw reports whether an event proves a consent to marketing calls, and the policy has no
-// term of its own for that. The channel's name decides for a permission that it no longer declares.
+// isKeptByLaw reports whether an event proves a consent to marketing calls for which the policy
+// sets no retention period. If the permission is no longer in the policy, its channel name is used.
 func isKeptByLaw(e *consentv1.Event, p *consent.Policy) bool {
 	return slices.ContainsFunc(e.GetScope().GetPermissions(), func(name string) bool {
 		if permission := p.Permission(name); permission != nil {

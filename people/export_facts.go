@@ -24,8 +24,8 @@ func hasUndatedFacts(e *consentv1.Event) bool {
 	return e.GetAttributes() != nil && (e.GetStamped() || e.GetUndated())
 }
 
-// withoutRepeatedFacts leaves out the facts that don't apply here, and would apply elsewhere. They
-// repeat an event that isn't exported, because it was retracted or undone.
+// withoutRepeatedFacts removes attribute values that this tenant ignores, but the target would
+// apply. They are replays of a retracted or undone event, which isn't exported.
 func withoutRepeatedFacts(s *Subject, events []*consentv1.Event) []*consentv1.Event {
 	if !slices.ContainsFunc(events, hasUndatedFacts) {
 		return events
@@ -46,7 +46,7 @@ func withoutRepeatedFacts(s *Subject, events []*consentv1.Event) []*consentv1.Ev
 	return events
 }
 
-// factsAfter returns the facts that another tenant has after some events.
+// factsAfter returns the attributes that another tenant would have after importing events.
 func factsAfter(events []*consentv1.Event) protoreflect.Message {
 	history := asImported(events)
 	c := foldContext(nil, history)

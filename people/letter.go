@@ -10,12 +10,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Letter is the form of a letter to a person. Each letter is a page that needs no other file, with
-// the policy's controller as its sender, the date, and a line for a signature.
+// Letter holds the options for a letter to a person. A letter is a self-contained HTML page, with
+// the policy's controller as the sender, a date and a signature line.
 type Letter struct {
 	Language  string         // one of Languages
 	Zone      *time.Location // nil means UTC
-	Addressee string         // name and postal address, in lines; may be empty
+	Addressee string         // multi-line name and postal address; may be empty
 }
 
 // write writes a template, with the data that body returns as .Body.
@@ -42,8 +42,8 @@ func (l Letter) write(
 	return err
 }
 
-// Confirmation writes a letter that confirms some recorded events to the person, with their answer
-// for each permission. The receipt is that of an erasure, or nil.
+// Confirmation writes a letter that confirms the recorded events to the person, and shows the
+// current answer for each permission. receipt is nil except for an erasure.
 func (f *File) Confirmation(
 	to io.Writer, l Letter, events []*consentv1.Event, receipt *Receipt,
 ) error {
@@ -76,7 +76,8 @@ type pageTexts struct {
 	Lines []textLine
 }
 
-// textLine is a text for some purposes. An empty text is a place to write it by hand.
+// textLine is the policy's text for a group of purposes. An empty Text is rendered as a blank to
+// fill in by hand.
 type textLine struct {
 	For  string // the purposes; empty for all
 	Text string
@@ -101,14 +102,14 @@ var dataQuestions = []struct {
 	},
 }
 
-// dataTexts returns the policy's texts about the data.
+// dataTexts returns the policy's answers to dataQuestions.
 func (w *Renderer) dataTexts() (list []pageTexts) {
 	for _, question := range dataQuestions {
 		lines := w.linesByPurpose(func(p *consent.Permission) string {
 			return question.of(p).In(w.tag)
 		})
 		if len(lines) == 0 {
-			// Without a policy, the question has one line without a text.
+			// Without a policy, print one blank line.
 			lines = []textLine{{}}
 		}
 		list = append(list, pageTexts{w.say(question.name), lines})
@@ -116,14 +117,14 @@ func (w *Renderer) dataTexts() (list []pageTexts) {
 	return list
 }
 
-// linesByPurpose returns the text of each purpose, which is that of its first permission. Purposes
-// with the same text share a line.
+// linesByPurpose returns the text for each purpose, taken from its first permission. Purposes with
+// the same text share a line.
 func (w *Renderer) linesByPurpose(textOf func(*consent.Permission) string) (lines []textLine) {
 	if w.policy == nil {
 		return nil
 	}
 
-	purposes := map[string][]string{} // The key is the text.
+	purposes := map[string][]string{} // keyed by text
 	isDone := map[string]bool{}
 	for i := range w.policy.Permissions {
 		permission := &w.policy.Permissions[i]
@@ -148,7 +149,7 @@ func (w *Renderer) linesByPurpose(textOf func(*consent.Permission) string) (line
 	return lines
 }
 
-// LacksTexts reports whether the letter has places to fill in, for want of texts in the policy.
+// LacksTexts reports whether the letter has blanks to fill in, because the policy lacks some texts.
 func (f *File) LacksTexts() bool {
 	if len(f.Unknown()) == len(f.Subjects) {
 		return false // the letter says only that nothing is recorded
@@ -162,7 +163,7 @@ func (f *File) LacksTexts() bool {
 	return false
 }
 
-// UsesAfterDenials returns how often the letter says that data was used after an opt-out.
+// UsesAfterDenials returns the number of uses after an opt-out that the letter discloses.
 func (f *File) UsesAfterDenials() (n int) {
 	for i := range f.Subjects {
 		for _, v := range f.Subjects[i].Denied {
@@ -174,14 +175,14 @@ func (f *File) UsesAfterDenials() (n int) {
 	return n
 }
 
-// afterDenial says to a person that a use came after their opt-out, against a guardian's refusal,
-// or when they were too young. Otherwise it returns "".
+// afterDenial returns the sentence that tells a person that their data was used after an opt-out,
+// against a guardian's refusal, or while they were too young. It returns "" for other reasons.
 func (w *Renderer) afterDenial(v *PastDecision) string {
 	isByGuardian := v.guardianRefused && v.Reason == consent.ReasonMinorNoGuardian
 	if v.Unclear || isByGuardian {
 		return w.say(w.sentences(v.Reason, v.Permission, v.Unclear, v.guardianRefused).Person)
 	}
-	if isOfMinor(v.Reason) {
+	if isAgeReason(v.Reason) {
 		return w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})
 	}
 	sentence, said := denialWords[v.Reason]
@@ -195,7 +196,7 @@ func (w *Renderer) afterDenial(v *PastDecision) string {
 	return w.dated(sentence, when)
 }
 
-// denialWords say to a person that their opt-out was earlier than a use.
+// denialWords holds the sentences for a use after an opt-out, by reason.
 var denialWords = map[consent.Reason]words{
 	consent.ReasonWithdrawn:         optedOut,
 	consent.ReasonRefused:           optedOut,

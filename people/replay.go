@@ -16,17 +16,17 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// PastDecision says whether a permission was given at a past time, by everything that is recorded
-// today about that time: with events that were entered late, and without retracted ones.
+// PastDecision is the decision for a past time, evaluated in hindsight: it includes events that
+// were recorded late, and excludes retracted events.
 type PastDecision struct {
 	Permission string
 	// Allowed is also set if it was allowed only to a business, or for similar goods.
 	Allowed bool
 	Reason  consent.Reason
-	At      time.Time // The decision is about this time.
-	// Since is the time of the consent or the opt-out that decided, or zero if no event did.
+	At      time.Time // the time that the decision is about
+	// Since is the time of the deciding consent or opt-out, or zero if there is none.
 	Since time.Time
-	// ByLaterRules is set if there was no policy yet, so that the newest one decided.
+	// ByLaterRules is set if no policy existed yet, so the newest was applied.
 	ByLaterRules bool
 	// Unclear is set if the person was too young by a stated age, but may have been old enough.
 	Unclear bool
@@ -39,7 +39,7 @@ type PastDecision struct {
 	record      consent.Record
 }
 
-// widest is the question to which a person's record allows the most.
+// widest is the most permissive check.
 var widest = consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 
 // replayer replays the history of one id to decide for past times. The history is read once for
@@ -55,11 +55,12 @@ type replayer struct {
 	erased consent.Time
 
 	names    *consent.Names
-	policies []*consentv1.Policy       // These are all versions, newest first.
-	bound    map[int64]*consent.Policy // The key is the version.
+	policies []*consentv1.Policy       // all versions, newest first
+	bound    map[int64]*consent.Policy // keyed by version
 
-	// elsewhere are the facts under linked ids that decided the last answers of the server. linked
-	// has the same facts, and a guardian's refusal that is recorded with a date of birth.
+	// elsewhere holds the linked ids' attribute events from the server's last explanation. linked
+	// holds the same events for folding, plus a guardian's refusal under any id that has a birth
+	// date.
 	elsewhere []*consentv1.RecordedEvent
 	linked    []consent.Event
 }
@@ -81,7 +82,7 @@ func (t *Tenant) newReplayer(
 
 		switch event.Kind {
 		case consent.Linked, consent.Unlinked:
-			// The opt-outs that a link shares are among the denials.
+			// Opt-outs from linked ids are passed in denials.
 		case consent.Used:
 			replay.uses = append(replay.uses, event)
 		case consent.Erased:
@@ -100,7 +101,8 @@ func (t *Tenant) newReplayer(
 	return replay, nil
 }
 
-// versionAt returns the policy's version at a time, and before the first one the newest.
+// versionAt returns the policy version in force at a time. For a time before the first version, it
+// returns the newest, and sets isLater.
 func (r *replayer) versionAt(at consent.Time) (version *consentv1.Policy, isLater bool) {
 	for _, p := range r.policies {
 		if timeOf(p.GetPutAt()) <= at {
@@ -113,7 +115,8 @@ func (r *replayer) versionAt(at consent.Time) (version *consentv1.Policy, isLate
 	return r.policies[0], true
 }
 
-// bind reads the policies of some times, and numbers their names and the names in the events.
+// bind loads the policies in force at the given times, and interns the names in them and in the
+// events.
 func (r *replayer) bind(ctx context.Context, t *Tenant, times ...consent.Time) error {
 	for _, at := range times {
 		version, _ := r.versionAt(at)
@@ -132,7 +135,7 @@ func (r *replayer) bind(ctx context.Context, t *Tenant, times ...consent.Time) e
 		}
 	}
 
-	// The policies that were bound first lack the names that were numbered after them.
+	// Update the policies with the names that were interned after they were bound.
 	r.names = foldContext(r.names, r.events).Names
 	for number, policy := range r.bound {
 		r.bound[number] = policy.WithNames(nil, r.names)
@@ -157,8 +160,8 @@ func (t *Tenant) cachedPolicy(
 	return policy, nil
 }
 
-// decideWithAge is decide with a look at the age. The age is the reason of any denial that an adult
-// wouldn't have got, although a check names what the first basis lacks.
+// decideWithAge is like decide, but reports the age as the reason for any denial that an adult
+// wouldn't get. A check would report why the first legal basis failed instead.
 func (r *replayer) decideWithAge(
 	permission string, at consent.Time, q consent.Question,
 ) *PastDecision {
@@ -166,21 +169,21 @@ func (r *replayer) decideWithAge(
 	if decision == nil || decision.Allowed {
 		return decision
 	}
-	isAboutAge := func(failed consent.FailedCondition) bool { return isOfMinor(failed.Reason) }
+	isAboutAge := func(failed consent.FailedCondition) bool { return isAgeReason(failed.Reason) }
 	if !slices.ContainsFunc(decision.explanation.Failed, isAboutAge) {
 		return decision
 	}
 	decision.guardianRefused = hasGuardianRefusal(historyAt(r.events, at), permission)
 
-	// These years make an adult of a person with any day of birth.
+	// Enough years to make any person an adult.
 	const adult = 19
-	if !isOfMinor(decision.Reason) && r.older(adult, false).decide(permission, at, q).Allowed {
+	if !isAgeReason(decision.Reason) && r.older(adult, false).decide(permission, at, q).Allowed {
 		decision.Reason = consent.ReasonMinorProtected
 		decision.Since = time.Time{}
 	}
 
 	// Anna has said that she is 15. She may be almost a year older than her stored date of birth.
-	decision.Unclear = isOfMinor(decision.Reason) &&
+	decision.Unclear = isAgeReason(decision.Reason) &&
 		r.older(1, true).decide(permission, at, q).Allowed
 
 	// The older person's answer changes at other times, so no later use may reuse the decision.
@@ -188,14 +191,14 @@ func (r *replayer) decideWithAge(
 	return decision
 }
 
-// older returns a replayer for the same person, born some years earlier: see bornEarlier.
+// older returns a replayer for the same person with an earlier birth date: see bornEarlier.
 func (r *replayer) older(years int, onlyStated bool) *replayer {
 	older := *r
 	older.events = bornEarlier(r.events, years, onlyStated)
 	older.linked = bornEarlier(r.linked, years, onlyStated)
 
-	// A guardian's refusal under a linked id ends by the age that is recorded there. Its copy among
-	// the events has no such age, and would never end.
+	// A guardian's refusal under a linked id expires by the birth date recorded under that id. Drop
+	// its copy in events, which has no birth date and would never expire.
 	older.events = slices.DeleteFunc(older.events, r.isLinkedRefusal)
 	return &older
 }
@@ -215,8 +218,8 @@ func isRefusal(e consent.Event) bool {
 // hasGuardianRefusal reports whether a guardian's last answer about a permission is a refusal. The
 // events are sorted by time.
 //
-// A refusal has the same reason as a child's consent without an authorisation. But it also denies
-// the consent of somebody who is old enough, so a letter has to tell the two apart.
+// A refusal has the same reason as a child's consent without authorization. But it also overrides
+// the consent of a person who is old enough, so a letter has to distinguish the two.
 func hasGuardianRefusal(events []consent.Event, permission string) bool {
 	for _, event := range slices.Backward(events) {
 		if event.Attributes.GuardianAuthorised != nil && event.Covers(permission) {
@@ -226,7 +229,7 @@ func hasGuardianRefusal(events []consent.Event, permission string) bool {
 	return false
 }
 
-// markGuardianRefusals notes in today's answers for one id which of them a guardian has refused.
+// markGuardianRefusals flags the current answers of f.Subjects[i] that a guardian has refused.
 func (f *File) markGuardianRefusals(i int) {
 	subject := &f.Subjects[i]
 
@@ -244,8 +247,9 @@ func (f *File) markGuardianRefusals(i int) {
 	}
 }
 
-// bornEarlier returns events whose dates of birth are a day less than some years earlier. For one
-// year, that is the earliest date that fits a stated age. With onlyStated, an exact date stays.
+// bornEarlier returns a copy of events with each birth date moved back by years, minus one day.
+// With one year, that is the earliest date that matches a stated age. With onlyStated, real birth
+// dates are unchanged.
 func bornEarlier(events []consent.Event, years int, onlyStated bool) []consent.Event {
 	events = slices.Clone(events)
 	for i, event := range events {
@@ -311,8 +315,8 @@ func (r *replayer) decide(permission string, at consent.Time, q consent.Question
 	return decision
 }
 
-// otherOptOut returns the opt-out of other advertising at the address that is behind a decision on
-// a question, or nil.
+// otherOptOut returns the opt-out that caused a denial, if it was an opt-out from other advertising
+// to the same address. Otherwise it returns nil.
 func (r *replayer) otherOptOut(decision *PastDecision, q consent.Question) *consent.Event {
 	switch decision.Reason {
 	case consent.ReasonWithdrawn, consent.ReasonRefused, consent.ReasonObjected:
@@ -320,7 +324,7 @@ func (r *replayer) otherOptOut(decision *PastDecision, q consent.Question) *cons
 		return nil
 	}
 
-	// An opt-out of other advertising ends no consent.
+	// An opt-out from other advertising never ends a consent.
 	if decision.explanation.Decision.Basis == consent.BasisConsent {
 		return nil
 	}
@@ -421,7 +425,7 @@ func (t *Tenant) deniedUses(
 		return nil, err
 	}
 
-	latest := map[string]decidedUse{} // The key is the permission.
+	latest := map[string]decidedUse{} // keyed by permission
 	denied := map[*consentv1.RecordedEvent]*PastDecision{}
 	for i, use := range uses {
 		at := times[i]
@@ -469,7 +473,7 @@ func usesOf(subject *Subject) (uses []*consentv1.RecordedEvent, times []consent.
 	return uses, times
 }
 
-// decidedUse is the decision on a use, with the number of events and the policy behind it.
+// decidedUse is a cached decision, with the event count and policy version that it depends on.
 type decidedUse struct {
 	decision *PastDecision
 	events   int
@@ -488,7 +492,7 @@ func (r *replayer) reuse(last decidedUse, permission string, at consent.Time) *P
 		// An event lies between the two uses.
 		return nil
 	case last.version != version.GetVersion() || last.decision.ByLaterRules != isLater:
-		// Another policy has come into force, or the first one.
+		// A new policy has come into force.
 		return nil
 	case last.decision.next != 0 && at >= last.decision.next:
 		// Time alone may have changed the answer, as when a consent expires.
@@ -512,8 +516,9 @@ func (t *Tenant) decideUse(
 	if decision == nil || replay.subject.Record.GetLinkedAt() == nil {
 		return decision, nil
 	}
-	// Facts under a linked id may deny an allowed use, or settle an age. Other denials stay.
-	if !decision.Allowed && !isOfMinor(decision.Reason) {
+	// A linked id's attributes can deny an allowed use or clarify the age, but can't lift other
+	// denials.
+	if !decision.Allowed && !isAgeReason(decision.Reason) {
 		return decision, nil
 	}
 
@@ -535,9 +540,9 @@ func (t *Tenant) decideUse(
 	return decision, nil
 }
 
-// AnswersInHindsight returns the answers for a past time, and the version of the policy behind
-// them. Before the first policy, the newest one decides by everything that is recorded today about
-// that time. There are no answers if entries of that time have been removed since.
+// AnswersInHindsight returns the answers for a past time, and the policy version used. For a time
+// before the first policy, it applies the newest policy in hindsight. It returns no answers if
+// events from that time have been removed.
 func (t *Tenant) AnswersInHindsight(
 	ctx context.Context, f *File, at time.Time,
 ) (answers []Answer, version int64, err error) {
@@ -563,8 +568,9 @@ func (t *Tenant) AnswersInHindsight(
 	return answers, policy.GetVersion(), err
 }
 
-// answersAt returns the server's answers to a question about the replayer's id at a past time. It
-// completes the question. It returns consent.ErrPastUnknown if the server can't know the answers.
+// answersAt asks the server for the answers for the replayer's id at a past time. It fills in the
+// subject, time and consistency of question. It returns consent.ErrPastUnknown if the server can't
+// reconstruct the answers.
 func (t *Tenant) answersAt(
 	ctx context.Context, replay *replayer, at consent.Time, question *consentv1.ExplainRequest,
 ) ([]Answer, error) {
@@ -576,7 +582,7 @@ func (t *Tenant) answersAt(
 
 	answers, _, err := t.Answers(ctx, question)
 	if isLater && errors.Is(err, client.ErrInvalid) {
-		return nil, consent.ErrPastUnknown // the server is too old for a time before its policy
+		return nil, consent.ErrPastUnknown // older servers reject a time before the first policy
 	}
 	if err != nil {
 		return nil, err
@@ -591,7 +597,7 @@ func (t *Tenant) answersAt(
 
 	for i := range answers {
 		if isLater {
-			// No check was answered then. An older server has the answer only as a hindsight.
+			// No check could run at that time, and older servers return only the hindsight answer.
 			answers[i] = answers[i].today()
 			answers[i].ByLaterRules = true
 		}
@@ -600,9 +606,9 @@ func (t *Tenant) answersAt(
 	return answers, nil
 }
 
-// timeToAsk returns the time to ask the server about. At the time of a use it is a millisecond
-// earlier, because that use would renew a dormant consent, or end a consent for one use. The time
-// stays if that millisecond would also lose another event, or the policy.
+// timeToAsk returns the time to query the server for. For the time of a use, it steps back one
+// millisecond, because the use itself would renew a dormant consent or consume a single-use
+// consent. It doesn't step back if that would also exclude another event or a policy change.
 func (r *replayer) timeToAsk(at consent.Time) consent.Time {
 	hasEventAt := func(events []consent.Event) bool {
 		return before(events, at-1) != before(events, at)
@@ -614,23 +620,22 @@ func (r *replayer) timeToAsk(at consent.Time) consent.Time {
 	return at
 }
 
-// markAge notes in a past answer that the age denies, and whether that is unclear. The replayer's
-// decision is used only if it rests on the server's reason.
+// markAge records whether the age caused a past denial, and whether that is uncertain. It uses the
+// local replay only if that agrees with the server's reason.
 func (r *replayer) markAge(answer *Answer, at consent.Time) {
 	reason := consent.Reason(answer.today().Widest.GetReason())
 	decision := r.decideWithAge(answer.Permission, at, widest)
 
-	isByAge := decision != nil && isOfMinor(decision.Reason)
+	isByAge := decision != nil && isAgeReason(decision.Reason)
 	if isByAge && decision.explanation.Decision.Reason == reason {
 		answer.Unclear = decision.Unclear
-		answer.byAge = !isOfMinor(reason)
+		answer.byAge = !isAgeReason(reason)
 		answer.guardianRefused = decision.guardianRefused
 	}
 }
 
-// readLinkedFacts gives the replayer the dates of birth and countries under linked ids that decide
-// a question, and a guardian's refusal beside such a date. No other call has them, because consentd
-// doesn't know these ids by name.
+// readLinkedFacts loads the deciding birth dates, countries and guardian refusals of linked ids
+// into the replayer. Only Explain returns them, because linked ids are stored as pseudonyms.
 func (t *Tenant) readLinkedFacts(
 	ctx context.Context, replay *replayer, question *consentv1.ExplainRequest,
 ) error {

@@ -16,7 +16,7 @@ type titles struct {
 	purposes map[string]string
 	// permissions has the distinct title of each permission of the policy.
 	permissions map[string]string
-	// taken has the visible form of these titles.
+	// taken is the set of titles in use, normalized by visible.
 	taken map[string]bool
 }
 
@@ -32,8 +32,8 @@ func (l *lazyTitles) get(w *Renderer) *titles {
 	return l.titles
 }
 
-// newTitles gives each permission of the renderer's policy its title. Only permissions that would
-// share a title get an addition.
+// newTitles assigns a title to each permission in the renderer's policy. Only colliding titles get
+// a qualifier.
 func newTitles(w *Renderer) *titles {
 	t := &titles{
 		w: w, purposes: map[string]string{}, permissions: map[string]string{},
@@ -43,7 +43,7 @@ func newTitles(w *Renderer) *titles {
 		return t
 	}
 
-	twins := map[string][]*consent.Permission{} // The key is the visible form of a plain title.
+	twins := map[string][]*consent.Permission{} // keyed by normalized plain title
 	for i := range w.policy.Permissions {
 		p := &w.policy.Permissions[i]
 		t.purposes[p.Purpose] = t.purpose(p.Purpose)
@@ -88,8 +88,8 @@ func (t *titles) of(name string) string {
 	return plain
 }
 
-// mayBeShared reports whether the plain title of a name outside the policy may be the title of
-// another name. A history can have any name, so those outside the policy aren't known here.
+// mayBeShared reports whether the plain title of a name outside the policy could collide with
+// another title. It is conservative, because a history can contain arbitrary names.
 func (t *titles) mayBeShared(name, plain string) bool {
 	if t.taken[visible(plain)] {
 		return true
@@ -113,7 +113,7 @@ func (t *titles) mayBeShared(name, plain string) bool {
 	return false
 }
 
-// plain returns the title of a permission's purpose with the way of its channel.
+// plain returns the unqualified title of a permission: its purpose, followed by the channel phrase.
 func (t *titles) plain(name string, kind consent.Kind) string {
 	purpose, channel := consent.SplitPermission(name)
 	title := t.purpose(purpose)
@@ -133,12 +133,12 @@ func (t *titles) purpose(name string) string {
 
 	text := asWords(name)
 	if t.w.forStaff && text != "" {
-		text = strings.ToUpper(text[:1]) + text[1:] // names of the policy are ASCII
+		text = strings.ToUpper(text[:1]) + text[1:] // policy names are ASCII
 	}
 	return t.w.quote(text)
 }
 
-// withName returns a title with the exact name behind it, which no other permission has.
+// withName makes a title unique by appending the permission's exact name.
 func (t *titles) withName(title, name string) string {
 	addition := " (" + t.w.say(words{"internal name: ", "interner Name: "}) + name + ")"
 	title += addition

@@ -15,7 +15,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Renderer writes texts about people for staff. File.HTML writes to the people themselves.
+// Renderer renders a person's data as text for staff. File.HTML addresses the person instead.
 type Renderer struct {
 	language language
 	tag      string
@@ -25,7 +25,7 @@ type Renderer struct {
 	titles   *lazyTitles
 }
 
-// AnswerText is an answer in words.
+// AnswerText is a rendered answer.
 type AnswerText struct {
 	Permission string // as in the policy
 	Title      string
@@ -34,22 +34,22 @@ type AnswerText struct {
 	Only       string // what Partly is limited to, such as "Only for similar goods"
 	Unclear    bool   // see PastDecision
 	Why        string
-	Hindsight  *AnswerText // of a past answer: the one by what is known today, if it is another
-	Elsewhere  *AnswerText // under a linked id, if that allows more
+	Hindsight  *AnswerText // the answer in hindsight, if a past answer differs
+	Elsewhere  *AnswerText // a linked id's answer, if it allows more
 }
 
-// EventText is an event in words.
+// EventText is a rendered event.
 type EventText struct {
 	At, Text string
 	Details  []string
-	After    string // of a use after an opt-out, in a letter: when that was
+	After    string // in letters: why a use wasn't allowed
 	Recorded string // when and by whom; empty in texts for the person
 }
 
-// Fact is an attribute of a person in words.
+// Fact is a rendered attribute of a person.
 type Fact struct {
 	Name, Value string
-	Link        string // of Value; an http or https address, or ""
+	Link        string // an HTTP or HTTPS URL for Value, or ""
 }
 
 // Renderer returns the renderer for a person's file, in one of Languages.
@@ -58,8 +58,8 @@ func (f *File) Renderer(tag string) (*Renderer, error) {
 }
 
 // Renderer returns the renderer for a version of the policy, in one of Languages. Version 0 is the
-// newest. If the policy can't be read, permissions have their names instead of titles, because no
-// failed lookup may prevent that an opt-out is recorded.
+// newest. If the policy can't be read, it falls back to permission names instead of titles, so that
+// a failed lookup never prevents recording an opt-out.
 func (t *Tenant) Renderer(
 	ctx context.Context, version int64, tag string, zone *time.Location,
 ) (*Renderer, error) {
@@ -70,7 +70,7 @@ func (t *Tenant) Renderer(
 func newRenderer(tag string, zone *time.Location, p *consent.Policy) (*Renderer, error) {
 	l, known := languages[tag]
 	if !known {
-		return nil, fmt.Errorf("there is no page in the language %q: choose %s", tag,
+		return nil, fmt.Errorf("unsupported language %q: choose %s", tag,
 			strings.Join(Languages(), " or "))
 	}
 	w := Renderer{language: l, tag: tag, zone: cmp.Or(zone, time.UTC), forStaff: true}
@@ -95,10 +95,10 @@ func permissionNames(p *consent.Policy) (names []string) {
 	return names
 }
 
-// Policy returns the policy of the words, or nil if it can't be read.
+// Policy returns the renderer's policy, or nil if it couldn't be read.
 func (w *Renderer) Policy() *consent.Policy { return w.policy }
 
-// Often says that the same use happened several times, given the text of one.
+// Often summarizes repeated uses. what is the text for a single use.
 func (w *Renderer) Often(what string, times int, first, last time.Time) string {
 	from, to := w.day(first.In(w.zone)), w.day(last.In(w.zone))
 	if from == to {
@@ -110,7 +110,7 @@ func (w *Renderer) Often(what string, times int, first, last time.Time) string {
 	}), what, times, from, to)
 }
 
-// Time returns a time in the zone of the words.
+// Time formats t in the renderer's time zone.
 func (w *Renderer) Time(t time.Time) string { return w.time(timestamppb.New(t)) }
 
 // Month returns the month and the year of a time, in the time's own zone.
@@ -118,7 +118,7 @@ func (w *Renderer) Month(t time.Time) string {
 	return fmt.Sprint(w.say(months[t.Month()-1]), " ", t.Year())
 }
 
-// use says how the data was used: for a message, a call or something else.
+// use returns the sentence for a use: a message, a call or any other kind.
 func (w *Renderer) use(scope *consentv1.Scope) words {
 	for _, name := range scope.GetPermissions() {
 		_, channel := consent.SplitPermission(name)
@@ -137,7 +137,7 @@ func (w *Renderer) use(scope *consentv1.Scope) words {
 	return staffEventWords[consent.Used]
 }
 
-// Kept says why an erasure keeps events, with the law.
+// Kept returns the reason why an erasure retains events, with its legal citation.
 func (w *Renderer) Kept(k Kept) string {
 	text := k.Reason
 	if known, found := keptWords[k.Reason]; found {
@@ -146,8 +146,8 @@ func (w *Renderer) Kept(k Kept) string {
 	return text + " (" + w.source(k.Law) + ")"
 }
 
-// Answers returns the answer for each permission, and the version of the policy. The request names
-// the subject, and may name a past time or suppose events.
+// Answers returns the answer for each permission, and the policy version. The request must set the
+// subject, and may set a past time or hypothetical events.
 func (t *Tenant) Answers(
 	ctx context.Context, r *consentv1.ExplainRequest,
 ) (answers []Answer, version int64, err error) {
@@ -167,7 +167,7 @@ func (t *Tenant) Answers(
 		return nil, 0, err
 	}
 
-	// The replies are paired by their order, so they have to be about the same permissions.
+	// The two responses are paired by index, so they must cover the same permissions.
 	version = first.GetPolicyVersion()
 	if second.GetPolicyVersion() != version ||
 		len(first.GetExplanations()) != len(second.GetExplanations()) ||
@@ -205,7 +205,7 @@ func noAnswer(x *consentv1.Explanation) error {
 	return fmt.Errorf("no answer for %s: %s", x.GetPermission(), x.GetStatus().GetMessage())
 }
 
-// keptWords say to staff and to the person why an erasure keeps events.
+// keptWords translates the retention reasons, for both staff and the person.
 var keptWords = map[string]words{
 	keptDenials.Reason: {
 		"opt-outs, so that no advertising is sent again",

@@ -11,16 +11,16 @@ import (
 
 // Similar returns the recorded addresses that differ by one typo from an address without a record.
 //
-// consentd has only pseudonyms, so Similar checks each possible address. Reading their records
-// would enter thousands of strangers in the log of reads. It misses a person whose answers are all
-// those of a stranger.
+// consentd stores only pseudonyms, so Similar runs a check for each candidate. Reading their
+// records instead would add thousands of entries to the audit log. It misses a person whose answers
+// all equal those of an unknown person.
 func (t *Tenant) Similar(ctx context.Context, address string) (similar []string, err error) {
 	p, err := t.policyOf(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
 
-	// A check takes at most 64 permissions. With 500 ids, its reply has less than 4 MiB.
+	// A check accepts at most 64 permissions. With 500 ids, the response stays under 4 MiB.
 	const maxPermissions, perCall = 64, 500
 	permissions := permissionNames(p.Policy)
 	permissions = permissions[:min(len(permissions), maxPermissions)]
@@ -42,11 +42,11 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 			return nil, err
 		}
 
-		// The address itself has no record, so its answers are those of a stranger.
+		// The address itself has no record, so its answers are the baseline for an unknown person.
 		stranger := reply.GetItems()[0].GetResults()
 		for i, item := range reply.GetItems()[1:] {
-			isStranger := slices.EqualFunc(item.GetResults(), stranger, hasSameReason)
-			if item.GetStatus() == nil && !isStranger {
+			isUnknown := slices.EqualFunc(item.GetResults(), stranger, hasSameReason)
+			if item.GetStatus() == nil && !isUnknown {
 				similar = append(similar, ids[i])
 			}
 		}
@@ -54,8 +54,9 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 	return similar, nil
 }
 
-// typos returns the texts from which one typo leads to a text: a letter too many, too few or
-// wrong, two swapped, or another ending. Digits stay, because another number is another name.
+// typos returns the strings that are one typo away from text: an extra, missing, wrong or swapped
+// letter, or another top-level domain. Digits aren't varied, because a different number means a
+// different person.
 func typos(text string) (meant []string) {
 	// The number of typos grows with the length.
 	const maxBytes = 128
@@ -74,7 +75,7 @@ func typos(text string) (meant []string) {
 	return slices.DeleteFunc(slices.Compact(meant), func(one string) bool { return one == text })
 }
 
-// typosAt returns the texts that differ from a text by one typo at an offset, which may be its end.
+// typosAt returns the variants of text with one typo at offset i, which may be len(text).
 func typosAt(text string, i int) (meant []string) {
 	if i < len(text) && !utf8.RuneStart(text[i]) {
 		return nil
