@@ -54,7 +54,7 @@ func TestAuditCountsDenials(t *testing.T) {
 	grantAndConfirm(t, addr, "berta@example.com", "carla@example.com", "dora@example.com")
 	list := clitest.WriteFile(t, "list.csv", statusList)
 	got := clitest.Ask(t, addr, "audit", list, "--permission", "newsletter/email")
-	for _, want := range []string{"--format auto uses its consents too", "consentd import"} {
+	for _, want := range []string{"--format auto to use its consents too", "consentd import"} {
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, want) {
 			t.Errorf("exit code %d, want %q in\n%s", got.Code, want, got.Stderr)
 		}
@@ -125,7 +125,7 @@ func TestShopAuditAndImport(t *testing.T) {
 		"newsletter/email",
 	)
 	if unversioned.Code != cli.ExitDone ||
-		!strings.Contains(unversioned.Stderr, "--notice-version says which notice was shown") {
+		!strings.Contains(unversioned.Stderr, "hint: add --notice-version N") {
 		t.Errorf("an audit without the notice's version: %+v", unversioned)
 	}
 
@@ -345,8 +345,8 @@ func TestAuditOfRecords(t *testing.T) {
 	got := clitest.Ask(t, addr, "audit", list, "--permission", "newsletter/post", "--column",
 		"Mail")
 	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, "LEGITIMATE_INTEREST  ALLOW") ||
-		!strings.Contains(got.Stderr, "Next: --out") ||
-		!strings.Contains(got.Stderr, "only the records and the list") {
+		!strings.Contains(got.Stderr, "hint: add --out") ||
+		!strings.Contains(got.Stderr, "only recorded events and the list") {
 		t.Errorf("%+v", got)
 	}
 	out := clitest.Decode[AuditOutput](

@@ -31,41 +31,40 @@ import (
 
 // follower records a stream of events.
 //
-// It writes the lines that are there while the next ones arrive. So a single event is recorded at
-// once, and those of a fast stream together. It uses live imports: a line may be sent again, and
-// the server allows for clocks that differ.
+// It writes the available lines while the next ones arrive, so a lone event is recorded immediately
+// and a fast stream is batched. It uses live imports, which tolerate resent lines and clock skew.
 //
-// A position means that its line and all before it are recorded. So a line that the server can't
-// take yet keeps its position and all later ones, while later lines are recorded nevertheless: a
-// consent that waits for a restore holds up no withdrawal. All kept lines are then sent again in
-// their order, because the server dates an opt-out from the future at its arrival. That may be
-// before the time of the consent that it overrides.
+// Printing a position acknowledges its line and all earlier lines. If the server can't accept a
+// line yet, no position is printed from that line on, but later lines are still recorded: a consent
+// that waits for a restore never delays a withdrawal. The whole backlog is then resent in order.
+// That is necessary because the server dates a future opt-out at its arrival, which may be before
+// the consent that it must override.
 //
 // While the server rejects consents, the follower sends only blocking events, and retries the first
-// kept line as a probe. If the backlog fills up meanwhile, it drops lines instead of making a
-// withdrawal wait behind them. It prints no position from then on, and fails once the probe
-// succeeds, so that the source is read again from its checkpoint.
+// line of the backlog as a probe. If the backlog fills up, it drops lines rather than delay a
+// withdrawal. It prints no position from then on, and fails once the probe succeeds, so that the
+// source is read again from its checkpoint.
 type follower struct {
 	cli     *cli.Context
 	strict  bool
-	server  *cli.Connection // nil before the first answer
-	cluster string          // the only one that may take the lines; empty until a server names it
-	number  uint64          // of the import
-	epoch   uint64          // of the last reply's revision; a restore changes it
-	open    []streamLine    // from the first one on that isn't settled
-	last    string          // position printed last
+	server  *cli.Connection // nil until connected
+	cluster string          // the pinned cluster id; empty until a server reports it
+	number  uint64          // the import number
+	epoch   uint64          // from the last response; a restore changes it
+	open    []streamLine    // the backlog, starting at the first unsettled line
+	last    string          // the last position printed
 
-	retryAt   time.Time // zero if no line is kept
-	hindrance string    // why lines are kept, as it was reported
-	isHeld    bool      // the server rejects consents
-	dropped   int       // the number of lines that were removed from a full backlog
+	retryAt    time.Time // zero if no retry is pending
+	waitReason string    // the last reported reason for waiting
+	isHeld     bool      // the server rejects consents
+	dropped    int       // the number of lines that were removed from a full backlog
 
 	recorded, leftOut int
-	uncovered         map[string]bool // names that were reported
-	isWrong           bool            // one of them fails the command, because of --strict
+	uncovered         map[string]bool // undefined names that were already reported
+	failsStrict       bool            // an undefined name was seen with --strict
 
-	lostOptOuts int    // recorded under an id that may be nobody's
-	firstLost   string // the line of the first
+	lostOptOuts int    // opt-outs recorded under a mangled id
+	firstLost   string // the first such line
 }
 
 const (
@@ -78,10 +77,10 @@ const (
 // followEvents records the events of standard input until it ends.
 func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []string) error {
 	if len(args) != 1 || args[0] != "-" {
-		return cli.UsageErrorf("--follow reads standard input alone: write 'consentd import - --follow'")
+		return cli.UsageErrorf("--follow requires standard input: run 'consentd import - --follow'")
 	}
-	if flag := flagUnfitForFollow(cmd, f); flag != "" {
-		return cli.UsageErrorf("--follow reads events as JSON, one a line: leave out --%s", flag)
+	if flag := flagConflictingWithFollow(cmd, f); flag != "" {
+		return cli.UsageErrorf("--%s can't be combined with --follow", flag)
 	}
 
 	// A signal doesn't end the reader: the follower decides when to stop.
@@ -104,25 +103,25 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	if stream.number != 0 {
 		undo = fmt.Sprintf(" (to undo it: consentd import --undo %d)", stream.number)
 	}
-	c.Messagef("consentd: %s recorded, %d left out%s", cli.CountOf(stream.recorded, "event"),
+	c.Messagef("consentd: %s recorded, %d rejected%s", cli.CountOf(stream.recorded, "event"),
 		stream.leftOut, undo)
 
 	switch {
 	case err != nil:
 		return err
 	case stream.recorded == 0 && stream.leftOut > 0:
-		return errors.New("no event could be used")
+		return errors.New("all events were rejected")
 	case stream.lostOptOuts > 0:
-		return fmt.Errorf("%s may reach nobody, the first in %s: correct the ids, and send these "+
-			"events again", cli.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
-	case stream.isWrong:
+		return fmt.Errorf("%s may have no effect, starting at %s: correct the ids, and resend "+
+			"the events", cli.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
+	case stream.failsStrict:
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	return nil
 }
 
-// flagUnfitForFollow returns a given flag that --follow can't use, or "" if there is none.
-func flagUnfitForFollow(cmd *cobra.Command, f *importFlags) string {
+// flagConflictingWithFollow returns a set flag that conflicts with --follow, or "".
+func flagConflictingWithFollow(cmd *cobra.Command, f *importFlags) string {
 	usable := []string{"follow", "strict", "notice-version"}
 	if f.format == string(lists.NDJSON) {
 		usable = append(usable, "format")
@@ -144,8 +143,8 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 		from := len(f.open)
 		lines = f.receive(ctx, lines)
 
-		// Usually only the new lines are sent. The kept lines are sent again when their retry is
-		// due, and in the last round.
+		// Normally only new lines are sent. The backlog is resent when a retry is due, and in the
+		// last round.
 		isLast := ctx.Err() != nil || slices.ContainsFunc(f.open, streamLine.isUnreadable)
 		if isLast || !time.Now().Before(f.retryAt) {
 			from = 0
@@ -163,8 +162,8 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 			return f.unreadableError(at)
 		}
 		if f.dropped > 0 && f.open[0].settled && !slices.ContainsFunc(f.open, isUrgent) {
-			return fmt.Errorf("writes have resumed, but %s were dropped meanwhile, of which only "+
-				"the blocking events are recorded: start again %s",
+			return fmt.Errorf("writes have resumed, but %s were dropped from the backlog (only "+
+				"their blocking events were recorded): restart %s",
 				cli.CountOf(f.dropped, "line"), f.resumeText())
 		}
 		if isLast {
@@ -173,39 +172,40 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 	}
 
 	if len(f.open) > 0 {
-		return fmt.Errorf("interrupted before %s was recorded (%s): start again %s",
-			f.open[0].name(), f.hindrance, f.resumeText())
+		return fmt.Errorf("interrupted before %s was recorded (%s): restart %s",
+			f.open[0].name(), f.waitReason, f.resumeText())
 	}
 	return nil
 }
 
-// unreadableError says why the stream stops at the open line with an index, and how to go on.
+// unreadableError returns the error that stops the stream at f.open[at], with instructions for
+// resuming.
 func (f *follower) unreadableError(at int) error {
 	line := &f.open[at]
 	if errors.Is(line.err, errSourceFailed) {
-		return fmt.Errorf("%w. Start again %s", line.err, f.resumeText())
+		return fmt.Errorf("%w. Restart %s", line.err, f.resumeText())
 	}
 	if _, isUncovered := errors.AsType[*cli.ExitError](line.err); isUncovered {
-		return fmt.Errorf("%s: %w. Correct the name, or apply a policy that has it, and "+
-			"start again %s", line.name(), line.err, f.resumeText())
+		return fmt.Errorf("%s: %w. Correct the name, or apply a policy that defines it, and "+
+			"restart %s", line.name(), line.err, f.resumeText())
 	}
 
 	// Starting after this line would also skip the open lines before it, which may be opt-outs.
 	if at > 0 {
 		return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nDon't skip it yet, "+
-			"because earlier lines aren't recorded either: start again %s", line.name(), line.err,
+			"because earlier lines aren't recorded either: restart %s", line.name(), line.err,
 			f.resumeText())
 	}
-	return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nCorrect it and start "+
-		"again %s. Or record it with 'consentd record', and start after it", line.name(),
+	return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nCorrect it and "+
+		"restart %s, or record it with 'consentd record' and restart after it", line.name(),
 		line.err, f.resumeText())
 }
 
-// receive waits for a line, and adds all that are there. It returns nil in place of a closed
-// channel.
+// receive waits for a line or a retry, and adds the available lines to the backlog. It returns
+// lines, or nil once the channel is closed.
 func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan streamLine {
-	// The backlog stays full only if the server takes no blocking events either. Reading on would
-	// then record nothing.
+	// The backlog stays full only if the server also rejects blocking events, so reading more would
+	// be pointless.
 	incoming := lines
 	if len(f.open) >= maxOpenLines {
 		incoming = nil
@@ -231,7 +231,7 @@ func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan 
 	return lines
 }
 
-// add adds a line. It leaves out a consent that can't be used.
+// add appends a line to the backlog. An invalid consent is reported and skipped.
 func (f *follower) add(line streamLine) {
 	if line.err != nil && onlyAllows(line.event) {
 		f.leaveOut(&line, fmt.Sprintf("%v (%s)", line.err, rowReason(line.err)))
@@ -242,8 +242,8 @@ func (f *follower) add(line streamLine) {
 	f.open = append(f.open, line)
 }
 
-// leaveOut reports a consent that can't be used. As in any import, it stops nothing: a withdrawal
-// may follow.
+// leaveOut reports and skips an invalid consent. The stream continues, because a withdrawal may
+// follow.
 func (f *follower) leaveOut(line *streamLine, reason string) {
 	f.cli.Messagef("consentd: %s: rejected: %s", line.name(), reason)
 	line.settled = true
@@ -252,8 +252,8 @@ func (f *follower) leaveOut(line *streamLine, reason string) {
 	f.leftOut++
 }
 
-// record writes the open lines from an index on, as far as the server takes them. The index 0 means
-// a retry. It returns only errors that a retry would get too.
+// record writes f.open[from:], as far as the server accepts the lines. A from of 0 retries the
+// whole backlog. It returns only permanent errors.
 func (f *follower) record(ctx context.Context, from int) error {
 	var err error
 	if f.isHeld && from == 0 && len(f.open) > 0 {
@@ -271,9 +271,9 @@ func (f *follower) record(ctx context.Context, from int) error {
 
 	switch {
 	case err == nil:
-		if f.retryAt.IsZero() && f.hindrance != "" {
-			f.hindrance = ""
-			f.cli.Messagef("consentd: going on")
+		if f.retryAt.IsZero() && f.waitReason != "" {
+			f.waitReason = ""
+			f.cli.Messagef("consentd: writes resumed")
 		}
 		return nil
 	case f.isPermanent(err):
@@ -289,7 +289,7 @@ func anyLine(streamLine) bool { return true }
 
 func isUrgent(line streamLine) bool { return line.isUrgent }
 
-// probe sends the first kept line, and ends the hold unless the server rejects it again.
+// probe resends the first line of the backlog, and clears isHeld if the server accepts it.
 func (f *follower) probe(ctx context.Context) error {
 	f.isHeld = false
 	err := f.write(ctx, f.open[:1], anyLine)
@@ -298,7 +298,7 @@ func (f *follower) probe(ctx context.Context) error {
 		return err
 	}
 
-	// A recorded opt-out may have to override the probe, so it needs another acknowledgement.
+	// Resend the later lines, because an opt-out among them may have to override the probe.
 	for i := range f.open[1:] {
 		f.open[1+i].reopen()
 	}
@@ -317,7 +317,7 @@ func (f *follower) shrinkBacklog() error {
 		}
 	}
 
-	// The probe stays, with the opt-outs that have to be sent again after it.
+	// Keep the probe, and the opt-outs that must be resent after it.
 	probe := people.EventOf(f.open[0].event)
 	kept := slices.DeleteFunc(f.open[1:], func(line streamLine) bool {
 		event := people.EventOf(line.event)
@@ -333,7 +333,7 @@ func (f *follower) shrinkBacklog() error {
 	dropped := len(f.open) - 1 - len(kept)
 	if f.dropped == 0 && dropped > 0 {
 		f.cli.Messagef("consentd: the backlog of %d lines is full: recording only blocking events, "+
-			"and dropping other lines. Once writes resume, start again %s",
+			"and dropping other lines. Once writes resume, restart %s",
 			maxOpenLines, f.resumeText())
 	}
 	f.dropped += dropped
@@ -350,33 +350,34 @@ func (f *follower) isPermanent(err error) bool {
 	case codes.Unavailable, codes.DeadlineExceeded:
 		return apierrors.IsOtherCluster(err)
 	default:
-		// Before the first connection, the error is in the settings, such as a wrong --ca.
+		// Before the first connection, assume a configuration error, such as a wrong --ca.
 		return f.server == nil
 	}
 }
 
-// reportWaiting reports each new reason why lines are kept.
+// reportWaiting prints why lines are being held back, unless the reason is unchanged.
 func (f *follower) reportWaiting(err error) {
 	text, _ := f.cli.ErrorText(err)
 	reason, _ := cli.StatusDetails(status.Convert(err))
 	if f.epoch != 0 && reason == "" && status.Code(err) == codes.Unavailable {
-		// A server that stops cuts new connections off, as a program with another protocol does.
-		text = fmt.Sprintf("no consentd answers at %s any more", f.cli.Addr)
+		// A stopping server closes new connections, which would be misreported as a protocol
+		// mismatch.
+		text = fmt.Sprintf("lost the connection to %s", f.cli.Addr)
 	}
-	if text == f.hindrance {
+	if text == f.waitReason {
 		return
 	}
 
-	f.hindrance = text
+	f.waitReason = text
 	if f.dropped > 0 {
-		f.cli.Messagef("consentd: waiting, and dropping lines: %s", text)
+		f.cli.Messagef("consentd: waiting (dropping lines): %s", text)
 	} else {
-		f.cli.Messagef("consentd: waiting, and nothing is lost: %s", text)
+		f.cli.Messagef("consentd: waiting (no events lost): %s", text)
 	}
 }
 
-// write writes some events of successive lines, and notes which lines are settled. It gives up an
-// attempt after --timeout, and goes on after a signal until then.
+// write sends the selected lines, and marks those that are settled. It ignores cancellation, so
+// that an attempt can finish after a signal, within --timeout.
 func (f *follower) write(
 	ctx context.Context, lines []streamLine, selected func(streamLine) bool,
 ) error {
@@ -422,7 +423,7 @@ func (f *follower) write(
 	return nil
 }
 
-// selectLines returns the lines with a usable event that is selected.
+// selectLines returns the selected lines that have a valid event.
 func selectLines(lines []streamLine, selected func(streamLine) bool) []*streamLine {
 	var found []*streamLine
 	for i := range lines {
@@ -433,7 +434,7 @@ func selectLines(lines []streamLine, selected func(streamLine) bool) []*streamLi
 	return found
 }
 
-// importRows yields a row of an import for each line.
+// importRows yields an ImportRow for each line.
 func importRows(lines []*streamLine) iter.Seq2[*consentv1.ImportRow, error] {
 	return func(yield func(*consentv1.ImportRow, error) bool) {
 		for _, line := range lines {
@@ -445,7 +446,7 @@ func importRows(lines []*streamLine) iter.Seq2[*consentv1.ImportRow, error] {
 	}
 }
 
-// noteEpoch keeps the epoch of a reply's revision, and warns if a restore has changed it.
+// noteEpoch tracks the epoch in a response's revision, and warns if a restore has changed it.
 func (f *follower) noteEpoch(revision string) {
 	at, err := consent.ParseRevision(revision)
 	if err != nil || at.Index == 0 {
@@ -459,8 +460,9 @@ func (f *follower) noteEpoch(revision string) {
 	f.epoch = at.Epoch
 }
 
-// inOwnCluster returns a context whose streams are refused by all clusters but the first one. The
-// client would change to another cluster, and a position would then skip lines in the first.
+// inOwnCluster returns a context that pins calls to the first cluster seen. Otherwise the client
+// could fail over to another cluster, and a printed position would acknowledge lines that the first
+// cluster never got.
 func (f *follower) inOwnCluster(ctx context.Context) (context.Context, error) {
 	if f.cluster == "" {
 		asked, cancel := context.WithTimeout(ctx, f.cli.Timeout)
@@ -476,7 +478,7 @@ func (f *follower) inOwnCluster(ctx context.Context) (context.Context, error) {
 	return metadata.AppendToOutgoingContext(ctx, apierrors.ClusterHeader, f.cluster), nil
 }
 
-// settle notes the result of a line.
+// settle applies the server's result for a line.
 func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	refused := result.GetStatus()
 	if refused == nil {
@@ -508,7 +510,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		// The lines from now on belong to a new import.
 		f.number = 0
 	default:
-		// A retry wouldn't help. A consent is left out, and any other event stops the stream.
+		// A retry wouldn't help. A consent is skipped, and any other event stops the stream.
 		if onlyAllows(line.event) {
 			f.leaveOut(line, cli.StatusText(refused))
 		} else {
@@ -525,8 +527,8 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	}
 }
 
-// noteUncovered notes which lines have a name that no policy has. A blocking event with one
-// keeps its position, because it changes no answer. Each name in a consent is reported once.
+// noteUncovered handles names that no policy defines. A blocking event with such a name has no
+// effect, so its line isn't acknowledged. For other events, each name is reported once.
 func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*streamLine) {
 	for _, name := range names {
 		kind := name.GetKind()
@@ -542,7 +544,7 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 				}
 			case !f.uncovered[key]:
 				f.uncovered[key] = true
-				f.isWrong = f.isWrong || f.strict
+				f.failsStrict = f.failsStrict || f.strict
 				f.cli.Messagef("consentd: %s: %s: correct the name, and send the event again",
 					line.name(), cli.UncoveredText(kind, name.GetName(), isDenial))
 			}
@@ -553,7 +555,7 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 // printPositions prints the positions of the lines that are settled, up to the first that isn't.
 func (f *follower) printPositions() error {
 	settled := 0
-	var out bytes.Buffer // written at once, so that a killed command leaves no half of a position
+	var out bytes.Buffer // a single write, so that a kill can't leave a partial position
 	for ; settled < len(f.open) && f.open[settled].settled; settled++ {
 		line := &f.open[settled]
 		f.countRecorded(line)
@@ -567,8 +569,8 @@ func (f *follower) printPositions() error {
 	return err
 }
 
-// countRecorded counts the event of a settled line, and reports an opt-out with a damaged id. The
-// stream goes on, because sending the line again wouldn't repair the id, and other opt-outs follow.
+// countRecorded counts the event of a settled line, and reports an opt-out with a mangled id. The
+// stream continues, because a retry wouldn't repair the id, and other opt-outs may follow.
 func (f *follower) countRecorded(line *streamLine) {
 	if line.event == nil {
 		return
@@ -585,10 +587,10 @@ func (f *follower) countRecorded(line *streamLine) {
 	f.firstLost = cmp.Or(f.firstLost, line.name())
 }
 
-// resumeText says where the stream has to begin again.
+// resumeText describes where to resume the stream.
 func (f *follower) resumeText() string {
 	if f.last == "" {
 		return "from the same position"
 	}
-	return "after the position " + f.last
+	return "after position " + f.last
 }

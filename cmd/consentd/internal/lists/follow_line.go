@@ -25,12 +25,12 @@ import (
 type streamLine struct {
 	number   uint64
 	position string
-	after    string           // the last position before it
-	event    *consentv1.Event // nil for a line with a position alone, and for an unreadable one
+	after    string           // the most recent position before this line
+	event    *consentv1.Event // nil for a position-only or unparsable line
 	err      error            // why the event can't be recorded
 
-	settled  bool // it is recorded, or left out
-	isUrgent bool // it has a blocking event or blocking attributes that aren't recorded yet
+	settled  bool // recorded or skipped
+	isUrgent bool // has an unrecorded blocking event or blocking attributes
 }
 
 // reopen marks a line with a usable event as not recorded.
@@ -58,13 +58,12 @@ func (l *streamLine) name() string {
 
 const (
 	maxStreamLine = 256 << 10 // bytes
-	// maxClockLead is the time by which the clock of the source may be ahead. A consent from the
-	// future is recorded once its time has come.
+	// maxClockLead is how far the source's clock may be ahead. A consent dated up to that far in
+	// the future is held until its time.
 	maxClockLead = 10 * time.Second
 )
 
-// readStream sends the lines of a stream, and closes the channel after the last one that can be
-// read.
+// readStream parses the input into lines, and closes the channel at EOF or after a read error.
 func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<- streamLine) {
 	defer close(lines)
 	scanner := bufio.NewScanner(in)
@@ -81,7 +80,7 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 		case more || scanner.Err() == nil: // a blank line, or the end
 			continue
 		case errors.Is(scanner.Err(), bufio.ErrTooLong):
-			line.err = fmt.Errorf("it has more than %d KiB", maxStreamLine>>10)
+			line.err = fmt.Errorf("line exceeds %d KiB", maxStreamLine>>10)
 		default:
 			line.err = scanner.Err()
 		}
@@ -110,8 +109,8 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 		return line
 	}
 
-	// An import takes a blocking event without a time for a repeated one. This one is new: it applies
-	// from its arrival, because the server replaces a time in the future.
+	// An import treats a blocking event without a time as a replay, but a streamed event is new.
+	// Give it a future time, which the server replaces with the arrival time.
 	known := people.EventOf(line.event)
 	if known.IsDenial() && !known.Undated && known.WithPlausibleTime().OccurredAt == 0 {
 		line.event.OccurredAt = timestamppb.New(consent.MaxTime.Std())
@@ -119,14 +118,15 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	return line
 }
 
-// errSourceFailed is returned for a line with the error of the program that writes the stream.
+// errSourceFailed is returned when the stream's producer reports an error.
 var errSourceFailed = errors.New("the source failed")
 
-// splitStreamLine returns the parts of an object with a position. Any other object is an event.
+// splitStreamLine splits an envelope into its position and event. Any other object is returned as a
+// bare event.
 func splitStreamLine(text []byte) (position string, event []byte, err error) {
 	object := json.NewDecoder(bytes.NewReader(text))
 	if start, err := object.Token(); err != nil || start != json.Delim('{') {
-		return "", nil, errors.New("it is not a JSON object")
+		return "", nil, errors.New("not a JSON object")
 	}
 
 	seen := map[any]bool{}
@@ -136,7 +136,7 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 			return position, nil, err
 		}
 
-		// The first key tells an event from an object with a position.
+		// The first key distinguishes a bare event from an envelope.
 		isEnvelopeKey := key == "position" || key == "event" || key == "error"
 		if len(seen) == 0 && !isEnvelopeKey {
 			return "", text, nil
@@ -144,10 +144,10 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 
 		var value json.RawMessage
 		if err := object.Decode(&value); err != nil {
-			return position, nil, fmt.Errorf("its %s is not JSON: %w", key, err)
+			return position, nil, fmt.Errorf("invalid JSON in %s: %w", key, err)
 		}
 		if seen[key] {
-			return position, nil, fmt.Errorf("it has more than one %s", key)
+			return position, nil, fmt.Errorf("duplicate key %q", key)
 		}
 		seen[key] = true
 
@@ -161,7 +161,7 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 		case "error":
 			return position, nil, sourceError(position, value)
 		default:
-			return position, nil, fmt.Errorf(`it has %q beside the position: write `+
+			return position, nil, fmt.Errorf(`unknown key %q: expected `+
 				`{"position": "…", "event": {…}}`, key)
 		}
 	}
@@ -170,13 +170,13 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 		return position, nil, err
 	}
 	if len(seen) == 0 {
-		return "", nil, errors.New("it is empty")
+		return "", nil, errors.New("empty JSON object")
 	}
 	return position, event, nil
 }
 
-// sourceError returns the error that the source reports in a line. After a position, the error
-// concerns that one message, which a restart would reach again.
+// sourceError returns the error that the producer reports in a line. With a position, the error
+// concerns only that message, so a plain restart would hit it again.
 func sourceError(position string, value json.RawMessage) error {
 	text := string(bytes.Trim(value, `"`))
 	if position != "" {
@@ -188,15 +188,15 @@ func sourceError(position string, value json.RawMessage) error {
 // checkObjectEnd reads the closing brace of an object, which must be the end of the input.
 func checkObjectEnd(object *json.Decoder) error {
 	if _, err := object.Token(); err != nil {
-		return errors.New("it is cut off")
+		return errors.New("truncated JSON object")
 	}
 	if _, err := object.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("it has text behind the object")
+		return errors.New("unexpected text after the JSON object")
 	}
 	return nil
 }
 
-// positionText returns a text as it is, and any other value as JSON.
+// positionText returns a JSON string unquoted, and any other value as compact JSON.
 func positionText(value json.RawMessage) (string, error) {
 	var text string
 	if json.Unmarshal(value, &text) != nil {
@@ -205,16 +205,16 @@ func positionText(value json.RawMessage) (string, error) {
 		return compact.String(), err
 	}
 	if strings.ContainsAny(text, "\r\n") {
-		return "", errors.New("its position has a line break")
+		return "", errors.New("position contains a line break")
 	}
 	return text, nil
 }
 
-// onlyAllows reports whether an event can only give permissions. Without it, less is allowed.
+// onlyAllows reports whether an event can only grant permissions, so that skipping it fails closed.
 func onlyAllows(event *consentv1.Event) bool {
 	switch event.GetKind() {
 	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, consentv1.EventKind_EVENT_KIND_RETRACTED,
-		consentv1.EventKind_EVENT_KIND_UNLINKED: // they may also take some away
+		consentv1.EventKind_EVENT_KIND_UNLINKED: // these can also revoke permissions
 		return false
 	}
 	return event != nil && event.GetTerms() == nil && people.EventOf(event).MayAllow()

@@ -161,7 +161,7 @@ func TestFollow(t *testing.T) {
 		wantAnswer(t, addr, "CONSENT")
 	}
 	code, stderr := f.finish()
-	if code != cli.ExitDone || !strings.Contains(stderr, "8 events recorded, 0 left out (to undo it: ") {
+	if code != cli.ExitDone || !strings.Contains(stderr, "8 events recorded, 0 rejected (to undo it: ") {
 		t.Errorf("exit code %d:\n%s", code, stderr)
 	}
 	_, number, _ := strings.Cut(stderr, "--undo ")
@@ -180,7 +180,7 @@ func TestFollowUnusableLines(t *testing.T) {
 	addr := clitest.ShareServer(t)
 	first, last := eventLine("a", "WITHDRAWN", time.Hour), eventLine("c", "WITHDRAWN", 0)
 	unreadable := []string{
-		`may be an opt-out, and can't be recorded: `, "start again after the position a",
+		`may be an opt-out, and can't be recorded: `, "restart after position a",
 	}
 	tests := []struct {
 		name, line string
@@ -208,7 +208,7 @@ func TestFollowUnusableLines(t *testing.T) {
 		},
 		{
 			"a failed source", `{"error": "no database"}`, false,
-			[]string{"the source failed: no database. Start again after the position a"},
+			[]string{"the source failed: no database. Restart after position a"},
 		},
 	}
 	for _, tt := range tests {
@@ -267,14 +267,14 @@ func TestFollowThroughOutage(t *testing.T) {
 	f.stderr.mu.Unlock()
 	f.send(t, eventLine("2", "WITHDRAWN", time.Second))
 	testwait.For(t, "a message about the outage", func() bool {
-		return strings.Contains(f.stderr.String(), "waiting, and nothing is lost: no consentd answers at "+
-			addr+" any more")
+		return strings.Contains(f.stderr.String(),
+			"waiting (no events lost): lost the connection to "+addr)
 	})
 	clitest.Plain.ReplicaAt(t, addr, data)
 	f.want(t, "2")
 	wantAnswer(t, addr, "WITHDRAWN")
 	f.stop()
-	if code := <-f.ended; code != cli.ExitDone || !strings.Contains(f.stderr.String(), "going on") {
+	if code := <-f.ended; code != cli.ExitDone || !strings.Contains(f.stderr.String(), "writes resumed") {
 		t.Errorf("exit code %d:\n%s", code, f.stderr.String())
 	}
 }
@@ -326,7 +326,7 @@ func TestFollowUncoveredDenial(t *testing.T) {
 		f.want(t, "a")
 		go io.WriteString(f.in, misspelt+"\n"+eventLine("c", "WITHDRAWN", 0)+"\n")
 		ends(f, `line 2 (position b): no policy covers the permission "newsleter/phone"`,
-			"start again after the position a")
+			"restart after position a")
 	}
 
 	yes, no := eventLine("1", "GRANTED", time.Hour), eventLine("2", "WITHDRAWN", time.Minute)
@@ -334,21 +334,21 @@ func TestFollowUncoveredDenial(t *testing.T) {
 	f := startFollow(t, addr, "--tenant", tenant)
 	f.send(t, yes)
 	testwait.For(t, "a message about the policy", func() bool {
-		return strings.Contains(f.stderr.String(), "waiting, and nothing is lost: unknown tenant")
+		return strings.Contains(f.stderr.String(), "waiting (no events lost): unknown tenant")
 	})
 	f.send(t, no)
 	ends(f, `line 2 (position 2): no policy covers the tenant "`+tenant+`"`,
-		"start again from the same position")
+		"restart from the same position")
 	f = startFollow(t, addr, "--tenant", tenant)
 	f.send(t, yes)
 	testwait.For(t, "a message about the policy of a tenant with a denial", func() bool {
-		return strings.Contains(f.stderr.String(), "waiting, and nothing is lost: unknown tenant")
+		return strings.Contains(f.stderr.String(), "waiting (no events lost): unknown tenant")
 	})
 	clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy, "--tenant", tenant)
 	f.want(t, "1")
 	f.send(t, no)
 	f.want(t, "2")
-	if code, stderr := f.finish(); !strings.Contains(stderr, "2 events recorded, 0 left out") {
+	if code, stderr := f.finish(); !strings.Contains(stderr, "2 events recorded, 0 rejected") {
 		t.Errorf("exit code %d:\n%s", code, stderr)
 	}
 }
@@ -477,8 +477,8 @@ func TestFollowDropsFullBacklog(t *testing.T) {
 	setFull(false)
 	code, stderr := <-f.ended, f.stderr.String()
 	_, afterDrop, _ := strings.Cut(stderr, "the backlog of 100000 lines is full")
-	if code != 1 || !strings.HasSuffix(afterDrop, "start again after the position 1\n") ||
-		strings.Contains(afterDrop, "nothing is lost") {
+	if code != 1 || !strings.HasSuffix(afterDrop, "restart after position 1\n") ||
+		strings.Contains(afterDrop, "no events lost") {
 		t.Errorf("exit code %d, want 1 and the position to resume after:\n%s", code, stderr)
 	}
 	if position, found := <-f.positions; found {
@@ -526,7 +526,11 @@ func TestFollowRefusesOtherInput(t *testing.T) {
 		{"-", "--format", "csv"}, {"-", "--at", "2026-01-02"},
 	} {
 		got := clitest.Run(t, append([]string{"import", "--follow"}, args...)...)
-		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "--follow reads ") {
+		want := "--follow requires standard input"
+		if len(args) > 1 {
+			want = args[1] + " can't be combined with --follow"
+		}
+		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, want) {
 			t.Errorf("%q: %+v", args, got)
 		}
 	}

@@ -1,4 +1,4 @@
-// Package lists has the commands for mailing lists: import and audit.
+// Package lists implements the import and audit commands.
 package lists
 
 import (
@@ -32,7 +32,7 @@ type importFlags struct {
 	typed   commandLine
 }
 
-// NewImportCommand returns the command import.
+// NewImportCommand returns the import command.
 func NewImportCommand(c *cli.Context) *cobra.Command {
 	var f importFlags
 	cmd := &cobra.Command{
@@ -118,12 +118,12 @@ columns. You can map these fields:
 
 func requireFiles(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return cli.UsageErrorf("name the files to read")
+		return cli.UsageErrorf("missing FILE argument: specify a file, or - for standard input")
 	}
 	return nil
 }
 
-// setOptions sets the options that need more than one flag.
+// setOptions validates the flags, and sets the options that depend on several of them.
 func (f *importFlags) setOptions(stdin io.Reader) error {
 	err := f.setTimes()
 	if err != nil {
@@ -141,7 +141,7 @@ func (f *importFlags) setOptions(stdin io.Reader) error {
 	}
 	if f.format != "" {
 		if options.Format, err = lists.ParseFormat(f.format); err != nil {
-			return cli.UsageErrorf("--%w", err)
+			return cli.UsageErrorf("invalid --format: %w", err)
 		}
 	}
 
@@ -153,21 +153,21 @@ func (f *importFlags) mapColumns() error {
 	for _, mapping := range f.columns {
 		field, column, ok := strings.Cut(mapping, "=")
 		if !ok || column == "" {
-			return cli.UsageErrorf("--map %q: write field=column", mapping)
+			return cli.UsageErrorf("invalid --map %q: expected field=column", mapping)
 		}
 		if !slices.Contains(lists.Fields(), field) {
-			return cli.UsageErrorf("--map %q: unknown field %s: choose %s", mapping, field,
+			return cli.UsageErrorf("invalid --map %q: unknown field %s: choose %s", mapping, field,
 				strings.Join(lists.Fields(), ", "))
 		}
 		if _, twice := f.options.Columns[field]; twice {
-			return cli.UsageErrorf("--map %q: the field is mapped already", mapping)
+			return cli.UsageErrorf("invalid --map %q: the field is already mapped", mapping)
 		}
 		f.options.Columns[field] = column
 	}
 	return nil
 }
 
-// importLists imports lists, and again for each further column of contacts that the user names.
+// importLists runs the import, once for each id column that the user selects.
 func importLists(ctx context.Context, c *cli.Context, f *importFlags, paths []string) error {
 	if err := f.setOptions(c.Stdin); err != nil {
 		return err
@@ -177,11 +177,11 @@ func importLists(ctx context.Context, c *cli.Context, f *importFlags, paths []st
 	for len(f.otherContacts) > 0 && !errors.Is(err, errUnanswered) {
 		column := f.otherContacts[0]
 		f.options.Column, f.otherContacts = column, f.otherContacts[1:]
-		c.Messagef("\nThe same list for the column %s:", cli.OneLine(column))
+		c.Messagef("\nImporting the list again for column %s:", cli.OneLine(column))
 		next := importList(ctx, c, f, paths)
 		if errors.Is(next, errUnanswered) {
-			return errors.Join(err, fmt.Errorf("some questions have no answer, so nothing was recorded "+
-				"from the column %s: run the command again with --column %[1]q", column))
+			return errors.Join(err, fmt.Errorf("prompts were left unanswered, so nothing was "+
+				"recorded from column %s: run the command again with --column %[1]q", column))
 		}
 		if err == nil || next != nil && next.Error() != err.Error() {
 			err = errors.Join(err, next)
@@ -211,8 +211,8 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 			}
 
 			if facts := f.options.UndatedFacts(); len(facts) > 0 {
-				c.Messagef("consentd: the list has no time for %s, so only the opt-outs of "+
-					"such rows are used: map facts_at, or give --at", strings.Join(facts, ", "))
+				c.Messagef("warning: missing timestamp for %s, so only the opt-outs in those "+
+					"rows are used: map facts_at, or add --at", strings.Join(facts, ", "))
 			}
 			i := &importRun{
 				cli: c, flags: f, list: list, failOnQuestions: asks, progress: c.NewProgress(),
@@ -224,16 +224,15 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 		})
 }
 
-// undoImport takes back what an import recorded. With the list and the flags of that import, it
-// names the people whose later events stay. The server knows no ids.
+// undoImport undoes an import. Given the original list and flags, it also prints the ids of people
+// whose later events remain. The server can't, because it stores only pseudonyms.
 func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []string) error {
 	number, err := undo.ParseNumber(f.undo, f.dryRun)
 	if err != nil {
 		return err
 	}
 
-	// The list is opened as the import opened it. That comes before the undo, so that a wrong file
-	// name changes nothing.
+	// Open the list before the undo, so that a wrong file name changes nothing.
 	var list *lists.Reader
 	if len(paths) > 0 {
 		if err := f.setOptions(c.Stdin); err != nil {
@@ -251,7 +250,7 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 		if list, err = lists.Open(spooled, f.options); err != nil {
 			return withMissingFlag(err)
 		}
-		defer list.Close() //nolint:errcheck // it was only read
+		defer list.Close() //nolint:errcheck // read-only
 	}
 
 	return undo.Run(ctx, c, number, func(rows []uint64) ([]importer.LaterRow, error) {

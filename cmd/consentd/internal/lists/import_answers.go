@@ -24,10 +24,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// answersName is the name of the file with the answers, in the folder of the list.
+// answersName is the default name of the answers file.
 const answersName = "consentd-answers.yaml"
 
-// loadAnswers reads the file of --answers. By default it is in the folder of the first list.
+// loadAnswers reads the --answers file, which defaults to the first list's directory.
 func (f *listFlags) loadAnswers(paths []string) (err error) {
 	folder := paths[0]
 	if info, err := os.Stat(folder); err != nil || !info.IsDir() {
@@ -38,11 +38,11 @@ func (f *listFlags) loadAnswers(paths []string) (err error) {
 	return err
 }
 
-// withList opens a list and a connection for use. Standard input is kept in a file if it is read
-// more than once, and use gets the paths that were read.
+// withList opens a list and a connection, and passes them to use, along with the paths that were
+// read. If rereads is set, standard input is first copied to a temporary file.
 //
-// On a terminal it prompts for missing answers, and adds them to the answers file. Elsewhere it
-// adds the questions to that file, and their rows wait.
+// On a terminal, it prompts for missing answers and saves them. Otherwise it writes the open
+// questions to the answers file, and their rows are skipped.
 func withList(
 	ctx context.Context, c *cli.Context, f *listFlags, paths []string, rereads bool,
 	use func(server *client.Client, list *lists.Reader, paths []string) error,
@@ -79,7 +79,7 @@ func withList(
 	if err != nil {
 		return withMissingFlag(err)
 	}
-	defer list.Close() //nolint:errcheck // it was only read
+	defer list.Close() //nolint:errcheck // read-only
 
 	if !hasPolicy {
 		if err := requireOnlyBlockingEvents(list, c.Tenant()); err != nil {
@@ -108,11 +108,11 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 	case status.Code(err) == codes.NotFound && !errors.Is(err, client.ErrUnknownPermission):
 		hasPolicy = false
 	case err != nil && !cli.IsDenied(err):
-		// A caller that may not read the policy goes on, and is told by the answers to the list.
+		// Missing read access to the policy isn't fatal: the row results reveal a wrong permission.
 		return false, err
 	}
 
-	// Without the policy, an opt-out applies to the channels that are named after their kinds.
+	// Without the policy, opt-outs from other channels use the default channel names.
 	if policy, err := c.Policy(cli.ExtraCall(ctx), 0); err == nil {
 		f.options.Policy, _ = consent.ParsePolicy([]byte(policy.GetDocument()))
 	}
@@ -148,12 +148,12 @@ func (f *listFlags) openList(
 			return list, nil
 		}
 	}
-	screens := &listScreens{cli: c, in: bufio.NewReader(c.Stdin), flags: f, paths: paths}
+	screens := &listPrompter{cli: c, in: bufio.NewReader(c.Stdin), flags: f, paths: paths}
 	return screens.ask(ctx, list, err)
 }
 
-// needsPrompts reports whether a mailing list has rows that are unusable without an answer or a
-// date. The prompts are about contact, so an unclear table gets an error instead.
+// needsPrompts reports whether a mailing list has rows that need an answer or a date. The prompts
+// suit only mailing lists, so any other ambiguous table gets an error instead.
 func needsPrompts(list *lists.Reader) (needed bool, err error) {
 	if len(list.Questions()) > 0 || mixesPurposes(list) {
 		return unclear.Of(list) == nil, nil
@@ -185,13 +185,13 @@ func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
 
 	if !hasEvents || mayAllow {
 		return fmt.Errorf("tenant %q has no policy: add one with 'consentd policy apply FILE', "+
-			"or name another tenant with --tenant. If you are about to restore a backup, do "+
+			"or select another tenant with --tenant. If you are about to restore a backup, do "+
 			"that first: until then, import only lists without consents", tenant)
 	}
 	return nil
 }
 
-// warnIgnoredAllRows names the first files to which --all-rows doesn't apply.
+// warnIgnoredAllRows warns about the first few files for which --all-rows is ignored.
 func warnIgnoredAllRows(c *cli.Context, list *lists.Reader) {
 	files := slices.DeleteFunc(list.Schemas(), func(s lists.Schema) bool { return !s.IgnoresAllRows })
 	for _, file := range files[:min(len(files), maxShownFiles)] {
@@ -201,13 +201,13 @@ func warnIgnoredAllRows(c *cli.Context, list *lists.Reader) {
 			advice = fmt.Sprintf(". If the status %q is a consent, add --status %q", word,
 				word+"=subscribed")
 		}
-		c.Messagef("consentd: --all-rows doesn't apply to %s, whose rows say who agreed and who "+
-			"didn't%s", cli.OneLine(file.File), advice)
+		c.Messagef("warning: --all-rows doesn't apply to %s, which has its own consent data%s",
+			cli.OneLine(file.File), advice)
 	}
 }
 
-// preview visits the first rows of a list until visit returns false, and rewinds the list. It
-// reports whether it ended below the limit. It visits no row of a list that can be read only once.
+// preview visits at most the given number of rows until visit returns false, and then rewinds the
+// list. ended is false if it hit the limit. A list that can't be rewound isn't read.
 func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bool, err error) {
 	if again, err := list.Rewind(); !again {
 		return false, err
@@ -226,47 +226,46 @@ func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bo
 // saveAnswers writes the answers and the open questions of a list to a file.
 func saveAnswers(c *cli.Context, f *listFlags, list *lists.Reader) {
 	if err := f.options.Answers.Save(f.answers, list); err != nil {
-		c.Messagef("consentd: the answers can't be kept: %v: name another file with --answers", err)
+		c.Messagef("consentd: failed to save the answers: %v: set --answers to another file", err)
 	}
 }
 
-// maxShownRows is the number of rows reported for each question. The summary has their total.
+// maxShownRows limits the rows printed per question. The summary shows the total.
 const maxShownRows = 3
 
 // Reasons why the reader can't use a row.
 const (
 	unknownStatus = "UNKNOWN_STATUS"
-	leftOut       = "LEFT_OUT"    // by an answer
-	lostDenial    = "LOST_DENIAL" // an opt-out of somebody who can't be recognised
+	leftOut       = "LEFT_OUT"    // excluded by the user's answer
+	lostDenial    = "LOST_DENIAL" // an opt-out with an invalid id
 )
 
-// questionOutput is a step that makes rows usable.
+// questionOutput is an action that the user must take before some rows can be used.
 type questionOutput struct {
 	Message string `json:"message"` // what to do, such as the flag to add
 	Rows    int    `json:"rows"`
-	File    string `json:"file"` // of the first row
+	File    string `json:"file"` // first occurrence
 	Line    int    `json:"line"`
 
-	option lists.Option // that is missing, if a row needs one
+	option lists.Option // the missing option, if any
 }
 
 // questions are the open questions of a list, in order of appearance.
 type questions []questionOutput
 
 var missingFlags = map[lists.Option]string{
-	lists.OptionAllRows: "--all-rows KIND if the same is true of everybody on it: withdrawn, " +
+	lists.OptionAllRows: "--all-rows KIND if all rows have the same status: withdrawn, " +
 		"objected, undeliverable, suppressed or granted",
-	lists.OptionAt: "--at DATE, the latest day on which they can have agreed, for consents " +
-		"without a date",
-	lists.OptionColumn:  "--column NAME, the column of the contacts, or its position without a header",
-	lists.OptionCountry: "--country DE, or whose phone numbers these are",
+	lists.OptionAt:      "--at DATE to set the latest possible date of undated consents",
+	lists.OptionColumn:  "--column NAME to select the id column, by name or position",
+	lists.OptionCountry: "--country DE, or the code of the phone numbers' country",
 	lists.OptionDateOrder: "--date-order dmy if 05/06/2024 is 5 June, or --date-order mdy " +
 		"if it is 6 May",
 	lists.OptionPermission: "--permission newsletter/email. For a database table, use " +
 		"'consentd import-table' instead",
 }
 
-// withMissingFlag adds the flag that would make a list usable to an error.
+// withMissingFlag extends an error with the flag that would fix it.
 func withMissingFlag(err error) error {
 	if why, is := errors.AsType[*lists.RowError](err); is && missingFlags[why.Missing()] != "" {
 		return fmt.Errorf("%w: repeat the command with %s", err, missingFlags[why.Missing()])
@@ -274,8 +273,8 @@ func withMissingFlag(err error) error {
 	return err
 }
 
-// add counts a row with an open question, and returns the number of rows with the same one. 0 means
-// that no flag would make the row usable. The file has the questions about values.
+// add counts a row under the action that would fix it, and returns that action's row count. It
+// returns 0 if there is no such action.
 func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	var why *lists.RowError
 	var message string
@@ -283,11 +282,11 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	case !errors.As(err, &why):
 		return 0
 	case why.Reason() == lostDenial:
-		message = "correct the row: it has an opt-out of somebody who can't be recognised"
+		message = "correct the row: it has an opt-out with an invalid id"
 	case why.Missing() == lists.OptionAnswers:
-		message = "fill in " + answersPath + ", which asks what some values mean"
+		message = "fill in " + answersPath + " to define the unrecognized values"
 	case why.Reason() == unknownStatus && why.Missing() == "":
-		message = "correct the row: a text in it may be an answer about contact"
+		message = "correct the row: it contains text that may be an opt-out"
 	case why.Missing() == "":
 		return 0
 	default:
@@ -304,8 +303,8 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	}
 
 	if _, err := os.Stat(answersPath); err != nil && why.Missing() == lists.OptionAnswers {
-		message = "add --answers FILE, in a folder that can be written: the file will ask what " +
-			"some values mean"
+		message = "add --answers FILE with a writable path, and then define the unrecognized " +
+			"values in that file"
 	}
 	if len(*q) < maxListed {
 		*q = append(*q, questionOutput{Message: message, Rows: 1, File: row.File, Line: row.Line,
@@ -314,14 +313,14 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 	return 1
 }
 
-// addNotes adds the texts beside the lists that may be an opt-out. Nobody knows the ids of the
-// people in them.
+// addNotes adds the possible opt-outs from skipped files. They have no ids, so the user must record
+// them manually.
 func (q *questions) addNotes(list *lists.Reader, answersPath string) {
 	for _, note := range list.Notes() {
 		*q = append(*q, questionOutput{Rows: 1, File: note.Examples[0], Line: note.Line,
-			Message: fmt.Sprintf("%q isn't read, and may be an opt-out: record it with 'consentd record "+
-				"withdraw PERSON PERMISSION', and then write nothing behind it in %s", note.Value,
-				answersPath)})
+			Message: fmt.Sprintf("%q was skipped, but may be an opt-out: record it with 'consentd "+
+				"record withdraw PERSON PERMISSION', and then set its answer to \"nothing\" in %s",
+				note.Value, answersPath)})
 	}
 }
 
@@ -335,7 +334,7 @@ func (q questions) err() error {
 		rows += one.Rows
 		where := fmt.Sprintf("line %d of %s", one.Line, one.File)
 		if one.Rows > 1 {
-			where = cli.CountOf(one.Rows, "row") + ", the first in " + where
+			where = cli.CountOf(one.Rows, "row") + ", first at " + where
 		}
 		answers[i] = fmt.Sprintf("\n  %s (%s)", one.Message, where)
 	}
@@ -343,8 +342,8 @@ func (q questions) err() error {
 		cli.CountOf(rows, "row"), strings.Join(answers, ""))
 }
 
-// proofFlags set the proof of all consents of a list. Their values are placeholders: evidence that
-// somebody copied from a message would be false.
+// proofFlags are the flags that supply evidence for a whole list. Hints show placeholders rather
+// than examples, because a copied example would be false evidence.
 var proofFlags = []struct {
 	usage string
 	lacks func(*consentv1.Evidence) bool
@@ -360,11 +359,12 @@ var proofFlags = []struct {
 type proofGaps struct {
 	consents int
 	missing  [3]int // indexed like proofFlags
-	all      int    // consents, with complete evidence too
-	sample   string // who gave one of them, not at an end of the list, where new people are
+	all      int    // all consents, complete or not
+	// An id with a consent, preferably not from the ends of the list, where new people appear.
+	sample string
 
-	// unversioned counts the consents without a notice version, by permission. The version is no
-	// part of a proof, and only some policies need it.
+	// unversioned counts the consents without a notice version, by permission. The version is
+	// tracked separately, because only some policies require it.
 	unversioned map[string]int
 }
 

@@ -42,14 +42,14 @@ func printChanges(w io.Writer, changes *importer.Changes) {
 
 	switch {
 	case changes.Incomplete:
-		fmt.Fprintln(w, "not all changed answers are known: that needs the role check or read, "+
-			"a list in a file, and rows that the server accepts")
+		fmt.Fprintln(w, "warning: more answers may change. A full comparison requires the check "+
+			"or read role, a file as input, and valid rows")
 	case len(changes.Permissions) == 0:
 		fmt.Fprintln(w, "no answer would change")
 	}
 }
 
-// optedOutText says how many of the allowed people had opted out, to continue a line.
+// optedOutText returns a line suffix with the number of newly allowed people who had opted out.
 func optedOutText(change importer.Change) string {
 	switch {
 	case change.OptedOut == nil:

@@ -29,7 +29,7 @@ func TestImportOtherChannels(t *testing.T) {
 	got := clitest.Ask(t, addr, "import", list, "--permission", "newsletter/email")
 	for _, want := range []string{`anna@example.com: opt-out from phone`,
 		`the list says: 1 opt-out from fax, 1 opt-out from phone, 1 opt-out from post`,
-		`recorded for other channels: 1 opt-out from fax, 1 opt-out from phone, 1 opt-out from post`,
+		`other channels:  1 opt-out from fax, 1 opt-out from phone, 1 opt-out from post`,
 		"the policy has no permission for fax"} {
 		if !strings.Contains(got.Stdout, want) {
 			t.Errorf("%q is missing in\n%s", want, got.Stdout)
@@ -60,7 +60,7 @@ func TestImportOtherIDs(t *testing.T) {
 		"E-Mail;Telefon;Abgemeldet\nanna@example.com;0171 1234567;ja\n")
 	args := []string{"import", list, "--permission", "newsletter/email"}
 	if got := clitest.Must(t, addr, args...); !strings.Contains(got,
-		`1 row with an opt-out that isn't recorded for the phone number: the phone number names no `) ||
+		`opt-out not recorded for the phone number in 1 row: the phone number has no country`) ||
 		!strings.Contains(got, "--country DE") {
 		t.Error(got)
 	}
@@ -85,7 +85,7 @@ func TestImportOfNationalNumbers(t *testing.T) {
 	args := []string{"import", list, "--permission", "newsletter/phone"}
 	got := clitest.Ask(t, addr, args...)
 	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, "add --country DE") ||
-		strings.Contains(got.Stderr, "can't be recognised") {
+		strings.Contains(got.Stderr, "with an invalid id") {
 		t.Errorf("without a country: exit code %d\n%s", got.Code, got.Stderr)
 	}
 	clitest.Must(t, addr, append(args, "--country", "DE")...)

@@ -16,15 +16,15 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listFlags supply information that a list lacks. import and audit have them in common.
+// listFlags are the flags that import and audit share. They supply information that a list lacks.
 type listFlags struct {
-	options       lists.Options // the flags write into these
+	options       lists.Options // bound to the flags
 	at            timeline.Instant
 	times         timeline.TimeParser
-	answers       string   // the file with the answers
-	readsSeveral  bool     // the list can be read again for the contacts of other people
-	otherContacts []string // the columns of these
-	proofAsked    bool     // nobody knows the rest of the proof
+	answers       string   // path of the answers file
+	readsSeveral  bool     // the command supports one pass per id column
+	otherContacts []string // id columns that remain to be imported
+	proofAsked    bool     // the user was already prompted for the proof
 }
 
 func (f *listFlags) add(flags *pflag.FlagSet) {
@@ -113,8 +113,7 @@ func (f *listFlags) setTimes() error {
 
 const allRowsNames = "withdrawn, objected, undeliverable, suppressed or granted"
 
-// setAllRows accepts an event kind that needs only an id, also behind the name of a file or
-// sheet.
+// setAllRows parses an --all-rows value: KIND, or NAME=KIND for one file or sheet.
 func setAllRows(o *lists.Options, text string) error {
 	list, name := "", text
 	if at := strings.LastIndexByte(text, '='); at >= 0 {
@@ -122,7 +121,7 @@ func setAllRows(o *lists.Options, text string) error {
 	}
 	kind, _ := cli.ParseEnum[consentv1.EventKind](strings.TrimSpace(name)) // 0 for an unknown name
 	if kind == 0 || (lists.Options{Format: lists.Auto, AllRows: kind}).Validate() != nil {
-		return fmt.Errorf("%q is not a kind for a whole list: choose %s", name, allRowsNames)
+		return fmt.Errorf("unsupported kind %q: choose %s", name, allRowsNames)
 	}
 	if list == "" {
 		o.AllRows = kind
@@ -135,11 +134,11 @@ func setAllRows(o *lists.Options, text string) error {
 	return nil
 }
 
-// setMeaning adds a word and one of the possible meanings, as in the example.
+// setMeaning parses a word=meaning flag value into a map. example is shown in errors.
 func setMeaning(to *map[string]string, text, example string, possible ...string) error {
 	at := strings.LastIndexByte(text, '=')
 	if at < 0 {
-		return fmt.Errorf("%q: write word=meaning, as %s", text, example)
+		return fmt.Errorf("invalid value %q: expected word=meaning, such as %s", text, example)
 	}
 	word, meaning := strings.TrimSpace(text[:at]), strings.ToLower(strings.TrimSpace(text[at+1:]))
 	if !slices.Contains(possible, meaning) {
@@ -148,10 +147,10 @@ func setMeaning(to *map[string]string, text, example string, possible ...string)
 			strings.Join(possible[:last], ", "), possible[last])
 	}
 	if word == "" {
-		return fmt.Errorf("%q names no word: write word=meaning, as %s", text, example)
+		return fmt.Errorf("missing word in %q: expected word=meaning, such as %s", text, example)
 	}
 	if before, twice := (*to)[word]; twice && before != meaning {
-		return fmt.Errorf("%q has the meaning %s already", word, before)
+		return fmt.Errorf("%q is already defined as %s", word, before)
 	}
 	if *to == nil {
 		*to = map[string]string{}

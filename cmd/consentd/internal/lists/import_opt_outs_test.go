@@ -103,7 +103,7 @@ func TestAllRowsDenyThePermission(t *testing.T) {
 		path := clitest.WriteFile(t, "ids.csv", "user_id,agreed\n"+id+",\n")
 		out := clitest.Must(t, addr,
 			append([]string{"import", path, "--permission", "reco"}, strings.Fields(flags)...)...)
-		if !strings.Contains(out, "recorded: 1 ") {
+		if !strings.Contains(out, "recorded:  1 ") {
 			t.Errorf("%s: the summary doesn't count one opt-out:\n%s", flags, out)
 		}
 		if got := clitest.Ask(t, addr, "check", id, "reco"); !strings.Contains(got.Stdout, "DENY") {
@@ -130,7 +130,7 @@ func TestAllRowsOfParts(t *testing.T) {
 
 	out := clitest.Must(t, clitest.ShareServer(t),
 		importArgs(first, second, "--all-rows", "withdrawn", "--dry-run")...)
-	if !strings.Contains(out, "recorded: 2 withdrawals") {
+	if !strings.Contains(out, "recorded:  2 withdrawals") {
 		t.Errorf("the flag is ignored:\n%s", out)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-const maxListed = 100 // rows in the output; standard error has all
+const maxListed = 100 // limits the rejects and questions in ImportOutput
 
 // ImportOutput is the output of import.
 type ImportOutput struct {
@@ -39,12 +39,12 @@ type ImportOutput struct {
 
 	// MissedPhones is the number of rows whose opt-out lacks a readable phone number.
 	MissedPhones int   `json:"missed_phones,omitempty"`
-	missedPhone  error // of the first one
-	// WithoutSaleDay is the number of rows with a sale of which nobody knows the day.
+	missedPhone  error // the first such row's error
+	// WithoutSaleDay is the number of rows with an undated sale.
 	WithoutSaleDay int `json:"without_sale_day,omitempty"`
 
 	isRestored bool   // a backup was restored during the import
-	firstLost  string // the file and line of the first of LostOptOuts
+	firstLost  string // file:line of the first lost opt-out
 }
 
 // lostOptOuts returns an error if an opt-out may be missing from the records.
@@ -52,7 +52,7 @@ func (out *ImportOutput) lostOptOuts() error {
 	if out.LostOptOuts == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s may have an opt-out that isn't recorded, the first at %s: correct the "+
+	return fmt.Errorf("%s may have an opt-out that isn't recorded (first at %s): correct the "+
 		"reported rows, and import the list again",
 		cli.CountOf(out.LostOptOuts, "row"), out.firstLost)
 }
@@ -65,12 +65,12 @@ type rejectOutput struct {
 	Message string `json:"message"`
 }
 
-// importRun imports a list, and says what it records.
+// importRun imports a list, and reports the results.
 type importRun struct {
 	cli             *cli.Context
 	flags           *importFlags
 	list            *lists.Reader
-	failOnQuestions bool // the import fails if a flag is missing that would make a consent usable
+	failOnQuestions bool // fail if a consent is skipped because of a missing flag
 	progress        *cli.Progress
 	out             ImportOutput
 	proofGaps       proofGaps
@@ -91,16 +91,16 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	if err := showFiles(i.cli, out.Lists, i.list, !dryRun); err != nil {
 		return err
 	}
-	if err := i.nameSubscribers(ctx, server); err != nil {
+	if err := i.printBlockedSubscribers(ctx, server); err != nil {
 		return err
 	}
-	if err := i.reportStrangers(ctx, server); err != nil {
+	if err := i.warnUnknownIDs(ctx, server); err != nil {
 		return err
 	}
 
 	summary, failed := importer.Import(ctx, server, i.list, importer.Options{
 		Tenant: i.cli.NamedTenant(), ValidateOnly: dryRun, Interrupted: func(error) {
-			i.progress.Messagef("consentd: the connection broke: going on from row %d", out.Rows+1)
+			i.progress.Messagef("consentd: connection lost, resuming at row %d", out.Rows+1)
 		},
 	}, i.add)
 	out.Counts = summary.Counts
@@ -116,8 +116,8 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	}
 
 	if out.WithoutSaleDay > 0 {
-		i.cli.Messagef("consentd: %s without a known day of the last sale: a policy with customer_for "+
-			"denies marketing to them as existing customers until you map last_sale",
+		i.cli.Messagef("warning: %s without a sale date. A policy with customer_for won't treat "+
+			"these people as existing customers until you record last_sale",
 			cli.CountOf(out.WithoutSaleDay, "row"))
 	}
 	out.Questions.addNotes(i.list, i.flags.answers)
@@ -132,7 +132,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	return i.exitError()
 }
 
-// reportUncovered reports each name in the events that no policy has.
+// reportUncovered reports each name in the events that no policy defines.
 func (i *importRun) reportUncovered() {
 	for _, name := range i.out.Uncovered {
 		if name.Kind == uncoveredTenant {
@@ -145,7 +145,7 @@ func (i *importRun) reportUncovered() {
 	}
 }
 
-// reportFailure says how far a failed import came, and how to repeat or undo it.
+// reportFailure prints how far a failed import got, and how to retry or undo it.
 func (i *importRun) reportFailure() {
 	out := &i.out
 	if out.Rows > 0 && !i.flags.dryRun {
@@ -163,7 +163,7 @@ func (i *importRun) reportFailure() {
 func (i *importRun) exitError() error {
 	out := &i.out
 
-	// A name that no policy has fails the import if it is in a blocking event, or with --strict.
+	// An undefined name fails the import if it is in a blocking event, or with --strict.
 	failsImport := func(name importer.UncoveredName) bool { return name.IsDenied || i.flags.strict }
 
 	switch {
@@ -172,7 +172,7 @@ func (i *importRun) exitError() error {
 	case len(out.Questions) > 0:
 		return errors.Join(out.lostOptOuts(), out.Questions.err())
 	case out.Rows > 0 && out.Rejected == out.Rows:
-		return errors.New("no row could be used")
+		return errors.New("all rows were rejected")
 	case out.LostOptOuts > 0:
 		return out.lostOptOuts()
 	case slices.ContainsFunc(out.Uncovered, failsImport):
@@ -181,9 +181,9 @@ func (i *importRun) exitError() error {
 	return nil
 }
 
-// nameSubscribers names the people whom the records allow, and a bought list is about to block. If
-// they can't be named, the opt-outs are recorded all the same.
-func (i *importRun) nameSubscribers(ctx context.Context, server *client.Client) error {
+// printBlockedSubscribers prints the currently allowed people whom a bought list is about to block.
+// A failed lookup doesn't stop the import.
+func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.Client) error {
 	if o := &i.flags.options; !o.IsBought() || o.IgnoreBought {
 		return nil
 	}
@@ -202,7 +202,7 @@ func (i *importRun) nameSubscribers(ctx context.Context, server *client.Client) 
 			Tenant: i.cli.NamedTenant(), Events: row.Events, ValidateOnly: true, Compare: true,
 		})
 		if reply.GetComparison() == nil {
-			unknown = cmp.Or(err, errors.New("that needs valid ids, and the role check or read"))
+			unknown = cmp.Or(err, errors.New("valid ids and the check or read role are required"))
 		}
 		if err != nil && !errors.Is(err, client.ErrInvalid) {
 			break
@@ -218,7 +218,7 @@ func (i *importRun) nameSubscribers(ctx context.Context, server *client.Client) 
 	}
 
 	if unknown != nil {
-		i.cli.Messagef("consentd: can't name all your own subscribers whom the list blocks: %v", unknown)
+		i.cli.Messagef("warning: failed to look up some of the blocked subscribers: %v", unknown)
 	}
 	_, err := i.list.Rewind()
 	return err
@@ -235,7 +235,7 @@ func losesPermission(person *consentv1.ComparedSubject) bool {
 // countUnversioned returns the number of a list's consents that lack a notice version which the
 // policy needs. If the policy can't be read, it counts all consents without a version.
 func (i *importRun) countUnversioned(ctx context.Context, server *client.Client) (count int) {
-	// A file of events has no use for --notice-version.
+	// --notice-version isn't suggested for event files.
 	if len(i.out.Lists) == 0 || len(i.proofGaps.unversioned) == 0 {
 		return 0
 	}
@@ -253,17 +253,17 @@ func (i *importRun) countUnversioned(ctx context.Context, server *client.Client)
 	return count
 }
 
-// warnNewProof warns if an earlier import recorded the same consents with another proof. It reads
-// the history of one person, if the caller may.
+// warnNewProof warns if an earlier import recorded the same consents with a different proof. It
+// samples one person's history, if the caller has read access.
 func (i *importRun) warnNewProof(ctx context.Context, server *client.Client) {
 	if i.out.Number == 0 || i.proofGaps.sample == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), i.cli.Timeout) // for a long history
+	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), i.cli.Timeout) // histories can be long
 	defer cancel()
 	tenant := people.Tenant{Client: server, Name: i.cli.NamedTenant()}
 	history, _, _ := tenant.Events(ctx, i.proofGaps.sample, people.AtLeast(i.out.Revision), false)
-	earlier := map[consent.EventID]string{} // the proofs of what other imports recorded
+	earlier := map[consent.EventID]string{} // proof references from other imports
 	for _, e := range history {
 		event := people.EventOf(e.GetEvent())
 		proof := event.Evidence.Reference
@@ -275,8 +275,8 @@ func (i *importRun) warnNewProof(ctx context.Context, server *client.Client) {
 		case e.GetImportNumber() != i.out.Number:
 			earlier[event.ID()] = proof
 		case before != "":
-			i.cli.Messagef("consentd: the same consents were imported before, with the proof %s. "+
-				"Another --proof makes them new ones, so each import adds one for each person: "+
+			i.cli.Messagef("warning: the same consents were imported before, with the proof %s. "+
+				"A different --proof records a new consent for every person: "+
 				"use the same --proof each time", before)
 			return
 		}
@@ -290,115 +290,121 @@ func (i *importRun) table(w io.Writer) {
 		would = "would be "
 	}
 
-	i.printTotals(w, would)
+	i.printTotals(w)
 	i.printUndoAdvice(w)
 	i.printRecorded(w, would)
 	printChanges(w, i.out.Changes)
 	i.printShortfalls(w)
 	i.printProofAdvice(w)
+
+	if !i.flags.dryRun && i.out.Number != 0 && len(i.out.Lists) > 0 {
+		fmt.Fprintln(w, "hint: to see who may be contacted, run the command again with "+
+			"'audit --format auto' instead of 'import'")
+	}
 }
 
-// printTotals prints the numbers of rows by their results.
-func (i *importRun) printTotals(w io.Writer, would string) {
+// printTotals prints the row counts by outcome, and the revision.
+func (i *importRun) printTotals(w io.Writer) {
 	out := &i.out
-	fmt.Fprintf(w, "%s: %s%d written, %d unchanged, %d superseded, %d rejected",
-		cli.CountOf(out.Rows, "row"), would, out.Written, out.Unchanged, out.Superseded,
-		out.Rejected)
+	written := "written"
+	if i.flags.dryRun {
+		written = "to write"
+		fmt.Fprintln(w, "dry run:\tnothing was written")
+	}
+
+	fmt.Fprintf(w, "rows:\t%d (%d %s, %d unchanged, %d superseded, %d rejected",
+		out.Rows, out.Written, written, out.Unchanged, out.Superseded, out.Rejected)
 	if out.Partial > 0 {
-		fmt.Fprintf(w, ", %d used in part", out.Partial)
+		fmt.Fprintf(w, ", %d partly used", out.Partial)
 	}
+	fmt.Fprintln(w, ")")
+
 	if out.Revision != "" {
-		fmt.Fprintf(w, ", at revision %s", out.Revision)
+		fmt.Fprintf(w, "revision:\t%s\n", out.Revision)
 	}
-	fmt.Fprintln(w)
 }
 
-// printUndoAdvice says how to undo the import, or why it can't be undone.
+// printUndoAdvice prints how to undo the import, or why it can't be undone.
 func (i *importRun) printUndoAdvice(w io.Writer) {
 	out := &i.out
 	switch {
 	case i.flags.dryRun || out.Revision == "":
 		// Nothing was written.
 	case out.Number == 0:
-		fmt.Fprintln(w, "import without a number: it can't be undone, because a replica is of an "+
-			"older version, its disk is nearly full, or a backup is being restored")
+		fmt.Fprintln(w, "import:\tcan't be undone, because a replica runs an older version, "+
+			"a disk is nearly full, or a backup is being restored")
 	default:
-		fmt.Fprintf(w, "import %d: to undo it, run the command again with --undo %d\n", out.Number,
-			out.Number)
-		if len(out.Lists) > 0 {
-			fmt.Fprintln(w, "to see who may be contacted, run the command again with "+
-				"'audit --format auto' instead of 'import'")
-		}
+		fmt.Fprintf(w, "import:\t%d (to undo it, add --undo %[1]d)\n", out.Number)
 	}
 }
 
-// printRecorded prints the kinds of events that were recorded, and their channels.
+// printRecorded prints the recorded events by kind and channel, and the rows that recorded nothing.
 func (i *importRun) printRecorded(w io.Writer, would string) {
 	out := &i.out
 
 	// The counts include the events of all usable rows, so they hold only if all were written.
 	allWritten := out.Written > 0 && !out.isRestored && out.Unchanged+out.Superseded == 0
 	if counts := eventCounts(out.Events).text(); counts != "" && allWritten {
-		fmt.Fprintf(w, "%srecorded: %s\n", would, counts)
+		fmt.Fprintf(w, "%srecorded:\t%s\n", would, counts)
 	}
 
 	if len(out.OtherChannels) > 0 {
-		fmt.Fprintf(w, "%srecorded for other channels: %s\n", would,
-			otherChannelsText(out.OtherChannels))
+		fmt.Fprintf(w, "other channels:\t%s\n", otherChannelsText(out.OtherChannels))
+	}
+	if i.withoutEvent > 0 && !i.flags.options.IsBought() {
+		fmt.Fprintf(w, "no event:\t%s with neither a consent nor an opt-out\n",
+			cli.CountOf(i.withoutEvent, "row"))
+	}
+	if out.Rejected > 0 {
+		fmt.Fprintln(w, "rejected:")
+		cli.PrintCounts(w, out.ByReason)
 	}
 	if len(out.UnknownChannels) > 0 {
-		fmt.Fprintf(w, "the policy has no permission for %s: its opt-outs apply as soon as "+
-			"there is one\n", strings.Join(out.UnknownChannels, ", "))
+		fmt.Fprintf(w, "warning: the policy has no permission for %s. Those opt-outs take "+
+			"effect if you add one\n", strings.Join(out.UnknownChannels, ", "))
 	}
 }
 
-// printUndated prints the number of consents without a time of their own, and the flag that gives
-// them one.
+// printUndated warns about consents without a timestamp, and suggests a flag that supplies one.
 func (out *ImportOutput) printUndated(w io.Writer) {
 	isLastChange := func(c columnOutput) bool { return c.Meaning == "last change" }
 	for _, file := range out.Lists {
 		if at := slices.IndexFunc(file.Columns, isLastChange); at >= 0 {
 			name := cli.OneLine(file.Columns[at].Column)
-			fmt.Fprintf(w, "consents without a date of their own: %d. They are no newer than %q, may "+
-				"have expired, and override no opt-out. If only an answer changes that column, add "+
-				"--map %q\n", out.Undated, name, "granted_at="+name)
+			fmt.Fprintf(w, "warning: %s without a timestamp can't override an opt-out, and may "+
+				"have expired. If %q is the time of the consent, add --map %q\n",
+				cli.CountOf(out.Undated, "consent"), name, "granted_at="+name)
 			return
 		}
 	}
 
-	fmt.Fprintf(w, "consents without a date: %d. They override no opt-out "+
-		"(--new-consents, if all were given on the day of --at)\n", out.Undated)
+	fmt.Fprintf(w, "warning: %s without a timestamp can't override an opt-out. If all were "+
+		"given on the --at date, add --new-consents\n", cli.CountOf(out.Undated, "consent"))
 }
 
-// printShortfalls prints the rows that had less effect than the user may expect.
+// printShortfalls warns about rows that had less effect than the user may expect.
 func (i *importRun) printShortfalls(w io.Writer) {
 	out := &i.out
 	if i.flags.options.IsBought() {
-		fmt.Fprintln(w, boughtText(&i.flags.options, i.ignored))
-		fmt.Fprintln(w, "if you imported it as your own before, undo that with --undo")
-	} else if i.withoutEvent > 0 {
-		fmt.Fprintf(w, "people with neither a consent nor an opt-out in the list: %d\n", i.withoutEvent)
+		fmt.Fprintln(w, "warning:", boughtText(&i.flags.options, i.ignored))
+		fmt.Fprintln(w, "hint: if you imported this list as your own before, revert it with --undo")
 	}
 
 	if out.MissedPhones > 0 {
-		fmt.Fprintf(w, "%s with an opt-out that isn't recorded for the phone number: %v\n",
+		fmt.Fprintf(w, "warning: opt-out not recorded for the phone number in %s: %v\n",
 			cli.CountOf(out.MissedPhones, "row"), withMissingFlag(out.missedPhone))
 	}
 	if out.Undated > 0 {
 		out.printUndated(w)
 	}
 
-	if out.Rejected > 0 {
-		fmt.Fprintln(w, "rejected:")
-		cli.PrintCounts(w, out.ByReason)
-	}
 	if out.ByReason[leftOut] > 0 {
-		fmt.Fprintln(w, "earlier events of people who are left out still apply")
+		fmt.Fprintln(w, "warning: earlier events still apply to the people who were left out")
 	}
 }
 
-// printProofAdvice names the missing proofs and notice versions of a list's consents. For a file of
-// events, it warns of addresses from a sale.
+// printProofAdvice warns about consents without a proof or notice version. For an event file, it
+// warns about addresses from a sale instead.
 func (i *importRun) printProofAdvice(w io.Writer) {
 	out := &i.out
 	var missingProof []string
@@ -411,39 +417,40 @@ func (i *importRun) printProofAdvice(w io.Writer) {
 	// Events have their own evidence, so the flags for a proof are only of use for lists.
 	switch hasLists := len(out.Lists) > 0; {
 	case hasLists && len(missingProof) > 0:
-		fmt.Fprintf(w, "consents without a full proof: %d. If you know more of the whole list, "+
-			"import it again with it, as\n  %s\n", i.proofGaps.consents,
+		fmt.Fprintf(w, "warning: %s with incomplete proof. If one proof covers the whole list, "+
+			"import it again with %s\n", cli.CountOf(i.proofGaps.consents, "consent"),
 			strings.Join(missingProof, " "))
 	case !hasLists && out.FromSale > 0:
-		fmt.Fprintf(w, "addresses from a sale: %d. Only the company that sold something may write to "+
-			"them without a consent. If this is another one, record address_from_sale=false\n",
-			out.FromSale)
+		fmt.Fprintf(w, "warning: %s with an address from a sale, which only the seller may use "+
+			"without consent. If you aren't the seller, record address_from_sale=false\n",
+			cli.CountOf(out.FromSale, "row"))
 	}
 
 	if i.unversioned > 0 {
-		fmt.Fprintf(w, "consents without a notice version: %d. A policy with min_material denies "+
-			"them. If you know the version, import the list again with\n  --notice-version N\n",
-			i.unversioned)
+		fmt.Fprintf(w, "warning: %s without a notice version, which a policy with min_material "+
+			"requires. If you know the version, import the list again with --notice-version N\n",
+			cli.CountOf(i.unversioned, "consent"))
 	}
 }
 
-// boughtText says what a bought list does, given the number of rows with ignored events.
+// boughtText describes the effect of a bought list. ignored is the number of rows with ignored
+// events.
 func boughtText(o *lists.Options, ignored int) string {
 	if !o.IgnoreBought {
-		return "a bought list allows nobody. Its opt-outs and bounces apply, also to your own " +
-			"subscribers"
+		return "a bought list grants no consents. Its opt-outs and bounces apply, including to " +
+			"your own subscribers"
 	}
-	return fmt.Sprintf("a bought list allows nobody, and blocks nobody. Ignored: %s with an opt-out "+
-		"or a bounce. If the people told you too, 'consentd import --method bought_list' records "+
-		"them. With --dry-run, it only names your own subscribers whom that blocks",
+	return fmt.Sprintf("a bought list grants no consents. Ignored %s with an opt-out or a bounce. "+
+		"If those also apply to you, record them with 'consentd import --method bought_list', "+
+		"and use --dry-run first to see which of your subscribers would be blocked",
 		cli.CountOf(ignored, "row"))
 }
 
-// add counts a row, and reports it if it can't be used, or only in part.
+// add counts a row, and reports it if it was rejected or only partly used.
 func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
 	if summary.Number != i.out.Number && i.out.Number != 0 {
-		i.progress.Messagef("consentd: a backup was restored meanwhile: the rows before have "+
-			"the import's number %d", i.out.Number)
+		i.progress.Messagef("consentd: a backup was restored during the import: earlier rows "+
+			"belong to import %d", i.out.Number)
 	}
 	i.out.Counts = summary.Counts
 	i.progress.Show(uint64(summary.Rows), summary.Done, summary.Total) //nolint:gosec // a count
@@ -478,7 +485,7 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 		_, details := cli.StatusDetails(status.FromProto(row.Refused))
 		reject.Message = row.Refused.GetMessage() + details
 
-		// These reasons reject all consents alike, so the first few rows say enough.
+		// These reasons affect all consents, so print only the first few rows.
 		rejectsAll := slices.Contains([]string{"STORAGE_FULL", "RESTORING", "IMPORT_UNDONE"},
 			reject.Reason)
 		shown = !rejectsAll || summary.ByReason[reject.Reason] <= maxShownRows
@@ -493,7 +500,8 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 	}
 }
 
-// addUsable counts what a usable row lacks, and reports the row if it was used only in part.
+// addUsable counts an accepted row's missing details, and reports the row if it was only partly
+// used.
 func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 	i.proofGaps.add(row.Events)
 	if len(row.Events) == 0 {
@@ -506,7 +514,7 @@ func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 		return
 	}
 
-	// Without a question no action is needed, since the opt-outs are recorded.
+	// Unless the row has an open question, no action is needed, because its opt-outs are recorded.
 	shown := !i.failOnQuestions || summary.Partial <= maxShownRows
 	reason := rowReason(row.LeftOut)
 	if hasQuestion := reason == unknownStatus || (row.Undecided && reason != leftOut); hasQuestion {
@@ -542,7 +550,7 @@ func (i *importRun) addQuestion(row lists.Row, err error) bool {
 
 // partialText returns the message for a row of which only the blocking events were used.
 func partialText(row lists.Row) string {
-	return fmt.Sprintf("%s:%d: used in part, only for its opt-out: %s (%s)", row.File, row.Line,
+	return fmt.Sprintf("%s:%d: partly used (opt-out only): %s (%s)", row.File, row.Line,
 		row.LeftOut, rowReason(row.LeftOut))
 }
 

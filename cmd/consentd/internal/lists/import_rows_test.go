@@ -131,7 +131,7 @@ func TestImportResumes(t *testing.T) {
 	if len(rejects) != 1 || rejects[0].Line != rows+1 {
 		t.Errorf("rejected: %+v", rejects)
 	}
-	if !strings.Contains(got.Stderr, "the connection broke") ||
+	if !strings.Contains(got.Stderr, "connection lost") ||
 		!strings.Contains(got.Stderr, fmt.Sprintf(":%d: rejected: ", rows+1)) {
 		t.Errorf("standard error:\n%s", got.Stderr)
 	}
@@ -290,7 +290,7 @@ func TestImportOverRestarts(t *testing.T) {
 	}
 	out := clitest.Decode[ImportOutput](t, got.Stdout)
 	if out.Rows != 3*rows || out.Written+out.Unchanged != 3*rows ||
-		!strings.Contains(got.Stderr, "the connection broke") {
+		!strings.Contains(got.Stderr, "connection lost") {
 		t.Errorf("%+v\n%s", out, got.Stderr)
 	}
 	repeat := clitest.Call{

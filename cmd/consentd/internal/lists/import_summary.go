@@ -19,14 +19,14 @@ type fileOutput struct {
 	Format    string         `json:"format"`
 	Columns   []columnOutput `json:"columns"`
 	Unused    []string       `json:"unused"`
-	Timezone  string         `json:"timezone"`   // of times without a zone; empty: unknown
+	Timezone  string         `json:"timezone"`   // default time zone; empty if unknown
 	DateOrder string         `json:"date_order"` // dmy, mdy, or empty
 	// MinutesOnly is set if the times have no seconds, and DaysOnly if they have no time of day.
 	MinutesOnly bool            `json:"minutes_only,omitempty"`
 	DaysOnly    bool            `json:"days_only,omitempty"`
 	Examples    []exampleOutput `json:"examples"`
 
-	LacksZone bool `json:"-"` // a time of day names no zone
+	LacksZone bool `json:"-"` // a timestamp has no time zone
 }
 
 type columnOutput struct {
@@ -39,14 +39,14 @@ type exampleOutput struct {
 	Line    int            `json:"line"`
 	Subject string         `json:"subject"`
 	Events  []exampleEvent `json:"events"`
-	Message string         `json:"message,omitempty"` // why it can't be used, or only in part
+	Message string         `json:"message,omitempty"` // why the row is rejected or partly used
 }
 
 type exampleEvent struct {
 	Kind string `json:"kind"`
-	// Channel is the one that an opt-out is about, if it isn't that of the list.
+	// Channel is set for an opt-out from a channel other than the list's.
 	Channel string `json:"channel,omitempty"`
-	At      string `json:"at,omitempty"` // empty: the list has no time
+	At      string `json:"at,omitempty"` // empty if undated
 }
 
 // fileOutputs describes the files of a list. It leaves out files without known columns.
@@ -114,10 +114,10 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 			files[i].table(w)
 		}
 		if more := len(files) - maxShownFiles; more > 0 {
-			fmt.Fprintf(w, "and %s, which -o json describes\n", cli.CountOf(more, "more file"))
+			fmt.Fprintf(w, "and %s (use -o json to see all)\n", cli.CountOf(more, "more file"))
 		}
 		if leftOut := list.SkippedFiles(); len(leftOut) > 0 {
-			fmt.Fprintf(w, "skipped, because they contain no list: %s\n", strings.Join(leftOut, ", "))
+			fmt.Fprintf(w, "skipped (not a list): %s\n", strings.Join(leftOut, ", "))
 		}
 		if counts != "" {
 			fmt.Fprintln(w, counts)
@@ -161,7 +161,7 @@ const (
 	maxShownUnused = 12
 )
 
-// plainMeaning translates the meanings of columns for people. In JSON, they are fixed values.
+// plainMeaning rewords the column meanings for display. The JSON values must not change.
 var plainMeaning = strings.NewReplacer("subject", "contact", `a "no" counts`, "opt-outs",
 	`a "no"`, "opt-outs")
 
@@ -208,7 +208,7 @@ func (l *fileOutput) printColumns(w io.Writer) {
 	}
 }
 
-// printTimes says how the dates and times of the file are read.
+// printTimes prints how the file's dates and times are interpreted.
 func (l *fileOutput) printTimes(w io.Writer) {
 	switch l.DateOrder {
 	case lists.DayFirst.String():
@@ -232,7 +232,7 @@ func (l *fileOutput) printTimes(w io.Writer) {
 	case l.Timezone != "":
 		fmt.Fprintf(w, "  time zone\t%s\n", l.Timezone)
 	case hasDatedConsents && l.LacksZone: // another zone would make a difference
-		fmt.Fprint(w, "  time zone\tnot known: say it, as --timezone Europe/Berlin\n")
+		fmt.Fprint(w, "  time zone\tunknown: add --timezone, such as --timezone Europe/Berlin\n")
 	}
 }
 
@@ -250,7 +250,7 @@ func (e *exampleOutput) text(zone string) string {
 		}
 		at, parseErr := time.Parse(time.RFC3339, event.At)
 		if zone != "" && err == nil && parseErr == nil {
-			text += at.In(location).Format(" of 2 January 2006")
+			text += at.In(location).Format(" on 2 January 2006")
 		}
 		texts = append(texts, text)
 	}
@@ -260,13 +260,13 @@ func (e *exampleOutput) text(zone string) string {
 	return strings.Join(texts, ", ")
 }
 
-// kindOrder has the kinds of events in lists, in the order of the summary.
+// kindOrder is the order of event kinds in the summary.
 var kindOrder = []string{
 	"GRANTED", "CONFIRMED", "REQUESTED", "REFUSED", "WITHDRAWN", "OBJECTED", "UNDELIVERABLE",
 	"SUPPRESSED",
 }
 
-// kindTexts are their names in the singular and in the plural.
+// kindTexts holds the singular and plural name of each event kind.
 var kindTexts = map[string][2]string{
 	"GRANTED": {"consent", "consents"}, "CONFIRMED": {"confirmation", "confirmations"},
 	"REQUESTED": {"unanswered request", "unanswered requests"}, "REFUSED": {"refusal", "refusals"},
@@ -282,7 +282,7 @@ func kindText(name string, count int) string {
 
 type eventCounts map[string]int
 
-// otherChannelsText says how many rows opt out of other channels than the list's.
+// otherChannelsText formats the opt-out counts for channels other than the list's.
 func otherChannelsText(rows map[string]int) string {
 	texts := make([]string, 0, len(rows))
 	for _, channel := range cli.ByCount(rows) {

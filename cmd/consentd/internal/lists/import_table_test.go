@@ -63,7 +63,7 @@ func TestImportConsentTable(t *testing.T) {
 				(name != "mapped") {
 				t.Errorf("the advice doesn't fit the flags:\n%s", first)
 			}
-			if out := importRows(table...); !strings.Contains(out, "8 rows: 0 written") {
+			if out := importRows(table...); !strings.Contains(out, "8 (0 written") {
 				t.Errorf("the second import isn't idempotent:\n%s", out)
 			}
 			for id, want := range map[string]string{

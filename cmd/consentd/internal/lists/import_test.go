@@ -29,7 +29,7 @@ func TestImportStatusList(t *testing.T) {
 		"  phone         Phone\n", "  not used      City\n",
 		"anna@example.com: consent, confirmation\n",
 		"the list says: 2 consents, 2 confirmations, 1 withdrawal, 1 undeliverable address\n",
-		"6 rows: 3 written",
+		"6 (3 written",
 	} {
 		if !strings.Contains(got.Stdout, want) {
 			t.Errorf("%q is missing in\n%s", want, got.Stdout)
@@ -46,8 +46,8 @@ func TestImportStatusList(t *testing.T) {
 		t, addr, "import", list, "--permission", "newsletter/email", "--method", "web_form",
 		"--dry-run",
 	)
-	if !strings.Contains(bare.Stdout, "without a full proof: 2.") ||
-		!strings.Contains(bare.Stdout, "\n  --source SOURCE --proof REFERENCE\n") {
+	if !strings.Contains(bare.Stdout, "2 consents with incomplete proof.") ||
+		!strings.Contains(bare.Stdout, "again with --source SOURCE --proof REFERENCE\n") {
 		t.Errorf("%+v", bare)
 	}
 
@@ -72,7 +72,7 @@ func TestImportQuestions(t *testing.T) {
 		name, list, want string
 	}{
 		{"a bare list", "Email\nanna@example.com\nberta@example.com\n",
-			"--all-rows KIND if the same is true of everybody"},
+			"--all-rows KIND if all rows have the same status"},
 		{
 			"an unknown status",
 			"Email,Status,Newsletter since\nanna@example.com,archived,2024-05-25\n" +
@@ -88,7 +88,7 @@ func TestImportQuestions(t *testing.T) {
 			"--date-order dmy"},
 		{"an unknown column",
 			"Email,Newsletter since,Xyz\nanna@example.com,2024-05-25,yes\nberta@example.com,2024-05-25,no\n",
-			"/consentd-answers.yaml, which asks"},
+			"/consentd-answers.yaml to define"},
 		{"a denial of an unreadable address",
 			"Email,Unsubscribed at\nberta@example.com,2024-05-25\nanna(at)example.com,2024-05-25\n",
 			`correct the row: it has an opt-out`},
@@ -137,8 +137,8 @@ func TestImportNotes(t *testing.T) {
 	}
 	got := clitest.Ask(t, addr, importArgs(folder)...)
 	if got.Code != cli.ExitFailed || strings.Contains(got.Stderr, "stamps") ||
-		!strings.Contains(got.Stderr, `"5.11. Ann called, wants no more mails" isn't read`) ||
-		!strings.Contains(got.Stdout, "neither a consent nor an opt-out in the list: 1") {
+		!strings.Contains(got.Stderr, `"5.11. Ann called, wants no more mails" was skipped`) ||
+		!strings.Contains(got.Stdout, "1 row with neither a consent nor an opt-out") {
 		t.Errorf("%+v", got)
 	}
 	answers := filepath.Join(folder, "consentd-answers.yaml")
@@ -207,10 +207,10 @@ func TestUndatedFacts(t *testing.T) {
 		"import", list, "--format", "csv", "--permission", "newsletter/email", "--map",
 		"granted_at=Since", "--map", "customer=Kunde",
 	}
-	const warning = "the list has no time for customer"
+	const warning = "missing timestamp for customer"
 	if got := clitest.Ask(t, addr, args...); got.Code != cli.ExitDone ||
 		strings.Count(got.Stderr, warning) != 1 ||
-		!strings.HasPrefix(got.Stderr, "consentd: "+warning) {
+		!strings.HasPrefix(got.Stderr, "warning: "+warning) {
 		t.Errorf("%+v", got)
 	}
 	if got := clitest.Ask(t, addr, append(args, "--at",
@@ -268,7 +268,7 @@ func TestDenialOfUnusableRowCounts(t *testing.T) {
 		t.Errorf("%+v", out)
 	}
 	if !strings.Contains(
-		got.Stderr, `list.csv:2: used in part, only for its opt-out: granted_at: `,
+		got.Stderr, `list.csv:2: partly used (opt-out only): granted_at: `,
 	) ||
 		!strings.Contains(got.Stderr, "(UNREADABLE_TIME)") {
 		t.Errorf("standard error:\n%s", got.Stderr)
@@ -301,7 +301,7 @@ func TestDenialOfUnusableRowCounts(t *testing.T) {
 	)
 	audit := clitest.Decode[AuditOutput](t, got.Stdout)
 	if audit.ByReason["WITHDRAWN"] != 1 ||
-		!strings.Contains(got.Stderr, "gone.csv:2: used in part") {
+		!strings.Contains(got.Stderr, "gone.csv:2: partly used") {
 		t.Errorf("%+v\n%s", audit, got.Stderr)
 	}
 }
@@ -351,7 +351,7 @@ func TestInvalidLists(t *testing.T) {
 		{"a list of nobody usable",
 			append([]string{"import",
 				clitest.WriteFile(t, "bad.csv", "Mail,Since\nanna@example.com,soon\n"), "--map",
-				"granted_at=Since"}, mapped...), "no row could be used"},
+				"granted_at=Since"}, mapped...), "all rows were rejected"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -418,8 +418,8 @@ purposes:
 		got := clitest.Must(t, addr, "import", list, "--permission", permission, "--dry-run",
 			"--at", "2026-12-01", "--method", "web_form", "--source", "form", "--proof", "forms/1")
 
-		asksForVersion := strings.Contains(got, "without a notice version: 3.")
-		if asksForVersion != needsVersion || strings.Contains(got, "without a full proof") {
+		asksForVersion := strings.Contains(got, "3 consents without a notice version")
+		if asksForVersion != needsVersion || strings.Contains(got, "with incomplete proof") {
 			t.Errorf("%s needs a version: %t, but the import says\n%s", permission, needsVersion, got)
 		}
 	}

@@ -79,11 +79,11 @@ type explicitCommand struct {
 	notes       []string // the command's omissions, and the flags that the user has to add
 }
 
-// unclearTableError returns the error for a table of which nothing was recorded. It has a command
-// that imports the table.
+// unclearTableError returns the error for an ambiguous table. The message includes a command that
+// imports the table explicitly.
 //
-// Users copy that command without reading on. So it decides nothing that could lose an opt-out or
-// invent a consent: in such a place, it has a placeholder that makes it fail.
+// Users will paste that command without reading the notes. So wherever a guess could lose an
+// opt-out or invent a consent, the command has a placeholder that makes it fail.
 func unclearTableError(table *unclear.Table, list *lists.Reader, f *importFlags) error {
 	repeatsIDs, err := hasRepeatedIDs(list)
 	if err != nil {
@@ -123,7 +123,7 @@ func unclearTableError(table *unclear.Table, list *lists.Reader, f *importFlags)
 		strings.Join(c.words, " "), strings.Join(c.notes, "\n"))
 }
 
-// hasRepeatedIDs reports whether an id has several of the first rows.
+// hasRepeatedIDs reports whether an id occurs more than once in the first rows.
 func hasRepeatedIDs(list *lists.Reader) (found bool, err error) {
 	seen := map[string]bool{}
 	_, err = preview(list, maxPreviewRows, func(row lists.Row) bool {
@@ -134,7 +134,7 @@ func hasRepeatedIDs(list *lists.Reader) (found bool, err error) {
 	return found, err
 }
 
-// openColumns returns the unrecognized columns without answers that have one of some hints.
+// openColumns returns the unrecognized non-consent columns that have one of the given hints.
 func (c *explicitCommand) openColumns(hints ...unclear.Hint) (columns []string) {
 	t := c.table
 	for _, cell := range t.Open {
@@ -147,8 +147,9 @@ func (c *explicitCommand) openColumns(hints ...unclear.Hint) (columns []string) 
 	return columns
 }
 
-// suspectPurposes takes an unrecognized column for the purposes, if it may hold some that the
-// policy lacks. The command gets neither --map nor --skip for it, and so asks about each value.
+// suspectPurposes selects an unrecognized column as the purpose column, if it may hold purposes
+// that the policy lacks. The command gets no --map or --skip for it, so the user has to decide on
+// each value.
 func (c *explicitCommand) suspectPurposes() {
 	suspects := c.openColumns(unclear.Scopes)
 	if c.repeatsIDs {
@@ -208,8 +209,8 @@ func (c *explicitCommand) isPortable() bool {
 	return c.table.IsPortable && c.typed.hasPlainFiles() && !needsListFlags
 }
 
-// hasTimestamps reports whether the answers are the times of consents and withdrawals. Every row
-// has a last change, so that column is no consent.
+// hasTimestamps reports whether the table records consents and withdrawals as timestamps. A
+// last-modified column doesn't count, because it is set in every row.
 func (c *explicitCommand) hasTimestamps() bool {
 	t := c.table
 	if len(t.Answers) > 0 {
@@ -241,7 +242,8 @@ func (c *explicitCommand) fitsImportTable() bool {
 	return c.isPortable() && hasAnswers && losesNothing
 }
 
-// earlyTime returns the column that would date the answers, if an opt-out may be later than that.
+// earlyTime returns the timestamp column that the command would use, if it may predate an opt-out.
+// Otherwise it returns "".
 func (c *explicitCommand) earlyTime() string {
 	switch t := c.table; {
 	case c.hasTimestamps(), t.ChosenAt != "":
@@ -332,7 +334,7 @@ func (c *explicitCommand) importTable() {
 		func(name string) bool { return slices.Contains(c.read, name) }))
 }
 
-// addPurposes adds the column of purposes, and skips its values that name no permission.
+// addPurposes adds the purpose column, and skips the values that match no permission.
 func (c *explicitCommand) addPurposes() {
 	t := c.table
 	c.addColumn("--purpose", t.Purpose)
@@ -460,7 +462,7 @@ func (c *explicitCommand) addValues(values map[string]unclear.Meaning) {
 	}
 }
 
-// noteMissingFlags names the flags whose values only the user knows.
+// noteMissingFlags adds notes for the flags whose values only the user knows.
 func (c *explicitCommand) noteMissingFlags() {
 	t, o := c.table, c.options
 	if t.LacksZone && o.Zone == nil {

@@ -10,14 +10,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// maxSampledRows bounds the rows that are read twice in search of opt-outs.
+// maxSampledRows limits the extra pass that samples opt-outs.
 const maxSampledRows = 20_000
 
-// reportStrangers warns if hardly any of the list's first opt-outs is about a person with a record.
-// It asks before the import, which gives each of them one.
+// warnUnknownIDs warns if almost none of the first opted-out ids has a record, which suggests a
+// wrong id format. It must run before the import creates those records.
 //
-// A row with a consent is left out, because it introduces its person.
-func (i *importRun) reportStrangers(ctx context.Context, server *client.Client) error {
+// Rows with a consent are skipped, because they are expected to be new people.
+func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) error {
 	if canRewind, err := i.list.Rewind(); !canRewind {
 		return err
 	}

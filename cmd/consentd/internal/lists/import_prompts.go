@@ -20,22 +20,22 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listScreens asks on a terminal what a list means.
-type listScreens struct {
+// listPrompter implements the interactive prompts about a list.
+type listPrompter struct {
 	cli   *cli.Context
 	in    *bufio.Reader
-	flags *listFlags // their options get the answers
+	flags *listFlags // updated with the answers
 	paths []string
 }
 
-// errUnanswered is returned when the user ends the questions.
-var errUnanswered = errors.New("some questions have no answer, so nothing was recorded: run " +
+// errUnanswered is returned when the user aborts the prompts.
+var errUnanswered = errors.New("prompts were left unanswered, so nothing was recorded: run " +
 	"the command again to answer the rest")
 
-// ask takes a list, or the error of opening it. It asks for the origin of the list, the column of
-// the contacts, the meaning of other columns, and the time and proof of the consents, if they are
-// missing. It returns the list with the answers.
-func (s *listScreens) ask(
+// ask takes the result of lists.Open, and prompts for whatever is missing: the list's origin, the
+// id column, the meaning of other columns, and the time and proof of the consents. It returns the
+// list, reopened with the answers.
+func (s *listPrompter) ask(
 	ctx context.Context, list *lists.Reader, err error,
 ) (*lists.Reader, error) {
 	if s.lacksOrigin(err) {
@@ -78,9 +78,9 @@ func (s *listScreens) ask(
 	return list, nil
 }
 
-// lacksOrigin reports whether the user has to say where the list comes from. It takes the error of
-// opening the list.
-func (s *listScreens) lacksOrigin(openErr error) bool {
+// lacksOrigin reports whether to prompt for the list's origin. openErr is the error from
+// lists.Open.
+func (s *listPrompter) lacksOrigin(openErr error) bool {
 	// A RowError may go away with the answers. Any other error ends the command.
 	_, isRowError := errors.AsType[*lists.RowError](openErr)
 	if openErr != nil && !isRowError {
@@ -91,19 +91,20 @@ func (s *listScreens) lacksOrigin(openErr error) bool {
 	return options.Method == 0 && !options.DenialsOnly && !s.flags.proofAsked
 }
 
-func (s *listScreens) reopen(list *lists.Reader) (*lists.Reader, error) {
+func (s *listPrompter) reopen(list *lists.Reader) (*lists.Reader, error) {
 	if err := list.Close(); err != nil {
 		return nil, err
 	}
 	return lists.Open(s.paths, s.flags.options)
 }
 
-// askForOrigin asks whether the list is bought, and opens it again. The list may be nil. The
-// answers file doesn't keep the origin, because an agency's list may have the columns of an own
-// one.
-func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*lists.Reader, error) {
+// askForOrigin asks whether the list is bought, and reopens it. list may be nil. The origin isn't
+// saved in the answers file, because a bought list may have the same columns as the user's own.
+func (s *listPrompter) askForOrigin(
+	ctx context.Context, list *lists.Reader,
+) (*lists.Reader, error) {
 	s.cli.Messagef("\nWhere does this list come from?\n  1  From our own forms, shop or events\n" +
-		"  2  From somebody else, such as an agency: it allows nobody")
+		"  2  From a third party, such as an agency (grants no consents)")
 	var typed string
 	var err error
 	if list != nil {
@@ -123,16 +124,15 @@ func (s *listScreens) askForOrigin(ctx context.Context, list *lists.Reader) (*li
 	return lists.Open(s.paths, s.flags.options)
 }
 
-// readLine returns the next line without its end. It returns errUnanswered after Ctrl-C and at the
-// end of the input.
-func (s *listScreens) readLine(ctx context.Context, prompt string) (string, error) {
+// readLine prompts for a line, and returns it trimmed. It returns errUnanswered on Ctrl-C or EOF.
+func (s *listPrompter) readLine(ctx context.Context, prompt string) (string, error) {
 	fmt.Fprint(s.cli.Stderr, cli.PlainText(prompt))
 	type line struct {
 		text string
 		err  error
 	}
 	next := make(chan line, 1)
-	go func() { // it stays if the context ends, because nothing ends the reading of a terminal
+	go func() { // leaks on cancellation, because a terminal read can't be interrupted
 		text, err := s.in.ReadString('\n')
 		next <- line{text, err}
 	}()
@@ -149,7 +149,7 @@ func (s *listScreens) readLine(ctx context.Context, prompt string) (string, erro
 	}
 }
 
-// parseNumbers returns the indexes in a text such as "1, 3-5". Each is below most.
+// parseNumbers parses a selection such as "1, 3-5" into zero-based indexes less than most.
 func parseNumbers(text string, most int) (found []int, err error) {
 	if text == "rest" {
 		return nil, nil
@@ -159,7 +159,7 @@ func parseNumbers(text string, most int) (found []int, err error) {
 	for part := range strings.FieldsFuncSeq(text, isSeparator) {
 		first, last, ok := parseRange(part)
 		if !ok || first < 1 || last > most {
-			return nil, fmt.Errorf("%q is no number from 1 to %d", part, most)
+			return nil, fmt.Errorf("invalid selection %q: use numbers from 1 to %d", part, most)
 		}
 		for n := first; n <= last; n++ {
 			found = append(found, n-1)
@@ -183,9 +183,9 @@ func parseRange(text string) (first, last int, ok bool) {
 	return first, last, err == nil && first <= last
 }
 
-// askForContacts asks which columns the list is about. Several belong to different people, and are
-// read one after the other.
-func (s *listScreens) askForContacts(ctx context.Context, names []string) error {
+// askForContacts prompts for the id column. If the user selects several, they belong to different
+// people, and are imported one after the other.
+func (s *listPrompter) askForContacts(ctx context.Context, names []string) error {
 	s.cli.Messagef("\nWhich column has the contacts?")
 	for i, name := range names {
 		s.cli.Messagef("  %d  %s", i+1, cli.OneLine(name))
@@ -216,14 +216,14 @@ func (s *listScreens) askForContacts(ctx context.Context, names []string) error 
 
 // chooseContacts makes the first chosen column the one to read now, and keeps the other columns for
 // later.
-func (s *listScreens) chooseContacts(names []string, chosen []int) {
+func (s *listPrompter) chooseContacts(names []string, chosen []int) {
 	options := &s.flags.options
 	options.Column = names[chosen[0]]
 	if len(chosen) == 1 {
 		return
 	}
 
-	// The columns belong to different people, so no column may count as another's further address.
+	// The columns belong to different people, so they must not share opt-outs.
 	if options.ColumnMeanings == nil {
 		options.ColumnMeanings = map[string]string{}
 	}
@@ -236,23 +236,23 @@ func (s *listScreens) chooseContacts(names []string, chosen []int) {
 	}
 }
 
-// meaningLine is a line of a screen: a column, or a text in it.
+// meaningLine is a numbered line in a prompt. It represents a column, or one value in a column.
 type meaningLine struct {
 	name, values, readAs string
 	meaning              lists.Answer
-	isSet                bool          // by the user, or by what the words say
-	hasNo                bool          // some people said no, and others yes
-	isDenial             bool          // by its name, a yes is an opt-out
-	texts                []meaningLine // of a column
-	isLong               bool          // not all texts are in values
-	isRest               bool          // it represents texts that aren't shown
-	namesOther           bool          // it names another channel
+	isSet                bool          // chosen by the user, or inferred from keywords
+	hasNo                bool          // the column mixes "no" with other values
+	isDenial             bool          // the name suggests that yes means an opt-out
+	texts                []meaningLine // a column's values
+	isLong               bool          // the values field is truncated
+	isRest               bool          // represents the values that aren't shown
+	namesOther           bool          // mentions another channel
 }
 
-// eachText is the meaning of a column if the next screen asks about each of its texts.
+// eachText marks a column whose values are prompted for individually on the next screen.
 const eachText lists.Answer = "texts"
 
-// text describes the meaning of a line in the words of a channel.
+// text returns the label for the line's meaning, worded for the permission's channel.
 func (l *meaningLine) text(permission string) string {
 	_, channel, _ := strings.Cut(permission, "/")
 	what := cmp.Or(map[string]string{"email": "mail", "phone": "calls", "post": "letters"}[channel],
@@ -262,19 +262,19 @@ func (l *meaningLine) text(permission string) string {
 		who = "yes: "
 	}
 	return cmp.Or(map[lists.Answer]string{
-		lists.AsRead:        cmp.Or(l.readAs, "as it was read"),
+		lists.AsRead:        cmp.Or(l.readAs, "as detected"),
 		lists.WantsMail:     who + "wants " + what,
 		lists.ConfirmedMail: who + "wants " + what + ", confirmed",
 		lists.WantsNoMail:   who + "wants no " + what,
 		lists.LeftOut:       "left out",
 		lists.Unanswered:    "?",
-		lists.DeniesOther:   "no, but only to what it names",
+		lists.DeniesOther:   "opts out of another channel",
 		eachText:            "asked next",
 		"":                  "yes: says nothing, no: wants no " + what,
 	}[l.meaning], "says nothing")
 }
 
-// newColumnLine returns the line of a column with its texts, each with the proposed meaning.
+// newColumnLine returns the line for a column and its values, with the proposed meanings.
 func newColumnLine(choice *lists.Choice) meaningLine {
 	column := meaningLine{
 		name: cli.OneLine(choice.Column), readAs: choice.ReadAs, meaning: choice.Proposal,
@@ -308,7 +308,7 @@ func newColumnLine(choice *lists.Choice) meaningLine {
 	return column
 }
 
-// newTextLine returns the line of a single text of a column, with the proposed meaning.
+// newTextLine returns the line for one value of a column, with the proposed meaning.
 func newTextLine(column, single *lists.Choice) meaningLine {
 	question := single.Questions[0]
 	text := meaningLine{
@@ -336,7 +336,8 @@ func newTextLine(column, single *lists.Choice) meaningLine {
 	return text
 }
 
-// addText adds one of a column's total texts, and names it in values as long as there is room.
+// addText adds a value to a column line, and lists it in l.values if there is room. total is the
+// column's number of values.
 func (l *meaningLine) addText(text meaningLine, total int) {
 	const widest = 60
 
@@ -345,7 +346,7 @@ func (l *meaningLine) addText(text meaningLine, total int) {
 
 	switch {
 	case l.isLong:
-		// The values end with the number of remaining texts already.
+		// The list is already truncated.
 	case l.values != "" && len(l.values)+len(text.name) > widest:
 		l.values = fmt.Sprintf("%s, %d more", l.values, remaining)
 		l.isLong = true
@@ -354,8 +355,7 @@ func (l *meaningLine) addText(text meaningLine, total int) {
 	}
 }
 
-// adoptOnlyText makes a column with a single remark stand for that remark, which then needs no
-// screen of its own.
+// adoptOnlyText shows a column's only remark on the column's line, which saves a screen.
 func (l *meaningLine) adoptOnlyText() {
 	text := l.texts[0]
 	l.meaning = text.meaning
@@ -368,7 +368,7 @@ func (l *meaningLine) adoptOnlyText() {
 	}
 }
 
-// meaningOfWord has the words that the user may type for a line.
+// meaningOfWord maps the keywords that the user can type to answers.
 var meaningOfWord = map[string]lists.Answer{
 	"yes":       lists.WantsMail,
 	"confirmed": lists.ConfirmedMail,
@@ -381,8 +381,8 @@ var meaningOfWord = map[string]lists.Answer{
 	"read":      lists.AsRead,
 }
 
-// set gives a line the meaning that the user typed. If a column has texts that the screen doesn't
-// show, the next one shows them with that meaning.
+// set applies a typed keyword to the line. If a column has values that aren't shown, they appear on
+// the next screen with that meaning preselected.
 func (l *meaningLine) set(word string) error {
 	if err := l.checkWord(word); err != nil {
 		return err
@@ -413,19 +413,19 @@ func (l *meaningLine) set(word string) error {
 // checkWord returns an error if the line can't have the meaning that the user typed.
 func (l *meaningLine) checkWord(word string) error {
 	if !l.offers(word) {
-		return fmt.Errorf("%q is not a meaning of %s", word, l.name)
+		return fmt.Errorf("invalid meaning %q for %s", word, l.name)
 	}
 	if l.readAs != "" && !slices.Contains([]string{"nothing", "out", "texts", "read"}, word) {
-		return fmt.Errorf("%s was read as %s: type nothing, out, or texts to change what single "+
-			"values mean", l.name, l.readAs)
+		return fmt.Errorf("%s was read as %s: type nothing, out, or texts (to define "+
+			"individual values)", l.name, l.readAs)
 	}
 	if l.isRest && word != "no" && word != "out" {
-		return errors.New("other texts, which aren't shown, can only be no or out")
+		return errors.New("values that aren't shown can only be set to no or out")
 	}
 	return nil
 }
 
-// offers reports whether a word is known, and the line has what the word refers to.
+// offers reports whether a keyword is valid for this line.
 func (l *meaningLine) offers(word string) bool {
 	switch word {
 	case "read":
@@ -441,8 +441,8 @@ func (l *meaningLine) offers(word string) bool {
 	return isKnown
 }
 
-// proposeForTexts gives a meaning to each text of a column that isn't set and can have it. The
-// texts stay unset, so that a later word can change them.
+// proposeForTexts preselects a meaning for each unset value that accepts it. The values stay unset,
+// so that a later keyword can change them.
 func (l *meaningLine) proposeForTexts(word string) {
 	for i := range l.texts {
 		text := &l.texts[i]
@@ -456,7 +456,7 @@ func (l *meaningLine) proposeForTexts(word string) {
 }
 
 // askAboutFiles asks about the open choices of a list, one file after the other.
-func (s *listScreens) askAboutFiles(ctx context.Context, list *lists.Reader) error {
+func (s *listPrompter) askAboutFiles(ctx context.Context, list *lists.Reader) error {
 	for rest := list.SharedChoices(); len(rest) > 0; {
 		end := 1
 		for end < len(rest) && rest[end].File == rest[0].File {
@@ -471,8 +471,8 @@ func (s *listScreens) askAboutFiles(ctx context.Context, list *lists.Reader) err
 	return nil
 }
 
-// askAboutFile asks what the columns of a file mean, and then what each text in remarks means.
-func (s *listScreens) askAboutFile(
+// askAboutFile prompts for the meaning of a file's columns, and then of individual remarks.
+func (s *listPrompter) askAboutFile(
 	ctx context.Context, list *lists.Reader, choices []lists.Choice,
 ) error {
 	shown := splitFewRemarks(choices)
@@ -485,7 +485,7 @@ func (s *listScreens) askAboutFile(
 	if same := len(choices[0].Files); same > 0 {
 		title += fmt.Sprintf(" and %d more with the same columns", same)
 	}
-	title += ": what do these columns say?"
+	title += ": what do these columns mean?"
 
 	// The user may go back from the texts to the columns.
 	for isDone := false; !isDone; {
@@ -505,8 +505,8 @@ func (s *listScreens) askAboutFile(
 	return nil
 }
 
-// splitFewRemarks returns the choices for the screen of the columns. A column with few remarks is
-// replaced by a choice for each remark.
+// splitFewRemarks returns the choices for the column screen. A column with only a few remarks is
+// replaced by one choice per remark.
 func splitFewRemarks(choices []lists.Choice) []lists.Choice {
 	const fewTexts = 12
 
@@ -523,7 +523,7 @@ func splitFewRemarks(choices []lists.Choice) []lists.Choice {
 
 // askAboutTexts shows the texts of each column whose meaning is eachText. It returns false if the
 // user wants to go back to the columns.
-func (s *listScreens) askAboutTexts(
+func (s *listPrompter) askAboutTexts(
 	ctx context.Context, columns []meaningLine,
 ) (isDone bool, err error) {
 	const textsPerScreen = 100
@@ -534,7 +534,7 @@ func (s *listScreens) askAboutTexts(
 			continue
 		}
 
-		title := column.name + ": what do these texts say?"
+		title := column.name + ": what do these values mean?"
 		for screen := range slices.Chunk(column.texts, textsPerScreen) {
 			if isDone, err = s.askForMeanings(ctx, title, screen, false); !isDone {
 				return false, err
@@ -545,7 +545,7 @@ func (s *listScreens) askAboutTexts(
 }
 
 // keepAnswer adds the meaning of a column, or of each of its texts, to the answers.
-func (s *listScreens) keepAnswer(list *lists.Reader, choice *lists.Choice, column *meaningLine) {
+func (s *listPrompter) keepAnswer(list *lists.Reader, choice *lists.Choice, column *meaningLine) {
 	options := &s.flags.options
 	if column.meaning != eachText {
 		options.Answers.Choose(list, *choice, column.meaning)
@@ -567,7 +567,7 @@ var typedMeaning = regexp.MustCompile(`^(rest|[0-9][0-9 ,-]*)\s*([a-z]+)[\s,;]*`
 
 // askForMeanings shows lines with their meanings, until the user confirms them. It returns false if
 // the user wants to go back to the columns.
-func (s *listScreens) askForMeanings(
+func (s *listPrompter) askForMeanings(
 	ctx context.Context, title string, lines []meaningLine, isColumns bool,
 ) (isDone bool, err error) {
 	prompt := meaningsPrompt(lines, isColumns)
@@ -586,7 +586,7 @@ func (s *listScreens) askForMeanings(
 
 		switch {
 		case typed == "" && slices.ContainsFunc(lines, isUnanswered):
-			s.cli.Messagef("a line with ? has no meaning yet: type its number and one")
+			s.cli.Messagef("lines marked ? need a meaning: type the number and a meaning")
 		case typed == "":
 			return true, nil
 		case typed == "back" && !isColumns:
@@ -601,25 +601,25 @@ func (s *listScreens) askForMeanings(
 
 // meaningsPrompt returns the prompt of a screen, with the words that its lines offer.
 func meaningsPrompt(lines []meaningLine, isColumns bool) string {
-	prompt := "Press Enter if this is right. Else type numbers and a meaning, such as 2 no or " +
-		"1 3-5 nothing.\nInstead of numbers: rest, for all that you haven't set." +
+	prompt := "Press Enter to accept, or type line numbers and a meaning, such as 2 no or " +
+		"1 3-5 nothing.\nUse rest instead of numbers for all lines that you haven't set." +
 		"\nMeanings: yes, confirmed, no, nothing, out (leave these people out)"
 	if slices.ContainsFunc(lines, func(l meaningLine) bool { return l.namesOther }) {
-		prompt += ",\nother (no, but only to what the text names, such as calls)"
+		prompt += ",\nother (opts out of another channel only, such as calls)"
 	}
 	if !isColumns {
-		return prompt + ".\nTo go back to the columns: back\n> "
+		return prompt + ".\nType back to return to the columns.\n> "
 	}
 
-	prompt += ", texts (ask about each text)"
+	prompt += ", texts (ask about each value)"
 	if slices.ContainsFunc(lines, func(l meaningLine) bool { return l.hasNo && l.readAs == "" }) {
-		prompt += ",\nreversed (who said yes wants none)"
+		prompt += ",\nreversed (yes means an opt-out)"
 	}
 	return prompt + "\n> "
 }
 
 // showLines prints the lines of a screen with their numbers and meanings.
-func (s *listScreens) showLines(title string, lines []meaningLine) error {
+func (s *listPrompter) showLines(title string, lines []meaningLine) error {
 	var table strings.Builder
 	err := cli.Tabulate(&table, func(w io.Writer) {
 		for i := range lines {
@@ -641,7 +641,7 @@ func setMeanings(lines []meaningLine, typed string) error {
 	for typed != "" {
 		match := typedMeaning.FindStringSubmatch(typed)
 		if len(match) == 0 {
-			return fmt.Errorf("%q isn't understood: type numbers and a meaning, such as 2 no",
+			return fmt.Errorf("invalid input %q: type numbers and a meaning, such as 2 no",
 				typed)
 		}
 
@@ -654,8 +654,8 @@ func setMeanings(lines []meaningLine, typed string) error {
 	return nil
 }
 
-// setChosenLines gives a meaning to the lines with some numbers, or for "rest" to all lines that
-// aren't set. It tries each line, and returns the first error.
+// setChosenLines applies a keyword to the selected lines, or to all unset lines for "rest". It
+// tries every line, and returns the first error.
 func setChosenLines(lines []meaningLine, numbers, word string) error {
 	chosen, err := parseNumbers(numbers, len(lines))
 	if err != nil {
@@ -678,7 +678,9 @@ func setChosenLines(lines []meaningLine, numbers, word string) error {
 
 // askForProof asks for the time and the proof of the consents, if the list and the flags lack them.
 // It reports whether the user gave any.
-func (s *listScreens) askForProof(ctx context.Context, list *lists.Reader) (given bool, err error) {
+func (s *listPrompter) askForProof(
+	ctx context.Context, list *lists.Reader,
+) (given bool, err error) {
 	var undated int
 	var gaps proofGaps
 	_, err = preview(list, maxPreviewRows, func(row lists.Row) bool {
@@ -724,13 +726,12 @@ type proofQuestion struct {
 	set       func(typed string) error
 }
 
-// proofQuestions returns the questions about a list with some undated consents and gaps in their
-// proofs. The answers go to the flags.
+// proofQuestions returns the prompts for missing consent times and evidence. The answers are stored
+// in f.
 func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion {
 	options := &f.options
 
-	// The index is that of proofFlags. The gaps don't include undated consents, because their rows
-	// were rejected.
+	// index refers to proofFlags. gaps excludes undated consents, because their rows were rejected.
 	isNeeded := func(index int) bool { return undated > 0 || gaps.missing[index] > 0 }
 
 	setTime := func(text string) error {
@@ -757,8 +758,8 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 
 	return []proofQuestion{{
 		isMissing: undated > 0 && f.at.IsZero(),
-		text: cli.CountOf(undated, "consent") + " without a date. By which day had they all " +
-			"agreed, such as 2024-05-25?",
+		text: cli.CountOf(undated, "consent") + " without a date. What is the latest possible " +
+			"date, such as 2024-05-25?",
 		set: setTime,
 	}, {
 		isMissing: options.Method == 0 && isNeeded(0),
@@ -766,11 +767,11 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 		set:       (*cli.Method)(&options.Method).Set,
 	}, {
 		isMissing: options.Source == "" && isNeeded(1),
-		text:      "Where, such as checkout?",
+		text:      "Where did they agree, such as checkout?",
 		set:       setText(&options.Source),
 	}, {
 		isMissing: options.Proof == "" && isNeeded(2),
-		text:      "Which reference has the proof, such as forms/2024?",
+		text:      "Where is the proof stored, such as forms/2024?",
 		set:       setText(&options.Proof),
 	}, {
 		isMissing: options.NoticeVersion == 0 && (undated > 0 || len(gaps.unversioned) > 0),
@@ -779,12 +780,13 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 	}}
 }
 
-// askProofQuestion asks until it gets a valid answer. It returns false if nobody knows one.
-func (s *listScreens) askProofQuestion(
+// askProofQuestion prompts until it gets a valid answer. It returns false if the user skips the
+// prompt.
+func (s *listPrompter) askProofQuestion(
 	ctx context.Context, question proofQuestion,
 ) (isAnswered bool, err error) {
 	for {
-		typed, err := s.readLine(ctx, question.text+" (Enter: nobody knows) ")
+		typed, err := s.readLine(ctx, question.text+" (Enter to skip) ")
 		if err != nil || typed == "" {
 			return false, err
 		}
