@@ -175,7 +175,7 @@ var unsupportedExtensions = map[string]string{
 	".xls": "save workbooks as .xlsx or CSV", ".xlsb": "save workbooks as .xlsx or CSV",
 	".ods": "save spreadsheets as .xlsx or CSV", ".numbers": "save spreadsheets as .xlsx or CSV",
 	".iwa": "save spreadsheets as .xlsx or CSV", // within .numbers
-	".zip": "pass nested ZIP files separately", ".gz": "decompress the file first",
+	".zip": "pass nested ZIP files separately", ".gz": "decompress gzip files first",
 }
 
 // fileSet holds the files of a reader, and its open ZIPs.
