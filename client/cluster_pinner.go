@@ -302,7 +302,8 @@ func (p *clusterPinner) reportStates() {
 
 		id.reported = state.ConnectivityState
 		if refusal != nil {
-			p.log().Warn("refused a clone, or a server of another cluster", "error", refusal)
+			p.log().Warn("refused a clone, or a server of another cluster",
+				"error", apierrors.WithText(apierrors.ErrForeignServer, refusal.Error()))
 		}
 		id.updateState(state)
 	}

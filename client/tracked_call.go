@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
+	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -17,7 +18,15 @@ import (
 )
 
 // errSilent is the error of calls that were aborted because their server was silent.
-var errSilent = errors.New("the replica doesn't answer")
+var errSilent error = silentError{apierrors.ErrSilent}
+
+// silentError adds a gRPC status to a sentinel.
+type silentError struct{ error }
+
+func (e silentError) Unwrap() error { return e.error }
+
+// GRPCStatus returns the status Unavailable.
+func (e silentError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
 
 // callKind says how failure detection treats the calls of a method.
 type callKind uint8
@@ -68,7 +77,7 @@ func trackCall(ctx context.Context, kind callKind) (context.Context, *trackedCal
 // abortedError replaces the error of an aborted call, which gRPC reports as canceled.
 func abortedError(ctx context.Context, err error) error {
 	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), errSilent) {
-		return status.Error(codes.Unavailable, errSilent.Error())
+		return errSilent
 	}
 	return err
 }

@@ -1,6 +1,18 @@
 package apierrors
 
-import "strings"
+import (
+	"errors"
+	"strings"
+)
+
+var (
+	// ErrSilent is wrapped by the error of a call that the SDK aborted because its server had
+	// stopped responding.
+	ErrSilent = errors.New("the replica isn't responding")
+	// ErrForeignServer is wrapped by the error that the SDK logs when it rejects a cloned replica,
+	// or a server of another cluster. The CLI detects a mixed --addr by it.
+	ErrForeignServer = errors.New("the server is a clone, or belongs to another cluster")
+)
 
 // WrongPort is the cause if something else answers than consentd's API.
 const WrongPort = "this isn't consentd's API, or it requires TLS: use a --listen address, not " +

@@ -23,6 +23,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/address"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/certs"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -96,10 +97,7 @@ func checkHealth(ctx context.Context, server *client.Client) error {
 	health := healthpb.NewHealthClient(server.Conn())
 	for {
 		_, err := health.Check(ctx, &healthpb.HealthCheckRequest{})
-
-		wasSilent := status.Code(err) == codes.Unavailable &&
-			strings.Contains(err.Error(), "the replica doesn't answer")
-		if !wasSilent || ctx.Err() != nil {
+		if !errors.Is(err, apierrors.ErrSilent) || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -138,12 +136,11 @@ type clusterWarnings struct {
 func (clusterWarnings) Enabled(context.Context, slog.Level) bool { return true }
 
 func (w clusterWarnings) Handle(_ context.Context, r slog.Record) error {
-	if strings.HasSuffix(r.Message, "another cluster") {
-		var facts []string
-		r.Attrs(func(a slog.Attr) bool { facts = append(facts, a.String()); return true })
-		w.to.Messagef("consentd: warning: %s: %s", r.Message,
-			strings.TrimPrefix(strings.Join(facts, " "), "error="))
-		w.to.mixed.Store(true)
+	for attr := range r.Attrs {
+		if err, ok := attr.Value.Any().(error); ok && errors.Is(err, apierrors.ErrForeignServer) {
+			w.to.Messagef("consentd: warning: %s: %v", r.Message, err)
+			w.to.mixed.Store(true)
+		}
 	}
 	return nil
 }

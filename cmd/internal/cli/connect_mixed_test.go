@@ -1,0 +1,27 @@
+package cli
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"testing"
+
+	"github.com/consentd/consentd/internal/apierrors"
+)
+
+func TestMixedClustersAreDetectedBySentinel(t *testing.T) {
+	for message, tt := range map[string]struct {
+		err  error
+		want bool
+	}{
+		"any wording":                  {apierrors.WithText(apierrors.ErrForeignServer, "n2"), true},
+		"unrelated to another cluster": {errors.New("timed out"), false},
+	} {
+		c := new(Context)
+		c.Stderr = io.Discard
+		slog.New(clusterWarnings{slog.DiscardHandler, c}).Warn(message, "error", tt.err)
+		if got := c.mixed.Load(); got != tt.want {
+			t.Errorf("after Warn(%q), mixed = %t, want %t", message, got, tt.want)
+		}
+	}
+}
