@@ -75,9 +75,7 @@ func isMistake(err error) bool {
 // request's aliases or signals, ErrInvalid, ErrClosed, and the context's error.
 func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 	answer, err := c.check(ctx, &q)
-	if err != nil {
-		c.noteUnanswered(err)
-	}
+	c.noteResult(err)
 	return answer, err
 }
 
@@ -125,8 +123,8 @@ func (c *Client) CheckAll(
 	ctx context.Context, q Question, permissions ...string,
 ) ([]Result, error) {
 	results, err := c.checkAll(ctx, &q, permissions)
+	c.noteResult(err)
 	if err != nil {
-		c.noteUnanswered(err)
 		results = failedResults(len(permissions), err)
 	}
 	return results, err

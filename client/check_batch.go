@@ -21,9 +21,7 @@ import (
 // The in-process cache answers a batch if it holds all of its subjects. Otherwise, a replica does.
 func (c *Client) BatchCheck(ctx context.Context, questions []Question) ([]Result, error) {
 	results, err := c.batchCheck(ctx, questions)
-	if err != nil {
-		c.noteUnanswered(err)
-	}
+	c.noteResult(err)
 	return results, err
 }
 

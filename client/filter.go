@@ -27,8 +27,8 @@ func (c *Client) Filter(ctx context.Context, permission string, ids []string) ([
 	}
 
 	allowed, err := c.filter(ctx, permission, ids)
+	c.noteResult(err)
 	if err != nil {
-		c.noteUnanswered(err)
 		return nil, err
 	}
 	return allowed, nil

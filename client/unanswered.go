@@ -8,27 +8,34 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// unansweredInterval is the minimum time between two log lines about unanswered questions.
+// unansweredInterval is the minimum time between two warnings about failed checks.
 const unansweredInterval = time.Minute
 
-// unanswered counts questions without an answer, whose callers deny and may say nothing.
+// recoveryDelay is the time without a failure after which a success ends an outage. An earlier
+// success proves little, because cache hits succeed during an outage too.
+const recoveryDelay = 5 * time.Second
+
+// unanswered counts failed checks, which callers may silently treat as denials.
 type unanswered struct {
 	count   atomic.Uint64
 	logged  atomic.Uint64 // the count in the last log line
 	limiter *logs.Limiter
+
+	inOutage atomic.Bool  // a failure was logged, but no recovery yet
+	failedAt atomic.Int64 // time of the last failure, in Unix nanoseconds
 }
 
 // Unanswered returns how many calls of Allowed, Check, CheckAll, Filter, BatchCheck, CheckSegment
-// and CheckPeople have failed. A call counts once, whatever its number of ids. Cancelled calls and
-// checks without a subject don't count. While the number rises, people with a consent are denied.
-// The log has a line at the first failure, and then at most one a minute, see WithLogger.
+// and CheckPeople have failed. A call counts once, whatever its number of ids. Canceled calls and
+// checks without a subject don't count. While the number rises, people who consented are denied.
+// The client logs the first failure, then at most one a minute, and the recovery: see WithLogger.
 func (c *Client) Unanswered() uint64 { return c.unanswered.count.Load() }
 
-// errNobody is returned for a question without a subject, such as a visitor who isn't logged in.
-var errNobody = invalid("subject", "is empty: there is nobody to ask about")
+// errNobody is returned for a check without a subject, such as for a visitor who isn't logged in.
+var errNobody = invalid("subject", "is empty: pass the person's id")
 
-// noteUnanswered counts the error of a question. It doesn't log mistakes, because their text may
-// have a subject's id in place of a permission, and each question repeats them.
+// noteUnanswered counts a failed check. It doesn't log usage errors: their text may contain a
+// subject's id in place of a permission, and every check repeats them.
 func (c *Client) noteUnanswered(err error) {
 	if isAny(err, context.Canceled, ErrClosed, errNobody) {
 		return
@@ -36,9 +43,32 @@ func (c *Client) noteUnanswered(err error) {
 
 	u := &c.unanswered
 	u.count.Add(1)
-	if !isMistake(err) && u.limiter.Allow("") {
+	if isMistake(err) {
+		return
+	}
+
+	u.failedAt.Store(c.o.now().UnixNano())
+	if u.limiter.Allow("") {
 		count := u.count.Load()
 		count -= u.logged.Swap(count)
-		c.mistakeLog().Warn("checks got no answer, denying", "count", count, "error", err)
+		c.mistakeLog().Warn("checks failed, denying", "count", count, "error", err)
+		u.inOutage.Store(true)
+	}
+}
+
+// noteResult counts a failed check, or logs the end of an outage after a successful one.
+func (c *Client) noteResult(err error) {
+	if err != nil {
+		c.noteUnanswered(err)
+		return
+	}
+
+	u := &c.unanswered
+	if !u.inOutage.Load() {
+		return
+	}
+	hasRecovered := c.o.now().Sub(time.Unix(0, u.failedAt.Load())) >= recoveryDelay
+	if hasRecovered && u.inOutage.Swap(false) {
+		c.mistakeLog().Info("checks are succeeding again")
 	}
 }

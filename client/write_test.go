@@ -333,6 +333,9 @@ func TestDoubtsAreLogged(t *testing.T) {
 			[]string{"level=WARN", "kind=permission name=" + newsletter, "later consent"}},
 		{"an unknown subject", withdrawn(nobody, over(newsletter)),
 			[]string{"level=WARN", "kind=permission name=" + newsletter, "without a record"}},
+		{"a new user's first refusal", &consentv1.Event{
+			Subject: nobody, Kind: consentv1.EventKind_EVENT_KIND_REFUSED, Scope: over(newsletter),
+		}, nil},
 		{"everything of an unknown subject", withdrawn(nobody, nil),
 			[]string{"level=WARN", "kind=permission name=everything", "without a record"}},
 	} {

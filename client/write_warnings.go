@@ -77,8 +77,10 @@ func uncoveredWarning(
 func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsResponse) string {
 	isConsent := isGrant(event) || event.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
 
+	// A refusal is often a new user's first event.
+	expectsRecord := event.GetKind() != consentv1.EventKind_EVENT_KIND_REFUSED
 	switch {
-	case slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
+	case expectsRecord && slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
 		return "opt-out of an id without a record: check its spelling"
 	case isConsent && hasEffect(reply, i, consentv1.Effect_EFFECT_SUPERSEDED):
 		return "consent has no effect: an opt-out is stronger, or its reference was used before"

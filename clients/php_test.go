@@ -24,7 +24,7 @@ const page = `<?php require 'vendor/autoload.php';
 
 var (
 	phpServer  = regexp.MustCompile(`\((http://.*)\) started`)
-	unanswered = regexp.MustCompile(`consentd: no reply .*server(?: \((\d+) questions|$)`)
+	unanswered = regexp.MustCompile(`consentd: no reply .*server(?: \((\d+) failed checks|$)`)
 )
 
 // TestPHPLog checks that the log has one line a minute about questions without an answer, although
@@ -312,5 +312,51 @@ func TestPHPListsWithGaps(t *testing.T) {
 	const want = `"signals":{"vendors":[8,755],"gpp_sid":[2]}`
 	if diff := cmp.Diff([]string{want, want}, signals); diff != "" {
 		t.Errorf("the server got other signals (-want +got):\n%s", diff)
+	}
+}
+
+// TestPHPLogsEndOfOutage checks that a later PHP request logs the recovery, exactly once.
+func TestPHPLogsEndOfOutage(t *testing.T) {
+	t.Parallel()
+	lookFor(t, "php", "php")
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/down/") {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+		_, _ = io.WriteString(w, `{"results": [{"permission": "news", "answer":
+			{"allowed": true, "decision": "DECISION_ALLOW", "reason": "REASON_CONSENT"}}]}`)
+	}))
+	defer server.Close()
+
+	// The namespace overrides the SAPI name and the clock.
+	const script = `namespace Consentd;
+		define('Consentd\PHP_SAPI', $argv[1]);
+		function time() { return 1766400000 + $GLOBALS['second']; }
+		spl_autoload_register(
+			fn ($name) => require 'php/src/' . basename(strtr($name, '\\', '/')) . '.php');
+		foreach (array_slice($argv, 3) as $second) {
+			echo "[$second]";
+			(new Consentd($argv[2] . ($second == 0 ? '/down' : '')))->allowed('anna', 'news');
+		}`
+	for sapi, processes := range map[string][]string{
+		"cli": {"0 3 6 9"}, "fpm-fcgi": {"0", "3", "6", "9"},
+	} {
+		temporary := t.TempDir()
+		var log []byte
+		for _, seconds := range processes {
+			args := []string{"-d", "error_log=", "-r", script, sapi, server.URL}
+			php := exec.CommandContext(t.Context(), "php", append(args, strings.Fields(seconds)...)...)
+			php.Env = append(os.Environ(), "TMPDIR="+temporary)
+			out, err := php.CombinedOutput()
+			if err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+			log = append(log, out...)
+		}
+
+		const want = "[3][6]consentd: checks are succeeding again\n[9]"
+		if !bytes.HasSuffix(log, []byte(want)) {
+			t.Errorf("%s: log = %q, want suffix %q", sapi, log, want)
+		}
 	}
 }

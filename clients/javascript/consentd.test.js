@@ -457,3 +457,19 @@ test('a bundle may be an ES module', async (t) => {
     export default require('./consentd.js');`);
   assert.ok((await import(bundle)).default.Consentd);
 });
+
+test('the end of a logged outage is logged once', async (t) => {
+  const log = t.mock.method(console, 'error', () => {});
+  let now = 0;
+  t.mock.method(performance, 'now', () => now);
+  const text = JSON.stringify(allow({ permissions: ['news'] }));
+  t.mock.method(Server.prototype, 'exchange', async () => ({ status: now ? 200 : 503, text }));
+  const consentd = new client.Consentd('http://127.0.0.1:1');
+
+  const recoveries = [];
+  for (now of [0, 3000, 6000, 9000]) {
+    assert.equal(await consentd.allowed('anna', 'news'), now > 0);
+    recoveries.push(log.mock.calls.filter((call) => /again/.test(call.arguments[0])).length);
+  }
+  assert.deepEqual(recoveries, [0, 0, 1, 1]);
+});

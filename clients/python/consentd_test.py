@@ -530,6 +530,19 @@ class TestLog(unittest.TestCase):
         self.assertIn("id-1", logs.output[1])
         self.assertLess(len(logs.output), 30)
 
+    def test_end_of_outage(self) -> None:
+        client, lines = Canned(URL), []
+        answer = {"allowed": True, "decision": "DECISION_ALLOW", "reason": "REASON_CONSENT"}
+        body = json.dumps({"results": [{"permission": "news", "answer": answer}]}).encode()
+        with self.assertLogs("consentd") as logs, mock.patch("time.monotonic") as now:
+            for second in 0, 3, 6, 9:
+                now.return_value = second
+                client.reply = Reply(200, "", body) if second else Reply(503)
+                self.assertEqual(client.allowed("anna", "news"), second > 0)
+                lines.append(len(logs.output))
+        self.assertEqual(lines, [1, 1, 2, 2])
+        self.assertIn("succeeding again", logs.output[1])
+
     def test_doubts(self) -> None:
         reported = list[ConsentdError]()
         client = Canned(URL, on_error=reported.append)

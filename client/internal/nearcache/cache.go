@@ -119,6 +119,7 @@ func New(o Options, calls Calls) (*Cache, error) {
 		rpc: consentv1.NewWatchServiceClient(o.Conn), calls: calls, cache: n.cache, fills: n.fills,
 		tenants: o.Tenants, bounds: bounds{own: o.MaxStaleness}, rounds: freshness.NewRounds(),
 		now: o.Now, log: o.Logger, startedAt: o.Now(), flush: make(chan struct{}, 1),
+		outages: newOutageLog(o.Logger, o.Now),
 	}
 
 	n.ctx, n.cancel = context.WithCancel(context.Background())

@@ -161,6 +161,9 @@ func (s *changeStream) onProof(age time.Duration) {
 
 	s.probationStart = time.Time{}
 	s.expectProof(s.bounds.nextProofTimeout(age))
+	if age < s.bounds.effective() {
+		s.outages.recovered()
+	}
 }
 
 // expectProof sets the time within which the replica has to provide its next freshness proof.

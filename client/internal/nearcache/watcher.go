@@ -12,9 +12,9 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/freshness"
-	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/status"
 )
 
 // Delay before a broken change stream is opened again. It grows until a stream provides a freshness
@@ -36,6 +36,7 @@ type watcher struct {
 	rounds  *freshness.Rounds
 	now     func() time.Time
 	log     *slog.Logger
+	outages *outageLog
 
 	publishedAt time.Time // when any change was last published
 	startedAt   time.Time
@@ -65,7 +66,6 @@ func (w *watcher) run(ctx context.Context) {
 	defer w.rounds.End()
 	route := w.calls.Route(ctx)
 	delay := minReopenDelay
-	warnings := logs.NewLimiter(logs.ErrorInterval, w.now)
 
 	for hasMoved := false; ; {
 		if !hasMoved {
@@ -93,9 +93,11 @@ func (w *watcher) run(ctx context.Context) {
 		failure := w.failureOf(err)
 		w.failure.Store(&failure)
 		w.fills.streamEnded(unanswered, w.fillFailure(err))
-		if warnings.Allow("") {
-			w.logFailure(route, failure)
-		}
+		address, _ := w.calls.Describe(route)
+		w.outages.failed(streamFailure{
+			replica: address, silence: w.silence(), err: failure,
+			cause: apierrors.ConnectionCause(status.Convert(err).Message()),
+		})
 
 		if !stream.reader.provenAt.IsZero() {
 			delay = minReopenDelay
@@ -129,19 +131,6 @@ func (w *watcher) fillFailure(err error) error {
 		return fillError(w.failureOf(err))
 	}
 	return nil
-}
-
-func (w *watcher) logFailure(route context.Context, failure error) {
-	text := "change stream ended, reconnecting; cached records age until then"
-	if w.cache.Reached() == (consent.Revision{}) {
-		text = "waiting for a change stream from a replica; calls fail until then"
-	}
-
-	attributes := []any{"error", failure}
-	if address, _ := w.calls.Describe(route); address != "" {
-		attributes = append(attributes, "replica", address)
-	}
-	w.log.Warn(text, attributes...)
 }
 
 // failureOf converts the error that ended a stream into the error that Cache.Ready reports.

@@ -573,6 +573,7 @@ final class Consentd implements ExtendedClient
             if (count($this->servers) > 1) { // another one may be behind
                 $this->revision = Reply::newest($this->revision, $revision);
             }
+            Log::answered();
             return $answer;
         }
     }

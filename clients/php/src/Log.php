@@ -11,12 +11,67 @@ namespace Consentd;
  */
 final class Log
 {
+    /** Seconds without a failure, after which a success ends an outage */
+    private const RECOVERY_DELAY = 5;
+
+    /** The last failure of a logged outage. Web requests share the mtime of a file instead. */
+    private static ?int $failedAt = null;
+
     /** @var array<string, resource> by kind */
     private static array $ownFiles = [];
 
     public static function unanswered(ConsentdError $error): void
     {
-        self::write($error->getMessage(), $error->reason, 'questions without an answer');
+        $isLogged = self::write($error->getMessage(), $error->reason, 'failed checks');
+        if (!$error->isOutage || !$isLogged && self::failedAt() === null) {
+            return;
+        }
+
+        if (PHP_SAPI === 'cli') {
+            self::$failedAt = time();
+        } else {
+            self::withOutageFile(self::folder(), fn (string $path) => touch($path, time()));
+        }
+    }
+
+    /** Logs the end of an outage, if its start was logged. */
+    public static function answered(): void
+    {
+        $failedAt = self::failedAt();
+        if ($failedAt === null || time() - $failedAt < self::RECOVERY_DELAY) {
+            return;
+        }
+
+        // Only one of several concurrent requests can delete the file.
+        self::$failedAt = null;
+        if (PHP_SAPI === 'cli' || self::withOutageFile(self::folder(), unlink(...))) {
+            error_log('consentd: checks are succeeding again');
+        }
+    }
+
+    private static function failedAt(): ?int
+    {
+        if (PHP_SAPI === 'cli') {
+            return self::$failedAt;
+        }
+
+        // Every successful check gets here, so avoid folder(), which creates a temporary file.
+        $folder = function_exists('posix_geteuid')
+            ? sys_get_temp_dir() . '/consentd-' . posix_geteuid() : self::folder();
+        $modifiedAt = fn (string $path) => is_file($path) ? filemtime($path) : false;
+        return self::withOutageFile($folder, $modifiedAt) ?: null;
+    }
+
+    /** Calls $use with the path of the file that marks a logged outage, and suppresses warnings. */
+    private static function withOutageFile(?string $folder, \Closure $use): int|bool
+    {
+        set_error_handler(fn () => true);
+        try {
+            clearstatcache();
+            return $folder === null ? false : $use("$folder/" . md5(__DIR__) . '.outage');
+        } finally {
+            restore_error_handler();
+        }
     }
 
     public static function doubt(ConsentdError $doubt): void
@@ -29,7 +84,8 @@ final class Log
         self::write('a subject without a usable id is left out of a segment', 'segment', 'rows');
     }
 
-    private static function write(string $message, string $kind, string $counted): void
+    /** Logs a message unless it is rate-limited, and returns whether it did. */
+    private static function write(string $message, string $kind, string $counted): bool
     {
         $count = 1;
         set_error_handler(fn () => true); // without its file, this logs every question
@@ -48,7 +104,7 @@ final class Log
             fprintf($file, "%d %09d\n", $isEarly ? $loggedAt : time(), $isEarly ? $count : 0);
             flock($file, LOCK_UN);
             if ($isEarly) {
-                return;
+                return false;
             }
         } catch (\TypeError) { // there is no file
         } finally {
@@ -56,6 +112,7 @@ final class Log
         }
         $more = $count > 1 ? " ($count $counted since the last such line)" : '';
         error_log("consentd: $message$more");
+        return true;
     }
 
     /**

@@ -32,6 +32,7 @@ _T = TypeVar("_T")
 log = logging.getLogger("consentd")
 Path = str | os.PathLike[str]
 MAX_REPLY = 4 << 20  # bytes
+_RECOVERY_DELAY = 5  # seconds without a failure, after which a success ends an outage
 
 
 class Server:
@@ -285,6 +286,7 @@ class Client:
         self.compared = Counter[tuple[str, bool, str]]()
         self._writes = 0  # also those that failed
         self._rare_log = RareLog()
+        self._failed_at: float | None = None  # the last failure of a logged outage
 
         # The server that worked last, and when to try the first one again.
         self._start, self._return_at = 0, 0.0
@@ -404,7 +406,10 @@ class Client:
         """
         newest = self._seen if self._tracks_reads() else self._written
         try:
-            return await send(_common_fields(self._tenant, bool(fully_consistent), newest))
+            result = await send(_common_fields(self._tenant, bool(fully_consistent), newest))
+            if self._failed_at is not None:
+                self._log_recovery()
+            return result
         except ConsentdError as error:
             if error.reason != "EPOCH_CHANGED" or not newest:
                 raise
@@ -442,8 +447,18 @@ class Client:
             self.unanswered += 1
         # Mistakes are logged by their names, and not hidden by an outage.
         name = str(error) if error.reason == "UNKNOWN_PERMISSION" else ""
-        if not self._on_error and (count := self._rare_log.count(error.reason, name)):
+        count = 0 if self._on_error else self._rare_log.count(error.reason, name)
+        if count:
             log.error("unanswered questions: %d, last error: %s", count, error)
+        if error._is_outage and (count or self._failed_at is not None):
+            self._failed_at = time.monotonic()
+
+    def _log_recovery(self) -> None:
+        with self._lock:
+            if self._failed_at is None or time.monotonic() - self._failed_at < _RECOVERY_DELAY:
+                return
+            self._failed_at = None
+        log.warning("checks are succeeding again")  # Python hides lower levels by default
 
     def _count_without_id(self, rows: int) -> None:
         if rows == 0:

@@ -37,6 +37,7 @@ final class Checks {
               List<Answer> answers = answers(response, subject, permissions);
               requireFresh(response, sentAt);
               client.session.sawRead(response.get("revision").string());
+              client.reporter.noteAnswered(sentAt);
               return answers;
             });
       });

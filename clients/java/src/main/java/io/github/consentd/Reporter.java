@@ -4,6 +4,7 @@ import java.lang.System.Logger.Level;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
 
@@ -15,11 +16,16 @@ final class Reporter {
   /** Permission names may come from requests, so only this many get their own log lines. */
   private static final int MAX_KINDS = 20;
 
+  /** The time without a failure after which a success ends an outage. */
+  private static final long RECOVERY_DELAY_NANOS = TimeUnit.SECONDS.toNanos(5);
+
   final LongAdder unanswered = new LongAdder();
   final LongAdder withoutId = new LongAdder();
 
   private final Consumer<? super ConsentdException> onError; // can be null
   private final Map<String, Long> loggedAt = new HashMap<>();
+  private final AtomicBoolean inOutage = new AtomicBoolean(); // set only for a logged outage
+  private volatile long failedAt;
 
   Reporter(Consumer<? super ConsentdException> onError) {
     this.onError = onError;
@@ -28,9 +34,20 @@ final class Reporter {
   /** Counts a failed check. */
   void countUnanswered(ConsentdException error) {
     unanswered.increment();
+    if (error.isRetryable()) {
+      failedAt = System.nanoTime();
+    }
     if (onError == null && isDue(kindOf(error))) {
       LOG.log(Level.ERROR,
           "check failed (" + unanswered.sum() + " unanswered so far): " + error.getMessage());
+      inOutage.compareAndSet(false, error.isRetryable());
+    }
+  }
+
+  /** Logs the end of an outage, given the time at which a successful check was sent. */
+  void noteAnswered(long sentAt) {
+    if (inOutage.get() && sentAt - failedAt >= RECOVERY_DELAY_NANOS && inOutage.getAndSet(false)) {
+      LOG.log(Level.INFO, "checks are succeeding again");
     }
   }
 

@@ -114,7 +114,11 @@ record Segments(Client client, Client.Mode mode, String permission) {
       return client.session.read(mode.fullyConsistent(), consistency -> {
         segment.put("consistency", consistency);
         String message = Json.write(Json.object("segment", segment)) + "\n" + subjects;
-        return client.servers.call("/v1/segments", message, retry, deadline, decoder);
+        return client.servers.call("/v1/segments", message, retry, deadline, (body, sentAt) -> {
+          R result = decoder.decode(body, sentAt);
+          client.reporter.noteAnswered(sentAt);
+          return result;
+        });
       });
     } catch (ConsentdException e) {
       client.reporter.countUnanswered(e);

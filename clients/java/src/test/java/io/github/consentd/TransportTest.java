@@ -199,6 +199,25 @@ class TransportTest {
     log.setFilter(null);
   }
 
+  @Test
+  void endOfOutageIsLoggedOnce() {
+    var lines = new ArrayList<String>();
+    Logger log = Logger.getLogger("io.github.consentd");
+    log.setFilter(line -> !lines.add(line.getMessage()));
+    var reporter = new Reporter(null);
+    long before = System.nanoTime();
+    reporter.countUnanswered(new ConsentdException("", "timed out").retryable(true));
+
+    reporter.noteAnswered(before + Duration.ofSeconds(3).toNanos());
+    assertEquals(1, lines.size(), lines.toString());
+
+    for (int i = 0; i < 2; i++) {
+      reporter.noteAnswered(System.nanoTime() + Duration.ofSeconds(6).toNanos());
+    }
+    log.setFilter(null);
+    assertEquals(List.of("checks are succeeding again"), lines.subList(1, lines.size()));
+  }
+
   private static String answer(boolean allowed, String answerFields, String responseFields) {
     return "{\"results\": [{\"permission\": \"ads\", \"answer\": {\"allowed\": " + allowed
         + ", \"decision\": \"DECISION_" + (allowed ? "ALLOW" : "DENY") + "\", \"reason\": 1"
