@@ -16,11 +16,12 @@ import (
 // Answer is a decision and its basis. The zero Answer denies.
 type Answer struct {
 	consent.Decision
-	Revision      consent.Revision // the data is at least as new
+	Revision      consent.Revision // the data includes at least this revision
 	PolicyVersion int64            // the version of the policy that decided
 	// Age is the maximum age of the data: the time since it was proven to be the newest.
 	Age time.Duration
-	// CacheFor is how long the answer may be cached; 0 for not at all, whatever NextChange is.
+	// CacheFor is how long the answer may be cached. Zero forbids caching, regardless of
+	// NextChange.
 	CacheFor time.Duration
 	// AllowedVendors are the allowed vendors among Signals.Vendors, ascending; nil for none.
 	// Allowed is true only if all vendors are allowed. AllowsVendor looks for one vendor.
@@ -56,7 +57,8 @@ func (a Answer) LogValue() slog.Value {
 // Result is the answer for one of several permissions, or an error. The zero Result denies.
 type Result struct {
 	Answer
-	Err error // if it isn't nil, Answer denies, and has at most the state of the data
+	// Err is non-nil if the check failed. Answer then denies, and has at most metadata.
+	Err error
 }
 
 // LogValue returns the fields of the answer, or allowed and error.
@@ -73,12 +75,12 @@ func failedResults(n int, err error) []Result {
 	return slices.Repeat([]Result{{Err: err}}, n)
 }
 
-// dataState describes the data under one or several answers of a reply.
+// dataState describes the data from which a response was computed.
 type dataState struct {
 	revision      consent.Revision
 	policyVersion int64
 	age           time.Duration // the age when the replica answered, until setAge updates it
-	bound         time.Duration // the server's staleness bound; 0 if the reply doesn't show it
+	bound         time.Duration // the server's staleness bound; 0 if the response doesn't show it
 
 	// setAge sets these fields.
 	elapsed time.Duration // part of the age: the time since the attempt began
@@ -88,7 +90,7 @@ type dataState struct {
 // setAge adds the time since the attempt began to the age of the data. It returns consent.ErrEpoch
 // or consent.ErrStale for data that doesn't meet the required consistency or is too old.
 func (c *Client) setAge(s *dataState, required consent.Consistency, began time.Time) error {
-	// Later answers mustn't be older than this one, from the near cache or from a fallback.
+	// Later answers must not be older than this one, from the near cache or from a fallback.
 	c.near.observe(c.tenant, s.revision)
 	if len(c.o.conn.fallbacks) > 0 && !includes(c.seen.revision(), s.revision) {
 		c.seen.update(s.revision, required.AtLeast.Epoch)
@@ -118,7 +120,7 @@ func (c *Client) setAge(s *dataState, required consent.Consistency, began time.T
 	}
 }
 
-// inferBound finds the staleness bound of an older server, whose replies don't name it. An answer
+// inferBound derives the staleness bound of an older server, whose responses omit it. An answer
 // without a next change may be cached until the data reaches the bound.
 func (s *dataState) inferBound(cacheFor time.Duration, hasNextChange bool) {
 	if s.bound == 0 && cacheFor > 0 && !hasNextChange {
@@ -126,19 +128,20 @@ func (s *dataState) inferBound(cacheFor time.Duration, hasNextChange bool) {
 	}
 }
 
-// inferBoundFrom is inferBound for the results of a question.
+// inferBoundFrom is inferBound for the results of a check.
 func (s *dataState) inferBoundFrom(results []wire.Result) {
 	for i := range results {
 		s.inferBound(results[i].CacheFor, !results[i].NextChange.IsZero())
 	}
 }
 
-// cacheFor returns how long an answer may be cached from now on, given the CacheFor of its reply.
+// cacheFor returns how long an answer may be cached from now on, given the CacheFor of its
+// response.
 func (s *dataState) cacheFor(remote time.Duration) time.Duration {
 	return answers.Remaining(remote, s.elapsed, s.maxAge-s.age)
 }
 
-// result converts one result of a reply.
+// result converts one result of a response.
 func (s *dataState) result(r *wire.Result) Result {
 	if !r.Answered {
 		return Result{Err: itemError(r.Status), Answer: Answer{
@@ -180,12 +183,12 @@ func uint8Of[E ~int32](number E) uint8 {
 	return uint8(number)
 }
 
-// errUnknownObligation is returned for an answer with an obligation of a later version. The caller
-// couldn't meet it, so the answer permits nothing.
-var errUnknownObligation = asError(fmt.Errorf("the answer has an obligation that this version of "+
-	"the SDK doesn't know: upgrade the SDK to the version of the replicas: %w", ErrInternal))
+// errUnknownObligation is returned for an obligation that a newer version added. The caller can't
+// meet it, so the check fails closed.
+var errUnknownObligation = asError(fmt.Errorf("unknown obligation in the answer: upgrade the SDK "+
+	"to the replicas' version: %w", ErrInternal))
 
-// consistencyOf converts a consistency to the message of the API, nil for none.
+// consistencyOf converts a consistency to its protobuf message, or nil for the zero value.
 func consistencyOf(c consent.Consistency) *consentv1.Consistency {
 	switch {
 	case c.Full:

@@ -54,15 +54,15 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 // lbPolicy routes calls by the states of the servers. gRPC's round robin only keeps the connections
 // open, in one group or, while no server is routable, in several: see hedge.
 type lbPolicy struct {
-	balancer.ClientConn // gRPC's
-	options             balancer.BuildOptions
-	client              *shared
-	addresses           atomic.Pointer[[]string]
-	servers             atomic.Pointer[servers]
-	turn                atomic.Uint32 // of the picker
-	cluster             *clusterPinner
-	ctx                 context.Context //nolint:containedctx // ends with Close
-	cancel              context.CancelFunc
+	balancer.ClientConn
+	options   balancer.BuildOptions
+	client    *shared
+	addresses atomic.Pointer[[]string]
+	servers   atomic.Pointer[servers]
+	turn      atomic.Uint32 // the picker's round-robin counter
+	cluster   *clusterPinner
+	ctx       context.Context //nolint:containedctx // ends with Close
+	cancel    context.CancelFunc
 
 	callMu    sync.Mutex // held while a group is called, because gRPC requires serial calls
 	lastState balancer.ClientConnState
@@ -74,24 +74,24 @@ type lbPolicy struct {
 	mu        sync.Mutex
 	groups    []*group
 	isHedging bool // whether hedge runs
-	isHeld    bool // see batch
+	isHeld    bool // publishing is deferred: see batch
 }
 
 // servers is an immutable list of a policy's servers.
 type servers struct {
 	replicas     []*replica
-	states       serverstate.Set    // of the replicas
+	states       serverstate.Set    // one state machine per replica
 	connected    int                // number of replicas with a connection
-	connectivity connectivity.State // as gRPC sees it: calls are sent, wait, or fail at once
+	connectivity connectivity.State // determines whether gRPC sends, queues or fails calls
 	replaced     chan struct{}      // closed when there is a newer list
 }
 
 // group is a round robin with its own connections.
 type group struct {
-	balancer.ClientConn // the policy's
+	balancer.ClientConn // shared with the policy
 	balancer            balancer.Balancer
 	policy              *lbPolicy
-	state               balancer.State // of the round robin
+	state               balancer.State // last state that the round robin reported
 	replicas            []*replica
 }
 
@@ -224,7 +224,8 @@ func (p *lbPolicy) batch(f func()) {
 	p.publish()
 }
 
-// publish acts on the current states of the servers. The caller holds the lock.
+// publish updates the server list and gRPC's picker from the servers' states. The caller holds the
+// lock.
 func (p *lbPolicy) publish() {
 	if p.isHeld || p.ctx.Err() != nil || len(p.groups) == 0 {
 		return
@@ -298,7 +299,7 @@ func (p *lbPolicy) waitingState() balancer.State {
 	for _, g := range p.groups {
 		switch {
 		case g.has(isSilent):
-			// The round robin takes the server as ready. The hedged connections decide.
+			// The round robin still considers the server ready, so the hedged groups decide.
 		case g.state.ConnectivityState == connectivity.TransientFailure:
 			shown = g.state
 		default:
@@ -306,7 +307,7 @@ func (p *lbPolicy) waitingState() balancer.State {
 		}
 	}
 
-	// The round robin would take turns with the errors of the addresses that are down.
+	// Always report a cluster mismatch. The round robin would alternate it with dial errors.
 	mismatch := p.cluster.mismatch.Load()
 	if mismatch != nil && shown.ConnectivityState == connectivity.TransientFailure {
 		shown.Picker = base.NewErrPicker(*mismatch)
@@ -384,7 +385,7 @@ func (p *lbPolicy) resetBackoff(conn interface{ ResetConnectBackoff() }) {
 	}
 }
 
-// onConnectivity acts on the state of a server's connection.
+// onConnectivity handles a state change of a server's connection.
 func (p *lbPolicy) onConnectivity(r *replica, s connectivity.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

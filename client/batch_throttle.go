@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	minThrottledBatch = 1_000 // questions; smaller batches aren't throttled
+	minThrottledBatch = 1_000 // batches with fewer checks aren't throttled
 
-	// Limits for the total questions of concurrent large batches.
+	// Limits on the total number of checks in concurrent large batches.
 	initialWindow = 4 * answers.MaxQuestions
 	maxWindow     = 32 * answers.MaxQuestions
 )
@@ -25,9 +25,9 @@ const (
 // halves it, and from then on it grows by one batch per round.
 type throttle struct {
 	mu         sync.Mutex
-	window     int // limit in questions, at first initialWindow
+	window     int // maximum number of checks in flight
 	reductions int // how often the window was halved
-	running    int // total questions of the admitted batches
+	running    int // number of checks in admitted batches
 	queue      []*waiter
 }
 
@@ -35,11 +35,10 @@ type throttle struct {
 type waiter struct {
 	questions  int
 	admitted   chan struct{} // closed on admission
-	reductions int           // the throttle's reductions at that time
+	reductions int           // throttle.reductions at admission
 }
 
-// run waits for admission and makes an attempt to have a batch answered. It returns a *lateError if
-// the answer took too long.
+// run waits for admission, and calls attempt. It returns a *lateError if the attempt took too long.
 func (t *throttle) run(ctx context.Context, c *Client, questions int, attempt func() error) error {
 	if questions < minThrottledBatch {
 		return attempt()

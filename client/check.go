@@ -14,10 +14,10 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// Allowed reports whether a purpose may be pursued, for callers that only branch. It is false on
-// every error. Errors that only a developer can fix are logged, see WithLogger: an unknown
-// permission or tenant, an invalid subject id, and swapped arguments. Unanswered counts all errors.
-// A visitor without an id is denied, without an error or a request.
+// Allowed reports whether a permission is allowed, for callers that need only a boolean. It returns
+// false on every error. It logs usage errors (see WithLogger): an unknown permission or tenant, an
+// invalid subject id, and swapped arguments. Unanswered counts all errors. A visitor without an id
+// is denied, without an error or a request.
 //
 // Allowed drops the obligations of an ALLOW, so it isn't enough for some permissions. Use Check and
 // Answer.Obligations for these:
@@ -31,19 +31,19 @@ func (c *Client) Allowed(ctx context.Context, subject, permission string) bool {
 	if err == nil {
 		return answer.Allowed
 	}
-	if !isMistake(err) || subject == "" {
+	if !isUsageError(err) || subject == "" {
 		return false
 	}
 
-	text := "check failed, denying: correct the program, its token or the policy"
+	text := "check failed, denying: fix the call, the token or the policy"
 	if errors.Is(err, ErrUnknownPermission) && lookSwapped(subject, permission) {
 		text = "check failed, denying: unknown permission; pass the subject first, then the " +
 			"permission"
 		// The error quotes the permission. That may be a person's id, which must not be logged.
 		err = ErrUnknownPermission
 	}
-	if c.mistakeLimiter.Allow(text + err.Error() + c.tenant) {
-		c.mistakeLog().Warn(text, "tenant", c.tenant, "error", err)
+	if c.warnLimiter.Allow(text + err.Error() + c.tenant) {
+		c.warnLog().Warn(text, "tenant", c.tenant, "error", err)
 	}
 	return false
 }
@@ -59,8 +59,8 @@ func lookSwapped(subject, permission string) bool {
 	return hasChannel && consent.ValidPermission(subject) == nil
 }
 
-// isMistake reports whether only a developer or an operator can fix an error.
-func isMistake(err error) bool {
+// isUsageError reports whether only a developer or an operator can fix an error.
+func isUsageError(err error) bool {
 	return isAny(err, ErrUnknownPermission, consent.ErrUnknownTenant, ErrInvalid,
 		ErrUnauthenticated, ErrPermissionDenied, ErrUnimplemented)
 }
@@ -90,7 +90,7 @@ func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
 	if c.usesNearCache() {
 		answer, err := c.near.check(ctx, c, q, ids)
 		if errors.Is(err, errNoDeadline) {
-			// The cache has to wait, so the question starts again with a deadline.
+			// The cache has to wait, so the check starts again with a deadline.
 			var cancel context.CancelFunc
 			ctx, cancel = withTimeout(ctx, c.o.timeout)
 			defer cancel()
@@ -136,7 +136,7 @@ func (c *Client) checkAll(
 ) ([]Result, error) {
 	if n := len(permissions); n == 0 || n > answers.MaxPermissions {
 		return nil, invalid("permissions",
-			fmt.Sprintf("has %d names: ask for 1 to %d", n, answers.MaxPermissions))
+			fmt.Sprintf("has %d names: must have 1 to %d", n, answers.MaxPermissions))
 	}
 	var space answers.IDSpace
 	ids, err := q.checkedIDs(&space)
@@ -179,20 +179,21 @@ func (c *Client) checkAll(
 	return results, nil
 }
 
-// checkRemote sends a question to a replica.
+// checkRemote sends a check to a replica.
 func (c *Client) checkRemote(
 	ctx context.Context, q *Question, permissions []string,
 ) (r reply, err error) {
 	if err := q.checkText(c.tenant, permissions); err != nil {
 		return reply{}, err
 	}
-	// A context that has ended gets no answer, although a select might still accept one.
+	// Fail early if the context is done. A later select might otherwise pick the answer.
 	if err := ctx.Err(); err != nil {
 		return reply{}, asError(err)
 	}
 
-	// A route lets unary retries avoid a replica that has failed, refused the caller, or is too old
-	// for the question. Other questions save its allocation: the shared stream has its own route.
+	// A route lets unary retries avoid a replica that has failed, rejected the caller, or is too
+	// old for the request. Other checks skip the allocation, because the shared stream has its own
+	// route.
 	deadline := c.deadline(ctx)
 	hasFallbacks := len(c.o.conn.fallbacks) > 0
 	needsRecentVersion := q.AlsoKnownAs != nil || q.Signals != nil
@@ -224,8 +225,8 @@ func (c *Client) checkRemote(
 		return err
 	})
 
-	// A stream notes its own answers. A question with a consistency may wait for the leader, so the
-	// circuit breaker ignores its error.
+	// A stream records its own successes. A check with a consistency requirement may wait for the
+	// leader, so the circuit breaker ignores its error.
 	switch {
 	case err == nil:
 		routeOf(ctx).replica().noteAnswer()
@@ -235,14 +236,14 @@ func (c *Client) checkRemote(
 	return r, err
 }
 
-var errMismatch = asError(fmt.Errorf("the reply doesn't match the request: %w", ErrInternal))
+var errMismatch = asError(fmt.Errorf("the response doesn't match the request: %w", ErrInternal))
 
 // checkOnce makes one attempt, on the shared stream or by a unary call.
 func (c *Client) checkOnce(
 	ctx context.Context, deadline time.Time, q *Question, permissions []string,
 	required consent.Consistency,
 ) (r reply, err error) {
-	// A fully consistent question may wait for long, and a stream has room for few of those.
+	// A fully consistent check may block for a long time, and a stream has room for few of them.
 	useUnary := c.o.unary || required.Full
 	began := c.o.now()
 	if !useUnary {
@@ -261,7 +262,7 @@ func (c *Client) checkOnce(
 	return r, err
 }
 
-// needsUnaryCall reports whether to retry a question by a unary call, given the revision or the
+// needsUnaryCall reports whether to retry a check by a unary call, given the revision or the
 // error that the shared stream returned.
 func (c *Client) needsUnaryCall(
 	reached consent.Revision, err error, required consent.Consistency,
@@ -272,7 +273,7 @@ func (c *Client) needsUnaryCall(
 		// have had those answers from a replica, and be behind itself.
 		return !includes(reached, required.AtLeast)
 	case isAny(err, errNoStream, consent.ErrUpgrade):
-		// No stream took the question, or its replica is too old for it. Another may be newer.
+		// No stream accepted the check, or its replica is too old. Another replica may be newer.
 		return true
 	default:
 		// Each target has its own token, so a fallback may admit the caller.

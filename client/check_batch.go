@@ -60,7 +60,7 @@ func (c *Client) batchCheck(ctx context.Context, questions []Question) ([]Result
 	return results, err
 }
 
-// strictestConsistency returns a consistency that meets the requirements of all questions.
+// strictestConsistency returns a consistency that meets the requirements of all checks.
 func strictestConsistency(questions []Question) consent.Consistency {
 	var strictest consent.Consistency
 	for i := range questions {
@@ -75,15 +75,15 @@ func strictestConsistency(questions []Question) consent.Consistency {
 	return strictest
 }
 
-// checkBatch returns the checked ids of each question, and the errors of invalid questions by their
+// checkBatch returns the checked ids of each check, and the errors of invalid checks by their
 // index.
 func checkBatch(tenant string, questions []Question) (ids [][]string, bad map[int]error, _ error) {
 	if n := len(questions); n == 0 || n > answers.MaxQuestions {
 		return nil, nil, invalid("questions",
-			fmt.Sprintf("has %d: ask 1 to %d", n, answers.MaxQuestions))
+			fmt.Sprintf("has %d items: must have 1 to %d", n, answers.MaxQuestions))
 	}
 	if !utf8.ValidString(tenant) {
-		return nil, nil, notText("tenant")
+		return nil, nil, invalidUTF8("tenant")
 	}
 
 	ids = make([][]string, len(questions))
@@ -107,8 +107,8 @@ func checkBatch(tenant string, questions []Question) (ids [][]string, bad map[in
 	return ids, bad, nil
 }
 
-// batchRequest returns the request for questions. An invalid question keeps its place as a question
-// without a subject, which gets no answer.
+// batchRequest builds the request. An invalid check is sent without a subject, to preserve the
+// indexes.
 func batchRequest(
 	tenant string, questions []Question, bad map[int]error,
 ) *consentv1.BatchCheckRequest {
@@ -131,7 +131,7 @@ func batchRequest(
 	return request
 }
 
-// batchOnce makes one attempt to have a replica answer a batch.
+// batchOnce sends a batch to a replica, without retries.
 func (c *Client) batchOnce(
 	ctx context.Context, request *consentv1.BatchCheckRequest, required consent.Consistency,
 ) ([]Result, error) {

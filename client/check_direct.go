@@ -14,7 +14,7 @@ import (
 const maxDirectCalls = 4
 
 // directConns are the direct connections of a checkStream: see package direct. A call that gets one
-// writes its question and reads the answer itself, so no other goroutine has to be woken.
+// writes its check and reads the answer itself, so no other goroutine has to be woken.
 //
 // In all other respects it is a call of the stream. It has a slot, the stream's timers end it, and
 // its answer is delivered like any other. So it is never sent twice, and a late answer is dropped.
@@ -34,7 +34,7 @@ type directConn struct {
 // enableDirect lets the stream open direct connections, if its response headers offer them. They
 // are closed when the context ends.
 func (s *checkStream) enableDirect(ctx context.Context) {
-	headers, _ := s.stream.Header() // a failed stream has none
+	headers, _ := s.stream.Header() // a failed stream has no headers
 	key := direct.Key(headers)
 	if key == "" || s.replica == nil {
 		return
@@ -85,8 +85,8 @@ func (s *checkStream) releaseDirect(conn *directConn) {
 	s.direct.idle = append(s.direct.idle, conn)
 }
 
-// exchange sends the question of a call on its direct connection, and delivers the answer. If the
-// context or the call's deadline ends first, it leaves the answer to a goroutine.
+// exchange sends a call on its direct connection, and delivers the answer. If the context or the
+// call's deadline expires first, a background goroutine reads the answer.
 func (s *checkStream) exchange(ctx context.Context, c *call) {
 	conn := c.direct
 	if ctx.Done() != nil {

@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	// maxUnansweredBytes limits the unanswered questions of a stream. HTTP/2 lets a client send
+	// maxUnansweredBytes limits the unanswered checks of a stream. HTTP/2 lets a client send
 	// this much before the server has read any of it, so sending never blocks. A blocked send
-	// couldn't be cancelled.
+	// couldn't be canceled.
 	maxUnansweredBytes  = 64<<10 - 1
-	maxConsistencyBytes = 32 // maximum size of a revision that the stream adds to a question
-	// maxMessageQuestions limits a message. With fewer questions in a message than there are
+	maxConsistencyBytes = 32 // maximum size of a revision that the stream adds to a check
+	// maxMessageQuestions limits a message. With fewer checks in a message than there are
 	// callers, both ends work at the same time.
 	maxMessageQuestions = 32
 )
 
 var (
 	errDraining   = errors.New("the stream accepts no more calls")
-	errStreamFull = errors.New("the stream has too many unanswered questions")
+	errStreamFull = errors.New("the stream has too many pending checks")
 )
 
 // checkStream is one StreamCheck call that many callers share.
@@ -39,10 +39,10 @@ var (
 // minimizes messages and wake-ups:
 //
 //   - One goroutine receives, and wakes each caller by its own channel. The callers woken by one
-//     message send their next questions together: until all of them have run, new questions stay in
+//     message send their next checks together: until all of them have run, new checks stay in
 //     the queue, unless they fill a message. The last one to run triggers the send. The delay is
 //     only the time until the others get a CPU.
-//   - While no caller is waking up and none is sending, the next caller sends: its own question and
+//   - While no caller is waking up and none is sending, the next caller sends: its own check and
 //     those of others in the queue, in one message. It yields once before it takes the queue, which
 //     costs a lone caller next to nothing. No lock is held during the send. Once the caller's own
 //     answer has arrived, a goroutine takes over.
@@ -51,7 +51,7 @@ var (
 //   - With few callers on a Unix socket, a call bypasses gRPC's goroutines: see directConns.
 //
 // An abandoned call keeps its slot until its answer arrives and is dropped. When a stream breaks,
-// its calls end with ErrUnreachable and are retried on another one. A stream that leaves questions
+// its calls end with ErrUnreachable and are retried on another one. A stream that leaves checks
 // unanswered for too long counts as broken, see onSilenceTick.
 type checkStream struct {
 	stream  consentv1.PermissionService_StreamCheckClient
@@ -63,13 +63,13 @@ type checkStream struct {
 	slots           []*call          // calls by slot; nil for a free slot
 	freeSlots       []uint32         // indexes of free slots
 	counter         uint32           // the upper half of the last id
-	queue           []*call          // calls whose question isn't sent yet
+	queue           []*call          // calls whose check isn't sent yet
 	sending         bool             // a goroutine runs send
-	unansweredBytes int              // bytes of unanswered questions
+	unansweredBytes int              // bytes of unanswered checks
 	received        uint64           // number of messages
 	draining        bool             // the stream accepts no more calls
 	reached         consent.Revision // newest revision of any answer
-	lastToken       string           // revision of the last reply, undecoded and decoded
+	lastToken       string           // the last response's revision, raw and parsed
 	lastRevision    consent.Revision
 	silence         silence
 	direct          directConns
@@ -101,7 +101,7 @@ func (s *checkStream) submit(ctx context.Context, c *call, required consent.Cons
 		s.exchange(ctx, c)
 	}
 	if send {
-		// Other callers get a chance to add their questions. If callers are still waking up, the
+		// Other callers get a chance to add their checks. If callers are still waking up, the
 		// send is due only because the message is full.
 		if s.waking.Load() == 0 {
 			runtime.Gosched()
@@ -124,7 +124,7 @@ func (s *checkStream) enqueue(c *call, required consent.Consistency) (send bool,
 		return false, errStreamFull
 	}
 
-	// A replica doesn't go back, so a revision that it has reached needn't be sent.
+	// A replica's revision never decreases, so there is no need to send one that it has reached.
 	if !includes(s.reached, required.AtLeast) {
 		c.question.Consistency = consistencyOf(required)
 	}
@@ -174,9 +174,9 @@ func (s *checkStream) isSendDue() bool {
 	return len(s.queue) >= maxMessageQuestions || (len(s.queue) > 0 && s.waking.Load() == 0)
 }
 
-// resumed notes that a woken caller runs again. The last one triggers the send of the questions
+// resumed records that a woken caller runs again. The last one triggers the send of the checks
 // queued meanwhile. A new goroutine sends them, which usually runs after this caller has queued its
-// own next question.
+// own next check.
 func (s *checkStream) resumed() {
 	if s.waking.Add(-1) != 0 {
 		return
@@ -287,7 +287,7 @@ func (s *checkStream) complete(answer *wire.Answer) *call {
 		revision = s.revisionOf(answer.Check.Revision)
 	}
 
-	// Another replica may be able to answer, so later questions go to a new stream.
+	// Another replica may be able to answer, so later checks go to a new stream.
 	if err != nil && !s.draining {
 		s.draining = isReplicaError(err) && s.pool.mayDrain()
 	}
@@ -301,7 +301,7 @@ func (s *checkStream) complete(answer *wire.Answer) *call {
 	return c
 }
 
-// revisionOf decodes the revision of a reply and updates reached. If the epoch has changed, the
+// revisionOf decodes the revision of a response and updates reached. If the epoch has changed, the
 // stream is drained, because reached doesn't apply to the new epoch.
 func (s *checkStream) revisionOf(token string) consent.Revision {
 	if token == s.lastToken {
@@ -441,15 +441,15 @@ func (s *checkStream) expire() {
 	wake(late)
 }
 
-// silenceTick is the interval at which a stream with unanswered questions is checked for answers.
+// silenceTick is the interval at which a stream with unanswered checks is checked for answers.
 const silenceTick = 100 * time.Millisecond
 
-// silence measures how long a stream has left questions unanswered.
+// silence measures how long a stream has left checks unanswered.
 type silence struct {
-	timer    *time.Timer // nil before the first question
+	timer    *time.Timer // nil before the first check
 	running  bool        // whether the timer is running
 	received uint64      // checkStream.received at the last tick
-	ticks    int         // ticks since the last answer, or since the first unanswered question
+	ticks    int         // ticks since the last answer, or since the first unanswered check
 }
 
 // watchSilence starts to measure the silence. The caller holds the lock.
@@ -467,7 +467,7 @@ func (s *checkStream) watchSilence() {
 	}
 }
 
-// onSilenceTick keeps failure detection running while questions are unanswered. It ends a stream
+// onSilenceTick keeps failure detection running while checks are unanswered. It ends a stream
 // that is silent for too long, although its connection isn't.
 func (s *checkStream) onSilenceTick() {
 	s.mu.Lock()
@@ -489,18 +489,18 @@ func (s *checkStream) onSilenceTick() {
 
 	silent := time.Duration(silence.ticks) * silenceTick
 	bound := max(cmp.Or(time.Duration(s.pool.bound.Load()), defaultBound), time.Second/4)
-	// The limit doubles with each stream that was ended for it: if all replicas are slow, retries
-	// only add to their load.
+	// The limit doubles with each stream that exceeded it: if all replicas are slow, retries only
+	// add to their load.
 	ended := s.pool.silentStreams.Load()
 	limit := answerTimeout << min(ended, 10)
 
 	switch {
 	case silent > 2*bound:
-		// A question may wait for newer state and then for a record, each for up to the bound.
+		// A check may wait for newer state and then for a record, each for up to the bound.
 		s.cancel()
 	case silent >= limit && s.replica.avoid():
-		// A write reaches all replicas within milliseconds. So a replica that waits this long for
-		// a revision is cut off or trails, and the other replica has that revision.
+		// A write reaches all replicas within milliseconds. A replica that waits this long for a
+		// revision is partitioned or lagging, so another replica probably has it.
 		s.pool.silentStreams.Store(ended + 1)
 		s.cancel()
 	default:

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// After streamLifetime, the next stream is opened, at any of the best replicas.
+	// streamLifetime is the age at which a stream is replaced, to rebalance load.
 	streamLifetime = time.Minute
-	// placementInterval is the time between two checks whether a better server has become usable.
+	// placementInterval is how often a stream looks for a better server.
 	placementInterval = time.Second / 2
 	// After a server has refused a stream, no stream is tried for streamRetryDelay.
 	streamRetryDelay = 10 * time.Second
@@ -44,12 +44,12 @@ type streamPool struct {
 	cancel        context.CancelFunc
 	mayUseDirect  bool // see directConns
 	current       atomic.Pointer[checkStream]
-	disabledUntil atomic.Int64 // no stream is tried before, in nanoseconds of Unix time
+	disabledUntil atomic.Int64 // streams are disabled until this time, in Unix nanoseconds
 	// drainedAt is when a stream was last drained because its replica couldn't answer, in
 	// nanoseconds of Unix time.
 	drainedAt     atomic.Int64
 	bound         atomic.Int64 // last known staleness bound in nanoseconds; 0 if unknown
-	silentStreams atomic.Int32 // number of streams in a row that were ended for their silence
+	silentStreams atomic.Int32 // number of consecutive streams that timed out
 
 	mu         sync.Mutex
 	opening    *streamOpening
@@ -82,8 +82,8 @@ func (p *streamPool) spawn(f func()) {
 	}
 }
 
-// check has a question answered on a stream. It returns errNoStream if none accepts it, or else the
-// error of the answer, of the stream or of the context.
+// check runs a check on the shared stream. It returns errNoStream if no stream accepts the check.
+// Other errors come from the server, the stream or the context.
 func (p *streamPool) check(
 	ctx context.Context, deadline time.Time, tenant string, q *Question, permissions []string,
 	required consent.Consistency,
@@ -167,7 +167,7 @@ func (p *streamPool) run(o *streamOpening) {
 		return
 	}
 
-	// Context ends gRPC's own retries. While they look for a connection, sending would block.
+	// Calling Context disables gRPC's transparent retries, during which a send would block.
 	_ = stream.Context()
 	s := &checkStream{stream: stream, cancel: cancel, pool: p, replica: routeOf(ctx).last.Load()}
 
@@ -214,7 +214,7 @@ func (p *streamPool) expire(ctx context.Context, s *checkStream) {
 	s.drain()
 }
 
-// leave ends a stream once its calls are over, and avoids its replica. It does nothing for nil.
+// leave drains a stream, and avoids its replica. It does nothing for nil.
 func (p *streamPool) leave(s *checkStream) {
 	if s != nil {
 		s.replica.avoid()
@@ -223,7 +223,7 @@ func (p *streamPool) leave(s *checkStream) {
 	}
 }
 
-// mayDrain reports whether a stream may be drained because its replica couldn't answer a question.
+// mayDrain reports whether a stream may be drained because its replica couldn't answer a check.
 // The rate is limited, because no replica may be able to answer, for example behind a sidecar
 // without upstream. Then new streams would only add load.
 func (p *streamPool) mayDrain() bool {
@@ -263,17 +263,17 @@ func (p *streamPool) endError(err error) error {
 	}
 }
 
-// call is one attempt to have a check answered on a checkStream. The receiver stores the reply
-// before it signals done. Calls are pooled. A call that failed or was abandoned isn't reused,
-// because the stream may still read it or answer it.
+// call is one attempt of a check on a checkStream. The receiver stores the response before it
+// signals done. Calls are pooled, but a failed or abandoned call isn't reused, because the stream
+// may still access it.
 type call struct {
 	id       uint64 // unique on the call's stream
-	size     int    // maximum size of the question in bytes
+	size     int    // maximum size of the check in bytes
 	question wire.Question
 	single   [1]string   // backing array for a single permission
-	deadline time.Time   // the call fails then; zero if the context has a deadline
-	direct   *directConn // the connection of the question; nil for gRPC
-	sent     bool        // the question was copied into a message
+	deadline time.Time   // zero if the context has a deadline
+	direct   *directConn // nil if the call uses gRPC
+	sent     bool        // the check was copied into a message
 	finished bool        // answered, failed or abandoned: later answers are dropped
 
 	done  chan struct{} // buffered for one signal
@@ -281,14 +281,14 @@ type call struct {
 	err   error
 }
 
-// reply is a decoded reply.
+// reply is a decoded check response.
 type reply struct {
 	dataState
 	single  wire.Result
 	several []wire.Result // nil for a single result
 }
 
-// replyOf copies a reply from the receive buffer. It shares no memory with the buffer's list of
+// replyOf copies a response from the receive buffer. It shares no memory with the buffer's list of
 // results, which is reused.
 func replyOf(answer *wire.Reply, revision consent.Revision) reply {
 	r := reply{dataState: dataState{
@@ -329,8 +329,8 @@ func (c *call) recycle() {
 	callPool.Put(c)
 }
 
-// questionOf returns the question for permissions of a subject. It copies the aliases and
-// signals, because a stream may read them after the caller has given up, and reuses their memory.
+// questionOf converts a Question to its wire form. It copies the aliases and signals, because a
+// stream may read them after the caller has given up and reused their memory.
 func questionOf(tenant string, q *Question, permissions []string) wire.Question {
 	question := wire.Question{
 		Tenant: tenant, Subject: q.Subject, Permissions: permissions,
@@ -348,4 +348,4 @@ func questionOf(tenant string, q *Question, permissions []string) wire.Question 
 	return question
 }
 
-var errTimeout = fmt.Errorf("no answer came in time: %w", context.DeadlineExceeded)
+var errTimeout = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)

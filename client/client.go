@@ -32,27 +32,27 @@ type Client struct {
 
 // shared is the state that clients for several tenants share.
 type shared struct {
-	o              options
-	conn           *grpc.ClientConn
-	lbPolicy       atomic.Pointer[lbPolicy] // the policy of conn; nil before its first use
-	permissions    consentv1.PermissionServiceClient
-	records        consentv1.RecordServiceClient
-	streams        streamPool
-	near           *nearChecker // nil without a near cache
-	session        sessionToken // the newest revision of any write
-	leader         leaderClock
-	seen           sessionToken // the newest revision of any answer; empty without fallbacks
-	batchThrottle  throttle
-	mistakeLimiter *logs.Limiter
-	unanswered     unanswered
-	retries        retrybudget.Budget // of questions
-	comparisons    comparisons
-	closeOnce      sync.Once
+	o             options
+	conn          *grpc.ClientConn
+	lbPolicy      atomic.Pointer[lbPolicy] // the policy of conn; nil before its first use
+	permissions   consentv1.PermissionServiceClient
+	records       consentv1.RecordServiceClient
+	streams       streamPool
+	near          *nearChecker // nil without a near cache
+	session       sessionToken // the newest revision of any write
+	leader        leaderClock
+	seen          sessionToken // the newest revision of any answer; empty without fallbacks
+	batchThrottle throttle
+	warnLimiter   *logs.Limiter
+	unanswered    unanswered
+	retries       retrybudget.Budget // limits the retries of checks
+	comparisons   comparisons
+	closeOnce     sync.Once
 }
 
-// Dial connects to consentd at a target in the format of Connect. It returns once a replica is
-// ready, or with the last error when the context ends, or after five seconds if that has no
-// deadline. With WithoutWaiting it returns at once.
+// Dial connects to consentd. See Connect for the format of target. Dial waits until a replica is
+// ready, and returns the last error if the context ends first. The default timeout is five seconds.
+// With WithoutWaiting, it returns immediately.
 func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	o := options{timeout: defaultTimeout, logger: slog.New(slog.DiscardHandler), now: time.Now}
 	o.conn.UserAgent = "consentd-go"
@@ -62,12 +62,12 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	o.writeTimeout = cmp.Or(o.writeTimeout, max(o.timeout, defaultTimeout))
 	for _, tenant := range append([]string{o.tenant}, o.nearTenants...) {
 		if !utf8.ValidString(tenant) {
-			return nil, notText("tenant")
+			return nil, invalidUTF8("tenant")
 		}
 	}
 
 	c := &Client{tenant: cmp.Or(o.tenant, defaultTenant), requestTenant: o.tenant, shared: &shared{
-		o: o, mistakeLimiter: logs.NewLimiter(mistakeInterval, o.now),
+		o: o, warnLimiter: logs.NewLimiter(warnInterval, o.now),
 		unanswered:    unanswered{limiter: logs.NewLimiter(unansweredInterval, o.now)},
 		batchThrottle: throttle{window: initialWindow},
 		comparisons:   comparisons{compared: map[Comparison]uint64{}},
@@ -99,8 +99,8 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	return c, nil
 }
 
-// Ready returns nil once a replica is ready and so is the near cache, if there is one. When the
-// context ends, or after five seconds if that has no deadline, it returns the last error.
+// Ready waits until a replica and the near cache, if any, are ready. It returns the last error if
+// the context ends first. The default timeout is five seconds.
 func (c *Client) Ready(ctx context.Context) error {
 	ctx, cancel := withTimeout(ctx, defaultTimeout)
 	defer cancel()
@@ -114,7 +114,7 @@ func (c *Client) Ready(ctx context.Context) error {
 			return asError(errHTTPPort)
 		}
 
-		// A server without health checks is taken as ready.
+		// A server without a health service is assumed to be ready.
 		if isAny(err, ErrUnimplemented) {
 			err = nil
 		}
@@ -143,7 +143,7 @@ func (c *Client) ForTenant(name string) *Client {
 	return &Client{shared: c.shared, tenant: cmp.Or(name, defaultTenant), requestTenant: name}
 }
 
-// Conn returns the connection, for RPCs without a method of Client.
+// Conn returns the connection, for RPCs that Client doesn't wrap.
 func (c *Client) Conn() grpc.ClientConnInterface { return c.conn }
 
 // Close closes the connection and the near cache of this client and of all clients that share them.
@@ -169,12 +169,12 @@ func withTimeout(ctx context.Context, d time.Duration) (context.Context, context
 
 const (
 	defaultTenant  = nearcache.DefaultTenant
-	defaultTimeout = 5 * time.Second        // for questions, writes and Dial
-	defaultBound   = nearcache.DefaultBound // staleness bound until a reply includes the actual one
+	defaultTimeout = 5 * time.Second        // for checks, writes and Dial
+	defaultBound   = nearcache.DefaultBound // used until a response reports the actual bound
 )
 
-// mistakeInterval is the minimum time between two equal log lines.
-const mistakeInterval = time.Minute
+// warnInterval is the minimum time between two equal log lines.
+const warnInterval = time.Minute
 
-// mistakeLog returns the logger for errors that only a developer can fix.
-func (c *shared) mistakeLog() *slog.Logger { return cmp.Or(c.o.mistakes, slog.Default()) }
+// warnLog returns the logger for usage errors and outages.
+func (c *shared) warnLog() *slog.Logger { return cmp.Or(c.o.warnings, slog.Default()) }

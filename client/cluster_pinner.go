@@ -23,17 +23,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A client stays with the first cluster that it has used, until its process restarts. Another
-// cluster lacks the opt-outs, and would receive new opt-outs in vain. Its address may have been
-// copied from a test environment, or a replica has restarted without its volume. So a server is
-// used only once it has named its cluster, unless its version can't.
+// A client is pinned to the first cluster that it uses, until its process restarts. Another cluster
+// lacks the existing opt-outs, and new opt-outs sent to it would be lost. That can happen if an
+// address was copied from a test environment, or a replica restarted without its volume. So a
+// server is used only after it has reported its cluster id, unless it is too old to do so.
 //
 // The only exception is a development server, which has a new cluster after each restart.
 const (
-	// At the start, the cluster is that of the first address. The first replicas that answer wait
-	// this long for the other addresses.
+	// firstClusterWait is how long the initial choice waits for all addresses to respond. The
+	// cluster of the first listed address wins.
 	firstClusterWait = 200 * time.Millisecond
-	// A replica that can't name its cluster yet is asked again after this time.
+	// clusterRetry is the polling interval for a replica that has no cluster id yet.
 	clusterRetry = 100 * time.Millisecond
 )
 
@@ -77,7 +77,7 @@ type identity struct {
 	clusterAnswer
 }
 
-// clusterAnswer has the headers in which a replica names its cluster. Older versions send none.
+// clusterAnswer holds a replica's identity headers. Older versions send none.
 type clusterAnswer struct {
 	cluster        string
 	node, instance string // node is empty for a sidecar
@@ -85,8 +85,8 @@ type clusterAnswer struct {
 	conn           *trackedConn
 }
 
-// update passes the health of a replica on to gRPC. A ready replica has to name its cluster first,
-// unless it is the only candidate for the first choice.
+// update forwards a replica's health to gRPC. A ready replica must report its cluster id first,
+// unless it is the only address and no cluster is pinned yet.
 func (p *clusterPinner) update(
 	r *replica, health balancer.SubConnState, listener func(balancer.SubConnState),
 ) {
@@ -103,7 +103,7 @@ func (p *clusterPinner) update(
 	}
 	p.connected[r] = id
 
-	// A replica that isn't ready is asked too, because it counts for the first choice.
+	// Unready replicas are queried too, because they affect the initial choice.
 	if health.ConnectivityState != connectivity.Connecting {
 		go p.ask(r, id, isReady)
 	}
@@ -120,8 +120,8 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 
 		p.mu.Lock()
 		isCurrent := p.connected[r] == id // a change of health starts another ask
-		// With gRPC's health checks disabled, a starting replica counts as ready. It has no cluster
-		// yet, and mustn't pass for a version that can't name one.
+		// With gRPC's health checks disabled, a starting replica appears ready. It has no cluster
+		// id yet, and must not be mistaken for an old version that never sends one.
 		isStarting := p.chosen != "" && answer.cluster == "" && !answer.isServing
 		isAnswered := err == nil && !isStarting
 		if isCurrent && isAnswered {
@@ -148,7 +148,7 @@ func (p *clusterPinner) accept(id *identity, answer clusterAnswer) {
 	p.choose()
 }
 
-// askCluster makes a health check, whose headers name the replica's cluster. It also notes the
+// askCluster makes a health check, whose headers name the replica's cluster. It also records the
 // round-trip time, which the picker needs before the first call, and the size of the fleet.
 func (r *replica) askCluster() (clusterAnswer, error) {
 	calls, release := r.calls()
@@ -163,7 +163,7 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 		r.health.Measured(time.Since(began))
 	}
 	if status.Code(err) == codes.Unimplemented {
-		// A server without health checks can't name its cluster.
+		// A server without a health service can't report its cluster id.
 		return clusterAnswer{isServing: true}, nil
 	}
 	if err != nil {
@@ -230,7 +230,7 @@ func (p *clusterPinner) choose() {
 
 func isDevCluster(id string) bool { return strings.HasPrefix(id, apierrors.DevClusterPrefix) }
 
-// observeChosen reports whether a connected replica serves the chosen cluster, and notes its
+// observeChosen reports whether a connected replica serves the chosen cluster, and records its
 // address.
 func (p *clusterPinner) observeChosen() bool {
 	for r, id := range p.connected {
@@ -260,8 +260,8 @@ func isListedBefore(addresses []string, r, other *replica) bool {
 	return slices.Index(addresses, r.address) < slices.Index(addresses, other.address)
 }
 
-// chooseFirst makes the first choice, unless an address earlier in the list may still answer.
-// hasPending reports whether an address has neither answered nor failed to connect.
+// chooseFirst pins r's cluster, unless an earlier address in the list may still respond. hasPending
+// reports whether an address has neither responded nor failed to connect.
 func (p *clusterPinner) chooseFirst(r *replica, hasPending bool) {
 	if wait := firstClusterWait - time.Since(p.startedAt); hasPending && wait > 0 {
 		p.timer.Reset(wait)
@@ -278,7 +278,7 @@ func (p *clusterPinner) pin(r *replica) {
 
 // otherClusterError returns the error for a replica of another cluster.
 func (p *clusterPinner) otherClusterError(r *replica) error {
-	return fmt.Errorf("%s has cluster %s, but this client uses cluster %s of %s: %s",
+	return fmt.Errorf("%s belongs to cluster %s, but this client uses cluster %s at %s: %s",
 		r.address, p.connected[r].cluster, p.chosen, p.chosenAt, apierrors.OtherClusterRemedy)
 }
 
@@ -309,8 +309,8 @@ func (p *clusterPinner) reportStates() {
 	}
 }
 
-// refuse returns why a ready replica mustn't be used, or nil. It closes the connection to a clone
-// that was in use, because its streams would go on.
+// refuse returns why a ready replica must not be used, or nil. It closes the connection to a clone
+// that was in use, because its streams would continue.
 func (p *clusterPinner) refuse(r *replica, id *identity) error {
 	if id.cluster != "" && id.cluster != p.chosen {
 		return p.otherClusterError(r)
@@ -347,5 +347,5 @@ func (p *clusterPinner) log() *slog.Logger {
 	if p.policy.client == nil {
 		return slog.Default()
 	}
-	return p.policy.client.mistakeLog()
+	return p.policy.client.warnLog()
 }

@@ -82,7 +82,7 @@ func TestOneCluster(t *testing.T) {
 	reused.stop(t)
 	_, askedOther := serve(reused.address, "other")
 	isStale.Store(true)
-	refusal := reused.address + " has cluster other, but this client uses cluster own of " +
+	refusal := reused.address + " belongs to cluster other, but this client uses cluster own at " +
 		own.address
 	testwait.For(t, "the refusal", func() bool { return strings.Contains(log.String(), refusal) })
 	testwait.For(t, "no usable replica", func() bool {

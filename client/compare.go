@@ -24,11 +24,11 @@ func WithDifferences(f func(Difference)) Option { return func(o *options) { o.on
 
 const (
 	maxWaitingComparisons = 10_000
-	maxSentComparisons    = 256         // in one request, whose size is limited too
+	maxSentComparisons    = 256         // per request, to stay below the message size limit
 	comparisonsEnd        = time.Second // how long Close waits for unsent comparisons
 )
 
-// comparisons holds own decisions of the application until they are sent.
+// comparisons queues the application's decisions until they are sent.
 type comparisons struct {
 	mu         sync.Mutex
 	waiting    []comparison
@@ -44,8 +44,8 @@ type Comparison struct {
 	Reason     consent.Reason // why consentd decides otherwise, or zero if both agree
 }
 
-// Compared returns how often Compare has had each result, since the client was opened. The server's
-// metrics count the same for all applications.
+// Compared returns the count of each Compare result since Dial. The server's metrics have the same
+// counts for all applications.
 func (c *Client) Compared() map[Comparison]uint64 {
 	c.comparisons.mu.Lock()
 	defer c.comparisons.mu.Unlock()
@@ -79,7 +79,7 @@ func (c *Client) Compare(q Question, own bool) {
 		return
 	}
 
-	// The question is sent later, and the caller may change its lists meanwhile.
+	// The check is sent later, and the caller may change its lists meanwhile.
 	copied := questionOf("", &q, nil)
 	if q.AlsoKnownAs != nil {
 		q.AlsoKnownAs = (*IDs)(&copied.AlsoKnownAs)
@@ -113,7 +113,7 @@ func (c *Client) sendComparisons() {
 }
 
 // nextBatch takes the oldest comparisons, all of one tenant, and the count of unanswered
-// comparisons. If no comparison is waiting, it notes that sending has ended.
+// comparisons. If no comparison is waiting, it records that sending has ended.
 func (q *comparisons) nextBatch() (batch []comparison, unanswered uint32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -183,8 +183,8 @@ func (c *Client) compareAll(batch []comparison, unanswered uint32) error {
 	return nil
 }
 
-// countResults counts the result of each comparison, and reports the differences. The reply lists
-// only differences and errors: a comparison without an entry is an agreement.
+// countResults counts the result of each comparison, and reports the differences. The response
+// lists only differences and errors: a comparison without an entry is an agreement.
 func (c *Client) countResults(batch []comparison, reply *consentv1.CompareResponse) {
 	found := make(map[int]*consentv1.Difference, len(reply.GetDifferences()))
 	for _, d := range reply.GetDifferences() {
@@ -210,11 +210,11 @@ func (c *Client) countResults(batch []comparison, reply *consentv1.CompareRespon
 	}
 }
 
-// report calls the application's function, whose panic would end the process.
+// report calls the WithDifferences callback, and recovers from its panics.
 func (c *Client) report(d Difference) {
 	defer func() {
-		if cause := recover(); cause != nil && c.mistakeLimiter.Allow("WithDifferences") {
-			c.mistakeLog().Error("the function of WithDifferences panicked", "panic", cause)
+		if cause := recover(); cause != nil && c.warnLimiter.Allow("WithDifferences") {
+			c.warnLog().Error("WithDifferences callback panicked", "panic", cause)
 		}
 	}()
 	c.o.onDifference(d)
@@ -224,7 +224,7 @@ func (c *Client) logUncompared(err error) {
 	if isAny(err, ErrUnknownPermission) {
 		err = ErrUnknownPermission // without the name, which may be a subject's id
 	}
-	if !isAny(err, ErrClosed) && c.mistakeLimiter.Allow("Compare: "+err.Error()) {
-		c.mistakeLog().Warn("comparisons got no answer", "error", err)
+	if !isAny(err, ErrClosed) && c.warnLimiter.Allow("Compare: "+err.Error()) {
+		c.warnLog().Warn("comparisons failed", "error", err)
 	}
 }

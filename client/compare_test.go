@@ -116,8 +116,8 @@ func TestCompare(t *testing.T) {
 		t.Errorf("counts of the client (-want +got):\n%s", diff)
 	}
 	if text := log.String(); strings.Contains(text, nobody) ||
-		!strings.Contains(text, "WithDifferences panicked") ||
-		!strings.Contains(text, "comparisons got no answer") {
+		!strings.Contains(text, "WithDifferences callback panicked") ||
+		!strings.Contains(text, "comparisons failed") {
 		t.Errorf("log:\n%s", text)
 	}
 	if c.Unanswered() != 0 {

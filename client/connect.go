@@ -26,12 +26,12 @@ var ErrPlaintext = errors.New("the target is on another machine, and the connect
 	"encrypted: use TLS, or allow plaintext explicitly")
 
 const (
-	// maxReply limits the size of a reply in bytes. The largest are big batches and explanations of
-	// a whole policy.
+	// maxReply limits the size of a response in bytes. The largest are big batches and explanations
+	// of a whole policy.
 	maxReply = 32 << 20
-	// flowWindow is the HTTP/2 flow-control window in bytes. It is fixed, because gRPC's estimator
-	// sends a ping beside nearly every message of a quiet connection. A near cache with 50 ms
-	// latency still gets 20 MB of changes per second.
+	// flowWindow is the HTTP/2 flow-control window in bytes. It is fixed, because gRPC's BDP
+	// estimator sends a ping with nearly every message on a quiet connection. At 50 ms latency, a
+	// near cache still receives 20 MB of changes per second.
 	flowWindow = 1 << 20
 	// Servers close connections with more than one ping every ten seconds.
 	pingInterval = 15 * time.Second
@@ -75,7 +75,7 @@ type ConnOptions struct {
 // connections are up. A replica that stops responding is avoided. Its calls fail with
 // codes.Unavailable as soon as another replica responds, or new connections have failed too.
 func Connect(to string, o ConnOptions) (*grpc.ClientConn, error) {
-	return connect(to, o, &shared{mistakeLimiter: logs.NewLimiter(mistakeInterval, time.Now)})
+	return connect(to, o, &shared{warnLimiter: logs.NewLimiter(warnInterval, time.Now)})
 }
 
 // connect is Connect for a client, which gets the load-balancing policy once it exists.
@@ -143,8 +143,8 @@ func (o ConnOptions) dialOptions(t target, c *shared) []grpc.DialOption {
 	return append(options, o.More...)
 }
 
-// parse returns a target. It returns an error if the options send something to it that others on
-// the network could read.
+// parse parses a target. It rejects a remote target without TLS, unless plaintext is allowed and
+// there is no token.
 func (o ConnOptions) parse(to string) (target, error) {
 	t, err := parseTarget(to)
 	if err != nil {
@@ -183,7 +183,7 @@ func (o ConnOptions) transport(t target) trackedCredentials {
 		TransportCredentials: credentials.NewTLS(o.TLS), serverName: o.TLS.ServerName,
 	}
 
-	// The file of TLSFiles.Config is read again, unless the program has replaced its authorities.
+	// Reload the CA file from TLSFiles.Config, unless the program has replaced RootCAs.
 	if ca, found := o.TLS.ClientSessionCache.(*caFile); found && o.TLS.RootCAs == ca.first {
 		transport.config = o.TLS
 		transport.ca = ca
@@ -223,8 +223,8 @@ func (t target) remote() (p address.Address, found bool) {
 	return t.endpoints[at], true
 }
 
-// name returns the target for gRPC. A single name is resolved again and again by dnsBuilder, and
-// each of its addresses is a replica. A list is fixed.
+// name returns the target for gRPC. dnsBuilder periodically resolves a single hostname, and treats
+// each of its addresses as a replica. A list is static.
 func (t target) name() string {
 	switch first := t.endpoints[0]; {
 	case len(t.endpoints) > 1:

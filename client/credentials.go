@@ -22,17 +22,17 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// TLSFiles name the PEM files for the TLS of a connection. The zero value trusts the system's
-// certificate authorities, and shows no certificate.
+// TLSFiles names the PEM files for a TLS connection. The zero value trusts the system's CAs, and
+// presents no client certificate.
 type TLSFiles struct {
-	CA         string // the authorities to trust instead of the system's
-	Cert, Key  string // the certificate to show to the server, and its private key
+	CA         string // CA certificates to trust instead of the system's
+	Cert, Key  string // client certificate and its private key
 	ServerName string // the name in the server's certificate; empty for the target's name
 }
 
-// Config returns the configuration for WithTLS, which demands TLS 1.3. All files are read again for
-// each connection, so that they can be renewed without a restart. Connections of other packages
-// read the authorities once.
+// Config returns a TLS 1.3 configuration for WithTLS. All files are reloaded for each connection,
+// so they can be rotated without a restart. If the configuration is used outside this package, the
+// CA file is read only once.
 func (f TLSFiles) Config() (*tls.Config, error) {
 	config := &tls.Config{ServerName: f.ServerName, MinVersion: tls.VersionTLS13}
 	if f.CA != "" {
@@ -55,7 +55,7 @@ func (f TLSFiles) Config() (*tls.Config, error) {
 		}
 		return &pair, nil
 	}
-	// A first reading shows a wrong file now, and not only at a handshake.
+	// Load the pair once now, to report a bad file before the first handshake.
 	if _, err := read(nil); err != nil {
 		return nil, err
 	}
@@ -76,13 +76,12 @@ func readAuthorities(path string) (*x509.CertPool, error) {
 	return authorities, nil
 }
 
-// caFile is the file with the authorities of a configuration. tls.Config can't read authorities
-// again, and its verification hooks don't know the server's address. So Config stores the file in
-// the configuration, as a session cache that never has a session, and trackedCredentials find it
-// there.
+// caFile is a reloadable CA file. tls.Config can't reload RootCAs, and its verification hooks don't
+// know the server's address. So Config stores the caFile as an always empty session cache, where
+// trackedCredentials finds it.
 type caFile struct {
 	path  string
-	first *x509.CertPool // the authorities that Config has read
+	first *x509.CertPool // the CAs that Config loaded
 	last  atomic.Pointer[x509.CertPool]
 }
 
@@ -99,8 +98,8 @@ type trackedCredentials struct {
 	client     *shared // the client that uses these credentials
 	serverName string  // the name in the certificates; empty for the endpoint's name
 
-	// ca is the file with the authorities of config, which is read again for each connection. Both
-	// are nil if the program has set authorities of its own.
+	// ca is config's CA file, which is reloaded for each connection. Both are nil if the program
+	// has set RootCAs itself.
 	config *tls.Config
 	ca     *caFile
 
@@ -113,7 +112,7 @@ type trackedCredentials struct {
 func (c trackedCredentials) ClientHandshake(
 	ctx context.Context, authority string, raw net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
-	// A fallback has credentials of its own.
+	// A fallback has separate credentials.
 	attributes := credentials.ClientHandshakeInfoFromContext(ctx).Attributes
 	fallback := fallbackOf(attributes)
 	if fallback != nil {
@@ -147,7 +146,7 @@ func (c trackedCredentials) transportFor(raw net.Conn) credentials.TransportCred
 		return c.TransportCredentials
 	}
 
-	// While the file can't be read, the last authorities stay in use.
+	// Keep the last valid CAs while the file is unreadable.
 	if authorities, err := readAuthorities(c.ca.path); err == nil {
 		c.ca.last.Store(authorities)
 	}
@@ -174,10 +173,10 @@ const (
 	forwardedHeader = "consentd-forwarded"
 
 	maxTokenBytes = 1 << 10 // catches a wrong file; tokens have 46 bytes
-	// tokenInterval is the time between two looks at a token file.
+	// tokenInterval is how often the token file is checked for changes.
 	tokenInterval = 100 * time.Millisecond
-	// fileTick is longer than the intervals in which file systems count time. A file that changed
-	// so shortly before it was read may change again without a new time.
+	// fileTick covers the timestamp granularity of file systems. A file that was modified less than
+	// fileTick ago may change again without a new mtime.
 	fileTick = 2 * time.Second
 )
 
@@ -185,14 +184,15 @@ const (
 // health checks, which need none. The file is read again when it changes. While it can't be used,
 // the last token stays in use; without one, calls fail with ErrUnauthenticated.
 //
-// Connect and Dial use them for ConnOptions.TokenFile, and refuse to send a token in plaintext to
-// another machine. Whoever uses TokenCredentials with another connection has to do the same.
+// Connect and Dial use these credentials for ConnOptions.TokenFile, and refuse to send a token to
+// another machine in plaintext. Callers that dial their own connection must enforce that
+// themselves.
 func TokenCredentials(path string) credentials.PerRPCCredentials {
 	return &tokenCredentials{path: path}
 }
 
 type tokenCredentials struct {
-	path string // empty for a token that is in no file
+	path string // empty for a static token
 
 	mu     sync.Mutex
 	looked time.Time         // when the file was last examined
@@ -223,7 +223,7 @@ func (c *tokenCredentials) GetRequestMetadata(
 		err := c.readChanged()
 		if c.header == nil {
 			return nil, newError(ErrUnauthenticated, apierrors.WithText(
-				errors.Join(ErrUnauthenticated, err), "the token file can't be used: "+err.Error()))
+				errors.Join(ErrUnauthenticated, err), "can't load the token file: "+err.Error()))
 		}
 	}
 	return c.header, nil
@@ -242,7 +242,7 @@ func (c *tokenCredentials) readChanged() error {
 
 	c.read = nil
 	if file.Size() > maxTokenBytes {
-		return fmt.Errorf("%s has %d bytes, too many for a token", c.path, file.Size())
+		return fmt.Errorf("%s is too large for a token (%d bytes)", c.path, file.Size())
 	}
 	text, err := os.ReadFile(c.path)
 	if err != nil {

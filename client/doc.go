@@ -1,6 +1,8 @@
 // Package client is the Go SDK of consentd. It checks whether a person's data may be used for a
 // permission now, and records consents and opt-outs.
 //
+// This package is the supported Go API, with client/consenttest and proto/consent/v1.
+//
 // # Usage
 //
 // Dial one [Client], and share it between all goroutines. The target is a sidecar's socket, or a
@@ -70,8 +72,8 @@
 // can allow something and has no time gets the time of that id. Otherwise it would override a later
 // opt-out if it arrived late.
 //
-// An opt-out returns at its caller's deadline, and the write goes on in the background. Its outcome
-// is unknown then, even if nothing was sent yet. So store each form in an outbox before you
+// An opt-out returns at its caller's deadline, and the write continues in the background. Its
+// outcome is unknown then, even if nothing was sent yet. So store each form in an outbox before you
 // confirm it to the person, and retry until it is acknowledged.
 //
 // # Testing

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 )
 
-// These errors, and others of package consent, are returned instead of an answer. None of them is
-// ever a permission.
+// These errors, and those of package consent, are returned instead of an answer. Treat every error
+// as a denial.
 var (
 	// ErrUnreachable is returned when no ready replica can be reached, and when a connection broke
 	// before the answer arrived. It is a consent.ErrNotReady.
@@ -28,12 +28,12 @@ var (
 	ErrInvalid = apierrors.ErrInvalid
 	// ErrUnknownPermission is returned for a permission that the tenant's policy doesn't declare.
 	ErrUnknownPermission = apierrors.ErrUnknownPermission
-	// ErrDeadlineTooShort is returned for a write that waits until it is in effect everywhere, if
-	// that takes longer than its deadline. Nothing was written, but an opt-out may go on, see
-	// Write.
+	// ErrDeadlineTooShort is returned for a write that can't take effect everywhere before its
+	// deadline, if it asks to wait for that. Nothing was written, but an opt-out may be retried in
+	// the background: see Write.
 	ErrDeadlineTooShort = apierrors.ErrDeadlineTooShort
-	// ErrUnauthenticated is returned for a call without a token or certificate that the server
-	// knows. A token file that can't be read is a cause too.
+	// ErrUnauthenticated is returned for a call without a known token or certificate, and for an
+	// unreadable token file.
 	ErrUnauthenticated = apierrors.ErrUnauthenticated
 	// ErrPermissionDenied is returned for a call that the caller's roles or tenants don't cover.
 	ErrPermissionDenied = apierrors.ErrPermissionDenied
@@ -49,18 +49,17 @@ var (
 
 // errOutdated is returned instead of an answer that doesn't take all aliases and signals of its
 // question into account. Servers of the first release ignore them, and the opt-outs in them.
-var errOutdated = apierrors.WithText(consent.ErrUpgrade, "the server ignored further ids, signals "+
-	"or the time of the question, because its version doesn't know them: upgrade the replicas and "+
-	"sidecars")
+var errOutdated = apierrors.WithText(consent.ErrUpgrade, "the server is too old to support the "+
+	"request's aliases, signals or time: upgrade the replicas and sidecars")
 
-// errHTTPPort is the ErrUnimplemented of an address that answers gRPC's calls by HTTP.
+// errHTTPPort is the ErrUnimplemented for an address that serves the HTTP API instead of gRPC.
 var errHTTPPort = apierrors.WithText(ErrUnimplemented, "this address has the HTTP API, not gRPC: "+
-	"use the one of --listen, not of --http-listen")
+	"use the --listen address, not --http-listen")
 
 const (
-	// httpStatus is part of gRPC's message for an answer by HTTP, as older servers send it.
+	// httpStatus is part of gRPC's error for a plain HTTP response, which older servers send.
 	httpStatus = "unexpected HTTP status code"
-	// httpPort is part of the status with which newer servers refuse gRPC's health checks there.
+	// httpPort is part of the status that newer servers return for a health check on the HTTP port.
 	httpPort = "this address has the HTTP API"
 )
 
@@ -80,8 +79,8 @@ var errorsByCode = map[codes.Code]error{
 // itself, with the same reason and status as a replica gives. It wraps the corresponding error of
 // this package, of package consent or of package context, for errors.Is.
 type Error struct {
-	// Reason is one of docs/errors.md, or UNCOVERED, see Withdraw. It is empty if no replica was
-	// reached, its answer was lost, or the client is closed.
+	// Reason is a reason from docs/errors.md, or UNCOVERED (see Withdraw). It is empty if no
+	// replica was reached, the response was lost, or the client is closed.
 	Reason     string
 	RetryAfter time.Duration // delay before the next attempt, if it isn't 0
 

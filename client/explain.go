@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// Explain returns how each row of the decision table decides permissions of a subject, and how to
-// remedy a denial. With At in the request, the answer is the one of that past time. If the request
-// has no tenant, the client's is used. If it has no consistency, the data includes this client's
-// writes. It returns the same errors as Check.
+// Explain returns the decision table's steps for a subject's permissions, and how to remedy a
+// denial. If the request sets At, it explains the answer at that past time. The tenant defaults to
+// the client's. By default, the data includes this client's writes. The errors are the same as for
+// Check.
 func (c *Client) Explain(
 	ctx context.Context, r *consentv1.ExplainRequest,
 ) (*consentv1.ExplainResponse, error) {
@@ -28,7 +28,7 @@ func (c *Client) Explain(
 	at, err := consent.ParseRevision(r.GetConsistency().GetAtLeast())
 	if err != nil {
 		return nil, invalid("consistency.at_least",
-			"isn't a valid revision: copy it unchanged from a reply")
+			"isn't a valid revision: copy it unchanged from a response")
 	}
 
 	ctx, cancel := withTimeout(withRoute(ctx), c.o.timeout)

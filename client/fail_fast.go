@@ -11,13 +11,13 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-// A question fails at once if the states of the servers show that it would wait in vain. Otherwise
-// an outage would hang the program that asks. Writes and jobs never fail early.
+// A check fails fast if the servers' states show that waiting is pointless. Otherwise an outage
+// would stall the application. Writes and jobs never fail fast.
 
-var errBreakerOpen = asError(apierrors.WithText(ErrUnreachable, "the last questions got no "+
-	"answer in time, so only one a second is sent: check the server and its load"))
+var errBreakerOpen = asError(apierrors.WithText(ErrUnreachable, "circuit breaker is open after "+
+	"repeated timeouts: check the server and its load"))
 
-// noServers stands for the servers of a connection that hasn't been used yet.
+// noServers is the server list of a connection that hasn't been used yet.
 var noServers = &servers{connectivity: connectivity.Idle}
 
 // servers returns the current servers of the client.
@@ -28,8 +28,8 @@ func (c *shared) servers() *servers {
 	return noServers
 }
 
-// lastServer returns the server that a question was last sent to, or nil. stream is the shared
-// stream at the start of the question, or nil.
+// lastServer returns the server that a check was last sent to, or nil. stream is the shared
+// stream at the start of the check, or nil.
 func (c *Client) lastServer(ctx context.Context, stream *checkStream) *replica {
 	if r := routeOf(ctx).replica(); r != nil {
 		return r
@@ -43,7 +43,7 @@ func (c *Client) lastServer(ctx context.Context, stream *checkStream) *replica {
 	return nil
 }
 
-// timeLeft returns the time until a question ends, and whether it has a deadline.
+// timeLeft returns the time until a check's deadline, and whether it has one.
 func timeLeft(ctx context.Context, deadline time.Time) (left time.Duration, limited bool) {
 	if d, hasDeadline := ctx.Deadline(); hasDeadline {
 		deadline = d
@@ -51,7 +51,7 @@ func timeLeft(ctx context.Context, deadline time.Time) (left time.Duration, limi
 	return time.Until(deadline), !deadline.IsZero()
 }
 
-// checkConnecting returns ErrUnreachable if a question would wait for a connection in vain.
+// checkConnecting returns ErrUnreachable if a connection is unlikely before the deadline.
 func (c *Client) checkConnecting(ctx context.Context, deadline time.Time) error {
 	s := c.servers()
 	if s.connectivity != connectivity.Connecting {
@@ -71,7 +71,7 @@ func (c *Client) isUnreachable() bool {
 	return s.connectivity == connectivity.TransientFailure && s.states.IsHopeless()
 }
 
-// awaitRedial reports whether a question that reached no server should be retried. If the servers
+// awaitRedial reports whether a check that reached no server should be retried. If the servers
 // are unreachable, it dials them at once and waits for the result. Concurrent callers share a
 // redial.
 func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
@@ -82,8 +82,8 @@ func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
 		policy.resetBackoff(c.conn)
 	}
 
-	// A machine that runs responds at once. So a caller doesn't join a redial that has already
-	// taken longer than the caller has time.
+	// A live host responds immediately, so don't wait for a redial that has already taken longer
+	// than the caller has left.
 	elapsed, _ := c.servers().states.Redialing()
 	if left, limited := timeLeft(ctx, deadline); limited && left < elapsed {
 		return false
@@ -113,13 +113,13 @@ func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
 	}
 }
 
-// isRetryUseless reports whether a question that failed has too little time left for a retry after
+// isRetryUseless reports whether a check that failed has too little time left for a retry after
 // the pause.
 func (c *Client) isRetryUseless(
 	ctx context.Context, deadline time.Time, err error, pause time.Duration,
 ) bool {
 	left, limited := timeLeft(ctx, deadline)
-	// Callers that fail at once would ask overloaded replicas all the more often.
+	// Failing fast would let callers send even more requests to overloaded replicas.
 	if !limited || errors.Is(err, consent.ErrOverloaded) {
 		return false
 	}
@@ -171,7 +171,7 @@ func (c *Client) leaveIfStalled(r *replica) {
 	}
 }
 
-// isTimeout reports whether a question got no reply in time.
+// isTimeout reports whether a check got no response in time.
 func isTimeout(err error) bool {
 	switch {
 	case err == nil:
@@ -181,8 +181,8 @@ func isTimeout(err error) bool {
 	case !errors.Is(err, context.DeadlineExceeded):
 		return false
 	default:
-		// A replica may have replied to an earlier attempt, see withPrevious. ErrUnreachable is an
-		// ErrNotReady too, but no reply.
+		// A replica may have responded to an earlier attempt: see withPrevious. ErrUnreachable
+		// wraps ErrNotReady, but isn't a response.
 		return !isReplicaError(err) || errors.Is(err, ErrUnreachable)
 	}
 }

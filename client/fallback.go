@@ -43,8 +43,8 @@ func WithFallback(target string, opts ...Option) Option {
 		f := &fallback{given: target, order: len(o.conn.fallbacks) + 1, token: conn.token()}
 		f.target, f.err = conn.parse(target)
 		if hasOtherOptions {
-			f.err = errors.New("WithFallback takes WithTLS, WithTokenFile, WithToken and " +
-				"WithPlaintext: give other options to Dial")
+			f.err = errors.New("WithFallback accepts only WithTLS, WithTokenFile, WithToken and " +
+				"WithPlaintext: pass other options to Dial")
 		}
 		f.transport = conn.transport(f.target)
 		o.conn.fallbacks = append(o.conn.fallbacks, f)
@@ -65,7 +65,7 @@ type fallbackAuth struct {
 	fallback *fallback
 }
 
-// serverTokens sends each server the token of its own options.
+// serverTokens sends each target the token configured for it.
 type serverTokens struct {
 	first credentials.PerRPCCredentials // the first target's token; nil for none
 }
@@ -88,18 +88,17 @@ func (t serverTokens) GetRequestMetadata(
 	return token.GetRequestMetadata(ctx, uri...)
 }
 
-// errHalfTime is returned for the first attempt of a question if half of its time is over, and a
-// fallback may answer in the other half.
-var errHalfTime = fmt.Errorf("no answer in half of the time: %w", ErrUnreachable)
+// errHalfTime ends a check's first attempt after half of its timeout, to leave time for a fallback.
+var errHalfTime = fmt.Errorf("no response within half of the timeout: %w", ErrUnreachable)
 
-// refusedError is a refusal by some targets. It is an ErrUnreachable, because another target may
-// admit the caller, so the call is retried.
+// refusedError is an authentication or authorization failure at some of the targets. It wraps
+// ErrUnreachable, so that the call is retried at another target.
 type refusedError struct{ error }
 
 func (e refusedError) Unwrap() []error { return []error{e.error, ErrUnreachable} }
 
-// asRefusal returns the error of an attempt. Each target has a token of its own, so a call that one
-// refuses is sent to the next, until all have refused it.
+// asRefusal makes an authentication or authorization error retryable until all targets have
+// rejected the call. Each target has its own token.
 func (c *Client) asRefusal(ctx context.Context, err error) error {
 	targets := 1 + len(c.o.conn.fallbacks)
 	if targets == 1 || !isRefusal(err) {
@@ -123,5 +122,5 @@ func (c *Client) asRefusal(ctx context.Context, err error) error {
 	return newError(err, refusedError{err})
 }
 
-// isRefusal reports whether a server doesn't admit the caller to a call.
+// isRefusal reports whether err is an authentication or authorization failure.
 func isRefusal(err error) bool { return isAny(err, ErrUnauthenticated, ErrPermissionDenied) }

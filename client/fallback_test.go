@@ -191,7 +191,8 @@ func TestFallbackOfHTTPPort(t *testing.T) {
 	c := dial(t, listener.Addr().String(), WithFallback(address), WithLogger(log.Logger()))
 	testwait.For(t, "the log", func() bool { return len(log.Lines("not gRPC")) > 0 })
 	if !c.Allowed(t.Context(), anna, newsletter) ||
-		len(log.Lines(listener.Addr().String())) != 1 || len(log.Lines("use the one of --listen")) != 1 {
+		len(log.Lines(listener.Addr().String())) != 1 ||
+		len(log.Lines("use the --listen address")) != 1 {
 		t.Errorf("logged %s", log)
 	}
 }
@@ -239,10 +240,10 @@ func TestInvalidFallbacks(t *testing.T) {
 		"no TLS":              {WithFallback("n1:7433"), ErrPlaintext.Error()},
 		"a token without TLS": {WithFallback("n1:7433", WithToken("t")), ErrTokenPlaintext.Error()},
 		"an option of calls": {
-			WithFallback(sidecar, WithTimeout(time.Second)), "give other options to Dial",
+			WithFallback(sidecar, WithTimeout(time.Second)), "pass other options to Dial",
 		},
 		"a fallback of its own": {
-			WithFallback(sidecar, WithFallback(sidecar)), "give other options to Dial",
+			WithFallback(sidecar, WithFallback(sidecar)), "pass other options to Dial",
 		},
 	} {
 		_, err := Dial(t.Context(), sidecar, tt.option)

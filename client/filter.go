@@ -15,8 +15,8 @@ import (
 // is for lists that a user waits for, such as the candidates of a ranking service. Empty and
 // unusable ids are left out. Like Allowed, it drops the obligations of an ALLOW.
 //
-// Filter has the deadline, the failover and the consistency of Check. After an error, which is one
-// of Check's, it returns nil, and Unanswered counts the call.
+// Filter has the same deadline, failover, consistency and errors as Check. On an error, it returns
+// nil, and Unanswered counts the call.
 //
 // A list of up to 2,000 ids is answered from the cache of a sidecar or of WithNearCache, which
 // fetches the missing records in one round trip. A longer list bypasses these caches. All of it has
@@ -70,7 +70,7 @@ func (c *Client) filter(ctx context.Context, permission string, ids []string) ([
 	return allowed, err
 }
 
-// filterOnce makes one attempt to have a server filter a list, on the stream of a segment.
+// filterOnce filters a list over a CheckSegment stream, without retries.
 func (c *Client) filterOnce(
 	ctx context.Context, permission string, ids []string, required consent.Consistency,
 ) (allowed []string, _ error) {
@@ -105,12 +105,12 @@ func (c *Client) filterOnce(
 		run.send(&part)
 		run.pending = append(run.pending, part)
 	}
-	_ = run.stream.CloseSend() // a failure shows when the answers are read
+	_ = run.stream.CloseSend() // errors surface when the responses are read
 	if err := receiveUntil(0); err != nil {
 		return nil, err
 	}
 
-	// The end of the stream is read too, or else the server would count the call as cancelled.
+	// The end of the stream is read too, or else the server would count the call as canceled.
 	_, _ = run.stream.Recv()
 
 	// The first answers have aged while the others arrived.
@@ -131,8 +131,8 @@ func (c *Chunk) appendAllowed(list []string) []string {
 	return list
 }
 
-// filter answers a small list, and fetches its missing records. If it can't, a replica has to
-// answer the list, or report the error. The rules for the view are those of batch.
+// filter filters a small list from the cache, and fetches missing records. If isAnswered is false,
+// the caller must ask a replica. It uses a single view, like batch.
 func (n *nearChecker) filter(
 	ctx context.Context, c *Client, name string, ids []string,
 ) (allowed []string, isAnswered bool) {

@@ -124,8 +124,8 @@ var formMethods = []string{
 	"web_form", "app", "banner", "email", "sms", "phone", "paper", "in_person",
 }
 
-// events returns an event for each choice, sorted by permission. It returns an error if the form
-// is no valid consent.
+// events returns an event for each choice, sorted by permission. It returns an error if the proof
+// is incomplete, or a consent is dated in the future.
 func (f *Form) events(now time.Time) ([]*consentv1.Event, error) {
 	// The leader dates a future event by its arrival, so a retried yes could undo a later no.
 	ahead := f.SubmittedAt.Sub(now)
@@ -135,7 +135,7 @@ func (f *Form) events(now time.Time) ([]*consentv1.Event, error) {
 	case f.Reference == "":
 		return nil, invalid("Reference", "is empty: set it to the id of the stored submission")
 	case f.Source == "":
-		return nil, invalid("Source", `is empty: set it to the form's place, such as "settings"`)
+		return nil, invalid("Source", `is empty: set it to the form's name, such as "settings"`)
 	case !slices.Contains(formMethods, f.Method):
 		return nil, invalid("Method", "must be one of "+strings.Join(formMethods, ", "))
 	case isFutureYes:
@@ -182,7 +182,7 @@ func isGrant(e *consentv1.Event) bool {
 	return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
 }
 
-// writeForm writes the events of a form. It requests the resulting answers if there is a yes.
+// writeForm writes the events of a form. It requests the resulting answers for any consent.
 func (c *Client) writeForm(
 	ctx context.Context, events []*consentv1.Event,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -252,7 +252,7 @@ func (c *Client) writeRefusals(ctx context.Context, f *Form) (first error) {
 	return first
 }
 
-// isRejection reports whether a write failed for another reason than an outage or a timeout.
+// isRejection reports whether a write failed for a reason other than an outage or a timeout.
 func isRejection(err error) bool {
 	if failed, ok := errors.AsType[*WriteError](err); ok {
 		err = failed.Err // an earlier attempt may have had an unknown outcome
@@ -260,8 +260,8 @@ func isRejection(err error) bool {
 	return !isWriteRetryable(err) && !isAny(err, context.DeadlineExceeded, context.Canceled)
 }
 
-// permanentReasons are the errors that a form would get in every retry. Any other error may pass,
-// or an operator may fix it, such as a missing role.
+// permanentReasons are the errors that no retry can fix. Other errors are transient, or an operator
+// can fix them, such as a missing role.
 var permanentReasons = []string{
 	reasonNoEffect, "INVALID_ARGUMENT", "UNKNOWN_PERMISSION", "HISTORY_TOO_LONG", "TOO_MANY_NAMES",
 	"MESSAGE_TOO_LARGE",

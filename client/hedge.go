@@ -17,14 +17,15 @@ import (
 // and they have jitter. They also grow with the server's number of clients, see hedgePerClient.
 type hedging struct {
 	groups int
-	delay  time.Duration // before the first group
+	delay  time.Duration // delay before the first extra group
 }
 
 var (
 	// One address may lead to several replicas, like the address of a Kubernetes Service. Each
 	// connection to it may end at a frozen replica, and block until connectTimeout.
 	hedgeSlowDial = hedging{groups: 2, delay: 250 * time.Millisecond}
-	// The same, but one of the replicas behind the address has just become Silent.
+	// The only address has just become Silent. A new connection may reach another replica behind
+	// it.
 	hedgeSilentAddress = hedging{groups: 4, delay: 18 * time.Millisecond}
 	// If several addresses are Silent together, a firewall may have forgotten their connections.
 	hedgeSilentList = hedging{groups: 1, delay: time.Second}
@@ -113,7 +114,7 @@ func (p *lbPolicy) dropHedges() {
 		return g.has(serverstate.State.IsRoutable)
 	})
 
-	// Without a winner, one group that has failed is enough to go on dialing.
+	// Without a winner, one group that has failed is enough to continue dialing.
 	var kept []*group
 	hasFailed := false
 	for i, g := range p.groups {

@@ -12,12 +12,12 @@ import (
 // list into one endpoint. So the resolver also passes the list in an attribute, which gRPC leaves
 // alone. The load-balancing policy restores the list, and uses the proxy's address only to dial.
 //
-// A dialer of the SDK's own would have to repeat gRPC's CONNECT handshake, and couldn't tell
-// whether the program has set grpc.WithNoProxy.
+// A custom dialer would have to reimplement gRPC's CONNECT handshake, and couldn't tell whether the
+// program has set grpc.WithNoProxy.
 
 type (
-	listedKey struct{} // of a resolver.State: a *[]resolver.Address with one for each endpoint
-	proxyKey  struct{} // of a resolver.Address: the proxy's host and port
+	listedKey struct{} // resolver.State attribute: a *[]resolver.Address, one per endpoint
+	proxyKey  struct{} // resolver.Address attribute: the proxy's host and port
 )
 
 // restoreListed returns the endpoints of a list as its resolver has passed them, each with its
@@ -51,7 +51,7 @@ func restoreListed(s resolver.State) ([]resolver.Endpoint, error) {
 	return endpoints, nil
 }
 
-var errProxyUnresolved = errors.New("the host of HTTPS_PROXY has no address: correct it, or add " +
+var errProxyUnresolved = errors.New("failed to resolve the HTTPS_PROXY host: correct it, or add " +
 	"the servers to NO_PROXY")
 
 // throughProxy returns a server's address with the attributes that make gRPC send a CONNECT.

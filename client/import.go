@@ -21,8 +21,8 @@ const (
 	// Limits of a message.
 	importRows   = 500
 	importEvents = 2_000
-	// importsAhead is the number of unanswered messages that wait for the oldest one's reply. They
-	// keep a replica busy during a round trip.
+	// importsAhead is the number of messages that are pipelined behind the oldest unanswered one,
+	// to keep the replica busy during a round trip.
 	importsAhead = 4
 )
 
@@ -35,7 +35,7 @@ type ImportOptions struct {
 	// Number continues the import from an earlier response, so that both are undone together. 0
 	// starts a new import.
 	Number uint64
-	// Live is for rows that a running system sends in their order: see consentv1.Import.Live.
+	// Live marks rows that a running system sends in order: see consentv1.Import.Live.
 	Live bool
 }
 
@@ -97,7 +97,7 @@ type importRun struct {
 	// During an attempt, the sending goroutine owns these fields.
 	read    func() (*consentv1.ImportRow, error, bool)
 	lastRow uint64 // number of the last row that was read
-	readErr error  // the error of the rows, or io.EOF after the last
+	readErr error  // error from the row iterator, or io.EOF after the last row
 	unsent  []*consentv1.ImportRows
 
 	// The receiving goroutine owns these fields.
@@ -157,9 +157,9 @@ func (r *importRun) waitToRetry(ctx context.Context, err error) bool {
 	return pause.For(ctx, r.backoff.next(err)) == nil
 }
 
-// attempt sends the unsent rows, and then further rows, on a new stream. Sending and receiving run
-// concurrently: a sender that doesn't read its replies would block for ever once the flow-control
-// windows are full. The rows without a reply are unsent again.
+// attempt sends the pending rows, and then new rows, on a new stream. It sends and receives
+// concurrently, because a sender that doesn't read would deadlock once the flow-control windows are
+// full. On failure, unacknowledged rows are requeued.
 func (r *importRun) attempt(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -184,7 +184,7 @@ func (r *importRun) attempt(ctx context.Context) error {
 		}
 	}
 
-	// The replica ends the stream after the last reply.
+	// The replica ends the stream after the last response.
 	_, err = replies.next(ctx)
 	switch {
 	case errors.Is(err, io.EOF):
@@ -221,8 +221,8 @@ type importReplies struct {
 	timeout time.Duration
 }
 
-// next returns the next reply. Unless the caller gave a deadline, it cancels a stream that sends no
-// reply within the timeout.
+// next returns the next response. Unless the caller gave a deadline, it cancels a stream that sends
+// no response within the timeout.
 func (s importReplies) next(ctx context.Context) (*consentv1.ImportEventsResponse, error) {
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 		timer := time.AfterFunc(s.timeout, func() { s.cancel(errTimeout) })
@@ -236,7 +236,7 @@ func (s importReplies) next(ctx context.Context) (*consentv1.ImportEventsRespons
 	return reply, errorOf(err)
 }
 
-// receive reads the reply to a message, and passes it on.
+// receive reads the response to a message, and passes it on.
 func (r *importRun) receive(
 	ctx context.Context, replies importReplies, rows *consentv1.ImportRows,
 ) error {
@@ -327,7 +327,7 @@ func (r *importRun) readMessage() bool {
 	return true
 }
 
-// accept passes on the reply to a message, if it has a result for each row. It returns the first
+// accept passes on the response to a message, if it has a result for each row. It returns the first
 // retryable error of a row, so that the rows are sent again.
 func (r *importRun) accept(
 	rows *consentv1.ImportRows, reply *consentv1.ImportEventsResponse,
@@ -357,7 +357,7 @@ func (r *importRun) accept(
 	if !r.yield(reply, nil) {
 		return errStopped
 	}
-	r.progressAt = time.Now() // the caller may have taken long
+	r.progressAt = time.Now() // exclude the time spent in the caller
 	return nil
 }
 

@@ -7,27 +7,25 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// UndoneImport has the figures of an undo so far.
+// UndoneImport reports the progress of an undo.
 type UndoneImport struct {
-	Subjects uint64 // the number of people from whom something was taken back
-	// NowAllowed and NowDenied are the numbers of answers, each to one subject and permission, that
-	// changed.
+	Subjects uint64 // number of people whose events were reverted
+	// NowAllowed and NowDenied count the changed answers, one per subject and permission.
 	NowAllowed, NowDenied uint64
-	// LaterRows are the import's rows of subjects with events that were recorded after it began.
-	// These events still apply.
+	// LaterRows are the rows whose subjects have events recorded after the import began. Those
+	// events still apply.
 	LaterRows []uint64
 }
 
 // undoPageTimeout is the time for one page of an undo, with all its retries.
 const undoPageTimeout = time.Minute
 
-// UndoImport takes back all that an import recorded, given the number in ImportEventsResponse.
-// Events that were also recorded elsewhere stay. Undone events apply again once they are imported
-// again.
+// UndoImport reverts an import, given the number in ImportEventsResponse. Events that were also
+// recorded in another way are kept. Reverted events apply again if they are reimported.
 //
-// To undo an import takes no longer than to write it. progress, if it isn't nil, is called
-// after each page. After an error, the result has the counts until then, and a retry
-// does the rest. An unknown number is a consent.ErrUnknownImport.
+// An undo takes no longer than the import did. If progress isn't nil, it is called after each page.
+// On an error, the result has the counts so far, and a retry completes the undo. An unknown number
+// returns consent.ErrUnknownImport.
 func (c *Client) UndoImport(
 	ctx context.Context, number uint64, progress func(UndoneImport),
 ) (undone UndoneImport, err error) {
@@ -36,7 +34,7 @@ func (c *Client) UndoImport(
 		var reply *consentv1.UndoImportResponse
 		epoch := c.session.revision().Epoch
 		page, cancel := context.WithTimeout(ctx, undoPageTimeout)
-		err := c.Retry(page, func(ctx context.Context) (err error) { // a retry does no harm
+		err := c.Retry(page, func(ctx context.Context) (err error) { // the call is idempotent
 			reply, err = c.records.UndoImport(ctx, r)
 			return err
 		})

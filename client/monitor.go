@@ -29,10 +29,10 @@ import (
 type monitor struct {
 	replica *replica
 	conn    *trackedConn
-	ctx     context.Context //nolint:containedctx // of probes; ends with the connection
+	ctx     context.Context //nolint:containedctx // used by probes; ends with the connection
 	stop    context.CancelFunc
 
-	// owed is the number of reads after which the server owes no response.
+	// owed is the value that conn.reads must reach before no response is outstanding.
 	owed      atomic.Uint64
 	isRunning atomic.Bool
 
@@ -49,7 +49,7 @@ type monitor struct {
 func newMonitor(r *replica) *monitor {
 	m := &monitor{replica: r, conn: r.conn.Load()}
 	if m.conn == nil {
-		m.conn = new(trackedConn) // the program has replaced the credentials: only probes count
+		m.conn = new(trackedConn) // custom credentials bypass tracking, so only probes are counted
 	}
 	ctx := metadata.AppendToOutgoingContext(r.group.policy.ctx, apierrors.ProbeHeader, "1")
 	m.ctx, m.stop = context.WithCancel(ctx)
@@ -59,7 +59,7 @@ func newMonitor(r *replica) *monitor {
 	return m
 }
 
-// expect notes that the server owes a response.
+// expect records that the server owes a response.
 func (m *monitor) expect() {
 	reads := m.conn.reads.Load()
 	m.owed.Store(reads + 1)
@@ -84,7 +84,7 @@ func (m *monitor) tick() {
 
 	switch state := r.health.State(); {
 	case state == serverstate.Suspect && before < serverstate.Suspect:
-		// The calls may have to move, so the other servers have to show that they respond.
+		// Calls may have to fail over, so find out which other servers respond.
 		r.group.policy.probeAll()
 	case state == serverstate.Silent:
 		// A call may have been routed here just as the others were aborted.

@@ -23,7 +23,7 @@ type options struct {
 	onlyGRPC     bool
 	lazy         bool
 	logger       *slog.Logger // the near cache's logger
-	mistakes     *slog.Logger // nil for slog.Default()
+	warnings     *slog.Logger // nil for slog.Default()
 	onDifference func(Difference)
 	now          func() time.Time
 }
@@ -58,8 +58,7 @@ func WithNearCache(bytes int64, tenants ...string) Option {
 	return func(o *options) { o.nearBytes, o.nearTenants = bytes, tenants }
 }
 
-// WithTLS encrypts the connection and verifies the server, as configured. TLSFiles make a
-// configuration from files.
+// WithTLS enables TLS. Use TLSFiles to build the configuration from PEM files.
 func WithTLS(c *tls.Config) Option { return func(o *options) { o.conn.TLS = c } }
 
 // WithTokenFile sends the token in a file with every call. The file is read again when it changes.
@@ -67,7 +66,7 @@ func WithTLS(c *tls.Config) Option { return func(o *options) { o.conn.TLS = c } 
 func WithTokenFile(path string) Option { return func(o *options) { o.conn.TokenFile = path } }
 
 // WithToken sends a token with every call, like WithTokenFile. Use it for a token that must not be
-// in a file, such as the token of a user of your pages.
+// stored in a file, such as a signed-in user's.
 func WithToken(token string) Option { return func(o *options) { o.conn.Token = token } }
 
 // WithPlaintext allows targets on other machines without TLS, for networks with their own
@@ -77,9 +76,10 @@ func WithPlaintext() Option { return func(o *options) { o.conn.Plaintext = true 
 // WithLogger sets the client's logger. It receives errors that only a developer can fix: errors
 // hidden by Allowed, an HTTP API address in a target whose other addresses work, and names in
 // written events that no policy declares. While checks are failing, it receives one line per
-// minute; see Client.Unanswered. These go to slog.Default() by default. It also receives
-// interruptions of the in-process cache's change stream, which aren't logged by default.
-func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger, o.mistakes = l, l } }
+// minute, and another when they recover; see Client.Unanswered. These go to slog.Default() by
+// default. It also receives interruptions of the in-process cache's change stream, which aren't
+// logged by default.
+func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger, o.warnings = l, l } }
 
 // WithDialOptions adds gRPC options to the connection, for example for tracing. It implies
 // WithoutDirectConnections, so that the options apply to every check.

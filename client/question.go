@@ -16,7 +16,7 @@ import (
 
 // Question is a request to check one permission for one subject.
 type Question struct {
-	Subject     string              // the caller's own id of the data subject, 1 to 256 bytes
+	Subject     string              // your id for the person, 1 to 256 bytes
 	Permission  string              // for example "newsletter/email" or "crm_storage"
 	SubjectType consent.SubjectType // default: consumer, who has more protection
 	// SimilarGoods says that the advertised goods are similar to earlier purchases of the existing
@@ -54,27 +54,27 @@ const (
 	SignalGPC      = wire.SignalGPC
 )
 
-// consentQuestion returns the parts of the question that the decision table reads.
+// consentQuestion returns the fields that the decision table reads.
 func (q *Question) consentQuestion() consent.Question {
 	return consent.Question{SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods}
 }
 
-const noSuchType = "is no type that exists: take consent.Consumer or consent.Business"
+const noSuchType = "is invalid: use consent.Consumer or consent.Business"
 
 var errSubjectType = invalid("subject_type", noSuchType)
 
-// check returns an error for a question that neither a replica nor the near cache could answer.
+// check validates the question.
 func (q *Question) check() error {
 	_, err := q.checkedIDs(new(answers.IDSpace))
 	return err
 }
 
-// checkedIDs is check, and also returns the ids to look up. No other step of a check validates
-// them. They aren't normalized yet, because that depends on the tenant's policy.
+// checkedIDs validates the question, and returns the ids to look up. No later step validates them.
+// They aren't normalized yet, because that depends on the tenant's policy.
 func (q *Question) checkedIDs(space *answers.IDSpace) ([]string, error) {
 	switch {
 	case q.Subject == "":
-		return nil, errNobody
+		return nil, errNoSubject
 	case q.SubjectType > consent.Business:
 		return nil, errSubjectType
 	}
@@ -82,7 +82,7 @@ func (q *Question) checkedIDs(space *answers.IDSpace) ([]string, error) {
 	ids, field, fault := answers.CheckIDs(space, true, q.Subject, q.alsoKnownAs())
 	switch {
 	case fault != "" && !utf8.ValidString(q.Subject):
-		return nil, notText("subject")
+		return nil, invalidUTF8("subject")
 	case fault != "":
 		return nil, invalid(field, fault)
 	case q.Signals == nil:
@@ -94,9 +94,9 @@ func (q *Question) checkedIDs(space *answers.IDSpace) ([]string, error) {
 func checkSignals(s *Signals) error {
 	switch {
 	case !utf8.ValidString(s.TCString):
-		return notText("signals.tc_string")
+		return invalidUTF8("signals.tc_string")
 	case !utf8.ValidString(s.GPP):
-		return notText("signals.gpp")
+		return invalidUTF8("signals.gpp")
 	}
 	if field, fault := signals.CheckVendors(s.Vendors); fault != "" {
 		return invalid(field, fault)
@@ -112,10 +112,10 @@ func (q *Question) alsoKnownAs() []string {
 	return *q.AlsoKnownAs
 }
 
-// notText returns the error for a field that isn't UTF-8. It doesn't quote the text, which may be
+// invalidUTF8 returns the error for a field that isn't UTF-8. It omits the value, which may be
 // personal data.
-func notText(field string) error {
-	return invalid(field, "isn't valid UTF-8: convert the text first")
+func invalidUTF8(field string) error {
+	return invalid(field, "isn't valid UTF-8: convert the string first")
 }
 
 // checkText returns an error if the tenant or a permission of a question isn't UTF-8. On the shared
@@ -123,14 +123,14 @@ func notText(field string) error {
 func (q *Question) checkText(tenant string, permissions []string) error {
 	switch {
 	case !utf8.ValidString(tenant):
-		return notText("tenant")
+		return invalidUTF8("tenant")
 	case permissions == nil && !utf8.ValidString(q.Permission):
-		return notText("permission")
+		return invalidUTF8("permission")
 	}
 
 	for i, p := range permissions {
 		if !utf8.ValidString(p) {
-			return notText(fmt.Sprintf("permissions[%d]", i))
+			return invalidUTF8(fmt.Sprintf("permissions[%d]", i))
 		}
 	}
 	return nil
@@ -145,7 +145,7 @@ func checkMessage(m proto.Message) error {
 	}
 
 	err = newError(ErrInvalid,
-		apierrors.WithText(ErrInvalid, "the request can't be sent: "+err.Error()))
+		apierrors.WithText(ErrInvalid, "failed to encode the request: "+err.Error()))
 
 	// The encoder doesn't name the field, so the message is searched for it.
 	_ = protorange.Range(m.ProtoReflect(), func(v protopath.Values) error {
@@ -153,7 +153,7 @@ func checkMessage(m proto.Message) error {
 		if !ok || utf8.ValidString(text) {
 			return nil
 		}
-		err = notText(v.Path[1:].String()[1:]) // without the message name and a dot
+		err = invalidUTF8(v.Path[1:].String()[1:]) // without the message name and a dot
 		return protorange.Terminate
 	})
 	return err

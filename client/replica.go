@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-// replica is one address of a replica or sidecar. It passes events to its state machine, and has
-// the policy act on the result.
+// replica is one address of a replica or sidecar. It feeds events to its state machine, and
+// notifies the policy of state changes.
 type replica struct {
 	balancer.SubConn
 	group   *group
@@ -26,16 +26,16 @@ type replica struct {
 	monitor   atomic.Pointer[monitor]     // nil without a connection that takes new calls
 	published atomic.Uint32               // the state that the policy last acted on
 	isSidecar atomic.Bool
-	clients   atomic.Int64 // of the server, when this client connected
-	// outdatedUntil ends the period in which the replica is taken as too old for questions with
-	// aliases or signals, in nanoseconds of Unix time.
+	clients   atomic.Int64 // the server's client count when this client connected
+	// outdatedUntil is the time, in Unix nanoseconds, until which checks with aliases or signals
+	// avoid this replica because its version is too old.
 	outdatedUntil atomic.Int64
 
 	mu       sync.Mutex
 	inFlight map[*trackedCall]struct{}
 }
 
-// replicaKey is the attribute of an address that leads ClientHandshake to its replica.
+// replicaKey is the address attribute by which ClientHandshake finds the replica.
 type replicaKey struct{}
 
 // onConnectivity passes on the state of the replica's connection. The caller holds the policy's
@@ -101,12 +101,12 @@ func (r *replica) logIfHTTPPort(err error) {
 		return
 	}
 
-	if p.client != nil && p.client.mistakeLimiter.Allow(httpPort+r.address) {
-		p.client.mistakeLog().Warn("wrong address", "address", r.address, "error", errHTTPPort)
+	if p.client != nil && p.client.warnLimiter.Allow(httpPort+r.address) {
+		p.client.warnLog().Warn("wrong address", "address", r.address, "error", errHTTPPort)
 	}
 }
 
-// refresh has the policy act on the replica's state, if that has changed.
+// refresh publishes the replica's state if it has changed.
 func (r *replica) refresh() {
 	if uint32(r.health.State()) == r.published.Load() {
 		return
@@ -140,7 +140,7 @@ func (r *replica) avoid() bool {
 	return true
 }
 
-// expectResponse starts failure detection, which goes on until the server sends something.
+// expectResponse starts failure detection, which continues until the server sends something.
 func (r *replica) expectResponse() {
 	if r == nil {
 		return
@@ -150,8 +150,8 @@ func (r *replica) expectResponse() {
 	}
 }
 
-// noteRead notes that a direct connection has received a message. So the server responds, although
-// its gRPC connection is quiet.
+// noteRead records that a direct connection has received a message. So the server responds,
+// although its gRPC connection is quiet.
 func (r *replica) noteRead() {
 	if r == nil {
 		return
@@ -161,14 +161,14 @@ func (r *replica) noteRead() {
 	}
 }
 
-// noteAnswer notes that the server has answered a check, in time or not.
+// noteAnswer records that the server has answered a check, in time or not.
 func (r *replica) noteAnswer() {
 	if r != nil {
 		r.health.Answered()
 	}
 }
 
-// noteOutdated notes that the replica's version is too old for questions with aliases or signals.
+// noteOutdated records that the replica's version is too old for checks with aliases or signals.
 // They prefer other replicas for a while.
 func (r *replica) noteOutdated() {
 	if r != nil {
@@ -182,7 +182,7 @@ type connProducer struct{}
 // Build returns the connection itself.
 func (connProducer) Build(conn any) (balancer.Producer, func()) { return conn, func() {} }
 
-// calls returns the replica's connection for calls that mustn't go to another replica.
+// calls returns the replica's connection for calls that must not go to another replica.
 func (r *replica) calls() (conn grpc.ClientConnInterface, release func()) {
 	producer, release := r.GetOrBuildProducer(connProducer{})
 	return producer.(grpc.ClientConnInterface), release //nolint:errcheck // as gRPC guarantees

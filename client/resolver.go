@@ -41,7 +41,7 @@ func (b dnsBuilder) Build(
 	if err != nil {
 		return nil, err
 	}
-	port, err := net.LookupPort("tcp", service) //nolint:noctx // ports have names in a file
+	port, err := net.LookupPort("tcp", service) //nolint:noctx // only reads /etc/services
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (b dnsBuilder) Build(
 	return r, nil
 }
 
-// follow resolves a name again and again until the context ends, and passes its addresses to gRPC.
+// follow resolves a name periodically until the context ends, and passes its addresses to gRPC.
 func (b dnsBuilder) follow(
 	ctx context.Context, host string, port int, conn resolver.ClientConn, requests <-chan struct{},
 ) {

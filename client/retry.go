@@ -59,7 +59,8 @@ func (c *Client) query(
 	defer func() { err = asError(err) }()
 	required, own := c.required(asked)
 
-	// A deadline comes from c.deadline, so it shows the start without another reading of the clock.
+	// A non-zero deadline comes from c.deadline, so the start time follows without reading the
+	// clock.
 	began := deadline.Add(-c.o.timeout)
 	if deadline.IsZero() {
 		began = time.Now()
@@ -129,8 +130,9 @@ func (c *Client) forgetEpoch(
 var (
 	// errAged is the cause of an ErrStale for an answer that was fresh when it was given, but not
 	// on arrival.
-	errAged = errors.New("no answer in time")
-	// errLate is errAged if the replica was slow, and not the caller or the machine's clock.
+	errAged = errors.New("the response took too long")
+	// errLate describes an errAged that a slow replica caused, rather than the caller or a clock
+	// jump.
 	errLate = errors.New("answers take longer than the staleness bound: send smaller batches, " +
 		"and use CheckSegment for segments. If the caller has a max_checks_per_second, raise it")
 )
@@ -171,7 +173,7 @@ func (c *Client) maxAge() time.Duration {
 	return maxAge
 }
 
-// attempt makes a unary call for a question. The call ends at the deadline, if there is one, or
+// attempt makes a unary call for a check. The call ends at the deadline, if there is one, or
 // when its answer would be useless. The replica gets the same deadline, and stops too. The deadline
 // is slightly after the staleness bound, because a replica reports STALE only after the bound.
 func (c *Client) attempt(
@@ -190,7 +192,7 @@ func (c *Client) attempt(
 	defer cancel()
 	err := errorOf(call(callCtx))
 
-	// Only a timeout at the attempt's own end is converted, so that the question is retried.
+	// Only a timeout at the attempt's own end is converted, so that the check is retried.
 	switch {
 	case usesCallerDeadline, ctx.Err() != nil, !errors.Is(err, context.DeadlineExceeded):
 		return err
@@ -207,10 +209,13 @@ func (c *Client) attempt(
 // noConnection is part of gRPC's message for a deadline that passed before the call was sent.
 const noConnection = "while waiting for connections"
 
-// endedError is the end of a context during an attempt, with the error of an earlier attempt.
+// endedError combines a context error with the error of the previous attempt.
 type endedError struct{ end, before error }
 
-func (e *endedError) Error() string   { return fmt.Sprintf("%v (before: %v)", e.end, e.before) }
+func (e *endedError) Error() string {
+	return fmt.Sprintf("%v (previous attempt: %v)", e.end, e.before)
+}
+
 func (e *endedError) Unwrap() []error { return []error{e.end, e.before} }
 
 // withPrevious returns the error of the last attempt. If that only timed out, the error of the
@@ -223,9 +228,9 @@ func withPrevious(previous, err error) error {
 	return newError(err, &endedError{err, previous})
 }
 
-// required returns the consistency to require from a replica: the question's, but at least this
+// required returns the consistency to require from a replica: the check's, but at least this
 // client's writes, the state of its near cache, and with fallbacks all earlier answers, so that
-// repeated questions never go back in time. own is true if only the client requires a revision.
+// repeated checks never go back in time. own is true if only the client requires a revision.
 func (c *Client) required(asked consent.Consistency) (required consent.Consistency, own bool) {
 	required, own = c.session.require(asked)
 	known := [...]consent.Revision{c.seen.revision(), {}}
@@ -265,9 +270,9 @@ func sleepUntil(ctx context.Context, deadline time.Time, d time.Duration) error 
 }
 
 const (
-	maxReadAttempts       = 8 // for a question, over about a second
-	maxOverloadedAttempts = 3 // for a question, if replicas are overloaded
-	maxOutdatedAttempts   = 5 // for a question, if replicas are too old for it
+	maxReadAttempts       = 8 // per check, over about a second
+	maxOverloadedAttempts = 3 // per check, if replicas are overloaded
+	maxOutdatedAttempts   = 5 // per check, if replicas are too old for it
 	minRetryDelay         = 10 * time.Millisecond
 	maxRetryDelay         = time.Second
 	overloadDelay         = 100 * time.Millisecond // after an ErrOverloaded without a RetryAfter
@@ -281,12 +286,12 @@ func isWriteRetryable(err error) bool {
 // errNoRetry marks an otherwise retryable error that the caller handles itself.
 var errNoRetry = errors.New("not retried")
 
-// isReplicaError reports whether an error is about the replica and not about the question.
+// isReplicaError reports whether an error is about the replica and not about the check.
 func isReplicaError(err error) bool {
 	return isAny(err, consent.ErrStale, consent.ErrNotReady, consent.ErrUpgrade)
 }
 
-// isLocalError reports whether a replica may answer a question that the near cache couldn't.
+// isLocalError reports whether a replica may answer a check that the near cache couldn't.
 func isLocalError(err error) bool {
 	if errors.Is(err, consent.ErrLostWrites) {
 		return false
@@ -304,7 +309,7 @@ func isAny(err error, of ...error) bool {
 // long as the late answer took.
 type retryBackoff struct {
 	attempts int
-	last     error // of the last attempt
+	last     error // the last attempt's error
 }
 
 // next returns the delay before the next attempt.
@@ -331,7 +336,7 @@ func (b *retryBackoff) next(err error) time.Duration {
 	return pause.Jittered(min(minRetryDelay<<min(b.attempts-2, 10), maxRetryDelay))
 }
 
-// nextRead returns the delay before the next attempt of a question, and whether to make it.
+// nextRead returns the delay before the next attempt of a check, and whether to make it.
 func (b *retryBackoff) nextRead(err error) (delay time.Duration, retry bool) {
 	if !apierrors.Question.After(err) {
 		return 0, false

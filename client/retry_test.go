@@ -173,7 +173,7 @@ func TestDeadlineKeepsTheCause(t *testing.T) {
 				!errors.Is(err, consent.ErrOverloaded) {
 				t.Errorf("%s, after %d attempts: %v", name, attempts, err)
 			}
-			if strings.Count(err.Error(), "before:") != 1 {
+			if strings.Count(err.Error(), "previous attempt:") != 1 {
 				t.Errorf("%s repeats the cause: %v", name, err)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 // route stores the replica of a call's last attempt, which the next attempt avoids.
 type route struct {
 	last atomic.Pointer[replica]
-	// connection is the monitor that last had at that attempt.
+	// connection identifies the connection that the last attempt used.
 	connection atomic.Pointer[monitor]
 	// isTracked is set once a call was made on a connection from Connect.
 	isTracked atomic.Bool

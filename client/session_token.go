@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// sessionToken is the revision of a client's newest write. Questions require data at least as new,
+// sessionToken is the revision of a client's newest write. Checks require data at least as new,
 // so the client reads its own writes from any replica.
 type sessionToken struct {
 	newest atomic.Pointer[consent.Revision] // nil if nothing was written, or its epoch is over
@@ -28,12 +28,12 @@ func (t *sessionToken) revision() consent.Revision {
 	return consent.Revision{}
 }
 
-// update adds the revision of an acknowledged write. The epoch is the newest revision's when the
-// write began, 0 for none.
+// update records the revision of an acknowledged write. epoch is the token's epoch when the write
+// began, or 0.
 //
 // Epochs are random, so comparing two of them doesn't show which is later. A write that began when
 // the newest revision was known is later than it. A write that was already running may belong to an
-// earlier epoch, with a delayed acknowledgement, or to a later one. It becomes the candidate, until
+// earlier epoch, with a delayed acknowledgment, or to a later one. It becomes the candidate, until
 // a replica reports that the newest revision's epoch is over. An epoch that is over never returns.
 func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	t.mu.Lock()
@@ -42,13 +42,14 @@ func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	newest := t.revision()
 	switch {
 	case slices.Contains(t.endedEpochs, r.Epoch):
-		// The acknowledgement was delayed beyond the end of its epoch.
+		// The acknowledgment was delayed beyond the end of its epoch.
 	case newest.Epoch == r.Epoch && newest.Index >= r.Index:
 		// A later write was acknowledged first.
 	case newest.Epoch == r.Epoch, newest == consent.Revision{}:
 		t.newest.Store(&r)
 	case newest.Epoch == epoch:
-		// The write began in the newest revision's epoch and ended in another, so that is over.
+		// The write began in the token's epoch and committed in another, so the token's epoch has
+		// ended.
 		t.endEpoch(newest)
 		t.replace(r)
 	default:
@@ -56,11 +57,11 @@ func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	}
 }
 
-// updateBy adds the revision in the reply to a write.
+// updateBy adds the revision in the response to a write.
 func (t *sessionToken) updateBy(reply interface{ GetRevision() string }, epoch uint64) error {
 	r, err := consent.ParseRevision(reply.GetRevision())
 	if err != nil {
-		return fmt.Errorf("the event was written, but the reply has no revision: %w", err)
+		return fmt.Errorf("the event was written, but the response has no revision: %w", err)
 	}
 	t.update(r, epoch)
 	return nil
@@ -111,12 +112,12 @@ func (t *sessionToken) endEpoch(r consent.Revision) {
 	}
 }
 
-// require is atLeast for the newest write.
+// require raises a consistency requirement to the client's newest write: see atLeast.
 func (t *sessionToken) require(c consent.Consistency) (required consent.Consistency, own bool) {
 	return atLeast(c, t.revision())
 }
 
-// atLeast returns the consistency for a question: the required revision, or a revision that the
+// atLeast returns the consistency for a check: the required revision, or a revision that the
 // client knows if that is later. own is true if only the client requires a revision. Then the
 // caller must not see an error for its epoch.
 func atLeast(

@@ -36,7 +36,7 @@ const (
 	ordinary callKind = iota
 	// A bulk stream is an ordinary call that can't be retried without losing its work.
 	bulk
-	// An idle stream may be quiet for long. Its owner says when it expects a response.
+	// An idle stream may be quiet for a long time. Its owner signals when it expects a response.
 	idle
 	// A changes stream is an idle stream that is only aborted in favor of another server. It
 	// continues by itself when its server recovers.
@@ -60,12 +60,12 @@ type trackedCall struct {
 	route     *route
 	kind      callKind
 	abort     context.CancelCauseFunc
-	isWaiting atomic.Bool // for a response
+	isWaiting atomic.Bool // the caller is waiting for a response
 }
 
 type callKey struct{}
 
-// trackCall returns a call, and the context that leads the picker to it.
+// trackCall returns a new call, and a context that carries it to the picker.
 func trackCall(ctx context.Context, kind callKind) (context.Context, *trackedCall) {
 	call := &trackedCall{kind: kind}
 	ctx, call.route = ensureRoute(ctx)
@@ -182,7 +182,7 @@ func (r *replica) abortCalls(s *servers) {
 	}
 }
 
-// recoveryGrace is the time by which a Silent connection may respond later than a hedged one.
+// recoveryGrace is how long a Silent connection gets to recover after an alternative has responded.
 const recoveryGrace = 50 * time.Millisecond
 
 // abortUnlessRecovering aborts a call that is expensive to restart. After a pause of the server,

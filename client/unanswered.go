@@ -31,19 +31,19 @@ type unanswered struct {
 // The client logs the first failure, then at most one a minute, and the recovery: see WithLogger.
 func (c *Client) Unanswered() uint64 { return c.unanswered.count.Load() }
 
-// errNobody is returned for a check without a subject, such as for a visitor who isn't logged in.
-var errNobody = invalid("subject", "is empty: pass the person's id")
+// errNoSubject is returned for a check without a subject, such as for an anonymous visitor.
+var errNoSubject = invalid("subject", "is empty: pass the person's id")
 
 // noteUnanswered counts a failed check. It doesn't log usage errors: their text may contain a
 // subject's id in place of a permission, and every check repeats them.
 func (c *Client) noteUnanswered(err error) {
-	if isAny(err, context.Canceled, ErrClosed, errNobody) {
+	if isAny(err, context.Canceled, ErrClosed, errNoSubject) {
 		return
 	}
 
 	u := &c.unanswered
 	u.count.Add(1)
-	if isMistake(err) {
+	if isUsageError(err) {
 		return
 	}
 
@@ -51,7 +51,7 @@ func (c *Client) noteUnanswered(err error) {
 	if u.limiter.Allow("") {
 		count := u.count.Load()
 		count -= u.logged.Swap(count)
-		c.mistakeLog().Warn("checks failed, denying", "count", count, "error", err)
+		c.warnLog().Warn("checks failed, denying", "count", count, "error", err)
 		u.inOutage.Store(true)
 	}
 }
@@ -69,6 +69,6 @@ func (c *Client) noteResult(err error) {
 	}
 	hasRecovered := c.o.now().Sub(time.Unix(0, u.failedAt.Load())) >= recoveryDelay
 	if hasRecovered && u.inOutage.Swap(false) {
-		c.mistakeLog().Info("checks are succeeding again")
+		c.warnLog().Info("checks are succeeding again")
 	}
 }

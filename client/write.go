@@ -56,27 +56,28 @@ func (e *WriteError) Unwrap() []error {
 // There is one exception to "all or none". With consent.ErrStorageFull, the server still records
 // the blocking events if it can, and the error says so. Retry the whole request later.
 //
-// An opt-out is never refused, so a mistake in it is no error. Look at the response:
+// An opt-out is never rejected, so a mistake in it doesn't cause an error. Inspect the response:
 //
 //   - An effect is EFFECT_UNCOVERED if the event applies to no permission, as after a spelling
 //     mistake. Uncovered has the names.
 //   - LaterConsents are newer than the opt-out, and stay valid. If the person opted out after
 //     them, write the opt-out again without OccurredAt.
-//   - UnknownSubjects are opt-outs of ids that had no record. Are the ids spelt right?
+//   - UnknownSubjects are opt-outs of ids that had no record. The ids may be misspelled.
 //
-// Write also logs these, with the name or the permission and without the id: see WithLogger.
+// Write also logs these cases, except for a new id's refusal. It never logs an id: see WithLogger.
 //
 // Write adds a request id if there is none. Until the deadline, or that of WithWriteTimeout, it
 // retries a write that isn't known to have succeeded, with the same id. Errors are *WriteError.
 //
-// An opt-out goes on if its context is cancelled: people close the page. At a deadline well before
-// WithWriteTimeout, Write returns a consent.ErrOutcomeUnknown, and the whole write goes on in the
-// background for the rest of that time. A failure there is logged.
+// An opt-out continues if its context is canceled, for example because the user closed the page. If
+// the deadline is well before WithWriteTimeout, Write returns consent.ErrOutcomeUnknown at the
+// deadline, and retries the whole write in the background. A background failure is logged.
 //
-// An event without OccurredAt has happened now. If it can allow something, Write dates it by the
-// request id, so that it can't arrive late and override an opt-out. So use a request id of your own
-// for one write and its retries, and create it when the event happens. Attributes that both allow
-// and block are two events in the history, because a blocking event has the time of its arrival.
+// OccurredAt defaults to the current time. For an event that can allow something, Write takes that
+// time from the request id, so that a delayed request can't override an opt-out. If you set the
+// request id, create it when the event happens, and use it only for one write and its retries.
+// Attributes that both allow and block become two events, because the server timestamps a blocking
+// event on arrival.
 func (c *Client) Write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, error) {
@@ -86,8 +87,8 @@ func (c *Client) Write(
 	}
 	blocks := !r.GetValidateOnly() && slices.ContainsFunc(request.GetEvents(), canBlock)
 
-	// A clock that is far behind dates nothing: the consent would seem older than an opt-out that
-	// this client has written before.
+	// Don't timestamp events if the local clock is far behind. A consent would appear older than an
+	// opt-out that this client wrote earlier.
 	var split blockingParts
 	if _, certain := c.leader.time(c.o.now()); certain {
 		split = dateConsents(request)
@@ -122,30 +123,29 @@ func (c *Client) runWrite(
 	return write(ctx)
 }
 
-// Withdraw records that a subject doesn't want these permissions any more, one at least. To object
-// to everything, use Write. Retries and errors are those of Write, but a name that the policy
-// doesn't declare is an error here, with the reason UNCOVERED: an ErrUnknownPermission. The other
-// permissions are withdrawn then.
+// Withdraw records the withdrawal of one or more permissions. To object to everything, use Write.
+// Retries and errors are as in Write, except that an undeclared permission returns an
+// ErrUnknownPermission with the reason UNCOVERED. The other permissions are still withdrawn.
 func (c *Client) Withdraw(ctx context.Context, subject string, permissions ...string) error {
 	return c.record(ctx, consentv1.EventKind_EVENT_KIND_WITHDRAWN, subject, nil, permissions)
 }
 
-// Grant records a subject's consent to permissions, one at least, with its proof: a method, a
-// source, and a reference or the hash of the notice. Retries and errors are those of Write. If the
-// policy doesn't declare one of the names, the error is an ErrUnknownPermission, and nothing was
-// granted. A consent that has no effect is only logged, so prefer RecordForm.
+// Grant records a subject's consent to one or more permissions. The proof needs a method, a source,
+// and a reference or notice hash. Retries and errors are as in Write. An undeclared permission
+// returns ErrUnknownPermission, and nothing is granted. A consent that has no effect is only
+// logged, so prefer RecordForm.
 func (c *Client) Grant(
 	ctx context.Context, subject string, proof *consentv1.Evidence, permissions ...string,
 ) error {
 	if field := missingProof(proof); field != "" {
-		return invalid("proof."+field, "is missing: a consent has to be proven")
+		return invalid("proof."+field, "is missing: a consent requires proof")
 	}
 	return c.record(ctx, consentv1.EventKind_EVENT_KIND_GRANTED, subject, proof, permissions)
 }
 
 // Erase erases a person's data when they delete their account (Art. 17 GDPR). Pass every id of
 // the person. The ids are denied afterwards, and their opt-outs are kept. The caller needs the
-// erase role. Retries and errors are those of Write.
+// erase role. Retries and errors are as in Write.
 func (c *Client) Erase(ctx context.Context, subject string, otherIDs ...string) error {
 	request := &consentv1.WriteEventsRequest{}
 	for _, id := range append([]string{subject}, otherIDs...) {
@@ -163,7 +163,7 @@ func (c *Client) Erase(ctx context.Context, subject string, otherIDs ...string) 
 	return uncoveredError(reply) // the tenant has no policy
 }
 
-// missingProof returns the first field that a consent needs and doesn't have, or nothing.
+// missingProof returns the first required field that the proof lacks, or "".
 func missingProof(proof *consentv1.Evidence) (field string) {
 	switch {
 	case proof.GetMethod() == consentv1.Method_METHOD_UNSPECIFIED:
@@ -176,7 +176,7 @@ func missingProof(proof *consentv1.Evidence) (field string) {
 	return ""
 }
 
-// record writes one event that has happened now.
+// record writes one event with the current time.
 func (c *Client) record(
 	ctx context.Context, kind consentv1.EventKind, subject string, proof *consentv1.Evidence,
 	permissions []string,
@@ -209,11 +209,11 @@ func uncoveredError(reply *consentv1.WriteEventsResponse) error {
 			strings.Join(names, ", ")+": correct the name, and try again")}
 }
 
-// RecordSignal writes what a person's browser or app says. A TC string is a consent or a refusal
-// for each permission with tcf in its policy, and only its hash is stored. Global Privacy Control
-// and "do not sell" are an objection to each permission with gpc: objection. Tenant, request id,
-// retries and errors are those of Write. It returns consent.ErrUpgrade if a replica of 0.4.0 has
-// recorded a TC string without the objection beside it.
+// RecordSignal records the privacy signals from a person's browser or app. A TC string is a consent
+// or a refusal for each permission with tcf in the policy, and only its hash is stored. Global
+// Privacy Control and "do not sell" are an objection to each permission with gpc: objection. The
+// tenant, request id, retries and errors are as in Write. It returns consent.ErrUpgrade if a 0.4.0
+// replica recorded the TC string, but dropped the objection.
 func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {
@@ -236,8 +236,8 @@ var errObjectionDropped = asError(fmt.Errorf("the replica has recorded the conse
 	"not Global Privacy Control or \"do not sell\": upgrade the replicas, and send it again: %w",
 	consent.ErrUpgrade))
 
-// dropsObjection reports whether a reply neither lists the objection in a request, nor says that it
-// was ignored.
+// dropsObjection reports whether a response neither lists the objection in a request, nor says that
+// it was ignored.
 func dropsObjection(r *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse) bool {
 	sent := answers.Signals(wire.SignalsOf(r.GetSignals()))
 	if sent == nil || sent.ObjectionSource() == "" || len(reply.GetIgnoredSignals()) > 0 {
@@ -273,7 +273,7 @@ func (c *Client) fillDefaults(tenant, requestID *string) error {
 	return nil
 }
 
-// writeRequest is a message that writes under its request id.
+// writeRequest is a write that is idempotent by its request id.
 type writeRequest interface {
 	proto.Message
 	GetRequestId() string
@@ -281,7 +281,7 @@ type writeRequest interface {
 	GetValidateOnly() bool
 }
 
-// writeReply is the reply to a writeRequest.
+// writeReply is the response to a writeRequest.
 type writeReply interface {
 	GetRevision() string
 	GetStamp() *timestamppb.Timestamp
@@ -327,9 +327,10 @@ func sendWrite[Q writeRequest, R writeReply](
 	return reply, c.session.updateBy(reply, epoch)
 }
 
-// writeDetached runs a write that may carry an opt-out. People close the page on which they
-// withdraw, so the write goes on for the write timeout after the caller's context is cancelled.
-// If the caller's deadline comes much earlier, the caller returns, and the write goes on alone.
+// writeDetached runs a write that may carry an opt-out. Users often close the page right after
+// opting out, so the write continues for the write timeout after the caller's context is canceled.
+// If the caller's deadline is much earlier, the call returns, and the write continues in the
+// background.
 func writeDetached[R any](
 	caller context.Context, c *Client, write func(context.Context) (R, error),
 ) (R, error) {
@@ -338,7 +339,7 @@ func writeDetached[R any](
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(caller), cmp.Or(deadline, end))
 	defer cancel()
 	stop := context.AfterFunc(caller, func() {
-		// An expired caller needs no cancellation, which would hide the timeout from it.
+		// Don't cancel after a deadline: the caller would see Canceled instead of the timeout.
 		if errors.Is(caller.Err(), context.Canceled) {
 			time.AfterFunc(c.o.writeTimeout, cancel)
 		}
@@ -360,8 +361,7 @@ func writeDetached[R any](
 	return reply, err
 }
 
-// finishWrite goes on with a write whose caller has returned, until the given end. Close leaves it
-// another second.
+// finishWrite retries a write in the background until end. After Close, it gets one more second.
 func finishWrite[R any](
 	caller context.Context, c *Client, end time.Time, write func(context.Context) (R, error),
 ) {
@@ -371,12 +371,12 @@ func finishWrite[R any](
 	defer stop()
 
 	if _, err := write(ctx); err != nil {
-		c.mistakeLog().Error("opt-out may be lost: record it again", "error", err)
+		c.warnLog().Error("opt-out may be lost: record it again", "error", err)
 	}
 }
 
-// errSlowWrite is returned for an attempt that was cancelled because another replica may be faster.
-var errSlowWrite = fmt.Errorf("no answer to the write in time: %w", ErrUnreachable)
+// errSlowWrite is returned for an attempt that was canceled because another replica may be faster.
+var errSlowWrite = fmt.Errorf("write attempt timed out: %w", ErrUnreachable)
 
 func waitsEverywhere(r writeRequest) bool {
 	return r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE
@@ -420,7 +420,7 @@ func writeOnce[Q writeRequest, R any](
 	return reply, sent && mayHaveHappened(err) && !r.GetValidateOnly(), err
 }
 
-// mayHaveHappened reports whether a write may have happened that was sent and failed. For most
+// mayHaveHappened reports whether a write that was sent may have committed despite err. For most
 // reasons, consentd guarantees that nothing was written.
 func mayHaveHappened(err error) bool {
 	if remote, ok := errors.AsType[*Error](err); ok && remote.Reason != "" {
@@ -428,6 +428,6 @@ func mayHaveHappened(err error) bool {
 	}
 
 	// An error without a reason comes from gRPC or a proxy. ErrTooLarge is about the request,
-	// because replies are short. A proxy refuses callers before it passes a call on.
+	// because responses are short. A proxy refuses callers before it passes a call on.
 	return err != nil && !isAny(err, ErrTooLarge, ErrUnauthenticated, ErrPermissionDenied)
 }

@@ -14,26 +14,25 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// A request can hang in a connection, and arrive after its caller has given up. If the leader dated
-// a consent in it by its arrival, the consent would override an opt-out that the person recorded
-// elsewhere in the meantime. So the client dates every event that can allow something. An opt-out
-// is dated by its arrival, because a clock that is behind would place it before the consent that it
-// ends.
+// A delayed request can arrive after its caller has given up. If the leader timestamped a consent
+// on arrival, it would override an opt-out that was recorded elsewhere in the meantime. So the
+// client timestamps every event that can allow something. An opt-out is timestamped on arrival,
+// because a slow client clock would order it before the consent that it ends.
 //
-// Attributes may allow and deny at once, such as the beginning of a consumer's contract. Write
-// splits such an event: each blocking attribute goes into an undated event of its own, at the end
-// of the same request, so that the caller's events keep their indexes. If that would exceed the
-// limit of a request, the event stays whole and gets the date, and a second request repeats those
-// attributes without one. The write has no success until both have happened.
+// One event's attributes may both allow and block, as when a consumer's contract begins. Write
+// moves the blocking attributes into a separate event without a timestamp. It appends that event to
+// the request, so that the caller's events keep their indexes. If that would exceed the request
+// limit, the event stays whole and is timestamped, and a second request repeats the blocking
+// attributes without a timestamp. The write succeeds only if both requests do.
 //
-// The date is the time in the request id. A retry with the same id is then the same request, also
-// after a WriteError: servers refuse an id with other events.
+// The timestamp comes from the request id, so a retry with the same id sends identical events, even
+// after a WriteError. Servers reject an id that is reused with different events.
 
 // leaderClock estimates the leader's time for clients whose own clock is behind. Otherwise a
 // consent could get an earlier time than an opt-out that the same client has written before.
 type leaderClock struct {
 	mu        sync.Mutex
-	stamp     time.Time // the latest stamp of all replies; zero before the first
+	stamp     time.Time // the latest stamp of all responses; zero before the first
 	repliedAt time.Time // when the client received it
 }
 
@@ -41,7 +40,8 @@ type leaderClock struct {
 // a leader whose clock was wrong, and servers refuse request ids from the future.
 const maxBehind = 5 * time.Minute
 
-// update adds the stamp of a reply. The reply to a retry may have the stamp of an earlier write.
+// update adds the stamp of a response. The response to a retry may have the stamp of an earlier
+// write.
 func (c *leaderClock) update(stamp *timestamppb.Timestamp, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,7 +59,7 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 		return now, true
 	}
 
-	// The leader's clock has gone on since its stamp.
+	// Add the time that has passed since the leader's timestamp.
 	after := c.stamp.Add(now.Sub(c.repliedAt) + time.Millisecond)
 	switch {
 	case !after.After(now):
@@ -82,12 +82,12 @@ type blockingParts struct {
 	inRequest bool  // the parts fit into the request, and are at its end
 }
 
-// dateConsents gives the time of the request id to each event without a time that can allow
-// something. Servers refuse such events with an id of another version than 7. It splits the
-// blocking attributes off, and adds them to the request if they fit.
+// dateConsents sets the request id's time on each event that has no time and can allow something.
+// It does nothing unless the id is a UUIDv7, which servers require for such events. It splits off
+// blocking attributes, and appends them to the request if they fit.
 //
-// The events are marked as stamped: their time was read from a clock when they were sent, so each
-// may be an old event that is sent again.
+// The events are marked as stamped: their time is only the time of sending, so each may be a
+// replay.
 func dateConsents(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	id, err := uuid.Parse(r.GetRequestId())
 	if err != nil || id.Version() != 7 {
@@ -184,7 +184,7 @@ func isBlockingAttribute(field protoreflect.FieldDescriptor, value protoreflect.
 	}
 }
 
-// writeSplit sends a request from which blocking parts were split. Its reply and its errors are
+// writeSplit sends a request from which blocking parts were split. Its response and its errors are
 // about the events of the caller's original request.
 func (c *Client) writeSplit(
 	ctx context.Context, original, request *consentv1.WriteEventsRequest, split blockingParts,
@@ -206,8 +206,8 @@ func (c *Client) writeWithParts(
 ) (*consentv1.WriteEventsResponse, error) {
 	reply, err := sendWrite(ctx, c, request, c.records.WriteEvents)
 
-	// The error may list a fault for both parts of an event. Validating the original request
-	// gives an error about the caller's events alone.
+	// The error may report a violation for both parts of an event. Validating the original request
+	// yields an error that refers only to the caller's events.
 	if errors.Is(err, ErrInvalid) {
 		original = proto.CloneOf(original)
 		original.Tenant, original.RequestId = request.GetTenant(), request.GetRequestId()
@@ -251,7 +251,7 @@ func (c *Client) writeThenParts(
 		WaitFor: request.GetWaitFor(),
 	}, c.records.WriteEvents)
 	if failed, ok := errors.AsType[*WriteError](err); ok {
-		// The first request has succeeded, so the error mustn't say that nothing was written.
+		// The first request has succeeded, so the error must not say that nothing was written.
 		return nil, &WriteError{RequestID: request.GetRequestId(), Unknown: true, Err: failed.Err}
 	}
 
@@ -265,7 +265,7 @@ func (c *Client) writeThenParts(
 func (s *blockingParts) addEffects(effects, partEffects []consentv1.Effect) {
 	for i, effect := range partEffects {
 		if i >= len(s.origins) || s.origins[i] >= len(effects) {
-			return // the reply has another number of effects than the request has events
+			return // the response has the wrong number of effects
 		}
 
 		whole := &effects[s.origins[i]]

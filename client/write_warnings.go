@@ -10,8 +10,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// logWriteWarnings logs why events of a successful write may change no decision, such as a misspelt
-// name. The reply of a failed write is nil, and logs nothing.
+// logWriteWarnings warns about events that may have no effect, such as one with a misspelled name.
+// It logs nothing for the nil response of a failed write.
 func (c *Client) logWriteWarnings(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
 ) {
@@ -43,13 +43,13 @@ func (c *Client) logLaterConsents(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
 ) {
 	for _, later := range reply.GetLaterConsents() {
-		c.logWriteWarning(slog.LevelWarn, "later consent is stronger than an opt-out: if the "+
+		c.logWriteWarning(slog.LevelWarn, "later consent overrides an opt-out: if the "+
 			"person opted out after it, write the opt-out again without a time", r, "permission",
 			later.GetPermission())
 	}
 }
 
-// uncoveredWarning returns the log line for a name that a reply lists as uncovered. The harm
+// uncoveredWarning returns the log line for a name that a response lists as uncovered. The harm
 // depends on the events that use the name.
 func uncoveredWarning(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, kind, name string,
@@ -81,9 +81,9 @@ func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsRes
 	expectsRecord := event.GetKind() != consentv1.EventKind_EVENT_KIND_REFUSED
 	switch {
 	case expectsRecord && slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
-		return "opt-out of an id without a record: check its spelling"
+		return "opt-out recorded for an id without a record: check the id"
 	case isConsent && hasEffect(reply, i, consentv1.Effect_EFFECT_SUPERSEDED):
-		return "consent has no effect: an opt-out is stronger, or its reference was used before"
+		return "consent has no effect: an opt-out overrides it, or its reference was used before"
 	case isGrant(event) && reply != nil && missingProof(event.GetEvidence()) != "":
 		return "consent allows nothing without a proof: add a method, a source and a reference"
 	default:
@@ -91,7 +91,7 @@ func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsRes
 	}
 }
 
-// hasEffect reports whether a reply has the given effect for the i-th event.
+// hasEffect reports whether a response has the given effect for the i-th event.
 func hasEffect(reply *consentv1.WriteEventsResponse, i int, effect consentv1.Effect) bool {
 	effects := reply.GetEffects()
 	return i < len(effects) && effects[i] == effect
@@ -101,13 +101,13 @@ func namesIn(s *consentv1.Scope) []string {
 	return slices.Concat(s.GetPermissions(), s.GetPurposes(), s.GetChannels())
 }
 
-// logWriteWarning logs a name in a written event. Equal lines are limited.
+// logWriteWarning logs a rate-limited warning about a name in a written event.
 func (c *Client) logWriteWarning(
 	level slog.Level, text string, r *consentv1.WriteEventsRequest, kind, name string,
 ) {
 	tenant := cmp.Or(r.GetTenant(), defaultTenant)
-	if c.mistakeLimiter.Allow(strings.Join([]string{text, tenant, kind, name}, " ")) {
-		c.mistakeLog().Log(context.Background(), level, text, "tenant", tenant, "kind", kind,
+	if c.warnLimiter.Allow(strings.Join([]string{text, tenant, kind, name}, " ")) {
+		c.warnLog().Log(context.Background(), level, text, "tenant", tenant, "kind", kind,
 			"name", name)
 	}
 }

@@ -1,4 +1,4 @@
-// Package consenttest runs consentd in the process of a test, with its data in memory:
+// Package consenttest runs an in-memory consentd server inside a test:
 //
 //	func TestNewsletter(t *testing.T) {
 //		consentd := consenttest.Start(t, policy)
@@ -6,7 +6,9 @@
 //		...
 //	}
 //
-// Each server starts within milliseconds, so each test can have its own.
+// A server starts within milliseconds, so each test can have its own.
+//
+// This package is part of the supported Go API, with client and proto/consent/v1.
 package consenttest
 
 import (
@@ -26,7 +28,7 @@ import (
 	"github.com/consentd/consentd/server"
 )
 
-// timeout limits the start and the end of a server, with a margin for busy machines.
+// timeout limits startup and shutdown, with a margin for busy machines.
 const timeout = 30 * time.Second
 
 // Server is a running server. Its Client is for the tenant "default".
@@ -43,8 +45,8 @@ type Server struct {
 	closeErr  error
 }
 
-// Start starts a server with a policy, a YAML document, until the test ends. If that fails, so does
-// the test.
+// Start starts a server with the given YAML policy, and stops it when the test ends. It fails the
+// test if the server doesn't start.
 func Start(tb testing.TB, policy string) *Server {
 	tb.Helper()
 	s, err := New(policy)
@@ -59,7 +61,7 @@ func Start(tb testing.TB, policy string) *Server {
 	return s
 }
 
-// New is Start for programs without a testing.TB, such as TestMain. Call Close in the end.
+// New is like Start, for code without a testing.TB, such as TestMain. The caller must call Close.
 func New(policy string) (_ *Server, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

@@ -1,5 +1,8 @@
 // Package mailinglist is the former path of package lists.
 //
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
+//
 // Deprecated: use [lists].
 package mailinglist
 
@@ -37,7 +40,7 @@ type (
 	Writer = lists.Writer
 )
 
-// The orders and the formats.
+// Date orders and file formats.
 const (
 	DateOrderUnknown = lists.DateOrderUnknown
 	DayFirst         = lists.DayFirst

@@ -53,7 +53,7 @@ type reader struct {
 	// pendingReset is a complete reset to another epoch. It isn't published before a proof shows
 	// that it is later than the published state.
 	pendingReset *resetParts
-	buckets      []uint32      // reused
+	buckets      []uint32      // reused decoding buffer
 	caughtUp     chan struct{} // closed by the CaughtUp message
 	provenAt     time.Time     // time of the latest freshness proof; zero before the first
 }
@@ -64,20 +64,20 @@ type resetParts struct {
 	tenants map[string]*consent.Tenant
 }
 
-// DefaultTenant is the tenant with an empty name.
+// DefaultTenant is the tenant that an empty name refers to.
 const DefaultTenant = "default"
 
 // errSequence is returned for an unexpected message.
 var errSequence = errors.New("invalid change stream")
 
 // errNotProven is the error of a round if the replica answered without a freshness proof.
-var errNotProven = errors.New("the replica has no proof of fresh data")
+var errNotProven = errors.New("the replica can't confirm that its data is fresh")
 
 // apply publishes the content of a message. After an error the stream must end.
 func (r *reader) apply(m *consentv1.WatchResponse) error {
 	r.sequence++
 	if !r.isInSequence(m) {
-		return fmt.Errorf("%w: message %d has the number %d", errSequence, m.GetSequence(),
+		return fmt.Errorf("%w: got sequence number %d, expected %d", errSequence, m.GetSequence(),
 			r.sequence)
 	}
 
@@ -229,7 +229,7 @@ func (r *reader) change(m *consentv1.WatchChanges) error {
 func (r *reader) tenant(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	asked := func(name string) bool { return cmp.Or(name, DefaultTenant) == m.GetName() }
 	if len(r.tenants) > 0 && !slices.ContainsFunc(r.tenants, asked) {
-		return nil, fmt.Errorf("%w: tenant that wasn't requested", errSequence)
+		return nil, fmt.Errorf("%w: unrequested tenant", errSequence)
 	}
 	return tenantOf(m, epoch)
 }
@@ -257,7 +257,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 	r.noteLoss(m.GetLostWrites())
 	r.noteMigration(m.GetMigration())
 
-	// A pong without a usable proof fails only its round. The stream goes on.
+	// A pong without a usable proof fails only its round. The stream continues.
 	ping.finish(r.prove(m, ping))
 	return nil
 }
@@ -312,7 +312,7 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 	r.provenAt = asOf
 	validFor := r.bounds.effective()
 	if m.GetLostWrites() != nil || m.GetMigration() != nil {
-		validFor = 0 // the state still serves to prepare opt-outs, but no decision
+		validFor = 0 // the state can still be used to prepare opt-outs, but not for checks
 	}
 	r.cache.Prove(asOf, validFor)
 	return nil

@@ -13,7 +13,7 @@ import (
 )
 
 // A batch waits at most bound/batchWaitPart for its records, which leaves its caller the time to
-// try another replica. The requests go on, and late records are cached.
+// try another replica. The requests continue, and late records are cached.
 const batchWaitPart = 4
 
 // A fill costs several times as much as a replica's decision, and fills are answered in order. So a
@@ -32,7 +32,7 @@ type batch struct {
 	*Cache
 	misses    []miss
 	isFetched bool
-	next      int // where the search for a miss begins, because checks come in the order of Add
+	next      int // start index for find, because lookups come in the order of Add
 }
 
 // miss is a record of a batch.
@@ -66,7 +66,7 @@ func (b *batch) Add(t *consent.Tenant, subjects []string) bool {
 	return true
 }
 
-// isBackingOff reports whether a list has found a backlog lately.
+// isBackingOff reports whether a list ran into a backlog within the last listBackoff.
 func (b *batch) isBackingOff() bool {
 	last := b.backlogAt.Load()
 	return last != nil && b.watcher.now().Sub(*last) < listBackoff
@@ -76,7 +76,7 @@ func (b *batch) isBackingOff() bool {
 func (b *batch) Fetch(ctx context.Context) {
 	b.isFetched = true
 
-	// No record makes a stale cache answer, and Look says so at once.
+	// Fetching doesn't help a stale cache. Look reports the error immediately.
 	view := b.cache.View()
 	if _, isFresh := view.Age(b.watcher.now()); !isFresh || b.admitFill() != nil {
 		return
@@ -104,11 +104,11 @@ func (b *batch) request(atLeast consent.Revision) {
 	for i := range b.misses {
 		m := &b.misses[i]
 		wanted := cache.FillRequest{Tenant: m.tenant.Name, Subject: m.subject, AtLeast: atLeast}
-		m.fill, _ = b.fills.joinLocked(wanted) // Look gets the error of a full queue too
+		m.fill, _ = b.fills.joinLocked(wanted) // if the queue is full, Look reports it later
 	}
 }
 
-// await reports whether a fill has its reply before the context ends.
+// await reports whether a fill has its response before the context ends.
 func (b *batch) await(ctx context.Context, f *fill) bool {
 	// Most fills have finished with the first, and a select with one channel is much cheaper.
 	select {
@@ -124,7 +124,7 @@ func (b *batch) await(ctx context.Context, f *fill) bool {
 	return !b.fills.leave(f) && f.err == nil
 }
 
-// store validates the reply to a miss, and adds its record to the batch and to the cache.
+// store validates the response to a miss, and adds its record to the batch and to the cache.
 func (b *batch) store(m *miss) {
 	result, err := b.resultOf(m.fill.reply, m.fill.wanted)
 	if err == nil && b.cache.Add(m.fill.wanted, result) == nil {

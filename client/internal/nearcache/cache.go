@@ -1,5 +1,5 @@
-// Package nearcache answers like a replica from this process's own memory. A change stream from a
-// replica keeps it current.
+// Package nearcache implements an in-process record cache, which a replica's change stream keeps
+// current.
 //
 // The package doesn't import the SDK, which uses it. The SDK passes its routing, probes and errors
 // in as [Calls].
@@ -27,10 +27,10 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Cache answers like a replica from this process's own memory, and never from a state older than
-// the staleness bound. Each record is exact at its revision. Missing records are requested from a
-// replica, and a change stream from a replica invalidates outdated ones. Without any replica it
-// goes on answering until the bound has passed.
+// Cache serves records from memory, and never from a state older than the staleness bound. Each
+// record is exact at its revision. Missing records are fetched from a replica, and a change stream
+// invalidates outdated ones. If no replica is reachable, it keeps serving until the bound has
+// passed.
 //
 // It is safe for concurrent use.
 type Cache struct {
@@ -39,7 +39,7 @@ type Cache struct {
 	fills      *fillQueue
 	unaryFills sync.WaitGroup
 	batched    atomic.Uint64      // records that batches have received
-	retries    retrybudget.Budget // of unary fills
+	retries    retrybudget.Budget // limits the retries of unary fills
 	ctx        context.Context    //nolint:containedctx // ends with Close
 	cancel     context.CancelFunc
 	done       chan struct{} // closed when the goroutine has ended
@@ -52,8 +52,8 @@ type Options struct {
 	// Conn is a connection to one or several replicas of a cluster. The caller closes it, after the
 	// Cache.
 	Conn grpc.ClientConnInterface
-	// MaxBytes limits the memory of the records, everything included: cache.DefaultBytes for 0, and
-	// at least cache.MinBytes.
+	// MaxBytes limits the cache's memory, including overhead. The default is cache.DefaultBytes,
+	// and the minimum is cache.MinBytes.
 	MaxBytes int64
 	// MaxStaleness lowers the cluster's staleness bound for this cache. 0 and larger values have no
 	// effect.
@@ -67,15 +67,15 @@ type Options struct {
 	Now func() time.Time
 }
 
-// Calls are the SDK's rules for calls to replicas. A context parameter is one from Route, and
-// stands for the replica of its last call.
+// Calls provides the SDK's routing and failure detection. A context argument comes from Route, and
+// identifies the replica of its last call.
 type Calls interface {
 	// Route returns a context whose consecutive calls go to different replicas.
 	Route(ctx context.Context) context.Context
 	// Detour returns a new route. Its first call goes to another replica if there is one.
 	Detour(ctx context.Context) context.Context
-	// Expect notes that the replica owes a response. If it stays silent while another replica
-	// responds, its calls fail.
+	// Expect starts failure detection for a pending response. If the replica stays silent while
+	// another one responds, its calls fail.
 	Expect(ctx context.Context)
 	// Avoid makes calls prefer other replicas for a while, and reports whether there are any.
 	Avoid(ctx context.Context) (hasAlternative bool)
@@ -85,7 +85,7 @@ type Calls interface {
 	Describe(ctx context.Context) (address string, rtt time.Duration)
 	// SetBound passes the cluster's staleness bound on to the connection.
 	SetBound(ctx context.Context, bound time.Duration)
-	// Convert converts the error of a call to one that wraps those of package consent.
+	// Convert converts an RPC error to one that wraps the matching sentinel of package consent.
 	Convert(err error) error
 	// IsUnreachable reports whether no replica can be reached, so that waiting is useless.
 	IsUnreachable() bool
@@ -143,7 +143,7 @@ func (n *Cache) Close() {
 }
 
 // Look returns a subject's record, nil for an unknown subject, and the View at which it is exact.
-// That View is at least as new as any View loaded before the call. If its tenant isn't t any more,
+// That View is at least as new as any View loaded before the call. If its tenant isn't t anymore,
 // the tenant's policy has changed. The caller must not modify the record.
 //
 // A missing record is requested from a replica, within the staleness bound if the context has no
@@ -160,7 +160,7 @@ func (n *Cache) Look(
 	return n.cache.Get(ctx, t, subject)
 }
 
-// Record returns the record of Look without its View.
+// Record is like Look, but returns no View.
 func (n *Cache) Record(
 	ctx context.Context, t *consent.Tenant, subject string, _ *consent.Buffer,
 ) (consent.Record, error) {
@@ -178,9 +178,9 @@ func (n *Cache) Held(
 }
 
 // LookAll stores the records of several subjects in records, nil for unknown subjects, and returns
-// the View at which all are exact. It is Look for questions that need several records of one state:
+// the View at which all are exact. It is Look for checks that need several records of one state:
 // separate calls might return one from before a write and another from after it. If the View's
-// tenant isn't t any more, the tenant's policy has changed, and the records are useless.
+// tenant isn't t anymore, the tenant's policy has changed, and the records are useless.
 func (n *Cache) LookAll(
 	ctx context.Context, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (consent.View, error) {
@@ -194,8 +194,7 @@ func (n *Cache) HeldAll(
 	return answers.HeldAll(n, t, subjects, records)
 }
 
-// Foresee prefetches the memory that calls of Held for some subjects read, which makes them faster
-// together. It changes no result.
+// Foresee prefetches the memory that Held will read for the subjects. It affects only performance.
 func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
 
 // LastChange returns the position up to which the records of a bucket may have changed: the
@@ -203,8 +202,8 @@ func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch
 // subjects.
 func (n *Cache) LastChange(bucket uint32) uint64 { return n.cache.LastChange(bucket) }
 
-// Ready returns nil while the cache is proven fresh, or else the reason. LostWrites and Migrating
-// don't end the readiness, so that opt-outs still reach a sidecar.
+// Ready returns nil while the cache is fresh, and otherwise the reason. The cache stays ready
+// during LostWrites and Migrating, so that opt-outs still reach a sidecar.
 func (n *Cache) Ready() error {
 	v := n.cache.View()
 	failure := n.watcher.failure.Load()
@@ -215,12 +214,12 @@ func (n *Cache) Ready() error {
 	case v.Head == nil && failure != nil:
 		return *failure
 	case v.Head == nil:
-		return apierrors.WithText(consent.ErrNotReady, "no proof of fresh data from a replica yet")
+		return apierrors.WithText(consent.ErrNotReady, "not yet synchronized with a replica")
 	case !fresh && failure != nil:
-		return fmt.Errorf("%w: last proof of fresh data %s ago, allowed are %s (%w)",
+		return fmt.Errorf("%w: last confirmed fresh %s ago, limit %s (%w)",
 			consent.ErrStale, age.Round(time.Millisecond), v.Bound, *failure)
 	case !fresh:
-		return fmt.Errorf("%w: last proof of fresh data %s ago, allowed are %s", consent.ErrStale,
+		return fmt.Errorf("%w: last confirmed fresh %s ago, limit %s", consent.ErrStale,
 			age.Round(time.Millisecond), v.Bound)
 	}
 	return nil
@@ -335,13 +334,13 @@ func (n *Cache) waitFor(ctx context.Context, c consent.Consistency) error {
 	return nil
 }
 
-// needsProof reports whether a question has to wait for a new freshness proof.
+// needsProof reports whether a check has to wait for a new freshness proof.
 func (n *Cache) needsProof(c consent.Consistency) bool {
 	unproven := n.cache.View().Head == nil // before the first proof, and after a restore
 	return unproven || c.Full
 }
 
-// replicated is the state of a near cache for freshness.WaitRevision.
+// replicated adapts the cache to freshness.Replicated.
 type replicated struct {
 	*cache.Cache
 	rounds *freshness.Rounds

@@ -146,7 +146,7 @@ func TestSilentReplicaIsTheReason(t *testing.T) {
 	inBubble(t, nil, func(r *fixture) {
 		r.waitReopened()
 		if err := r.Ready(); !errors.Is(err, consent.ErrNotReady) ||
-			!strings.Contains(err.Error(), "the replica doesn't answer") {
+			!strings.Contains(err.Error(), "the replica isn't responding") {
 			r.t.Errorf("ready: %v", err)
 		}
 	})

@@ -15,9 +15,9 @@ import (
 // doesn't know. An incomplete policy is never used.
 var errTenant = errors.New("invalid tenant in the change stream")
 
-// errNameID is returned for the number of a name with more than 16 bits. Truncated it would
-// identify another name.
-var errNameID = fmt.Errorf("%w: numbers of names go up to %d", errTenant, math.MaxUint16)
+// errNameID is returned for a name id that overflows 16 bits. Truncating it would identify another
+// name.
+var errNameID = fmt.Errorf("%w: name id exceeds %d", errTenant, math.MaxUint16)
 
 // tenantOf decodes a tenant of an epoch.
 func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
@@ -25,9 +25,9 @@ func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	version := m.GetPolicyVersion()
 	switch {
 	case t.Name == "" || t.Number > consent.MaxTenant:
-		return nil, fmt.Errorf("%w: no name, or number %d", errTenant, t.Number)
+		return nil, fmt.Errorf("%w: empty name or invalid number %d", errTenant, t.Number)
 	case version < 0 || (version == 0) != (len(m.GetPolicyDocument()) == 0):
-		return nil, fmt.Errorf("%w: version %d of its policy has %d bytes", errTenant, version,
+		return nil, fmt.Errorf("%w: policy version %d has %d bytes", errTenant, version,
 			len(m.GetPolicyDocument()))
 	case version == 0:
 		return t, nil // the tenant has no policy yet
@@ -35,14 +35,14 @@ func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 
 	parsed, err := consent.ParsePolicyBy(m.GetPolicyDocument(), consent.Rules(m.GetPolicyRules()))
 	if err != nil {
-		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, version, err)
+		return nil, fmt.Errorf("%w: policy version %d: %w", errTenant, version, err)
 	}
 	bindings, err := bindingsOf(m)
 	if err != nil {
 		return nil, err
 	}
 	if t.Policy, err = parsed.BindTo(version, bindings); err != nil {
-		return nil, fmt.Errorf("%w: version %d of its policy: %w", errTenant, version, err)
+		return nil, fmt.Errorf("%w: policy version %d: %w", errTenant, version, err)
 	}
 
 	sameAddress, err := sameAddressOf(m)
@@ -77,7 +77,7 @@ func sameAddressOf(m *consentv1.WatchTenant) (map[consent.NameID][]consent.Scope
 		ids, purposes := same.GetIds(), same.GetPurposeIds()
 		if len(ids) != len(purposes) || same.GetChannelId() > math.MaxUint16 ||
 			!slices.IsSorted(ids) {
-			return nil, fmt.Errorf("%w: invalid list of a channel's direct marketing", errTenant)
+			return nil, fmt.Errorf("%w: invalid direct marketing list for a channel", errTenant)
 		}
 
 		channel := consent.NameID(same.GetChannelId())
@@ -104,11 +104,11 @@ func appendBuckets(dst []uint32, encoded []byte) ([]uint32, error) {
 		difference, n := binary.Uvarint(encoded[at:])
 		switch {
 		case n <= 0:
-			return dst, fmt.Errorf("%w: no number at byte %d of %d", errBuckets, at, len(encoded))
+			return dst, fmt.Errorf("%w: bad varint at byte %d of %d", errBuckets, at, len(encoded))
 		case difference == 0 && at > 0:
 			return dst, fmt.Errorf("%w: duplicate bucket", errBuckets)
 		case difference >= consent.Buckets || bucket+difference >= consent.Buckets:
-			return dst, fmt.Errorf("%w: the highest bucket is %d", errBuckets, consent.Buckets-1)
+			return dst, fmt.Errorf("%w: bucket exceeds %d", errBuckets, consent.Buckets-1)
 		}
 
 		bucket += difference

@@ -27,17 +27,18 @@ const (
 )
 
 var (
-	errTooManyFills = apierrors.WithText(consent.ErrOverloaded, "too many requested records "+
-		"haven't arrived: check the replicas and their load")
-	errNoReply = apierrors.WithText(consent.ErrNotReady, "no replica has sent the record in "+
-		"time: try again, or run 'consentd cluster status'")
+	errTooManyFills = apierrors.WithText(consent.ErrOverloaded, "too many pending cache "+
+		"misses: check the replicas and their load")
+	errNoReply = apierrors.WithText(consent.ErrNotReady, "timed out fetching the record from a "+
+		"replica: try again, or run 'consentd cluster status'")
 )
 
 // fillQueue holds the requests for records that have no result yet: at most one for each subject.
 //
-// A fill belongs to the queue and not to its caller. It goes on after the caller's deadline, later
-// callers join it, and a record that arrives late is cached. So a slow replica gets one request for
-// a subject, however many checks ask for the subject and however short their deadlines are.
+// A fill belongs to the queue and not to its caller. It continues after the caller's deadline,
+// later callers join it, and a record that arrives late is cached. So a slow replica gets one
+// request for a subject, however many checks ask for the subject and however short their deadlines
+// are.
 //
 // Fills are sent on the change stream, many in a message, which takes a fraction of the CPU time of
 // unary calls. They wait while there is no stream, and a lost stream's fills move to the next one.
@@ -55,8 +56,8 @@ type fillQueue struct {
 
 // filler is the part of a Cache that a fillQueue needs.
 type filler interface {
-	// startUnary requests a record by unary calls, and passes the outcome to fillQueue.finish. A
-	// detour prefers another replica than the stream's.
+	// startUnary fetches a record by unary calls, and passes the outcome to fillQueue.finish. With
+	// isDetour, it avoids the stream's replica.
 	startUnary(f *fill, isDetour bool)
 	// keep caches a record that no caller waits for.
 	keep(wanted cache.FillRequest, reply *consentv1.FillResponse)
@@ -73,7 +74,7 @@ type fill struct {
 
 	// The queue's lock guards both counters.
 	waiters       int
-	failedStreams int // streams that ended without a reply to the fill
+	failedStreams int // streams that ended without a response to the fill
 
 	done  chan struct{} // closed once reply or err is set
 	reply *consentv1.FillResponse
@@ -133,7 +134,7 @@ func (q *fillQueue) dispatch(f *fill) {
 }
 
 // wait returns the outcome of a fill, the context's error, or errNoReply after the timeout. The
-// fill goes on in these cases.
+// fill continues in these cases.
 func (q *fillQueue) wait(
 	ctx context.Context, f *fill, timeout time.Duration,
 ) (*consentv1.FillResponse, error) {
@@ -191,7 +192,7 @@ func (q *fillQueue) take() []*fill {
 	return taken
 }
 
-// deliver passes on the stream's reply to a fill. An empty reply means that the stream can't
+// deliver passes on the stream's response to a fill. An empty response means that the stream can't
 // provide the record: it is too large, or the replica hasn't reached the position.
 func (q *fillQueue) deliver(f *fill, reply *consentv1.FillResponse) {
 	if reply.GetEpoch() == 0 {
@@ -201,7 +202,7 @@ func (q *fillQueue) deliver(f *fill, reply *consentv1.FillResponse) {
 	q.finish(f, reply, nil)
 }
 
-// finish ends a fill with a reply or an error.
+// finish ends a fill with a response or an error.
 func (q *fillQueue) finish(f *fill, reply *consentv1.FillResponse, err error) {
 	q.mu.Lock()
 	isLate := f.waiters == 0
@@ -255,7 +256,7 @@ func (q *fillQueue) streamEnded(unanswered []*fill, failure error) {
 	}
 }
 
-// signal adds an element to a channel with room for one, unless it has one.
+// signal does a non-blocking send on a channel of capacity one.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

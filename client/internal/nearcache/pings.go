@@ -42,8 +42,8 @@ func (p *pings) add(sent *ping, timeout time.Duration, onTimeout func()) {
 	p.pending[sent.id] = sent
 }
 
-// take removes and returns the ping for a reply with some records: none for a pong. It returns nil
-// if there is no such ping.
+// take removes and returns the ping with the given id and number of requested records, which is
+// zero for a pong. It returns nil if there is no such ping.
 func (p *pings) take(id uint64, records int) *ping {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -18,7 +18,7 @@ const (
 	Misplaced
 )
 
-// All durations have a jitter of up to their own length, so that a fleet doesn't move at once.
+// Each duration gets up to 100% jitter, so that the clients of a fleet don't move at the same time.
 const (
 	// streamLifetime is when a Tied stream moves to a random one of the best replicas. So a replica
 	// gets its share of the followers again after a restart.
@@ -41,7 +41,7 @@ type rebalancer struct {
 	moveAt    time.Time // zero unless the stream is Misplaced
 }
 
-// begin notes the start of a stream. afterMove is false if the previous stream has failed.
+// begin records the start of a stream. afterMove is false if the previous stream has failed.
 func (r *rebalancer) begin(now time.Time, afterMove bool) {
 	if r.isMoved && !afterMove {
 		r.failedAt = now

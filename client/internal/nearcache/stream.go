@@ -18,9 +18,9 @@ import (
 
 var (
 	// errNoPong ends a stream whose replica doesn't respond.
-	errNoPong = errors.New("the replica doesn't answer")
+	errNoPong = errors.New("the replica isn't responding")
 	// errUnproven ends a stream without a recent freshness proof. Its replica may still respond.
-	errUnproven = errors.New("the replica has had no proof of fresh data for a while")
+	errUnproven = errors.New("timed out waiting for the replica to confirm freshness")
 	// errMoved ends a stream that has worked, in favor of a better replica.
 	errMoved = errors.New("the change stream has moved to another replica")
 )
@@ -36,7 +36,7 @@ const (
 	// heartbeatInterval is the longest time without a message before the replica gets a ping. So a
 	// hung replica is abandoned within a second, whatever the staleness bound.
 	heartbeatInterval = 300 * time.Millisecond
-	// drainTimeout is how long a stream that moves waits for its outstanding replies.
+	// drainTimeout is how long a stream that moves waits for its outstanding responses.
 	drainTimeout = 250 * time.Millisecond
 	// stuckBounds is how long an overdue stream is kept without an alternative, in staleness
 	// bounds. Reopening it sooner would only add to the load of a replica that is slow.
@@ -54,9 +54,9 @@ type changeStream struct {
 	acceptsFills chan struct{} // closed once the replica is known to take requests for records
 	isMoving     bool          // the writer has ended the stream in favor of a better replica
 
-	// probationStart is the start of a stream that began with a move, until the replica has proven
-	// a later state; otherwise zero. A partitioned replica looks healthy for a whole bound, and the
-	// cache must not trade a working replica for it.
+	// probationStart is the start time of a moved stream, until its replica provides a newer proof.
+	// Otherwise it is zero. A partitioned replica looks healthy for a whole staleness bound, so it
+	// must be detected sooner than usual.
 	probationStart time.Time
 
 	// proofTimer calls checkProof, at proofDue or earlier.
@@ -66,7 +66,7 @@ type changeStream struct {
 }
 
 // run opens the stream and publishes its messages until it ends. It waits for its goroutines. It
-// returns the fills that have no reply, and always an error.
+// returns the fills that have no response, and always an error.
 func (s *changeStream) run() (unanswered []*fill, err error) {
 	s.proofTimer = time.AfterFunc(time.Hour, s.checkProof)
 	s.expectProof(s.bounds.proofTimeout())
@@ -140,7 +140,7 @@ func (s *changeStream) read() error {
 	}
 }
 
-// onCaughtUp lets the queued fills go.
+// onCaughtUp starts sending the queued fills.
 func (s *changeStream) onCaughtUp(m *consentv1.WatchCaughtUp) {
 	address, rtt := s.calls.Describe(s.ctx)
 	s.log.Debug("following changes", "replica", address, "rtt", rtt)
@@ -296,8 +296,8 @@ func (s *changeStream) sendPeriodicPing() error {
 
 // sendPing asks the replica for a freshness proof, for a round if r isn't nil.
 func (s *changeStream) sendPing(r *freshness.Round) error {
-	// Until the stream has caught up, a pong follows all other messages, however long they take.
-	// For a round, a replica needs up to the staleness bound to prove its state anew or to give up.
+	// There is no timeout until the stream has caught up, because the pong queues behind all other
+	// messages. For a round, the replica may need a whole staleness bound to get a new proof.
 	var timeout time.Duration
 	if s.reader.hasCaughtUp() {
 		timeout = s.bounds.pongTimeout()
@@ -315,7 +315,7 @@ func (s *changeStream) sendPing(r *freshness.Round) error {
 
 // sendFills sends one message with queued fills.
 func (s *changeStream) sendFills() error {
-	// Callers that the last reply has woken get a chance to add their next requests.
+	// Callers that the last response has woken get a chance to add their next requests.
 	runtime.Gosched()
 	sent := &ping{fills: s.fills.take()}
 	if len(sent.fills) == 0 {

@@ -43,14 +43,14 @@ type watcher struct {
 	// lastReceived is the time of the last message from a replica, in nanoseconds since startedAt.
 	lastReceived           atomic.Int64
 	lastPing               atomic.Uint64                   // id of the last ping
-	route                  atomic.Pointer[context.Context] // of the current stream
+	route                  atomic.Pointer[context.Context] // the current stream's route
 	rebalancer             rebalancer
 	streams, moves, resets atomic.Uint64
 	// failure is the error of the last stream. It is nil once a replica has answered.
 	failure atomic.Pointer[error]
 }
 
-// onReceive notes that a replica has sent a message.
+// onReceive records that a replica has sent a message.
 func (w *watcher) onReceive() {
 	w.lastReceived.Store(int64(w.now().Sub(w.startedAt)))
 	w.failure.Store(nil)
@@ -138,18 +138,18 @@ func (w *watcher) failureOf(err error) error {
 	err = w.calls.Convert(err)
 	switch {
 	case apierrors.Of(err) == nil:
-		// The error has no reason of the API, such as an invalid message or a missing pong.
+		// The error has no API reason. Examples are an invalid message and a missing pong.
 		return apierrors.WithText(consent.ErrNotReady, err.Error())
 	case errors.Is(err, consent.ErrNotReady):
 		return err
 	default:
-		return apierrors.WithText(err, "a replica refuses to send changes: "+err.Error())
+		return apierrors.WithText(err, "replica rejected the change stream: "+err.Error())
 	}
 }
 
-// Parts of the staleness bound. A freshness proof is renewed every bound/renewals. A replica that
-// doesn't answer a ping within bound/pongPart, or provides no proof within bound/proofPart, is
-// replaced by another one, if there is one, before the cache gets stale.
+// Divisors of the staleness bound. A freshness proof is renewed every bound/renewals. The cache
+// fails over before it goes stale: if a replica doesn't answer a ping within bound/pongPart, or
+// provides no proof within bound/proofPart.
 const (
 	renewals  = 8
 	pongPart  = 4
@@ -157,8 +157,8 @@ const (
 )
 
 const (
-	// DefaultBound is the default staleness bound of a cluster. It applies until a reply includes
-	// the actual one.
+	// DefaultBound is the default staleness bound of a cluster. It applies until a response
+	// includes the actual one.
 	DefaultBound = 2 * time.Second
 	// minPongTimeout limits the timeouts for low bounds, because a normal answer may take that
 	// long.
@@ -171,9 +171,9 @@ type bounds struct {
 	cluster atomic.Int64  // the cluster's bound in nanoseconds; 0 while unknown
 	// everywhere is the time in nanoseconds within which writes take effect everywhere.
 	everywhere atomic.Int64
-	// loss is why no proof allows decisions, while the cluster has lost writes; otherwise nil.
+	// loss is the error for checks while the cluster has lost writes, and otherwise nil.
 	loss atomic.Pointer[error]
-	// migration is the same, while the replicas may have different records after an upgrade.
+	// migration is the error for checks while replicas may differ after an upgrade.
 	migration atomic.Pointer[error]
 }
 
@@ -197,8 +197,9 @@ func (b *bounds) proofTimeout() time.Duration {
 	return max(cmp.Or(b.clusterBound(), DefaultBound)/proofPart, minPongTimeout)
 }
 
-// nextProofTimeout returns how long a stream may go on after a proof of the given age. A
-// partitioned replica proves ever older states, and is left with a quarter of the bound to spare.
+// nextProofTimeout returns how long to wait for the next proof, given the age of the last one. A
+// partitioned replica's proofs keep getting older, so it is abandoned with a quarter of the bound
+// left.
 func (b *bounds) nextProofTimeout(age time.Duration) time.Duration {
 	timeout := b.proofTimeout()
 	return max(min(timeout, timeout+timeout/2-age), 0)

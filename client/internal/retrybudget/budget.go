@@ -1,4 +1,4 @@
-// Package retrybudget limits the retries of a client while they don't help.
+// Package retrybudget limits a client's retries while they keep failing.
 package retrybudget
 
 import (
@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A failed retry costs as much as successes requests earn, or as passes in refillInterval. Retries
-// stop at a debt of maxFailures failed retries.
+// Each failed retry adds to a debt. It is repaid by ten successful requests, or after one
+// refillInterval. Retries stop once maxFailures failed retries are outstanding.
 const (
 	successes      = 10
 	refillInterval = 100 * time.Millisecond
@@ -23,20 +23,21 @@ const (
 //
 // The zero value is a full budget. It is safe for concurrent use.
 type Budget struct {
-	debt atomic.Int64 // in successful requests
+	debt atomic.Int64 // measured in successful requests
 
 	mu         sync.Mutex
 	refilledAt time.Time
 }
 
-// Succeeded notes a successful request. With a full budget it writes nothing.
+// Succeeded records a successful request. With a full budget it writes nothing.
 func (b *Budget) Succeeded() {
 	if debt := b.debt.Load(); debt > 0 {
 		b.debt.CompareAndSwap(debt, debt-1) // a lost update only delays the refill
 	}
 }
 
-// Failed notes a failed attempt, counted from 1, and reports whether a retry is within the budget.
+// Failed records a failed attempt, counted from 1, and reports whether a retry is within the
+// budget.
 func (b *Budget) Failed(attempt int) (mayRetry bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

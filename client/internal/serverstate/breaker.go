@@ -12,7 +12,7 @@ import (
 // says nothing about the server.
 const (
 	breakerCount   = 3
-	breakerSilence = 500 * time.Millisecond // a shorter pause of a server denies nobody afterwards
+	breakerSilence = 500 * time.Millisecond // a shorter server pause doesn't open the breaker
 	// trialInterval is the time between two checks that an open breaker admits.
 	trialInterval = time.Second
 	// breakerExpiry is the time without a timeout after which a breaker is half-open. A Stalled
@@ -22,8 +22,8 @@ const (
 	answerResolution = 10 * time.Millisecond
 )
 
-// breaker is the part of a Machine that leads to Stalled. The machine's lock guards the fields that
-// aren't atomic.
+// breaker is a server's circuit breaker. While it is open, the server is Stalled. The Machine's
+// lock guards the non-atomic fields.
 type breaker struct {
 	timeouts   atomic.Int64 // number of consecutive checks that timed out
 	answeredAt atomic.Int64 // time of the last answer, in nanoseconds of Unix time
@@ -45,7 +45,7 @@ func (b *breaker) close() {
 	b.openedAt = time.Time{}
 }
 
-// noteAnswer reports whether there are timeouts to forget. It needs no lock.
+// noteAnswer records a response, and reports whether the breaker needs a reset. It needs no lock.
 func (b *breaker) noteAnswer(now time.Time) bool {
 	lag := time.Duration(now.UnixNano() - b.answeredAt.Load())
 	if lag.Abs() > answerResolution {

@@ -1,6 +1,6 @@
-// Package serverstate answers one question for each server of a client: is it usable? A [Machine]
-// turns events, such as a failed dial or an unanswered probe, into a [State]. A [Set] combines the
-// machines of a client. The package has no timers, goroutines or I/O.
+// Package serverstate tracks the health of a client's servers. A [Machine] turns events, such as a
+// failed dial or an unanswered probe, into a [State]. A [Set] combines the machines of a client.
+// The package has no timers, goroutines or I/O.
 //
 //	Down ◀──▶ Connecting ──▶ Unready
 //	               │            ▲
@@ -51,7 +51,7 @@ func (s State) String() string {
 // IsRoutable reports whether calls may be sent to the server.
 func (s State) IsRoutable() bool { return s <= Stalled }
 
-// IsResponsive reports whether the server is worth leaving another server for.
+// IsResponsive reports whether the server is a suitable failover target.
 func (s State) IsResponsive() bool { return s <= Slow }
 
 const (
@@ -62,7 +62,7 @@ const (
 
 	// minSilence is the shortest time without a byte after which a server is Silent.
 	minSilence = 5 * Tick
-	// maxRTT limits the allowance for distance, because a measurement may have included a pause.
+	// maxRTT caps the round-trip time used for timeouts, because a sample may include a pause.
 	maxRTT = time.Second
 	// bulkFactor extends the tolerated silence during an import, a backup or a restore. These keep
 	// a server busy, and would lose all of their work.
@@ -89,7 +89,7 @@ type Machine struct {
 	link      State // what gRPC reports: Healthy, Unready, Connecting or Down
 	silence   State // what probes show: Healthy, Suspect or Silent
 	slowUntil time.Time
-	enteredAt time.Time // of the current state
+	enteredAt time.Time // when the current state began
 
 	// unusableSince is zero while the server is routable. staleAt is the time of its last STALE,
 	// and provenAt the latest time at which its data can have been fresh then.
@@ -103,8 +103,8 @@ type Machine struct {
 	nextRedial time.Time
 }
 
-// New returns the machine of a server that is Connecting. The outage is how long the client has
-// been without a usable server: an additional connection doesn't make that outage younger.
+// New returns a Machine in the Connecting state. outage is how long the client has had no usable
+// server, so that adding a connection doesn't reset that duration.
 func New(outage time.Duration) *Machine {
 	now := time.Now()
 	m := &Machine{link: Connecting, enteredAt: now, unusableSince: now.Add(-outage)}
@@ -163,7 +163,7 @@ func (m *Machine) next(now time.Time) State {
 	}
 }
 
-// Connected notes a new connection, and how long the dial took. The server's health is unknown.
+// Connected records a new connection, and how long the dial took. The server's health is unknown.
 func (m *Machine) Connected(took time.Duration) {
 	m.apply(func(time.Time) {
 		m.link = Connecting
@@ -172,7 +172,7 @@ func (m *Machine) Connected(took time.Duration) {
 	})
 }
 
-// Disconnected notes that the connection has ended, or takes no new calls.
+// Disconnected records that the connection has ended, or takes no new calls.
 func (m *Machine) Disconnected() {
 	m.apply(func(time.Time) {
 		m.link = Connecting
@@ -180,7 +180,7 @@ func (m *Machine) Disconnected() {
 	})
 }
 
-// DialFailed notes a failed dial. The server stays Down during the following dials.
+// DialFailed records a failed dial. The server stays Down during the following dials.
 func (m *Machine) DialFailed() {
 	m.apply(func(time.Time) {
 		m.link = Down
@@ -188,8 +188,8 @@ func (m *Machine) DialFailed() {
 	})
 }
 
-// Reported notes the result of gRPC's health check: Healthy, Unready, or Connecting while there is
-// no result. It closes the circuit breaker, because the server may have restarted.
+// Reported records the result of gRPC's health check: Healthy, Unready, or Connecting while there
+// is no result. It closes the circuit breaker, because the server may have restarted.
 func (m *Machine) Reported(health State) {
 	m.apply(func(time.Time) {
 		m.link = health
@@ -205,8 +205,8 @@ func (m *Machine) Penalize() {
 	m.apply(func(now time.Time) { m.slowUntil = now.Add(SlowPenalty) })
 }
 
-// AnsweredStale notes that the server's data is older than the bound. The server becomes Unready a
-// moment later or earlier. Either way, it has been unusable since its last proof.
+// AnsweredStale records that the server's data is older than the bound. The server becomes Unready
+// a moment later or earlier. Either way, it has been unusable since its last proof.
 func (m *Machine) AnsweredStale(bound time.Duration) {
 	m.apply(func(now time.Time) {
 		m.staleAt = now
@@ -217,8 +217,8 @@ func (m *Machine) AnsweredStale(bound time.Duration) {
 	})
 }
 
-// Measured notes the duration of a health check. The minimum of a connection is kept, because load
-// only adds to the round-trip time.
+// Measured records the duration of a health check. The minimum of a connection is kept, because
+// load only adds to the round-trip time.
 func (m *Machine) Measured(rtt time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -238,10 +238,10 @@ func (m *Machine) IsCertainlyNear() bool {
 	return m.isRTTMeasured && IsAsNear(m.RTT(), 0)
 }
 
-// ProbeDelay returns how long the server may owe a response before it is probed.
+// ProbeDelay returns how long to wait for a response before probing the server.
 func (m *Machine) ProbeDelay() time.Duration { return max(Tick, 2*min(m.RTT(), maxRTT)) }
 
-// Unresponsive notes that nothing has arrived since a probe was sent, for the given time. isBusy
+// Unresponsive records that nothing has arrived since a probe was sent, for the given time. isBusy
 // reports whether the connection carries an import, a backup or a restore.
 func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
 	m.apply(func(now time.Time) {
@@ -264,7 +264,7 @@ func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
 	})
 }
 
-// Responded notes that bytes have arrived from the server.
+// Responded records that bytes have arrived from the server.
 func (m *Machine) Responded() {
 	m.apply(func(now time.Time) {
 		if m.silence == Silent {
@@ -275,7 +275,7 @@ func (m *Machine) Responded() {
 	})
 }
 
-// Answered notes the answer to a check, and closes the circuit breaker. An error of the server is
+// Answered records the answer to a check, and closes the circuit breaker. An error of the server is
 // an answer too, and so is a late answer. Most calls take no lock.
 func (m *Machine) Answered() {
 	if m.breaker.noteAnswer(time.Now()) {
@@ -283,7 +283,7 @@ func (m *Machine) Answered() {
 	}
 }
 
-// TimedOut notes a check that got no answer within its time limit.
+// TimedOut records a check that got no answer within its time limit.
 func (m *Machine) TimedOut(began time.Time, limit time.Duration) {
 	m.apply(func(now time.Time) { m.breaker.noteTimeout(now, began, limit) })
 }

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// outagePart is the share of an outage that a request must be able to wait. An outage mostly
-	// lasts about as long again as it has lasted already. Without this rule, each request with a
-	// short deadline would use up its deadline, although hardly any would get an answer.
+	// A request waits only if it has at least 1/outagePart of the outage's duration left. An outage
+	// tends to continue for as long as it has already lasted. Without this rule, requests with
+	// short deadlines would all wait until they time out.
 	outagePart = 10
 
 	// RedialTimeout is how long requests wait for a redial. A running machine without a listener
@@ -119,7 +119,7 @@ func (s Set) BeginRedial() bool {
 	return true
 }
 
-// EndOutage notes that a server is routable. The next outage may begin with a redial at once.
+// EndOutage records that a server is routable. The next outage may begin with a redial at once.
 func (s Set) EndOutage() {
 	for _, m := range s {
 		m.apply(func(time.Time) { m.redialedAt, m.nextRedial = time.Time{}, time.Time{} })

@@ -28,7 +28,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Connection is a client of the servers at --addr, with the services of which the SDK lacks RPCs.
+// Connection is a client of the servers at --addr, with stubs for the RPCs that the SDK doesn't
+// wrap.
 type Connection struct {
 	*client.Client
 	Records  consentv1.RecordServiceClient
@@ -36,14 +37,15 @@ type Connection struct {
 	Cluster  consentv1.ClusterServiceClient
 }
 
-// readyTimeout is how long several servers may take to say whether any is ready.
+// readyTimeout is how long to wait for one of several servers to report that it is ready.
 const readyTimeout = 2 * time.Second
 
-var errMixed = errors.New("the request wasn't sent: correct --addr, and repeat the command")
+var errMixed = errors.New("request not sent: correct --addr, and run the command again")
 
-// Connect returns a client of the servers at --addr that are ready. If none is, or there is only
-// one, it asks regardless: the answer says why, and a new replica has to be told to join a cluster.
-// It returns an error if no server answers, because retries would hide a wrong address.
+// Connect returns a client of the ready servers at --addr. If none is ready, or there is only one,
+// it ignores readiness: the server's error explains the problem, and a new replica must be
+// reachable to join a cluster. It fails if no server responds, because retries would hide a wrong
+// address.
 func (c *Context) Connect(ctx context.Context) (*Connection, error) {
 	servers, err := c.Servers()
 	if err != nil {
@@ -64,7 +66,7 @@ func (c *Context) Connect(ctx context.Context) (*Connection, error) {
 	return c.dialAndProbe(ctx, servers, grpc.WithDisableHealthCheck())
 }
 
-// dialAndProbe returns a connection if a server answers a health check, whatever the answer is.
+// dialAndProbe returns a connection if a server responds to a health check, with any status.
 func (c *Context) dialAndProbe(
 	ctx context.Context, servers []address.Address, more ...grpc.DialOption,
 ) (*Connection, error) {
@@ -91,8 +93,8 @@ func (c *Context) dialAndProbe(
 	}, nil
 }
 
-// checkHealth sends a health check. The SDK closes a connection that is silent for half a second,
-// which a busy server may be. So the check is repeated on a new connection until the context ends.
+// checkHealth sends a health check. The SDK aborts calls after half a second of silence, which a
+// busy server can exceed, so an aborted check is retried until the context ends.
 func checkHealth(ctx context.Context, server *client.Client) error {
 	health := healthpb.NewHealthClient(server.Conn())
 	for {
@@ -103,7 +105,7 @@ func checkHealth(ctx context.Context, server *client.Client) error {
 	}
 }
 
-// Dial returns a client that acts for the caller with a token, or for the caller of --token-file.
+// Dial returns a client that authenticates with token, or with --token-file.
 func (c *Context) Dial(
 	ctx context.Context, token string, more ...grpc.DialOption,
 ) (*client.Client, error) {
@@ -113,7 +115,7 @@ func (c *Context) Dial(
 	}
 	credentials := c.Credentials
 	if token != "" {
-		credentials.Token = "signed in" // no file, but makes connections to other machines use TLS
+		credentials.Token = "signed in" // a placeholder that forces TLS for remote servers
 	}
 	secured, err := credentials.TLS(servers)
 	if err != nil {
@@ -126,8 +128,8 @@ func (c *Context) Dial(
 		client.WithLogger(slog.New(clusterWarnings{slog.DiscardHandler, c})))
 }
 
-// clusterWarnings prints a client's warnings about other clusters in --addr. Commands and pages
-// report the other mistakes themselves.
+// clusterWarnings prints the SDK's warnings about clones and other clusters in --addr. It drops
+// other warnings, which commands and console pages report themselves.
 type clusterWarnings struct {
 	slog.Handler
 	to *Context
@@ -145,11 +147,11 @@ func (w clusterWarnings) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// lookupTimeout limits the time that a command waits for the addresses of hosts.
+// lookupTimeout limits the DNS lookups for --addr.
 const lookupTimeout = time.Second
 
-// Servers returns the addresses in --addr. The first call warns of unknown hosts among several,
-// because the others would hide a misspelt one.
+// Servers returns the addresses in --addr. If there are several, the first call warns about hosts
+// that don't resolve, because the working hosts would hide a typo.
 func (c *Context) Servers() ([]address.Address, error) {
 	servers, err := address.ParseList(c.Addr)
 	if err != nil {
@@ -160,18 +162,18 @@ func (c *Context) Servers() ([]address.Address, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 		defer cancel()
 		for _, err := range UnknownHosts(ctx, servers) {
-			c.Messagef("consentd: warning: a host in --addr is unknown, check its name: %v", err)
+			c.Messagef("consentd: warning: unknown host in --addr: %v", err)
 		}
 	}
 	return servers, nil
 }
 
-// UnknownHosts returns an error with the name of each host that has no IP address.
+// UnknownHosts returns an error for each host that doesn't resolve.
 func UnknownHosts(ctx context.Context, servers []address.Address) []error {
 	failures := make([]error, len(servers))
 	var lookups sync.WaitGroup
 	for i, server := range servers {
-		if server.Host != "" { // or else it is a socket, or this machine
+		if server.Host != "" { // empty for a socket or the local machine
 			lookups.Go(func() { _, failures[i] = net.DefaultResolver.LookupHost(ctx, server.Host) })
 		}
 	}
@@ -184,7 +186,7 @@ func (c *Context) Call(ctx context.Context, f func(context.Context, *Connection)
 	return c.CallWithin(ctx, c.Timeout, f)
 }
 
-// CallWithin is Call with another time limit than --timeout.
+// CallWithin is like Call, but uses the given timeout instead of --timeout.
 func (c *Context) CallWithin(
 	ctx context.Context, timeout time.Duration, f func(context.Context, *Connection) error,
 ) error {
@@ -198,13 +200,13 @@ func (c *Context) CallWithin(
 	return f(ctx, server)
 }
 
-// ClientCredentials identify a command, and the server that it asks.
+// ClientCredentials authenticate a command and its server to each other.
 type ClientCredentials struct {
 	files client.TLSFiles
-	Token string // a file
+	Token string // path of the token file
 }
 
-// usesTLS reports whether any of the servers is asked over TLS. Unix sockets need none.
+// usesTLS reports whether any of the connections uses TLS. Unix sockets never do.
 func (f *ClientCredentials) usesTLS(servers []address.Address) bool {
 	hasTLSFiles := f.files != client.TLSFiles{}
 	return slices.ContainsFunc(servers, func(a address.Address) bool {
@@ -213,11 +215,11 @@ func (f *ClientCredentials) usesTLS(servers []address.Address) bool {
 	})
 }
 
-// TLS returns the configuration for some servers, or nil if none of them is asked over TLS.
+// TLS returns the TLS configuration for the servers, or nil if no connection uses TLS.
 func (f *ClientCredentials) TLS(servers []address.Address) (*tls.Config, error) {
 	switch {
 	case !f.usesTLS(servers):
-		return nil, nil //nolint:nilnil // no TLS is no error
+		return nil, nil //nolint:nilnil // nil means no TLS
 	case (f.files.Cert == "") != (f.files.Key == ""):
 		return nil, UsageErrorf("--cert and --cert-key must be set together")
 	}
@@ -230,8 +232,8 @@ func (f *ClientCredentials) TLS(servers []address.Address) (*tls.Config, error) 
 	return config, TLSFilesError("--ca or --cert", f.files, err)
 }
 
-// TLSFilesError returns the error for files that can't be used. Flags names those with the files. A
-// CA's file that can't be read is no wrong usage: the command may succeed later.
+// TLSFilesError prefixes an error from loading TLS files with the flags that name them. An
+// unreadable CA file isn't a usage error, because the same command may succeed later.
 func TLSFilesError(flags string, files client.TLSFiles, err error) error {
 	if err == nil {
 		return nil
@@ -242,7 +244,8 @@ func TLSFilesError(flags string, files client.TLSFiles, err error) error {
 	return UsageErrorf("%s: %w", flags, err)
 }
 
-// RefuseClientFlags returns an error for a given client flag. remedies has these flags by name.
+// RefuseClientFlags returns a usage error if any flag in remedies is set. remedies maps flag names
+// to advice.
 func RefuseClientFlags(cmd *cobra.Command, remedies map[string]string) (err error) {
 	cmd.Flags().Visit(func(flag *pflag.Flag) {
 		if remedy, found := remedies[flag.Name]; found && err == nil {
@@ -252,8 +255,8 @@ func RefuseClientFlags(cmd *cobra.Command, remedies map[string]string) (err erro
 	return err
 }
 
-// ExtraCall returns the context for calls that a command can do without. A server doesn't report it
-// if the caller's roles don't cover them.
+// ExtraCall returns a context for optional calls. The server doesn't report such a call if the
+// caller lacks the role for it.
 func ExtraCall(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 }
@@ -261,7 +264,7 @@ func ExtraCall(ctx context.Context) context.Context {
 // IsDenied reports whether the caller's roles or tenants don't cover a call.
 func IsDenied(err error) bool { return status.Code(err) == codes.PermissionDenied }
 
-// tlsFailures are the parts of messages about failed handshakes, with the cause and the remedy.
+// tlsFailures maps substrings of handshake errors to a cause and a remedy.
 var tlsFailures = []struct{ part, text string }{
 	{
 		"first record does not look like a TLS handshake",
@@ -288,8 +291,8 @@ const (
 		"--cert and --cert-key, and renew the certificate if it has expired"
 )
 
-// closedConnections are the parts of messages about a connection that was closed. With TLS 1.3, a
-// server refuses a certificate after the client's handshake, so that its reason may get lost.
+// closedConnections are substrings of errors about a closed connection. With TLS 1.3, a server
+// rejects a certificate after the client has finished its handshake, so the alert may be lost.
 var closedConnections = []string{"broken pipe", "connection reset", "error reading server preface"}
 
 // unreachableText returns the message for a failed connection. Most often, no server was started.
@@ -298,7 +301,7 @@ func (c *Context) unreachableText(message string) string {
 	from := func(at int) string { return strings.TrimRight(message[max(at, 0):], `"`) }
 	noHandshake := func(remedy string) string {
 		cause := from(strings.Index(message, "tls: "))
-		return fmt.Sprintf("no connection to %s: %s (%s)", c.Addr, remedy, cause)
+		return fmt.Sprintf("failed to connect to %s: %s (%s)", c.Addr, remedy, cause)
 	}
 	servers, _ := c.Servers()
 	for _, failure := range tlsFailures {
@@ -310,21 +313,21 @@ func (c *Context) unreachableText(message string) string {
 	case c.Credentials.usesTLS(servers) && slices.ContainsFunc(closedConnections, has):
 		return noHandshake(certificateRemedy)
 	case has("server preface") || has("broken pipe"):
-		return fmt.Sprintf("the server at %s isn't the API of consentd: set --addr or "+
-			"CONSENTD_ADDR to a --listen address, not one of --raft-listen or --ops-listen. If "+
+		return fmt.Sprintf("the server at %s isn't the consentd API: set --addr or "+
+			"CONSENTD_ADDR to a --listen address, not --raft-listen or --ops-listen. If "+
 			"the server uses TLS, set its CA with --ca. If its log says \"refusing "+
 			"connections\", follow the hint there", c.Addr)
 	}
 
 	// Several addresses are a cluster, and one of its replicas may be running without a quorum.
-	remedy := "Start one with 'consentd serve --data-dir DIR', or name another with --addr or " +
+	remedy := "Start a server with 'consentd serve --data-dir DIR', or set --addr or " +
 		"CONSENTD_ADDR"
 	if len(servers) > 1 {
 		remedy = "The replicas are unreachable or have lost their quorum: check --addr, and see " +
 			"docs/repair.md"
 	}
 	cause := from(strings.LastIndex(message, "dial "))
-	return fmt.Sprintf("no consentd answers at %s (%s).\n%s", c.Addr, cause, remedy)
+	return fmt.Sprintf("can't reach consentd at %s (%s).\n%s", c.Addr, cause, remedy)
 }
 
 // AskCluster makes one call to the cluster service.
