@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Installs the package of a client in an empty project by the commands in its README, and checks the
 # types of a program there: install.sh LANGUAGE DIR
-# Packages come from Git, and that of php-checkout from the folder.
+# Packages are installed from Git, except for php-checkout, which uses the local directory.
 set -euo pipefail
 source=$(cd "$(dirname "$0")" && pwd)/${1%-checkout}
 project=$2
 temporary=$(mktemp -d)
 trap 'rm -rf "$temporary"' EXIT
 
-# Git finds the files of this checkout at the address in the READMEs.
+# Redirect the repository URL in the READMEs to this checkout.
 address=https://github.com/consentd/consentd
 checkout=$(dirname "$(dirname "$source")")
 repository() {

@@ -345,7 +345,8 @@ func TestPHPLogsEndOfOutage(t *testing.T) {
 		var log []byte
 		for _, seconds := range processes {
 			args := []string{"-d", "error_log=", "-r", script, sapi, server.URL}
-			php := exec.CommandContext(t.Context(), "php", append(args, strings.Fields(seconds)...)...)
+			args = append(args, strings.Fields(seconds)...)
+			php := exec.CommandContext(t.Context(), "php", args...)
 			php.Env = append(os.Environ(), "TMPDIR="+temporary)
 			out, err := php.CombinedOutput()
 			if err != nil {

@@ -1,4 +1,4 @@
-// Checks what the caller passes, because a mistake in it may hide an opt-out.
+// Validates arguments, because a mistake in them may hide an opt-out.
 'use strict';
 
 const { ConsentdError } = require('./replies.js');
@@ -9,19 +9,19 @@ const signalNames = ['tc_string', 'gpp', 'gpp_sid', 'gpc', 'vendors'];
 // of them may be an opt-out.
 function checkPlain(what, value) {
   const prototype = Object(value) === value ? Object.getPrototypeOf(value) : undefined;
-  // The prototype of all objects differs between the contexts of node:vm, which some tests use.
+  // Object.prototype differs between node:vm contexts, which some test runners use.
   if (prototype === null || prototype && Object.hasOwn(prototype, 'isPrototypeOf')) return;
   if (typeof value?.then === 'function') throw new TypeError(`${what} is a promise: await it`);
   const type = value?.constructor?.name ?? value;
   throw new TypeError(`${what} must be a plain object such as {}, not ${type}`);
 }
 
-// Throws for an option that isn't there, because it may be an opt-out, and for a time in a text.
+// Throws for an unknown option, which may carry an opt-out, and for an invalid timeout.
 function checkOptions(what, options, names) {
   checkPlain(what, options);
   for (const [name, value] of Object.entries(options)) {
     if (!names.includes(name)) {
-      throw new TypeError(`there is no option ${name}, only ${names.join(', ')}`);
+      throw new TypeError(`unknown option ${name}: expected one of ${names.join(', ')}`);
     }
     const isTime = name.toLowerCase().endsWith('timeout') && value !== undefined;
     if (isTime && !(typeof value === 'number' && value > 0 && value < 1e8)) {
@@ -31,7 +31,7 @@ function checkOptions(what, options, names) {
   }
 }
 
-// Returns what a question knows of the person besides the subject.
+// Returns a check's optional fields, such as aliases and signals.
 function knownOf(options, names) {
   checkOptions('options', options, names);
   const signals = options.signals || {}; // `condition && {…}` may be false
@@ -48,19 +48,19 @@ function knownOf(options, names) {
   };
 }
 
-// Returns whether a value can be an id. Whole numbers from 2^53 on are rounded, so that they may be
-// somebody else's.
+// Returns whether a value can be an id. Integers of 2^53 or more may have been rounded to somebody
+// else's id.
 function isId(id) {
   if (typeof id === 'string' || typeof id === 'object' && id) return true;
   const number = typeof id === 'bigint' ? Number(id) : id;
   return Number.isSafeInteger(number) && number !== 0;
 }
 
-// Returns an id as a text. Objects such as those of MongoDB become texts in JSON.
+// Returns an id as a string. Objects, such as a MongoDB ObjectId, are converted by their toJSON.
 function idOf(id) {
   if (isId(id)) return typeof id === 'object' ? id : String(id);
   throw new ConsentdError(
-    'an id must be a text, or a whole number other than 0 and below 2^53', 'INVALID_ARGUMENT');
+    'an id must be a string, or a nonzero integer below 2^53', 'INVALID_ARGUMENT');
 }
 
 module.exports = { checkOptions, checkPlain, idOf, isId, knownOf };

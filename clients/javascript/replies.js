@@ -1,7 +1,7 @@
-// Reads replies. Whatever isn't exactly an answer to the question is an error.
+// Decodes responses. Anything that doesn't exactly match the request is an error.
 'use strict';
 
-const mayPass = Symbol('another try may succeed');
+const mayPass = Symbol('a retry may succeed');
 const isOutage = Symbol('the request was retried until its time or its attempts ran out');
 
 /** There is no answer, or an event may not be recorded. */
@@ -18,11 +18,11 @@ function readReply(text, read) {
     return read(text);
   } catch (cause) {
     if (cause instanceof ConsentdError) throw cause;
-    throw new ConsentdError(`this is no reply of consentd: ${cause.message}`, '', { cause });
+    throw new ConsentdError(`unexpected response: ${cause.message}`, '', { cause });
   }
 }
 
-// Returns the value of a JSON text. JSON.parse takes the last of two equal fields, this throws.
+// Like JSON.parse, but throws for duplicate fields.
 function parse(text) {
   const value = JSON.parse(text);
   if (countFields(value) === countFieldColons(text)) return value;
@@ -34,7 +34,7 @@ function parse(text) {
     else if (colon) {
       const fields = objects.at(-1);
       const name = raw.includes('\\') ? JSON.parse(`"${raw}"`) : raw; // most have no escapes
-      if (fields.has(name)) throw new SyntaxError('a field is there twice');
+      if (fields.has(name)) throw new SyntaxError('a field appears twice');
       fields.add(name);
     }
   }
@@ -69,12 +69,12 @@ function countFieldColons(text) {
   return count;
 }
 
-// Returns the error in a reply, or in the reply of a proxy.
+// Decodes an error response from consentd or a proxy.
 function errorOf({ status, text }) {
   try {
     return statusError(parse(text));
   } catch {
-    return new ConsentdError(`HTTP status ${status} from another server: is the URL right?`);
+    return new ConsentdError(`HTTP status ${status} from another server: check the URL`);
   }
 }
 
@@ -95,11 +95,11 @@ function resultOf({ answer, status }) {
   return { allowed, answer: { reason, obligations, ignoredSignals: ignoredSignalsOf(answer) } };
 }
 
-// Returns the names of the ignored signals, also those that a later server adds.
+// Returns the names of the ignored signals, including names from newer servers.
 function ignoredSignalsOf(answer) {
   const names = answer.ignored_signals ?? [];
   if (!Array.isArray(names) || !names.every((name) => typeof name === 'string')) {
-    throw new TypeError('ignored_signals is no list of names');
+    throw new TypeError("ignored_signals isn't a list of strings");
   }
   return names;
 }
@@ -111,8 +111,7 @@ function obligationsOf({ obligations = [] }) {
   return names;
 }
 
-// Returns the results of comparisons: without a reason where both agree, and an error for each one
-// without an answer.
+// Returns a result for each comparison. A match has an empty reason, and a failure is an error.
 function readComparisons(decisions, reply) {
   const found = new Map(parse(reply).differences.map((difference) => [difference.index, difference]));
   return decisions.map(({ subject, permission, decision }, index) => {
@@ -123,7 +122,7 @@ function readComparisons(decisions, reply) {
   });
 }
 
-// Counts the result of a comparison in a list of all kinds of them.
+// Increments the counter for a comparison result.
 function countResult(counts, { permission, own, reason }) {
   const known = counts.find((kind) =>
     kind.permission === permission && kind.own === own && kind.reason === reason);

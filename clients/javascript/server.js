@@ -1,7 +1,7 @@
 // The connections to a server.
 'use strict';
 
-// Without require for these, bundlers can make ES modules.
+// Avoid require for built-in modules, so that bundlers can emit ES modules.
 const [{ once }, { readFileSync, statSync }, http, https] = [
   'events', 'fs', 'http', 'https',
 ].map((name) => process.getBuiltinModule(`node:${name}`));
@@ -10,16 +10,16 @@ const { CheckMux } = require('./stream.js');
 const maxSockets = 256;
 const firstSockets = 8;
 
-// Lets questions take turns on the connections. A new connection takes more processor time than a
-// question, so a burst that opened one for each would time out before it read a reply. The limit
-// grows fast while the process waits for the server, and slowly while the process is busy.
+// Limits concurrent checks. Opening a connection takes more CPU time than a check, so a burst that
+// opened one per check would time out before reading any response. The limit grows quickly while
+// the event loop is idle, and slowly while it is busy.
 class Throttle {
   #limit = firstSockets;
   #running = new Set();
   #waiting = new Set();
   #timer;
 
-  // Calls start when it is its turn. The caller has to call leave, also if it gives up before.
+  // Calls start once a slot is free. The caller must call leave, even if it gives up earlier.
   enter(start, agent) {
     if (this.#running.size === 0) {
       this.#limit = Math.max(firstSockets, Object.values(agent.freeSockets).flat().length);
@@ -56,7 +56,7 @@ class Server {
   #url;
   #tokenFile;
   #ca;
-  #caState; // of the file that the agents have
+  #caState; // version of the CA file that the agents use
   #options;
   #module;
   #agents;
@@ -71,7 +71,7 @@ class Server {
     }
     const isLocal = /^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/.test(hostname);
     if (tokenFile && protocol === 'http:' && !isLocal) {
-      throw new TypeError(`others could read the token on its way to ${url}: use https`);
+      throw new TypeError(`the token would be sent unencrypted to ${url}: use https`);
     }
     this.#url = href.replace(/\/$/, '');
     this.#tokenFile = tokenFile;
@@ -81,8 +81,8 @@ class Server {
     this.#renewAgents();
   }
 
-  // Makes agents for the first connection, and again when the file of ca changes, because
-  // authorities are renewed. Questions that hang don't hold up writes.
+  // Creates the agents on first use, and when the CA file changes. Writes have a separate agent, so
+  // that hung checks don't block them.
   #renewAgents() {
     let ca;
     try {
@@ -114,7 +114,7 @@ class Server {
     this.#agents = undefined;
   }
 
-  // Returns the reply, or throws after some milliseconds.
+  // Returns the response, or throws after the timeout.
   exchange(path, body, milliseconds, isWrite, signal) {
     if (path === '/v1/check') return this.#checks.check(body, milliseconds, signal);
     return this.#request(path, body, milliseconds, isWrite, signal);
@@ -140,11 +140,11 @@ class Server {
   /** @returns {Record<string, string>} */
   #headers() {
     const headers = { 'Content-Type': 'application/json' };
-    if (this.#tokenFile) headers.Authorization = `Bearer ${readToken(this.#tokenFile)}`; // renewed
+    if (this.#tokenFile) headers.Authorization = `Bearer ${readToken(this.#tokenFile)}`;
     return headers;
   }
 
-  // Returns the reply to a request of its own, or throws after some milliseconds.
+  // Sends a single HTTP request, and returns the response or throws after the timeout.
   async #request(path, body, milliseconds, isWrite, signal) {
     this.#renewAgents();
     const agent = this.#agents[isWrite ? 'writes' : 'questions'];
@@ -162,7 +162,7 @@ class Server {
         signal?.addEventListener('abort', abort);
         start = () => {
           const left = deadline - performance.now();
-          if (left <= 0) end(); // in the queue
+          if (left <= 0) end(); // timed out while queued
           else this.#send(agent, path, body, left, { requests, timers }).then(resolve, reject);
         };
         if (isWrite) start();
@@ -176,15 +176,16 @@ class Server {
     }
   }
 
-  // Returns the first reply. The caller ends the requests and timers that it adds to the lists.
+  // Sends a hedged request, and returns the first response. The caller cleans up the requests and
+  // timers.
   async #send(agent, path, body, milliseconds, { requests, timers }) {
     const headers = {
       ...this.#headers(), 'Content-Length': Buffer.byteLength(body),
       'Grpc-Timeout': `${Math.ceil(milliseconds)}m`,
     };
     const began = performance.now();
-    // If the first of several addresses is away, the next one still has time. Node gives up an
-    // address after this time, so that of a question would be too short for a write.
+    // Leave time for the next address if the first is down. Node abandons an address after this
+    // timeout, so it scales with the request: a check's value would be too short for a write.
     const autoSelectFamilyAttemptTimeout = Math.max(10, Math.ceil(milliseconds / 4));
     const options = { method: 'POST', headers, autoSelectFamilyAttemptTimeout };
     const send = (by) => {
@@ -196,9 +197,9 @@ class Server {
     const first = send(agent);
     const second = half.then(async () => {
       if (!requests[0].reusedSocket) return first;
-      // A firewall may have forgotten the idle connection. The first reply counts.
+      // A firewall may have dropped the idle connection. The first response wins.
       const reply = await send(new agent.constructor({ ...agent.options, keepAlive: false }));
-      for (const socket of Object.values(agent.freeSockets).flat()) { // as old as the silent one
+      for (const socket of Object.values(agent.freeSockets).flat()) { // probably dead too
         if (!(socket.usedAt > began)) socket.destroy();
       }
       return reply;
@@ -210,7 +211,7 @@ class Server {
   }
 }
 
-// Gives a request that is late another second, so that its connection stays for the next one.
+// Gives a late request another second, so that its connection can be reused.
 function abandon(request) {
   if (!request.socket) {
     request.destroy();
@@ -221,7 +222,7 @@ function abandon(request) {
 }
 
 async function readResponse(request) {
-  request.on('error', () => {}); // what follows throws it
+  request.on('error', () => {}); // the awaits below throw the error
   const [response] = await once(request, 'response');
   const parts = [];
   for await (const part of response) parts.push(part); // fails if the reply is cut off

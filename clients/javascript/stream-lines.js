@@ -7,10 +7,10 @@ const maxLineLength = 16 << 20;
 
 /**
  * @typedef {object} Response
- * @property {number} status of HTTP
+ * @property {number} status the HTTP status
  * @property {string} [retryAfter] in seconds
  * @property {string} [text]
- * @property {object} [message] the parsed text, in its place
+ * @property {object} [message] the parsed body, instead of text
  *
  * @typedef {{id: number, response: Response}} StreamAnswer
  */
@@ -48,7 +48,7 @@ const usualEnd = new RegExp(
  */
 function isDecodable(body) { return decodableCheck.test(body); }
 
-/** Joins the parts of a text to lines. */
+/** Splits chunks of text into lines. */
 class LineDecoder {
   #rest = '';
 

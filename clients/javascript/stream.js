@@ -10,7 +10,7 @@ const checksPerAttempt = 100; // a short program opens no stream
 const maxInFlight = 256; // as many as single requests; a server lets 1,024 checks wait
 const maxQueued = 10_000;
 const checksPerLine = 16; // the server works on a line while the client prepares the next one
-const maxRequestLength = 16_000; // of a check, and of a line's checks: under 64 KiB in UTF-8
+const maxRequestLength = 16_000; // per check and per line, to stay under 64 KiB in UTF-8
 
 // These times are in milliseconds.
 const openTimeout = 5000;
@@ -26,7 +26,7 @@ const maxBackoff = 60_000;
  * @property {() => ClientRequest} openStream
  * @property {() => string} credentialsVersion changes with the token file and the CA file
  * @property {(body: string, milliseconds: number, signal?: AbortSignal) => Promise<Response>}
- *   checkOnce sends a check in a request of its own
+ *   checkOnce sends a check in a separate request
  */
 
 /** A check that was meant for a stream. */
@@ -36,7 +36,7 @@ class Check {
   stream;
   sentAt = 0;
   hedgeAt = Infinity;
-  isResent = false; // it has a request of its own
+  isResent = false; // it has a separate request
   isSettled = false;
 
   /** @type {(response: Response) => void} */
@@ -156,7 +156,7 @@ class Stream {
           if (line === '') this.#onEcho();
           else parseAnswers(line).forEach(this.#receive, this);
         }
-      } catch { // the status that ends a stream, or no response of consentd
+      } catch { // the stream's final status, or a malformed line
         this.#close();
       }
     });
@@ -309,7 +309,7 @@ class CheckMux {
   }
 
   /**
-   * Sends a check in a request of its own, and then opens a stream if that is due.
+   * Sends a check in a separate request, and then opens a stream if that is due.
    * @type {CheckMux['check']}
    */
   async #checkAndOpen(body, milliseconds, signal) {

@@ -7,7 +7,7 @@ namespace Consentd;
 /** Client for consentd: checks permissions and records events. See README.md for examples. */
 final class Consentd implements ExtendedClient
 {
-    /** Kinds of events that can allow something, unless they have a value of these: */
+    /** Event kinds that can allow something, except with VOID_METHODS or NOES */
     private const OPENING = [
         'granted', 'confirmed', 'objection_lifted', 'evidence_added', 'unsuppressed',
         'deliverable', 'unrestricted', 'attributes_set', 'grounds_recorded', 'unlinked',
@@ -29,11 +29,11 @@ final class Consentd implements ExtendedClient
     private float $firstAgain = 0;
     private readonly ?\Closure $onError;
     private readonly float $writeTimeout;
-    private string $revision = ''; // questions need data that is at least as new
+    private string $revision = ''; // session token: the minimum revision for reads
     private int $writes = 0;
     private readonly ?\Closure $onDifference;
-    private array $decisions = []; // own ones of the application, which wait for a comparison
-    private bool $sendsAtEnd = false; // sendComparisons() is called at the end of the page
+    private array $decisions = []; // application decisions queued for comparison
+    private bool $sendsAtEnd = false; // the shutdown function is registered
     private int $uncompared = 0; // comparisons without an answer, which the next request reports
     private int $behind = 0; // milliseconds by which this machine's clock is behind the leader's
 
@@ -127,7 +127,8 @@ final class Consentd implements ExtendedClient
                 'subject' => Ids::idOf($subject), 'permission' => Ids::idOf($permission),
                 'decision' => $own ? 'DECISION_ALLOW' : 'DECISION_DENY',
             ] + self::known($alsoKnownAs, $signals, $similarGoods);
-            json_encode($decision, JSON_THROW_ON_ERROR); // else no other could be sent with it
+            // An invalid one would fail its whole batch.
+            json_encode($decision, JSON_THROW_ON_ERROR);
         } catch (\Throwable $error) {
             $this->uncompared++;
             Log::unanswered(new ConsentdError($error->getMessage()));
@@ -244,15 +245,15 @@ final class Consentd implements ExtendedClient
                     $next = $index + 1;
                 }
                 $chunk = array_slice($chunk, $size);
-                // A job that writes after each subject would ask about all others each time.
+                // Otherwise a job that writes after each subject would recheck all the rest each
+                // time.
                 $size = max(16, 2 * $size);
             }
         }
     }
 
     /**
-     * Returns the first $size subjects that are allowed, or those of fewer if answers would be too
-     * old when they arrive.
+     * Checks the first $size subjects, and halves the request while answers expire in flight.
      *
      * @return array{array<int, string>, int, \Closure(): bool} the allowed subjects by their index,
      *     how many were asked, and whether the answers may still be used
@@ -266,7 +267,7 @@ final class Consentd implements ExtendedClient
             $writes = $this->writes;
             [$sent, $sentAt] = [self::now(), microtime(true)];
             [$allowed, $cacheFor] = $this->askSegment($segment, $asked, $deadline - $sent);
-            // The monotonic clock stands still while the machine is suspended.
+            // The monotonic clock stops while the machine is suspended.
             $age = fn () => max(self::now() - $sent, microtime(true) - $sentAt);
             $isUsable = fn () => $age() < $cacheFor && $this->writes === $writes;
             if ($allowed === [] || $isUsable()) {
@@ -276,8 +277,8 @@ final class Consentd implements ExtendedClient
                 usleep(100_000);
             }
             if (self::now() >= $deadline) {
-                throw new ConsentdError("answers arrive too late: they expire after $cacheFor s, "
-                    . 'and with a write of this client');
+                throw new ConsentdError("answers expire before they arrive: they last $cacheFor s, "
+                    . 'or until this client writes');
             }
             $size = intdiv($size + 1, 2);
         }
@@ -321,9 +322,9 @@ final class Consentd implements ExtendedClient
             throw new \ValueError('no permissions: an event without names applies to everything');
         }
         if ($permissions !== null && isset($fields['scope'])) {
-            throw new \ValueError('the scope would replace the permissions: use one of them');
+            throw new \ValueError('scope and permissions are mutually exclusive');
         }
-        if (in_array(null, $fields, true)) { // it would be left out, and an old event count as new
+        if (in_array(null, $fields, true)) { // without its time, an old event would look new
             throw new \ValueError(array_search(null, $fields, true) . ' is null');
         }
         $known = ['notice_version', 'notice_hash', 'method', 'source', 'reference'];
@@ -365,8 +366,7 @@ final class Consentd implements ExtendedClient
     /** @return array<string, mixed> */
     private static function event(mixed $subject, string $kind, array $permissions): array
     {
-        // The server refuses an event that lifts an opt-out if its scope is empty, but not without
-        // one.
+        // An empty scope, unlike a missing one, makes the server refuse to revoke all opt-outs.
         return [
             'subject' => Ids::subjectOf($subject), 'kind' => 'EVENT_KIND_' . strtoupper($kind),
             'scope' => ['permissions' => $permissions],
@@ -374,14 +374,14 @@ final class Consentd implements ExtendedClient
     }
 
     /**
-     * Writes events under a new request id, and returns what $read makes of the response.
+     * Writes events under a new request id, and returns the response as decoded by $read.
      *
      * @param list<string> $notRetried as in call()
      */
     private function write(
         array $events, \Closure $read, bool $compare = false, array $notRetried = [],
     ): mixed {
-        $stamp = sprintf('%012x', self::milliseconds()); // the id is a UUID of version 7
+        $stamp = sprintf('%012x', self::milliseconds()); // the id is a UUIDv7
         $id = substr_replace("{$stamp}7" . bin2hex(random_bytes(10)), '8', 16, 1);
         $id = vsprintf('%s%s-%s-%s-%s-%s%s%s', str_split(substr($id, 0, 32), 4));
         $request = ['tenant' => $this->tenant, 'request_id' => $id, 'events' => $events];
@@ -389,16 +389,16 @@ final class Consentd implements ExtendedClient
             $request['compare'] = true;
         }
 
-        $this->writes++; // also if it fails, because it may be recorded nevertheless
+        $this->writes++; // a failed write may have been recorded too
         return $this->call(
             '/v1/events', [$request], fn (string $text) => $read($this->recorded($text, $events)),
             self::now() + $this->writeTimeout, notRetried: $notRetried);
     }
 
     /**
-     * Returns the event, with a time in milliseconds if it can allow something: the request may
-     * arrive late, and a withdrawal before it has to win. An opt-out has the time of its arrival,
-     * because this clock may be behind. Attributes with both become two events.
+     * Timestamps an event that can allow something, so that a delayed request can't override a
+     * withdrawal. An opt-out gets the server's time, because this clock may be behind. Attributes
+     * that both allow and block become two events. $at is in milliseconds.
      *
      * @return non-empty-list<array<string, mixed>>
      */
@@ -412,8 +412,7 @@ final class Consentd implements ExtendedClient
             return [$event];
         }
         $text = gmdate('Y-m-d\TH:i:s', intdiv($at, 1000)) . sprintf('.%03dZ', $at % 1000);
-        // The time is marked as stamped: it was read from a clock when the event was sent, so the
-        // event may be an old one that is sent again.
+        // Mark the event as stamped: its time is only the time of sending, so it may be a replay.
         $time = ['occurred_at' => $text, 'stamped' => true];
         $known = array_filter($event['attributes'] ?? [], fn (mixed $value) => $value !== null);
         $no = array_filter($known, fn (mixed $value) => in_array($value, self::NOES, true));
@@ -454,7 +453,7 @@ final class Consentd implements ExtendedClient
             throw new ConsentdError("recorded, but the policy doesn't cover $names", 'UNCOVERED');
         }
         if ($reply['later_consents'] ?? []) {
-            $this->warn('a later consent is stronger than this event: if the person opted out '
+            $this->warn('a later consent overrides this event: if the person opted out '
                 . 'after it, record the opt-out again without occurred_at');
         }
         return $reply;
@@ -465,8 +464,8 @@ final class Consentd implements ExtendedClient
         ['kind' => $kind, 'evidence' => $evidence] = $event + ['evidence' => []];
         $isConsent = in_array($kind, ['EVENT_KIND_GRANTED', 'EVENT_KIND_CONFIRMED'], true);
         if ($isConsent && in_array('EFFECT_SUPERSEDED', $reply['effects'], true)) {
-            $this->warn('the consent has no effect, because an opt-out is stronger, or its '
-                . 'reference was used before: a new consent needs a new one');
+            $this->warn('the consent has no effect, because an opt-out overrides it, or its '
+                . 'reference was used before: use a new reference for a new consent');
         }
         $given = array_filter($evidence, fn (mixed $value) => (string) $value !== '');
         $isProven = isset($given['source']) && ($given['method'] ?? '') !== 'METHOD_UNSPECIFIED'
@@ -476,13 +475,13 @@ final class Consentd implements ExtendedClient
                 . 'a source and a reference');
         }
         if (($reply['unknown_subjects'] ?? []) && $kind === 'EVENT_KIND_WITHDRAWN') {
-            $this->warn('recorded for an id without a record: is it right?');
+            $this->warn('recorded for an id without a record: check the id');
         }
     }
 
     private function warn(string $message): void
     {
-        ($this->onError ?? Log::doubt(...))(new ConsentdError($message));
+        ($this->onError ?? Log::warning(...))(new ConsentdError($message));
     }
 
     /** @return list<array{bool, Answer}> */
@@ -520,7 +519,7 @@ final class Consentd implements ExtendedClient
         }
     }
 
-    /** Returns what a question knows of the person besides the subject. */
+    /** Returns a check's optional fields, such as aliases and signals. */
     private static function known(
         mixed $alsoKnownAs, array $signals, bool $similarGoods,
     ): array {
@@ -546,11 +545,11 @@ final class Consentd implements ExtendedClient
         $unknown = array_diff(array_keys($given), $known);
         if ($unknown !== []) {
             [$unknown, $known] = [implode(', ', $unknown), implode(', ', $known)];
-            throw new \ValueError("unknown $what: $unknown. Known are $known");
+            throw new \ValueError("unknown $what: $unknown. Valid names: $known");
         }
     }
 
-    /** Sends a question with its tenant, about data that is new enough for this client. */
+    /** Runs a read with the client's tenant and session token. */
     private function ask(
         string $path, \Closure $messages, \Closure $read, float $timeout,
         int $rounds = PHP_INT_MAX, bool $fullyConsistent = false,
@@ -567,10 +566,10 @@ final class Consentd implements ExtendedClient
                 if ($error->reason !== 'EPOCH_CHANGED' || $this->revision === '') {
                     throw $error;
                 }
-                $this->revision = ''; // it is from before a restore
+                $this->revision = ''; // the revision predates a restore
                 continue;
             }
-            if (count($this->servers) > 1) { // another one may be behind
+            if (count($this->servers) > 1) { // keep reads monotonic across servers
                 $this->revision = Reply::newest($this->revision, $revision);
             }
             Log::answered();
@@ -579,8 +578,8 @@ final class Consentd implements ExtendedClient
     }
 
     /**
-     * Returns what $read makes of the reply. While servers don't answer, it asks all of them in
-     * each round, and pauses between rounds. Requests may be repeated: writes have an id.
+     * Sends a request, and returns the response as decoded by $read. Each round tries all servers,
+     * with a backoff between rounds. Retries are safe, because writes are idempotent.
      *
      * @param list<string> $notRetried the reasons of errors to throw at once
      */
@@ -590,7 +589,7 @@ final class Consentd implements ExtendedClient
     ): mixed {
         $lines = array_map(json_encode(...), $messages);
         if (in_array(false, $lines, true)) {
-            throw new ConsentdError('the request is no JSON: ' . json_last_error_msg());
+            throw new ConsentdError('failed to encode the request: ' . json_last_error_msg());
         }
         $body = implode("\n", $lines);
         $count = count($this->servers);
@@ -600,7 +599,7 @@ final class Consentd implements ExtendedClient
             for ($i = 0; $i < $count; $i++) {
                 $server = ($first + $i) % $count;
                 $began = self::now();
-                // A server or connection that hangs leaves half of the time for another one.
+                // Reserve half of the time for another attempt, in case this one hangs.
                 $part = $count > 1 || $rounds === PHP_INT_MAX ? 2 : 1;
                 [$status, $after, $text] = $this->servers[$server]->exchange(
                     $path, $body, ($deadline - $began) / $part);
@@ -612,19 +611,19 @@ final class Consentd implements ExtendedClient
                     } catch (ConsentdError $error) {
                         if (!$error->mayPass()) {
                             throw $error;
-                        } // as of a segment, by a server that shuts down
+                        } // a segment can fail midway, as in a shutdown
                     }
                 } else {
                     $error = $status ? Reply::error($status, $text) : new ConsentdError($text);
                 }
 
-                // Another server would repeat a rejection, but it has a token of its own.
+                // Authentication errors fail over too, because fallbacks have separate tokens.
                 $isRefused = in_array($status, [401, 403], true);
                 $isOutage = in_array($status, [0, 200, 429, 502, 503, 504], true);
                 if (in_array($error->reason, $notRetried, true) || !($isOutage || $isRefused)) {
                     throw $error;
                 }
-                if ($server === 0) { // a job may have lost half a minute
+                if ($server === 0) { // the slower the failure, the later the next probe
                     $this->firstAgain = self::now() + max(1, 10 * (self::now() - $began));
                 }
                 $retryAfter = min($retryAfter, $isRefused ? INF : $after);
@@ -644,7 +643,7 @@ final class Consentd implements ExtendedClient
         return (int) (microtime(true) * 1000);
     }
 
-    /** Returns seconds of a clock that nobody sets. */
+    /** Returns monotonic time in seconds. */
     private static function now(): float
     {
         return hrtime(true) / 1e9;

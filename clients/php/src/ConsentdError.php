@@ -20,7 +20,7 @@ class ConsentdError extends \RuntimeException
         parent::__construct($reason === '' ? $message : "$reason: $message", $code);
     }
 
-    /** @internal another try may succeed: RESOURCE_EXHAUSTED, UNAVAILABLE */
+    /** @internal a retry may succeed: RESOURCE_EXHAUSTED, UNAVAILABLE */
     public function mayPass(): bool
     {
         return in_array($this->code, [8, 14], true);

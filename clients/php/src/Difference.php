@@ -9,7 +9,7 @@ final class Difference
 {
     /**
      * @param bool $own how the application decided; consentd decides the opposite
-     * @param string $reason of consentd's decision, such as NO_CONSENT
+     * @param string $reason the reason for consentd's decision, such as NO_CONSENT
      */
     public function __construct(
         public readonly string $subject, public readonly string $permission,

@@ -16,26 +16,26 @@ final class Ids
         return in_array($subject, [null, false, '', 0, 0.0], true);
     }
 
-    /** Returns whether a value is nobody's id. PHP would make true the customer 1. */
+    /** Returns whether a value can't be an id. PHP would cast true to the id "1". */
     private static function isUnusable(mixed $subject): bool
     {
         $isNumber = is_int($subject) || is_float($subject) && fmod($subject, 1) === 0.0
-            && abs($subject) < 2 ** 53; // from there on, it is rounded
+            && abs($subject) < 2 ** 53; // larger floats may be rounded
         return self::isNobody($subject)
             || is_scalar($subject) && !is_string($subject) && !$isNumber;
     }
 
-    /** Returns the subject of a question or event as a text. */
+    /** Returns the subject of a check or event as a string. */
     public static function subjectOf(mixed $subject): string
     {
         if (self::isUnusable($subject)) {
-            throw new ConsentdError('an id must be a text, or a whole number other than 0 and '
+            throw new ConsentdError('an id must be a string, or a nonzero integer '
                 . 'below 2^53', 'INVALID_ARGUMENT');
         }
         return self::idOf($subject);
     }
 
-    /** Returns an id as a text. Keys such as '1001' become numbers in arrays. */
+    /** Returns an id as a string. PHP converts array keys such as '1001' to integers. */
     public static function idOf(mixed $id): string
     {
         if (is_string($id) || is_int($id) || $id instanceof \Stringable) {
@@ -44,7 +44,7 @@ final class Ids
         if (is_float($id) && fmod($id, 1) === 0.0 && abs($id) < 2 ** 53) {
             return (string) (int) $id;
         }
-        throw new \TypeError('an id must be a text, not ' . get_debug_type($id));
+        throw new \TypeError('an id must be a string, not ' . get_debug_type($id));
     }
 
     /** Returns the id in a row, or an empty string: a bad row doesn't end a job. */

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * Logs questions without an answer, and mistakes: the first of each kind, and then one a minute.
+ * Logs failed checks and warnings, at most once a minute for each kind.
  *
  * @internal
  */
@@ -74,24 +74,24 @@ final class Log
         }
     }
 
-    public static function doubt(ConsentdError $doubt): void
+    public static function warning(ConsentdError $warning): void
     {
-        self::write($doubt->getMessage(), $doubt->getMessage(), 'events');
+        self::write($warning->getMessage(), $warning->getMessage(), 'events');
     }
 
     public static function withoutId(): void
     {
-        self::write('a subject without a usable id is left out of a segment', 'segment', 'rows');
+        self::write('skipped a subject without a usable id', 'segment', 'rows');
     }
 
     /** Logs a message unless it is rate-limited, and returns whether it did. */
     private static function write(string $message, string $kind, string $counted): bool
     {
         $count = 1;
-        set_error_handler(fn () => true); // without its file, this logs every question
+        set_error_handler(fn () => true); // without a state file, nothing is rate-limited
         try {
-            // Mistakes are logged by their names, and not hidden by an outage. Only the first names
-            // get a file of their own, because they may come from requests.
+            // Log each unknown permission separately, so that one error doesn't hide another. Only
+            // the first few names get a file, because they may come from user input.
             $isNamed = $kind === 'UNKNOWN_PERMISSION';
             $file = ($isNamed ? self::open($message, 20) : false) ?: self::open($kind);
             for ($i = 0; $i < 20 && !flock($file, LOCK_EX | LOCK_NB); $i++) {
@@ -116,9 +116,9 @@ final class Log
     }
 
     /**
-     * Returns the file with the time of the last line of a kind, and the number of questions since
-     * then. All pages of an application share it, because PHP forgets everything else after each
-     * page. It creates no file if there are $most already.
+     * Opens the state file for a kind, which holds the time of the last line and the count since
+     * then. Requests share a file, because PHP keeps no other state between them. No file is
+     * created if $most already exist.
      *
      * @return resource|false
      */
@@ -140,7 +140,7 @@ final class Log
         return is_file($path) || count(glob("$prefix*") ?: []) < $most ? fopen($path, 'c+') : false;
     }
 
-    /** Returns the folder that all pages share, or null if there is none. */
+    /** Returns the directory that all requests share, or null if there is none. */
     private static function folder(): ?string
     {
         static $folder = false;
@@ -152,7 +152,7 @@ final class Log
             $user = fstat(tmpfile())['uid'];
             $folder = sys_get_temp_dir() . "/consentd-$user";
             is_dir($folder) || mkdir($folder, 0700);
-            // Somebody else's folder may have links to files of this user.
+            // Another user's directory could contain symlinks to this user's files.
             return $folder = lstat($folder)['uid'] === $user ? $folder : null;
         } catch (\TypeError) { // there is no temporary directory
             return $folder = null;

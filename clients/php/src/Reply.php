@@ -5,13 +5,13 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * Reads replies. Whatever isn't exactly an answer to the question is an error.
+ * Decodes responses. Anything that doesn't exactly match the request is an error.
  *
  * @internal
  */
 final class Reply
 {
-    /** Returns what $read makes of a reply. */
+    /** Decodes a response with $read, and converts its failures to ConsentdError. */
     public static function read(string $text, \Closure $read): mixed
     {
         set_error_handler(
@@ -19,13 +19,13 @@ final class Reply
         try {
             return $read($text);
         } catch (\JsonException | \TypeError | \UnexpectedValueException $fault) {
-            throw new ConsentdError("this is no reply of consentd: {$fault->getMessage()}");
+            throw new ConsentdError("unexpected response: {$fault->getMessage()}");
         } finally {
             restore_error_handler();
         }
     }
 
-    /** Returns an object. json_decode takes the last of two equal fields, this throws. */
+    /** Like json_decode, but throws for duplicate fields. */
     public static function parse(string $text): array
     {
         $value = json_decode($text, true, flags: JSON_THROW_ON_ERROR);
@@ -40,7 +40,7 @@ final class Reply
             } elseif ($colon === ':') {
                 $name = json_decode($string);
                 if (isset($objects[array_key_last($objects)][$name])) {
-                    throw new \UnexpectedValueException('a field is there twice');
+                    throw new \UnexpectedValueException('a field appears twice');
                 }
                 $objects[array_key_last($objects)][$name] = true;
             }
@@ -63,15 +63,15 @@ final class Reply
         $reply = self::parse($text);
         foreach ($expected as $name => $value) {
             if (($reply['considered'][$name] ?? 0) != $value) {
-                throw new ConsentdError('the server is too old for this question: upgrade it');
+                throw new ConsentdError('the server is too old for this request: upgrade it');
             }
         }
         if (array_column($reply['results'], 'permission') !== $permissions) {
-            throw new \UnexpectedValueException('it answers another question');
+            throw new \UnexpectedValueException("results don't match the requested permissions");
         }
-        // The decoded reply has arrays for both objects and lists, so only the text tells.
+        // json_decode returns arrays for both objects and lists, so inspect the raw JSON.
         if (preg_match('/"ignored_signals"\s*:\s*\{/', $text)) {
-            throw new \UnexpectedValueException('ignored_signals is no list of names');
+            throw new \UnexpectedValueException("ignored_signals isn't a list of strings");
         }
         return [array_map(self::answer(...), $reply['results']), $reply['revision'] ?? ''];
     }
@@ -94,7 +94,7 @@ final class Reply
     {
         $names = $answer['ignored_signals'] ?? [];
         if (!is_array($names) || array_filter($names, is_string(...)) !== $names) {
-            throw new \UnexpectedValueException('ignored_signals is no list of names');
+            throw new \UnexpectedValueException("ignored_signals isn't a list of strings");
         }
         return $names;
     }
@@ -110,7 +110,7 @@ final class Reply
     }
 
     /**
-     * Returns the differences from own decisions, and an error for each one without an answer.
+     * Returns the mismatches, and an error for each failed comparison.
      *
      * @return list<Difference|ConsentdError>
      */
@@ -142,7 +142,7 @@ final class Reply
         }
         [['result' => $result]] = $lines;
         if (count($lines) !== 1 || $result['subjects'] !== count($subjects)) {
-            throw new \UnexpectedValueException('it answers for other subjects');
+            throw new \UnexpectedValueException("results don't match the requested subjects");
         }
         self::obligations($result);
         $allowed = [];
@@ -152,13 +152,13 @@ final class Reply
         return [[$allowed, (float) ($result['cache_for'] ?? 0)], $result['revision'] ?? ''];
     }
 
-    /** Returns the error in a reply, or in the reply of a proxy. */
+    /** Decodes an error response from consentd or a proxy. */
     public static function error(int $status, string $text): ConsentdError
     {
         try {
             return self::read($text, fn () => self::status(self::parse($text)));
         } catch (ConsentdError) {
-            return new ConsentdError("HTTP status $status from another server: is the URL right?");
+            return new ConsentdError("HTTP status $status from another server: check the URL");
         }
     }
 

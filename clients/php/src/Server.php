@@ -14,13 +14,13 @@ final class Server
     private const RETRY_AFTER = 0x600039; // CURLINFO_RETRY_AFTER, which PHP 8.1 doesn't name
 
     /**
-     * @var array<int, array{string, \CurlMultiHandle}> the connections, with the state of the file
-     *     of ca; by process: after a fork, two would mix up their replies
+     * @var array<int, array{string, \CurlMultiHandle}> the CA file's version and the connections,
+     *     by pid, so that forked processes don't read each other's responses
      */
     private array $connections = [];
 
     private readonly string $socket; // empty if the URL has none
-    private readonly string $base; // of the URLs of calls
+    private readonly string $base; // base URL for requests
 
     public function __construct(
         private readonly string $url, private readonly ?string $tokenFile,
@@ -35,16 +35,16 @@ final class Server
         }
         $isLocal = preg_match('/^(localhost|127\.\d+\.\d+\.\d+|\[::1\])$/D', $host) === 1;
         if ($tokenFile !== null && $scheme === 'http' && !$isLocal) {
-            throw new \ValueError("others could read the token on its way to $url: use https");
+            throw new \ValueError("the token would be sent unencrypted to $url: use https");
         }
     }
 
-    /** @return array{int, int, string} status, or 0 without a reply; Retry-After; body or fault */
+    /** @return array{int, int, string} status (0 without a response), Retry-After, body or error */
     public function exchange(string $path, string $body, float $seconds): array
     {
         $left = max(1, (int) ($seconds * 1000));
         $headers = ['Content-Type: application/json', "Grpc-Timeout: {$left}m", 'Expect:'];
-        if ($this->tokenFile !== null) { // read for each request, because it is renewed
+        if ($this->tokenFile !== null) { // reread for each request, to pick up rotations
             $text = @file_get_contents($this->tokenFile);
             if ($text === false) {
                 return [0, 0, "can't read the token: " . error_get_last()['message']];
@@ -59,17 +59,17 @@ final class Server
             CURLOPT_URL => $this->base . $path, CURLOPT_POSTFIELDS => $body,
             CURLOPT_HTTPHEADER => $headers, CURLOPT_RETURNTRANSFER => true, CURLOPT_PROXY => '',
             CURLOPT_TIMEOUT_MS => $left, CURLOPT_NOSIGNAL => true,
-            CURLOPT_DNS_SHUFFLE_ADDRESSES => true, // the first one may be away
+            CURLOPT_DNS_SHUFFLE_ADDRESSES => true, // the first address may be down
         ] + ($this->ca === null ? [] : [CURLOPT_CAINFO => $this->ca])
             + ($this->socket === '' ? [] : [CURLOPT_UNIX_SOCKET_PATH => $this->socket]);
         if (defined('CURLOPT_QUICK_EXIT')) { // from PHP 8.3 on
-            $options[CURLOPT_QUICK_EXIT] = true; // or curl waits for the name server after its time
+            $options[CURLOPT_QUICK_EXIT] = true; // don't wait for DNS after the timeout
         }
         [$curl, $fault] = self::first($this->connections(), $options, $left / 2000);
         if ($fault !== CURLE_OK) {
             $isLate = $fault === CURLE_OPERATION_TIMEDOUT;
             $cause = $isLate ? ' in time' : ': ' . (curl_error($curl) ?: curl_strerror($fault));
-            $hint = str_contains($cause, 'HTTP/0.9') ? ': is it the port of gRPC?' : '';
+            $hint = str_contains($cause, 'HTTP/0.9') ? ': is this the gRPC port?' : '';
             return [0, 0, "no reply from $this->url$cause$hint"];
         }
         $status = curl_getinfo($curl, CURLINFO_RESPONSE_CODE);
@@ -83,7 +83,7 @@ final class Server
         unset($this->connections[getmypid()]);
     }
 
-    /** Returns the connections, or new ones if the file of ca has changed: it may be renewed. */
+    /** Returns the connection pool, and replaces it if the CA file has changed. */
     private function connections(): \CurlMultiHandle
     {
         $state = '';
@@ -100,11 +100,11 @@ final class Server
     }
 
     /**
-     * Sends a request. A firewall may have forgotten an idle connection, or an address may be away:
-     * after some silent seconds, the request is also sent over a new connection, and the first
-     * reply counts.
+     * Sends a hedged request. A firewall may have dropped an idle connection, or an address may be
+     * down. So after $patience seconds, the request is also sent over a new connection, and the
+     * first response wins.
      *
-     * @return array{\CurlHandle, int} the request, and an error of curl
+     * @return array{\CurlHandle, int} the request and its curl error code
      */
     private static function first(\CurlMultiHandle $multi, array $options, float $patience): array
     {

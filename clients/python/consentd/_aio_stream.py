@@ -77,7 +77,7 @@ class _Stream(asyncio.Protocol):
         self, server: Server, timeout: float, on_open: Callable[["_Stream"], None],
     ) -> None:
         self._server = server
-        self._timeout = timeout  # of a check
+        self._timeout = timeout  # the check timeout
         self._on_open = on_open
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
@@ -92,7 +92,7 @@ class _Stream(asyncio.Protocol):
         # The checks without an answer, by correlation id, with the time at which each is late.
         self._pending = dict[int, tuple[asyncio.Future[Any], float]]()
         self._unsent = list[tuple[int, bytes]]()
-        self._id = _stream.PING_ID  # of the last check
+        self._id = _stream.PING_ID  # the last check's correlation id
         self._late_timer: asyncio.TimerHandle | None = None
         self._late_timer_at = math.inf
 

@@ -1,7 +1,7 @@
-"""What the synchronous and the asynchronous client share: servers, patience and revisions.
+"""The base of the sync and async clients: servers, retries and session tokens.
 
-Calls are coroutines, which wait by Client._exchange and Client._sleep. Those of the synchronous
-client block, so that its coroutines end without an event loop.
+Calls are coroutines that wait only in Client._exchange and Client._sleep. The sync client blocks in
+these methods, so its coroutines complete without an event loop.
 """
 
 import base64
@@ -45,17 +45,17 @@ class Server:
             raise ValueError(f"{url!r} is no URL such as http://127.0.0.1:7436")
         local = re.fullmatch(r"localhost|127\.\d+\.\d+\.\d+|::1", parts.hostname)
         if token_file and parts.scheme == "http" and not local:
-            raise ValueError(f"others could read the token on its way to {url}: use https")
+            raise ValueError(f"the token would be sent unencrypted to {url}: use https")
         self.url, self.path, self.host = url, parts.path.rstrip("/"), parts.hostname
         self.port = parts.port or {"http": 80, "https": 443}[parts.scheme]
         host = f"[{self.host}]" if ":" in self.host else self.host
-        self.authority = f"{host}:{self.port}"  # for the header Host
+        self.authority = f"{host}:{self.port}"  # for the Host header
         self._token_file, self._ca, self._is_secure = token_file, ca, parts.scheme == "https"
         self._tls: ssl.SSLContext | None = None
-        self._ca_state: object = None  # of the file that the context was made of
+        self._ca_state: object = None  # version of the CA file that _tls was built from
         self.tls()
         self.good = ""  # the address that was reached last
-        # By process, with the time until which its result is used.
+        # The last DNS lookup and its expiry, by pid.
         self._lookups = dict[int, tuple[Future[list[str]], float]]()
 
     def __reduce__(self) -> tuple[type["Server"], tuple[str, Path | None, Path | None]]:
@@ -63,8 +63,7 @@ class Server:
         return Server, (self.url, self._token_file, self._ca)
 
     def tls(self) -> ssl.SSLContext | None:
-        """Returns the context for a new connection, or None for HTTP. It is made again when the
-        file of ca changes, because authorities are renewed.
+        """Returns the TLS context, or None for plain HTTP. It is rebuilt when the CA file changes.
         """
         if not self._is_secure:
             return None
@@ -82,8 +81,8 @@ class Server:
     def addresses(self) -> "Future[list[str]]":
         """Returns the addresses of the host, beginning with the one that was reached last.
 
-        A thread looks them up, because no timeout limits that. All calls share it, and a late
-        result serves those of the next five seconds.
+        The lookup runs in a thread, because getaddrinfo has no timeout. Concurrent calls share it,
+        and the result is cached for five seconds.
         """
         lookup, until = self._lookups.get(os.getpid(), (None, 0.0))
         if lookup and (not lookup.done() or time.monotonic() < until):
@@ -106,12 +105,12 @@ class Server:
             self._lookups[os.getpid()] = new, 0.0
             try:
                 threading.Thread(target=look_up, daemon=True).start()
-            except RuntimeError:  # Python 3.12 starts no thread after the end of the main one
+            except RuntimeError:  # Python 3.12 can't start threads during shutdown
                 look_up()
         return new
 
     def token(self) -> str:
-        """Returns the token, or an empty text. It is read each time, because it is renewed."""
+        """Returns the token or an empty string. It rereads the file, to pick up rotations."""
         if not self._token_file:
             return ""
         with open(self._token_file, encoding="utf-8") as file:
@@ -122,7 +121,7 @@ class Server:
 
 
 def _newer(revision: str, other: str) -> str:
-    """Returns the later one of two revisions. Of two epochs, that is the one of the first."""
+    """Returns the later of two revisions, or the first if their epochs differ."""
     new, old = (base64.urlsafe_b64decode(text + "==") for text in (revision, other))
     return revision if new and (new[:9] != old[:9] or new > old) else other
 
@@ -163,7 +162,7 @@ class Request:
     path: str
     body: bytes
     deadline: float  # by time.monotonic
-    is_repeated: bool  # then it needs a new connection: a firewall may have forgotten the idle ones
+    is_repeated: bool  # a retry needs a new connection, in case a firewall dropped the idle ones
     may_stream: bool = False  # it is a check that a stream can carry
 
     def time_left(self) -> float:
@@ -185,19 +184,19 @@ class Reply:
     status: int = 503
     retry_after: str = ""
     body: bytes = b""
-    failure: Exception | None = None  # why there is no complete reply
+    failure: Exception | None = None  # the transport error, if any
 
 
 class RareLog:
-    """Says when to log equal events: at the first one, and then once a minute."""
+    """Rate-limits log lines to one per kind and minute."""
 
     def __init__(self) -> None:
-        self._kinds = dict[str, tuple[int, float]]()  # the events since the last line, and its end
+        self._kinds = dict[str, tuple[int, float]]()  # suppressed count, and next time to log
 
     def count(self, kind: str, name: str = "") -> int:
         """Counts an event, and returns the number of events to log now, or 0. It takes no lock.
 
-        The first names are kinds of their own. Not all are, because they may come from requests.
+        Only the first few names are tracked separately, because they may come from user input.
         """
         if name and (name in self._kinds or len(self._kinds) < 20):
             kind = name
@@ -211,12 +210,12 @@ def check_seconds(name: str, value: float) -> float:
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise TypeError(f"{name} is {value!r}: it must be a number of seconds")
     if not 0 < value < math.inf:
-        raise ValueError(f"{name} is {value!r}: it must be above 0")
+        raise ValueError(f"{name} is {value!r}: it must be positive")
     return value
 
 
 def run(call: Coroutine[Any, Any, _T]) -> _T:
-    """Runs a call of the synchronous client to its end, because it blocks instead of waiting."""
+    """Runs a coroutine of the sync client, which never suspends."""
     try:
         call.send(None)
     except StopIteration as end:
@@ -229,7 +228,7 @@ _clients = weakref.WeakSet["Client"]()
 
 
 def _renew_locks() -> None:
-    """In a new process, the thread that held a lock doesn't exist."""
+    """Replaces the locks after a fork, because the threads that held them are gone."""
     for client in _clients:
         client._lock = threading.Lock()
 
@@ -241,8 +240,8 @@ if hasattr(os, "register_at_fork"):
 class Client:
     """The options and the state of a client."""
 
-    _no_reply: tuple[type[Exception], ...] = ()  # why _exchange returns no reply
-    _prepared: tuple[str, ...] = ()  # the attributes that _prepare sets, which no pickle can hold
+    _no_reply: tuple[type[Exception], ...] = ()  # transport errors of _exchange
+    _prepared: tuple[str, ...] = ()  # unpicklable attributes, which _prepare sets
 
     def __init__(
         self, url: str, *, token_file: Path | None = None, ca: Path | None = None,
@@ -271,26 +270,26 @@ class Client:
         self._servers = [Server(url, token_file, ca)]
         for fallback in fallbacks:
             if not isinstance(fallback, Client):
-                raise TypeError(f"{fallback!r} in fallbacks is no client such as Consentd(url)")
+                raise TypeError(f"invalid fallback {fallback!r}: use Consentd(url)")
             self._servers += fallback._servers
         self._written = self._seen = ""  # the newest revisions of writes, and of all replies
         self._stamp = datetime.min.replace(tzinfo=timezone.utc)  # the latest time of a write
         self._start_afresh()
 
     def _start_afresh(self) -> None:
-        """Sets what a copy doesn't share: counts, connections, and this machine's times."""
+        """Resets the state that a copy doesn't inherit: counters, connections and timers."""
         self.unanswered = 0  # failed checks, filters and segments
         self.without_id = 0  # subjects without a usable id in filters and segments
-        # How often compare() has had each permission, own decision, and reason of consentd to
-        # decide otherwise; the reason is empty where both agree.
+        # Counts of compare() results by (permission, own decision, consentd's reason). The reason
+        # is empty for matches.
         self.compared = Counter[tuple[str, bool, str]]()
-        self._writes = 0  # also those that failed
+        self._writes = 0  # includes failed writes
         self._rare_log = RareLog()
         self._failed_at: float | None = None  # the last failure of a logged outage
 
         # The server that worked last, and when to try the first one again.
         self._start, self._return_at = 0, 0.0
-        self._behind = timedelta(0)  # of this machine's clock, compared with the leader's
+        self._behind = timedelta(0)  # how far the local clock lags behind the leader's
 
         self._lock = threading.Lock()  # for the counts and the revisions
         _clients.add(self)
@@ -310,7 +309,7 @@ class Client:
         self._start_afresh()
 
     def _prepare(self) -> None:
-        """Prepares for connections, which differ between the clients."""
+        """Initializes the subclass's connection state."""
 
     async def _exchange(self, request: Request) -> Reply:
         raise NotImplementedError
@@ -319,7 +318,7 @@ class Client:
         raise NotImplementedError
 
     async def _finish(self, write: Coroutine[Any, Any, None]) -> None:
-        """Waits for a write, which goes on if the caller is cancelled."""
+        """Waits for a write, which continues if the caller is canceled."""
         await write
 
     async def _call(
@@ -327,9 +326,9 @@ class Client:
         timeout: float, rounds: float = math.inf, may_stream: bool = False,
         not_retried: tuple[str, ...] = (),
     ) -> _T:
-        """Returns what read makes of the reply, and of the time when its request was sent.
+        """Sends a request with retries, and returns read(response body, send time).
 
-        A round tries each server once. Requests may be repeated: writes have an id. Only
+        A round tries each server once. Retries are safe: writes are idempotent. Only
         the first round may use a stream. An error with a reason in not_retried is raised at once.
         """
         body = message.encode()
@@ -338,7 +337,7 @@ class Client:
         waits: list[float] = []
         while True:
             number, sent = untried.pop(0), time.monotonic()
-            # A server or connection that hangs leaves half of the time for another one.
+            # Reserve half of the time for another attempt, in case this one hangs.
             is_shared = len(self._servers) > 1 or rounds == math.inf
             share = (deadline - sent) / (2 if is_shared else 1)
             request = Request(
@@ -352,23 +351,23 @@ class Client:
                     result = read(reply.body, sent)
                     self._start = number
                     return result
-                except ConsentdError as unfinished:  # as of a segment, by a server that shuts down
+                except ConsentdError as unfinished:  # a segment can fail midway, as in a shutdown
                     error = unfinished
                 except (AttributeError, IndexError, KeyError, TypeError, ValueError) as fault:
-                    raise ConsentdError(f"this is no reply of consentd: {fault!r}") from fault
+                    raise ConsentdError(f"unexpected response: {fault!r}") from fault
             elif reply.failure:
                 reason = str(reply.failure) or type(reply.failure).__name__
                 if isinstance(reply.failure, ConnectionResetError):
-                    reason += ": does the server restart, or is it the port of gRPC?"
+                    reason += ": is the server restarting, or is this the gRPC port?"
                 error = ConsentdError(f"no reply from {self._servers[number].url}: {reason}")
             else:
                 error = read_error(reply.status, reply.body)
-            is_refused = reply.status in (401, 403)  # other servers have tokens of their own
+            is_refused = reply.status in (401, 403)  # fallbacks have separate tokens
             is_unfinished = reply.status == 200 and error._may_pass
             is_outage = reply.status in (429, 502, 503, 504) or is_unfinished
             if error.reason in not_retried or not (is_outage or is_refused):
                 raise error
-            if number == 0:  # a job may have lost half a minute
+            if number == 0:  # the slower the failure, the later the next probe
                 self._return_at = time.monotonic() + max(1, 10 * (time.monotonic() - sent))
             wait = float(reply.retry_after) if reply.retry_after.isdecimal() else 0
             waits.append(math.inf if is_refused else wait)
@@ -384,8 +383,8 @@ class Client:
             may_stream = False
 
     def _order(self, deadline: float) -> list[int]:
-        """Returns the servers, beginning with the one that worked last, or with the first one if it
-        may be back. Until the deadline, other calls don't try that too.
+        """Returns the server indexes, starting with the last one that worked. Periodically, a
+        single call probes the primary instead.
         """
         if len(self._servers) == 1:
             return [0]
@@ -398,11 +397,10 @@ class Client:
     async def _ask(
         self, fully_consistent: bool, send: Callable[[str], Coroutine[Any, Any, _T]],
     ) -> _T:
-        """Sends a question with its tenant, about data that includes this client's writes.
-        send gets these two fields as JSON.
+        """Runs a read that includes this client's writes. send receives the tenant and consistency
+        fields as JSON.
 
-        With several servers, it includes all that the client has seen, so that no answer is older
-        than one before it.
+        With fallbacks, it also includes all earlier reads, so that reads stay monotonic.
         """
         newest = self._seen if self._tracks_reads() else self._written
         try:
@@ -413,14 +411,14 @@ class Client:
         except ConsentdError as error:
             if error.reason != "EPOCH_CHANGED" or not newest:
                 raise
-        with self._lock:  # The revision is from before a restore. 12 characters are its epoch.
+        with self._lock:  # forget revisions of the old epoch, which is in the first 12 characters
             self._written, self._seen = (
                 "" if revision[:12] == newest[:12] else revision
                 for revision in (self._written, self._seen))
         return await self._ask(fully_consistent, send)
 
     def _tracks_reads(self) -> bool:
-        """Returns whether questions name the revisions of earlier answers: see _ask."""
+        """Returns whether reads advance the session token: see _ask."""
         return len(self._servers) > 1
 
     def _saw(self, revision: str, is_own_write: bool = False) -> None:
@@ -445,7 +443,7 @@ class Client:
     def _count_unanswered(self, error: ConsentdError) -> None:
         with self._lock:
             self.unanswered += 1
-        # Mistakes are logged by their names, and not hidden by an outage.
+        # Log each unknown permission separately, so that one error doesn't hide another.
         name = str(error) if error.reason == "UNKNOWN_PERMISSION" else ""
         count = 0 if self._on_error else self._rare_log.count(error.reason, name)
         if count:
@@ -468,7 +466,7 @@ class Client:
         if self._rare_log.count("without_id"):
             log.warning("rows without a usable id are denied: %d so far", self.without_id)
 
-    def _doubt(self, message: str) -> None:
+    def _warn(self, message: str) -> None:
         if count := self._rare_log.count(message):
             log.warning("%s%s", message, f" ({count} times since the last line)" * (count > 1))
         if self._on_error:

@@ -11,12 +11,12 @@ from ._ids import id_of
 from ._replies import ConsentdError, read_comparisons
 
 _WAITING = 10_000
-_SENT = 256  # in a request
+_SENT = 256  # comparisons per request
 _TIMEOUT = 1  # second
 
 
 class Comparisons:
-    """Own decisions of the application that wait for a comparison."""
+    """The queue of application decisions to compare."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -30,11 +30,11 @@ class Comparisons:
         with self.lock:
             self.unanswered += count
         if self.rare_log.count(getattr(error, "reason", "")):
-            log.warning("comparisons got no answer: %s", error)
+            log.warning("comparisons failed: %s", error)
 
 
 class ComparingClient(Client):
-    """A client whose calls block, so that a thread of its own can send comparisons."""
+    """A blocking client, which sends comparisons from a background thread."""
 
     _comparisons: dict[int, Comparisons]  # by process
 
@@ -59,7 +59,7 @@ def compare(
             "also_known_as": ids, "signals": sent, "similar_goods": similar_goods}))
         with comparisons.lock:
             if len(comparisons.waiting) == _WAITING:
-                raise ConsentdError("too many are waiting")
+                raise ConsentdError("the queue is full")
             comparisons.waiting.append(decision)
             if not comparisons.sender:
                 # The interpreter waits for this thread at its end, so that no comparison is lost.
@@ -86,7 +86,7 @@ def _send(client: ComparingClient, comparisons: Comparisons) -> None:
         except Exception as error:  # it would end the thread
             lost = len(batch)
             if not (isinstance(error, ConsentdError) and error.reason) or error._may_pass:
-                with comparisons.lock:  # the end of the process would wait for each batch
+                with comparisons.lock:  # drop the queue, or each batch would delay the exit
                     lost, comparisons.waiting = lost + len(comparisons.waiting), []
             comparisons.fail(unanswered + lost, error)
             continue

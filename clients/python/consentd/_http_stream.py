@@ -31,8 +31,8 @@ class Stream:
         self.expires_at = time.monotonic() + _stream.LIFETIME
         self._wait = _waiter(sock)
         self._decoder = _stream.Decoder()
-        self._id = _stream.PING_ID  # of the last check
-        self._reply: Reply | None = None  # to the last check
+        self._id = _stream.PING_ID  # the last check's correlation id
+        self._reply: Reply | None = None  # the last check's response
 
     def check(self, body: bytes, timeout: float) -> Reply:
         """Returns the response to a check. After TimeoutError, has_reply may still find it."""

@@ -1,4 +1,4 @@
-"""Answers, and how they are read from replies."""
+"""Answer types and response decoding."""
 
 import json
 import re
@@ -16,7 +16,7 @@ class Answer:
     reason: str  # such as CONSENT or WITHDRAWN
     obligations: frozenset[str]  # LOG_USE, SHOW_OPT_OUT
     # The signals that the policy can't use for this permission: tc_string, gpp, gpc. Older servers
-    # name none, so the field is no part of ==: an upgrade of the server changes no comparison.
+    # report none, so == ignores the field, and a server upgrade changes no comparison.
     ignored_signals: frozenset[str] = field(default=frozenset(), compare=False)
 
     def __bool__(self) -> bool:
@@ -49,7 +49,7 @@ class Answers(dict[str, Answer]):
     def copy(self) -> "Answers":
         return Answers(self)
 
-    if not TYPE_CHECKING:  # these have the types of dict
+    if not TYPE_CHECKING:  # type checkers use dict's signatures
         def __or__(self, other: object) -> dict[Any, Any]:
             return _merge(self, other)
 
@@ -58,7 +58,7 @@ class Answers(dict[str, Answer]):
 
 
 def _merge(first: object, second: object) -> dict[Any, Any]:
-    """Returns first | second. With values of other kinds, such as those of a page, it is a dict."""
+    """Returns first | second: an Answers if all values are answers, and otherwise a dict."""
     if not isinstance(first, dict) or not isinstance(second, dict):
         return NotImplemented
     merged = {**first, **second}
@@ -73,7 +73,7 @@ class Difference:
     subject: str
     permission: str
     own: bool  # how the application decided; consentd decides the opposite
-    reason: str  # of consentd's decision, such as NO_CONSENT
+    reason: str  # the reason for consentd's decision, such as NO_CONSENT
 
 
 class ConsentdError(Exception):
@@ -82,13 +82,13 @@ class ConsentdError(Exception):
     def __init__(self, message: str, reason: str = "") -> None:
         super().__init__(f"{reason}: {message}" if reason else message)
         self.reason = reason  # one of docs/errors.md, or empty if consentd gave none
-        self._may_pass = False  # another try may succeed
+        self._may_pass = False  # a retry may succeed
         self._is_outage = False  # the request was retried until its time or its attempts ran out
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(fields := dict(pairs)) < len(pairs):
-        raise ValueError("a field is there twice")
+        raise ValueError("a field appears twice")
     return fields
 
 
@@ -100,11 +100,11 @@ def parse(text: bytes) -> Any:
 
 
 def read_error(status: int, text: bytes) -> ConsentdError:
-    """Returns the error in a reply, or in the reply of a proxy."""
+    """Decodes an error response from consentd or a proxy."""
     try:
         return _status(parse(text))
     except (AttributeError, KeyError, TypeError, ValueError):
-        return ConsentdError(f"HTTP status {status} from another server: is the URL right?")
+        return ConsentdError(f"HTTP status {status} from another server: check the URL")
 
 
 def _status(status: Any) -> ConsentdError:
@@ -115,7 +115,7 @@ def _status(status: Any) -> ConsentdError:
 
 
 class Considered(NamedTuple):
-    """What a server has read of a question besides the subject."""
+    """The aliases and signals that the server took into account."""
 
     also_known_as: int = 0
     vendors: int = 0
@@ -137,8 +137,8 @@ def read_check(
     """Returns the answer for each permission, and the revision if it is needed. The server must
     have read the expected fields.
 
-    Without their times, most replies are equal to an earlier one, and are decoded only once. That
-    is no cache of decisions: the key is the text that the server has just sent.
+    Without their timestamps, most responses are identical, so decoding is memoized. This doesn't
+    cache decisions: the key is the response that the server has just sent.
     """
     unused = _TIMES if needs_revision else _TIMES_AND_REVISION
     return _decode_check(unused.sub(b"", reply), tuple(permissions), expected)
@@ -151,9 +151,9 @@ def _decode_check(
     message = parse(reply)
     considered = message.get("considered") or {}
     if any(considered.get(name, 0) != value for name, value in zip(expected._fields, expected)):
-        raise ConsentdError("the server is too old for this question: upgrade it")
+        raise ConsentdError("the server is too old for this request: upgrade it")
     if tuple(result["permission"] for result in message["results"]) != permissions:
-        raise ValueError("it answers another question")
+        raise ValueError("results don't match the requested permissions")
     return tuple(map(_answer, message["results"])), message.get("revision", "")
 
 
@@ -169,12 +169,12 @@ def _answer(result: Any) -> Answer:
 
 
 def _ignored_signals(answer: Any) -> frozenset[str]:
-    """Returns the names of the ignored signals, also those that a later server adds."""
+    """Returns the names of the ignored signals, including names from newer servers."""
     names = answer.get("ignored_signals")
     if names is None:
         return frozenset()
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-        raise ValueError("ignored_signals is no list of names")
+        raise ValueError("ignored_signals isn't a list of strings")
     return frozenset(names)
 
 
@@ -188,8 +188,7 @@ def _obligations(answer: Any) -> frozenset[str]:
 def read_comparisons(
     reply: bytes, decisions: list[dict[str, Any]],
 ) -> list[Difference | ConsentdError]:
-    """Returns the results of comparisons: without a reason where both agree, and an error for each
-    one without an answer.
+    """Returns a result for each comparison. A match has an empty reason, and a failure is an error.
     """
     found = {difference["index"]: difference for difference in parse(reply)["differences"]}
     results = list[Difference | ConsentdError]()
@@ -203,7 +202,7 @@ def read_comparisons(
 
 @dataclass(frozen=True)
 class SegmentAnswers:
-    """The answers about a part of a segment."""
+    """The answers for one chunk of a segment."""
 
     allowed: list[int]  # indexes of subjects, ascending
     unusable: list[int]  # likewise
@@ -212,13 +211,13 @@ class SegmentAnswers:
 
 
 def read_result(reply: bytes, subjects: int) -> Any:
-    """Returns the result in the reply about a part of a segment, if the reply is complete."""
+    """Returns the result for one chunk of a segment. Raises if the response is incomplete."""
     *results, last = map(parse, reply.splitlines())
     if last["status"]["code"] != 0:
         raise _status(last["status"])
     [result] = (line["result"] for line in results)
     if result["subjects"] != subjects:
-        raise ValueError("it answers for other subjects")
+        raise ValueError("results don't match the requested subjects")
     _obligations(result)
     return result
 
@@ -229,7 +228,7 @@ def read_segment(reply: bytes, subjects: int) -> SegmentAnswers:
     unusable = sorted(result.get("unusable") or ())
     extremes = allowed[:1] + allowed[-1:] + unusable[:1] + unusable[-1:]
     if any(not 0 <= index < subjects for index in extremes):
-        raise ValueError("it answers for other subjects")
+        raise ValueError("results don't match the requested subjects")
 
     cache_for = re.fullmatch(r"(\d+(?:\.\d+)?)s", result.get("cache_for") or "0s")
     if not cache_for:

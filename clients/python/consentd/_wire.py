@@ -8,7 +8,7 @@ from ._client import MAX_REPLY, Reply
 
 
 class Reader(Protocol):
-    """What a reply is read from, such as an asyncio.StreamReader."""
+    """A byte source, such as an asyncio.StreamReader."""
 
     async def readuntil(self, separator: bytes = b"\n") -> bytes: ...
     async def readexactly(self, n: int) -> bytes: ...
@@ -20,15 +20,15 @@ class _Head(NamedTuple):
 
     status: int
     retry_after: str = ""
-    is_reusable: bool = False  # the connection
+    is_reusable: bool = False  # the connection is keep-alive
     is_chunked: bool = False
-    length: int | None = None  # of the body, if it is known
+    length: int | None = None  # body length, if known
 
 
 async def read_reply(reader: Reader) -> tuple[Reply, bool]:
     """Returns a reply, and whether its connection may be used again."""
     head = _Head(100)
-    while head.status < 200:  # the reply follows
+    while head.status < 200:  # skip interim responses
         head = parse_head((await reader.readuntil(b"\r\n\r\n"))[:-4])
 
     body = b""
@@ -41,7 +41,7 @@ async def read_reply(reader: Reader) -> tuple[Reply, bool]:
             pass  # trailers
     elif head.length is not None:
         body = await reader.readexactly(head.length)
-    else:  # its end is that of the connection
+    else:  # the body ends when the connection closes
         while part := await reader.read(1 << 16):
             body += part
             _size(b"0", 10, len(body))
@@ -58,12 +58,12 @@ def whole_reply(data: bytes) -> tuple[Reply, bool] | None:
     return Reply(head.status, head.retry_after, body), head.is_reusable
 
 
-@lru_cache(32)  # the replies of one second have few different heads
+@lru_cache(32)  # headers mostly repeat within a second
 def parse_head(text: bytes) -> _Head:
     """Reads a head without its blank line."""
     first, *lines = text.decode("latin-1").split("\r\n")
     if not (start := re.match(r"HTTP/1\.[01] (\d{3})\b", first)):
-        raise ValueError(f"{first[:80]!r} is no HTTP/1.1: is it the port of gRPC?")
+        raise ValueError(f"{first[:80]!r} isn't HTTP/1.1: is this the gRPC port?")
     if (status := int(start[1])) < 200:
         return _Head(status)
 
@@ -87,9 +87,9 @@ def parse_head(text: bytes) -> _Head:
 
 
 def _size(digits: bytes, base: int, read: int) -> int:
-    """Returns the size of a part of a body, of which the client has read a part already."""
+    """Parses a body or chunk size, and enforces MAX_REPLY, given the bytes read so far."""
     if not re.fullmatch(rb"[0-9a-fA-F]{1,16}", digits):
-        raise ValueError(f"{digits!r} is no size")
+        raise ValueError(f"invalid size {digits!r}")
     if (size := int(digits, base)) + read > MAX_REPLY:
-        raise ValueError("the reply is too long")
+        raise ValueError("the response is too long")
     return size

@@ -90,7 +90,7 @@ final class Reporter {
     }
   }
 
-  /** Each misspelled permission is a kind of its own, so that one doesn't hide another. */
+  /** Each misspelled permission is logged separately, so that one doesn't hide another. */
   private synchronized String kindOf(ConsentdException error) {
     boolean hasRoom = loggedAt.size() < MAX_KINDS || loggedAt.containsKey(error.getMessage());
     boolean isMisspelled = error.reason().equals("UNKNOWN_PERMISSION");

@@ -25,7 +25,7 @@ final class ResponseParser {
   private final ByteArrayOutputStream body = new ByteArrayOutputStream(512);
   private State state = State.STATUS;
   private int received;
-  private int remaining; // of the body or the current chunk
+  private int remaining; // bytes left in the body or the current chunk
 
   private int status;
   private int retryAfterSeconds;

@@ -83,7 +83,7 @@ final class Writes {
     }
   }
 
-  /** Reads the lists that callers use, while a malformed one still becomes a ConsentdException. */
+  /** Validates the lists inside the decoder, where a malformed one becomes a ConsentdException. */
   private static void validate(Json response) {
     uncovered(response);
     response.get("later_consents").list();
