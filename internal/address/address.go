@@ -1,5 +1,4 @@
-// Package address reads the addresses of servers, so that each means the same to the command line,
-// to sidecars and to the SDK.
+// Package address parses server addresses for the CLI, sidecars and the SDK.
 package address
 
 import (
@@ -14,7 +13,7 @@ import (
 
 // ErrInvalid is returned for an invalid address.
 var ErrInvalid = errors.New("use host:port, unix:///path, dns:///host:port for all addresses of " +
-	"a name, or several of them with commas between")
+	"a name, or a comma-separated list of these")
 
 const (
 	unixScheme = "unix:"
@@ -27,7 +26,7 @@ type Address struct {
 	Host, Port string // a server without a host listens on all addresses of its machine
 }
 
-// Parse reads one address. A socket's path may be relative, with and without slashes before it.
+// Parse parses one address. A socket path may be relative, after either "unix:" or "unix://".
 func Parse(text string) (Address, error) {
 	if path, found := strings.CutPrefix(text, unixScheme); found {
 		path = strings.TrimPrefix(path, "//")
@@ -41,7 +40,7 @@ func Parse(text string) (Address, error) {
 	if err != nil || port == "" || strings.Contains(host, "/") {
 		return Address{}, fmt.Errorf("%q is not an address: %w", text, ErrInvalid)
 	}
-	//nolint:noctx // ports have names in a file
+	//nolint:noctx // only reads /etc/services
 	if _, err := net.LookupPort("tcp", port); err != nil {
 		return Address{}, fmt.Errorf("%q has no valid port: use a number up to 65535: %w", text,
 			ErrInvalid)
@@ -49,8 +48,8 @@ func Parse(text string) (Address, error) {
 	return Address{Host: host, Port: port}, nil
 }
 
-// ParseList reads the addresses of one or several servers, with commas between. It returns each
-// once. A comma may also end the list.
+// ParseList parses a comma-separated list of addresses, and removes duplicates. A trailing comma is
+// allowed.
 func ParseList(text string) (list []Address, err error) {
 	text = strings.TrimSpace(text)
 	for part := range strings.SplitSeq(strings.TrimSuffix(text, ","), ",") {

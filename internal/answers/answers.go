@@ -1,14 +1,14 @@
-// Package answers has the rules by which records become answers. Replicas, sidecars and the SDK
-// share them, so that no opt-out applies in one of them and is lost in another.
+// Package answers implements the check logic that replicas, sidecars and the SDK share, so that an
+// opt-out has the same effect in all of them.
 package answers
 
 // Limits of the API.
 const (
-	// MaxFurtherIDs limits the ids of a question besides its subject, and of an event that links.
+	// MaxFurtherIDs is the maximum number of aliases in a check or a link event.
 	MaxFurtherIDs = 7
-	// MaxPermissions limits the permissions of a question.
+	// MaxPermissions is the maximum number of permissions in a check.
 	MaxPermissions = 64
-	// MaxQuestions limits the questions of a batch.
+	// MaxQuestions is the maximum number of checks in a batch.
 	MaxQuestions = 10_000
 )
 

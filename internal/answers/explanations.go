@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Explained returns the answers in an explanation, with the answers to its further questions.
+// Explained returns all answers in a response, including its nested responses (Also).
 func Explained(r *consentv1.ExplainResponse) iter.Seq[*consentv1.Answer] {
 	return func(yield func(*consentv1.Answer) bool) {
 		for _, explanation := range r.GetExplanations() {
@@ -27,8 +27,8 @@ func Explained(r *consentv1.ExplainResponse) iter.Seq[*consentv1.Answer] {
 	}
 }
 
-// ConsidersAll reports whether an explanation is about the time of its question, and considers all
-// further ids and signals, also in the further questions: see wire.Considered.Ignored.
+// ConsidersAll reports whether the server honored the time, aliases and signals of a request and of
+// its nested requests: see wire.Considered.Ignored.
 func ConsidersAll(q *consentv1.ExplainRequest, r *consentv1.ExplainResponse) bool {
 	if q.GetAt() != nil && !proto.Equal(q.GetAt(), r.GetAt()) {
 		return false
@@ -41,7 +41,7 @@ func ConsidersAll(q *consentv1.ExplainRequest, r *consentv1.ExplainResponse) boo
 	}
 
 	for _, explanation := range r.GetExplanations() {
-		// A refused question has no answer, and considers nothing.
+		// A rejected request has no answer, so there is nothing to verify.
 		if explanation.GetAnswer() != nil {
 			return wire.ConsideredOf(r.GetConsidered()).Ignored(
 				q.GetAlsoKnownAs(), wire.SignalsOf(q.GetSignals())) == nil

@@ -10,25 +10,25 @@ import (
 
 // Moment is the time at which answers are given from a view.
 type Moment struct {
-	Times consent.Interval // the earliest and the latest time that it may be
+	Times consent.Interval // bounds on the current time
 	Age   time.Duration    // the age of the view
 	left  time.Duration    // the time until the view is stale
 }
 
-// At returns the moment at a reading of the local clock, and whether the view may still be used
-// then. The clock has to be read after the records, so that the age includes every pause before it.
+// At returns the Moment for the local time now, and whether the view is still fresh. Read the clock
+// after the records, so that the age includes any pause in between.
 func At(v consent.View, now time.Time) (m Moment, fresh bool) {
 	age, fresh := v.Age(now)
 	return Moment{Times: v.Interval(now), Age: age, left: v.Bound - age}, fresh
 }
 
-// CacheFor returns how long an answer may be cached: until its next change by the latest possible
-// clock, zero for none, and no longer than the view stays fresh. It returns zero for an answer that
-// mustn't be cached.
+// CacheFor returns how long an answer may be cached: while the view stays fresh, and at most until
+// change, the time of the answer's next change (zero for never). It assumes the latest possible
+// clock. A zero result forbids caching.
 func (m *Moment) CacheFor(change consent.Time) time.Duration {
 	left := m.left
 	if change != 0 {
-		// Times are cut to milliseconds, so the latest clock may be ahead by almost another one.
+		// Times are truncated to milliseconds, so the clock may be almost 1 ms further ahead.
 		unchanged := change - m.Times.Latest - 1
 		if unchanged < consent.Time(left/time.Millisecond) {
 			left = time.Duration(unchanged) * time.Millisecond
@@ -48,7 +48,7 @@ func Signals(s *wire.Signals) *signals.Answers {
 	return decoded
 }
 
-// Decide is consent.DecideWithin for a question with signals. If they name vendors, it also returns
+// Decide is consent.DecideWithin for a check with signals. If they name vendors, it also returns
 // the allowed vendors, nil for none.
 func (m *Moment) Decide(
 	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,

@@ -8,39 +8,38 @@ import (
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
-// Person has the ids of a question, first its subject's, and their records. Its size is fixed, so
-// that it stays on the stack or in a pool.
+// Person holds the ids of a check, starting with the subject, and their records. Its size is fixed,
+// so that it can live on the stack or in a pool.
 //
-// The records have to be of one state. A write may move an opt-out from one id to another, for
-// example when an address changes. If one record were read before the write and the other after it,
-// the opt-out would be in neither. Reading all records under a lock would stop writes. So they are
-// read one by one, and are dated by the earliest state that any was read from. If a record has
-// changed since, all are read again.
+// The records must come from a single state. A write may move an opt-out from one id to another,
+// for example when an address changes. If one record were read before that write and the other
+// after it, neither would have the opt-out. A lock would block writes, so the records are read
+// optimistically: if any record changed after the oldest state that was read, all are read again.
 type Person struct {
 	IDs     IDSpace // normalized
 	Records [1 + MaxFurtherIDs]consent.Record
 	N       int // number of ids
 }
 
-// SetIDs validates and normalizes the ids of a question. For an unusable id it returns the field
-// and the fault.
+// SetIDs validates and normalizes the ids of a check. For an invalid id, it returns the field and a
+// description of the problem.
 func (p *Person) SetIDs(keepCase bool, subject string, aliases []string) (field, fault string) {
 	ids, field, fault := CheckIDs(&p.IDs, keepCase, subject, aliases)
 	p.N = len(ids)
 	return field, fault
 }
 
-// IDSpace has room for the ids of a question.
+// IDSpace has room for the ids of a check.
 type IDSpace = [1 + MaxFurtherIDs]string
 
-// CheckIDs validates the ids of a question, and returns them normalized: the subject's id, and the
-// aliases that FurtherIDs keeps. For an unusable id it returns the field and the fault.
+// CheckIDs validates the ids of a check, and returns them normalized: the subject, and the aliases
+// that FurtherIDs keeps. For an invalid id, it returns the field and a description of the problem.
 func CheckIDs(
 	space *IDSpace, keepCase bool, subject string, aliases []string,
 ) (ids []string, field, fault string) {
 	if len(aliases) > MaxFurtherIDs {
 		return nil, "also_known_as", fmt.Sprintf(
-			"has %d ids: give up to %d, and link lasting ones", len(aliases), MaxFurtherIDs)
+			"has %d ids: send at most %d, and link permanent ids", len(aliases), MaxFurtherIDs)
 	}
 
 	if space[0], fault = subjectid.Checkable(subject, keepCase); fault != "" {
@@ -65,8 +64,8 @@ func CheckIDs(
 	return space[:n], "", ""
 }
 
-// FurtherIDs returns the further ids of a question without advertising ids of zeros. All phones
-// that hide their id send the same zeros, so no opt-out under them is this person's.
+// FurtherIDs returns the aliases without all-zero advertising ids. Every phone with tracking
+// disabled sends that id, so its opt-outs don't belong to this person.
 func FurtherIDs(ids []string) []string {
 	if !slices.ContainsFunc(ids, subjectid.IsHiddenDevice) {
 		return ids
@@ -84,8 +83,8 @@ func Join(t *consent.Tenant, r consent.Record, others ...consent.Record) consent
 	return r.WithFurtherIDs(others, t)
 }
 
-// LastChange returns the position of the last change of any of the records. They are of one state
-// if that state includes the position, and was loaded before the first of them.
+// LastChange returns the log index of the latest change to any of the records. They are consistent
+// with a state that includes this index, and was loaded before the first record.
 func LastChange(records []consent.Record) (index uint64) {
 	for _, r := range records {
 		index = max(index, r.Index())

@@ -8,13 +8,13 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// ErrNotCached is returned by a Cache for an id that a tool has changed, such as 16.0. Its answers
-// depend on two records, and a cache follows only one for each id. A replica has to answer.
-var ErrNotCached = fmt.Errorf("no cache keeps an id with blanks around it, or a number that is "+
-	"written as a float: ask a replica (%w)", consent.ErrNotReady)
+// ErrNotCached is returned by a Cache for a mangled id, such as 16.0. Its answers depend on two
+// records, but a cache tracks only one per id, so a replica must answer.
+var ErrNotCached = fmt.Errorf("ids with surrounding whitespace or in float notation aren't "+
+	"cached: ask a replica (%w)", consent.ErrNotReady)
 
 // Cache returns records with the View at which each is exact, and which is at least as new as any
-// View loaded before. If its tenant isn't t any more, the tenant's policy has changed.
+// View loaded before. If its tenant isn't t anymore, the tenant's policy has changed.
 type Cache interface {
 	// Held returns a record if it is cached.
 	Held(t *consent.Tenant, subject string) (v consent.View, r consent.Record, here bool)
@@ -27,13 +27,14 @@ type Cache interface {
 // Batcher is a Cache that can request the missing records of many checks together.
 type Batcher interface{ NewBatch() Batch }
 
-// Batch is a Cache with the missing records of many checks, which cost a fraction of a Look each.
-// It is only an optimization, and has no errors: a check whose record isn't held after Fetch calls
-// Look, or is sent to a replica. It isn't safe for concurrent use.
+// Batch is a Cache that fetches the missing records of many checks together, which is much cheaper
+// than calling Look for each. It is only an optimization, and returns no errors: if a record is
+// still missing after Fetch, the check calls Look, or is sent to a replica. It isn't safe for
+// concurrent use.
 type Batch interface {
 	Cache
-	// Add notes the subjects of a check, of which at least one isn't held. It returns false if they
-	// need Look.
+	// Add records the subjects of a check, of which at least one isn't held. It returns false if
+	// they need Look.
 	Add(t *consent.Tenant, subjects []string) bool
 	// Fetch requests the added records, and waits for them until the context ends, or for a part of
 	// the staleness bound. Add fails from then on.
@@ -55,7 +56,7 @@ func HeldAll(
 			case i == 0:
 				first = at
 			case at.Head != first.Head && at.Tenants[t.Name] != t:
-				// The policy has changed, which the caller sees by the view.
+				// The policy has changed. The caller detects that from the view.
 				return at, true
 			}
 			records[i] = record
@@ -69,9 +70,9 @@ func HeldAll(
 }
 
 // LookAll stores the records of several subjects in records, nil for unknown subjects, and returns
-// the View at which all are exact. If the View's tenant isn't t any more, the tenant's policy has
+// the View at which all are exact. If the View's tenant isn't t anymore, the tenant's policy has
 // changed, and the records are useless. Missing records are requested, all at the same time. The
-// errors are those of Look.
+// errors are as in Look.
 func LookAll(
 	ctx context.Context, c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (consent.View, error) {
@@ -92,8 +93,8 @@ func LookAll(
 	}
 }
 
-// requestAll is LookAll for records that the cache lacks. isExact is false if the records aren't of
-// one state.
+// requestAll fetches the records concurrently. isExact is false if they don't come from a single
+// state.
 func requestAll(
 	ctx context.Context, c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (first consent.View, isExact bool, err error) {
@@ -113,13 +114,13 @@ func requestAll(
 	}
 	reads.Wait()
 
-	// The records are dated by the earliest of their views.
+	// Validate the records against the oldest of their views.
 	for i := range all {
 		switch v := all[i].view; {
 		case all[i].err != nil:
 			return consent.View{}, false, all[i].err
 		case v.Tenants[t.Name] != t:
-			// The policy has changed, which the caller sees by the view.
+			// The policy has changed. The caller detects that from the view.
 			return v, true, nil
 		case i == 0 || v.Revision.Index < first.Revision.Index:
 			first = v

@@ -1,5 +1,5 @@
-// Package apierrors has the table of the API's errors. Replicas, sidecars and the SDK share it, so
-// that each of them means the same by a reason.
+// Package apierrors maps between Go errors, API reasons and status codes. Replicas, sidecars and
+// the SDK share it, so that they agree on the meaning of each reason.
 package apierrors
 
 import (
@@ -17,59 +17,61 @@ import (
 // Domain is the domain of every google.rpc.ErrorInfo of consentd.
 const Domain = "consentd"
 
-// ClusterHeader is the header of the reply to a health check with the id of the server's cluster.
-// In the call of a stream, it has the only cluster that may take the stream.
+// ClusterHeader carries the server's cluster id in a health check response. In a stream request, it
+// names the only cluster that may accept the stream.
 const ClusterHeader = "consentd-cluster"
 
-// DevClusterPrefix begins the ClusterHeader of 'serve --dev'. A client follows such a server's
-// restart, although it leads to a new cluster.
+// DevClusterPrefix starts the cluster id of 'serve --dev'. Clients keep using such a server after a
+// restart, although its cluster id changes.
 const DevClusterPrefix = "dev-"
 
 // BoundHeader comes with ClusterHeader, and has that cluster's staleness bound, such as "1.5s".
 // Only clients up to 0.6.0 read it.
 const BoundHeader = "consentd-bound"
 
-// NodeHeader and InstanceHeader come with a replica's ClusterHeader. They have its node id, and a
-// text that differs for each start.
+// NodeHeader and InstanceHeader accompany a replica's ClusterHeader. They carry its node id, and a
+// value that changes on every restart.
 const (
 	NodeHeader     = "consentd-node"
 	InstanceHeader = "consentd-instance"
 )
 
-// ClientsHeader is the header of the reply to a health check with the number of connected clients
-// that watch the server's health, as each Go client and each sidecar does.
+// ClientsHeader is a health check response header. It carries the number of clients that watch the
+// server's health, which includes every Go client and sidecar.
 const ClientsHeader = "consentd-clients"
 
-// ProbeHeader marks a health check that only tests a connection. Its reply needn't name a cluster,
-// so a sidecar asks no replica. Otherwise slow misses would cause more calls to the replicas.
+// ProbeHeader marks a health check that only tests a connection. Its response needn't name a
+// cluster, so a sidecar asks no replica. Otherwise slow misses would cause more calls to the
+// replicas.
 const ProbeHeader = "consentd-probe"
 
-// LostWritesKey is the key in the metadata of a STALE that stands for consent.ErrLostWrites. It has
-// no reason of its own, because released clients know what to do after STALE.
+// LostWritesKey is the metadata key that marks a STALE error as consent.ErrLostWrites. There is no
+// separate reason, because released clients already handle STALE.
 const LostWritesKey = "lost_writes"
 
 // Error is an error of the API.
 type Error struct {
 	Reason consentv1.ErrorReason
 	Status
-	// Err is what errors.Is finds on the server, and for the reason in other processes. It is nil
-	// for errors that only HTTP has.
+	// Err is the sentinel that servers map to Reason, and that clients map Reason back to. It is
+	// nil for HTTP-only errors.
 	Err    error
 	Repeat Repeat
 }
 
 // Status is the status of a failed call.
 type Status struct {
-	Code code.Code // of gRPC
+	Code code.Code // gRPC status code
 	HTTP int
 }
 
-// The statuses of HTTP are those of google/rpc/code.proto, with one exception: clients repeat a
-// call after 429, which is useless for a message that is too large.
+// The HTTP statuses follow google/rpc/code.proto, except that an oversized message gets 413 instead
+// of 429, which clients would retry.
 var (
-	aborted            = Status{code.Code_ABORTED, http.StatusConflict}
-	alreadyExists      = Status{code.Code_ALREADY_EXISTS, http.StatusConflict}
-	cancelled          = Status{code.Code_CANCELLED, 499} // only proxies use it, so it has no name
+	aborted       = Status{code.Code_ABORTED, http.StatusConflict}
+	alreadyExists = Status{code.Code_ALREADY_EXISTS, http.StatusConflict}
+	// Nonstandard, so net/http has no constant.
+	cancelled          = Status{code.Code_CANCELLED, 499}
 	deadlineExceeded   = Status{code.Code_DEADLINE_EXCEEDED, http.StatusGatewayTimeout}
 	exhausted          = Status{code.Code_RESOURCE_EXHAUSTED, http.StatusTooManyRequests}
 	failedPrecondition = Status{code.Code_FAILED_PRECONDITION, http.StatusBadRequest}
@@ -85,12 +87,11 @@ var (
 	wrongMethod        = Status{code.Code_UNIMPLEMENTED, http.StatusMethodNotAllowed}
 )
 
-// Repeat says what may be repeated after an error.
+// Repeat is a set of flags that describe what can be retried after an error.
 type Repeat uint8
 
 const (
-	// Question means that a question may succeed a moment later, or on another replica. Questions
-	// change nothing, so repeating them is safe.
+	// Question means that a read may succeed a moment later, or on another replica.
 	Question Repeat = 1 << iota
 	// Write means that a write is worth a retry with the same request id.
 	Write
@@ -98,11 +99,10 @@ const (
 	Doubt
 )
 
-// Table has all errors of the API. It is searched from the top, because an error can wrap several:
-// the outcome of a write comes before its cause, and an error before the deadline that led to it.
+// Table lists all API errors. Order matters, because an error can wrap several sentinels: a write's
+// outcome precedes its cause, and a specific error precedes the deadline that led to it.
 //
-// Of several lines with one reason, the first has the error that other processes get. Of several
-// with one error, the first has its reason.
+// If several rows share a reason or an error, lookups use the first.
 var Table = []Error{
 	{consentv1.ErrorReason_OUTCOME_UNKNOWN, unavailable, consent.ErrOutcomeUnknown, Write | Doubt},
 	{consentv1.ErrorReason_OVERLOADED, exhausted, consent.ErrOverloaded, Question | Write},
@@ -110,7 +110,7 @@ var Table = []Error{
 	{consentv1.ErrorReason_RESTORING, unavailable, consent.ErrRestoring, Write},
 	{consentv1.ErrorReason_NOT_WRITTEN, unavailable, consent.ErrNotWritten, Write},
 	{consentv1.ErrorReason_NO_LEADER, unavailable, consent.ErrNoLeader, Question | Write},
-	{consentv1.ErrorReason_NO_LEADER, unavailable, consent.ErrUnreached, 0}, // of a forwarded call
+	{consentv1.ErrorReason_NO_LEADER, unavailable, consent.ErrUnreached, 0}, // forwarded calls
 	{consentv1.ErrorReason_STALE, unavailable, consent.ErrStale, Question | Write},
 	{consentv1.ErrorReason_SLOW_READER, exhausted, ErrSlowReader, Question | Write},
 	{consentv1.ErrorReason_NOT_READY, unavailable, consent.ErrNotReady, Question | Write},
@@ -155,18 +155,18 @@ var Table = []Error{
 var (
 	ErrUnreachable = WithText(consent.ErrNotReady, "no ready replica could be reached: try "+
 		"again, or run 'consentd cluster status'")
-	ErrInvalid           = errors.New("the request is invalid: correct it")
+	ErrInvalid           = errors.New("invalid request: check its fields")
 	ErrUnknownPermission = errors.New("the policy doesn't declare this permission: correct its " +
 		"name, or add it to the policy")
-	ErrDeadlineTooShort = errors.New("the deadline is shorter than a write takes to be in effect " +
+	ErrDeadlineTooShort = errors.New("the deadline is too short for the write to take effect " +
 		"everywhere: allow more time")
 	ErrUnauthenticated = errors.New("unknown caller: use a token or a certificate that is in the " +
 		"server's callers file")
 	ErrPermissionDenied = errors.New("the caller has no permission for this call: check its " +
 		"roles and tenants in the server's callers file")
 	ErrTooLarge      = errors.New("the message is too large: split it into several calls")
-	ErrUnimplemented = errors.New("the server doesn't know this method: compare the versions of " +
-		"client and server")
+	ErrUnimplemented = errors.New("the server doesn't implement this method: check the client " +
+		"and server versions")
 	ErrInternal = errors.New("internal error: see the server's log")
 
 	// ErrFutureTime is returned for a row of an import with a grant, or another event that isn't a
@@ -177,8 +177,8 @@ var (
 	ErrUnknownService = WithText(ErrUnimplemented, "unknown service: use one that server "+
 		"reflection lists, or the empty name")
 	// ErrSlowReader disconnects a near cache that doesn't keep up with the changes.
-	ErrSlowReader = WithText(ErrUnreachable, "this reader of changes was too slow, and was "+
-		"disconnected: watch again from its last position")
+	ErrSlowReader = WithText(ErrUnreachable, "the watcher was too slow, and was "+
+		"disconnected: resume from the last position")
 )
 
 // UnknownPermission returns an ErrUnknownPermission. It includes the name only if a policy could
@@ -217,9 +217,9 @@ func Named(reason string) *Error {
 	return For(consentv1.ErrorReason(consentv1.ErrorReason_value[reason]))
 }
 
-// After reports whether r holds for an error, or for one that it wraps.
+// After reports whether err, or an error that it wraps, has one of the flags in r.
 func (r Repeat) After(err error) bool {
-	if errors.Is(err, consent.ErrLostWrites) { // the only STALE that doesn't pass by itself
+	if errors.Is(err, consent.ErrLostWrites) { // the only STALE that isn't transient
 		return false
 	}
 	return slices.ContainsFunc(Table, func(e Error) bool {
@@ -227,7 +227,7 @@ func (r Repeat) After(err error) bool {
 	})
 }
 
-// WithText returns an error that wraps err, and has a text of its own.
+// WithText returns an error that wraps err, but replaces its message.
 func WithText(err error, text string) error { return &textError{text, err} }
 
 type textError struct {

@@ -14,9 +14,9 @@ var (
 	ErrForeignServer = errors.New("the server is a clone, or belongs to another cluster")
 )
 
-// WrongPort is the cause if something else answers than consentd's API.
+// WrongPort describes a connection to something other than consentd's API.
 const WrongPort = "this isn't consentd's API, or it requires TLS: use a --listen address, not " +
-	"one of --raft-listen or --ops-listen, and TLS at both ends or at none"
+	"--raft-listen or --ops-listen, and enable TLS on both sides or neither"
 
 // ConnectionCause returns why a server couldn't be reached, without gRPC's own text around it. It
 // returns other messages unchanged.
@@ -30,7 +30,8 @@ func ConnectionCause(message string) string {
 		return parts[len(parts)-1]
 	}
 
-	// Without an error of HTTP/2, the server has refused the certificate, or is silent.
+	// A preface error that isn't from HTTP/2 means that the server rejected the certificate, or is
+	// silent.
 	_, cause, found := strings.Cut(message, "error reading server preface: ")
 	if found && strings.Contains(cause, "http2: ") {
 		return WrongPort

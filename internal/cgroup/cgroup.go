@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// mountPoint has the hierarchy of version 2, or a directory for each hierarchy of version 1.
+// mountPoint is the root of the cgroup v2 hierarchy, and the parent of the v1 hierarchies.
 const mountPoint = "sys/fs/cgroup"
 
 // Group is a control group that contains the process.
 type Group struct {
-	Dir      string // has the group's files; relative to the root of the file system
+	Dir      string // the group's directory, relative to the file system root
 	IsV2     bool
-	IsParent bool // it is above the process's own group
+	IsParent bool // the group is an ancestor of the process's own group
 }
 
 // Find returns the groups in which a controller, such as "memory", may limit the process: its own

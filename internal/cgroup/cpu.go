@@ -14,8 +14,8 @@ type CPUQuota struct {
 	Period time.Duration
 }
 
-// ReadCPUQuota returns a quota that fits into those of all groups of the process: their fewest
-// cores, and their shortest period. It ignores quotas that the machine's cores can't exceed.
+// ReadCPUQuota returns the tightest CPU quota of the process's cgroups: the minimum cores and the
+// minimum period. It ignores quotas of machineCores or more.
 func ReadCPUQuota(root fs.FS, machineCores int) CPUQuota {
 	var tightest CPUQuota
 	for _, group := range Find(root, "cpu") {
@@ -53,8 +53,8 @@ const (
 	maxPeriod = 1_000_000
 )
 
-// parseCPUQuota parses two numbers of microseconds. Other texts, such as "max" or "-1", mean no
-// quota.
+// parseCPUQuota parses a quota and a period in microseconds. Other values, such as "max" or "-1",
+// mean no quota.
 func parseCPUQuota(quotaText, periodText string) CPUQuota {
 	quota, err := strconv.ParseInt(quotaText, 10, 64)
 	if err != nil || quota < minQuota {

@@ -1,5 +1,5 @@
-// Package comparison counts the people whose answers a change of a policy or of records turns into
-// others.
+// Package comparison counts the people whose answers are affected by a change to a policy or to
+// records.
 package comparison
 
 import (
@@ -9,13 +9,13 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Comparison counts the people whose answers are others after a change of a policy or of records.
-// Add has to be called for each person. A permission that a policy doesn't declare is denied.
+// Comparison counts the people whose answers differ after a change to a policy or to records. Call
+// Add for each person. An undeclared permission is treated as denied.
 type Comparison struct {
-	Compared int64            // people
-	Opened   People           // who become allowed something that was denied
-	Flips    map[Flip]People  // with another decision, by permission
-	Retitled map[string]int64 // who consented to the former title of a permission: see New
+	Compared int64            // number of people compared
+	Opened   People           // people who gain at least one permission
+	Flips    map[Flip]People  // people affected by each kind of change
+	Retitled map[string]int64 // per permission, people who consented under its old title
 	pairs    []comparedPermission
 }
 
@@ -28,7 +28,7 @@ type Flip struct {
 // People is a number of people. Each id with a record counts as one.
 type People struct {
 	Number  int64 `json:"people"`
-	Refused int64 `json:"refused"` // those of them who opted out of something
+	Refused int64 `json:"refused"` // how many of them have an opt-out
 }
 
 func (c People) with(saidNo bool) People {
@@ -47,7 +47,7 @@ func (c People) String() string {
 	return fmt.Sprintf("%d people", c.Number)
 }
 
-// Opening says how many people become allowed something.
+// Opening describes the people as newly allowed, for command output.
 func (c People) Opening() string {
 	switch {
 	case c.Number == 1 && c.Refused == 1:
@@ -60,7 +60,7 @@ func (c People) Opening() string {
 	return fmt.Sprintf("%s become allowed; %d of them had opted out of something", c, c.Refused)
 }
 
-// MostPermissive is the question with the most allowed answers.
+// MostPermissive returns the check parameters that allow the most.
 func MostPermissive() consent.Question {
 	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 }
@@ -70,7 +70,7 @@ type comparedPermission struct {
 	name     string
 	from, to *consent.Permission
 	isSame   bool
-	retitled bool // without a new notice, so that consents to the former title go on
+	retitled bool // the title changed without a new notice, so old consents stay valid
 }
 
 // New begins a comparison between two policies, which may be the same. Each is bound to the
@@ -105,9 +105,9 @@ func (c *Comparison) addPair(name string, from, to *consent.Policy) {
 	c.pairs = append(c.pairs, p)
 }
 
-// Add compares the answers to a person's record before and after the change, which may be the same.
-// An answer that stays the same is compared once more for MostPermissive. Add returns the first
-// permission that becomes allowed, or "".
+// Add compares a person's answers before and after the change. The two records may be equal. If an
+// answer doesn't change for q, it is also compared for MostPermissive. Add returns the first newly
+// allowed permission, or "".
 func (c *Comparison) Add(
 	before, after consent.Record, q consent.Question, now consent.Time,
 ) (opened string) {

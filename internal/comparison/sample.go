@@ -15,8 +15,8 @@ func (f Fraction) Scale(count int64) int64 { return int64(math.Round(float64(cou
 // missProbability is the chance of a miss that MayMiss accepts.
 const missProbability = 0.05
 
-// MayMiss returns the number of ids up to which a change may be missing from a partial sample. A
-// sample misses n ids with the probability (1-f)^n. The result is at least 1.
+// MayMiss returns the smallest number of affected ids that a partial sample detects with 95%
+// probability. A sample misses n ids with probability (1-f)^n. The result is at least 1.
 func (f Fraction) MayMiss() int64 {
 	return int64(math.Ceil(math.Log(missProbability) / math.Log1p(-float64(f))))
 }

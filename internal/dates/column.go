@@ -1,5 +1,5 @@
-// Package dates reads times in the formats that tools, spreadsheets and people write. A column of
-// them shows the order of day and month.
+// Package dates parses timestamps in the formats that tools, spreadsheets and people write. It
+// infers the order of day and month from a whole column.
 package dates
 
 import (
@@ -14,43 +14,44 @@ import (
 // Order is the order of day and month in numeric dates.
 type Order uint8
 
-// The orders.
+// Date orders.
 const (
 	UnknownOrder Order = iota
 	DayFirst
 	MonthFirst
 )
 
-// Time is a time as it is written.
+// Time is a parsed timestamp whose zone may be unknown.
 type Time struct {
-	Clock     time.Time      // what the clock showed, as if it were in UTC
-	Precision time.Duration  // of the text; 0 for a whole day
-	Zone      *time.Location // nil if the text names none
+	Clock     time.Time      // wall-clock time, stored as UTC
+	Precision time.Duration  // precision of the input; 0 for a date without a time
+	Zone      *time.Location // nil if the input has no zone
 }
 
-// Error is the reason why a text isn't read as a time. Its message directly follows the text.
+// Error is a parse error. Its message is a suffix, to be appended to the invalid value.
 type Error string
 
 func (e Error) Error() string { return string(e) }
 
-// The errors.
+// Parse errors.
 const (
 	// ErrNoDate is returned for a placeholder that tools write for a missing date: 0000-00-00, the
 	// first day of Unix time, of spreadsheets or of Go, or the year 9999.
 	ErrNoDate Error = " is a placeholder, not a date"
-	// ErrUnknownOrder is returned for a date that may be two days. The order of the column helps.
-	ErrUnknownOrder Error = ": day and month can't be told apart"
-	// ErrNoTime is returned for anything else than a time.
-	ErrNoTime Error = " is no time: write it as 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or " +
+	// ErrUnknownOrder is returned for an ambiguous date, such as 05/06/2023. Column.Stated resolves
+	// it.
+	ErrUnknownOrder Error = ": ambiguous day and month"
+	// ErrNoTime is returned for a value that isn't a timestamp.
+	ErrNoTime Error = " isn't a valid time: use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or " +
 		"25.05.2019 10:11"
 
-	errNoSuchDay  Error = " is no time: there is no such day"
-	errBothOrders Error = ": day and month can't be told apart, because the column holds dates " +
-		"of both orders: write them as 2023-05-25"
-	errShortened Error = " was shortened by a spreadsheet: give the column a date format there, " +
+	errNoSuchDay  Error = " isn't a valid time: no such day"
+	errBothOrders Error = ": ambiguous day and month, because the column mixes both " +
+		"orders: write dates as 2023-05-25"
+	errShortened Error = " was rounded by a spreadsheet: format the column as dates, " +
 		"and save it again"
-	errMixedSerial Error = " may be a spreadsheet's number for a day, but the column holds other " +
-		"values too: give it a date format there, and save it again"
+	errMixedSerial Error = " may be a spreadsheet serial date, but the column has other " +
+		"values too: format the column as dates, and save it again"
 )
 
 // orderSet is a set of possible orders of a numeric date.
@@ -78,7 +79,7 @@ type Column struct {
 	Stated Order
 	// HasClock is set if a value has a time of day.
 	HasClock bool
-	// LacksZone is set if a value has a time of day without a zone, and is no placeholder.
+	// LacksZone is set if a value other than a placeholder has a time of day, but no zone.
 	LacksZone bool
 
 	now                time.Time // distinguishes 31-05-23 from a day in 2031
@@ -172,10 +173,10 @@ func (c *Column) Read(text string) (read Time, err error) {
 	return read, err
 }
 
-// Parse reads a time that is in no column.
+// Parse parses a standalone timestamp.
 func Parse(text string) (Time, error) { return NewColumn(UnknownOrder).readText(text) }
 
-// IsDate reports whether a text is a date with separators, and not only digits.
+// IsDate reports whether a string is a date with separators, and not only digits.
 func IsDate(text string) bool {
 	written, ok := parse(text)
 	return ok && !written.compact && written.candidates(time.Time{}).orders() != 0
@@ -231,7 +232,8 @@ type number struct {
 
 func (n number) isZero() bool { return strings.Trim(n.whole+n.fraction, "0") == "" }
 
-// parseNumber splits a text that consists of a single number, and returns false for any other text.
+// parseNumber splits a string that consists of a single number, and returns false for any other
+// text.
 func parseNumber(text string) (n number, ok bool) {
 	mantissa, exponent, isScientific := strings.Cut(strings.ToUpper(text), "E")
 	whole, fraction, isSplit := strings.Cut(strings.Replace(mantissa, ",", ".", 1), ".")
@@ -246,8 +248,8 @@ func hasOnlyDigits(text string) bool {
 	return text != "" && strings.Trim(text, "0123456789") == ""
 }
 
-// The day 0 of a spreadsheet's serial numbers, and the first number that is plausible in a list: 1
-// January 1995.
+// serialEpoch is day 0 of a spreadsheet's serial dates. minSerial, 1 January 1995, is the earliest
+// plausible one.
 var serialEpoch = time.Date(1899, 12, 30, 0, 0, 0, 0, time.UTC)
 
 const minSerial = "34700"
@@ -278,7 +280,7 @@ func (c *Column) readNumber(n number) (Time, error) {
 		return readSerial(n), nil
 	}
 
-	// Phone numbers have as many digits as Unix times, but mean a later year.
+	// A phone number can have as many digits as a Unix time, but would be far in the future.
 	unit := unixUnits[len(n.whole)]
 	count, err := strconv.ParseInt(n.whole, 10, 64)
 	if unit > 0 && err == nil && n.whole[0] != '0' {
@@ -303,7 +305,7 @@ func (c *Column) readNumber(n number) (Time, error) {
 
 // part returns the fraction of a unit.
 func (n number) part(unit time.Duration) time.Duration {
-	part, _ := strconv.ParseFloat("0."+n.fraction, 64) // of digits only
+	part, _ := strconv.ParseFloat("0."+n.fraction, 64) // the fraction has only digits
 	return time.Duration(part * float64(unit))
 }
 
@@ -318,7 +320,7 @@ func readSerial(n number) Time {
 	const day = 24 * time.Hour
 	at := n.part(day)
 	precision := time.Duration(float64(day) * math.Pow10(-len(n.fraction)))
-	// Trailing zeros are omitted: .25 is 6:00, and .4244 is some second in a range of nine.
+	// Trailing zeros are omitted: .25 is exactly 6:00, but .4244 is precise only to nine seconds.
 	for _, unit := range []time.Duration{time.Second, time.Minute} {
 		rounded := at.Round(unit)
 		if (rounded-at).Abs() <= min(precision, time.Second/10)+time.Millisecond &&

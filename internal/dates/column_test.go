@@ -99,21 +99,21 @@ func TestDateFormats(t *testing.T) {
 
 func TestInvalidDates(t *testing.T) {
 	for want, values := range map[string][]string{
-		"can't be told apart": {"01/02/2023", "1/2/2023 10:11", "01-02-2023", "1/2/23",
+		"ambiguous day and month": {"01/02/2023", "1/2/2023 10:11", "01-02-2023", "1/2/23",
 			"25-05-23", "01 02 2023"},
 		"no such day": {"31/02/2026 12:00", "2026-02-30", "2026-13-01", "32.01.2026",
 			"30 Feb 2026", "Fri, 25 May 2023", "13/13/2023"},
 		"is a placeholder, not a date": {"0", "0000-00-00", "0000-00-00 00:00:00", "00.00.0000",
 			"1970-01-01", "1970-01-01 00:00:00", "1970-01-01T00:00:00Z", "0001-01-01T00:00:00Z",
 			"0001-01-01 00:00:00 +0000 UTC", "00/01/1900", "9999-12-31 23:59:59"},
-		"is no time: write": {"########", "now", "2023", "2023-05", "May 2023", "25 May",
+		"isn't a valid time: use": {"########", "now", "2023", "2023-05", "May 2023", "25 May",
 			"jui 25 2023", "25052023", "4711", "99999", "12", "-", "n/a", "+491713920001",
 			"491713920001", "01713920001", "1.2.3.4", "192.0.2.1", "2023-05-25 25:00",
 			"2023-05-25 10:60", "2023-05-25 24:01", "2023-05-25 15:11 AM", "2023-05-25 0:11 PM",
 			"2023-05-25 10:11 IST", "2023-05-25 10:11 +2500", "2023-05-25 10:11 (soon)",
 			"2023-W21-4", "2023-05-25 10:11 10:12", "25/05/2023/1", "yes", "anna@example.com",
 			strings.Repeat("1 ", 200)},
-		"shortened by a spreadsheet": {"1.68501E+12", "1,68501E+12"},
+		"rounded by a spreadsheet": {"1.68501E+12", "1,68501E+12"},
 	} {
 		for _, value := range values {
 			got, err := newTestColumn(UnknownOrder, value).Read(value)
@@ -238,7 +238,7 @@ func TestDateFormatsRoundTrip(t *testing.T) {
 					continue // names of zones are few
 				}
 				got, err := column.Read(text)
-				if err != nil && !certain && strings.Contains(err.Error(), "told apart") {
+				if err != nil && !certain && strings.Contains(err.Error(), "ambiguous day") {
 					continue
 				}
 				want := Time{Clock: at.UTC(), Precision: got.Precision}

@@ -110,8 +110,8 @@ func (p *parsedDate) candidates(now time.Time) *candidateDays {
 	return &days
 }
 
-// preferPast removes the days in the future, unless no day would be left. Nobody has consented in
-// 2031 yet, if the date may be another one.
+// preferPast removes future candidates, unless none would be left. Consents are given in the past,
+// so 31-05-23 isn't read as 2031.
 func (d *candidateDays) preferPast(now time.Time) {
 	past := *d
 	for i, day := range past {
@@ -136,7 +136,7 @@ func (p *parsedDate) day(year, month, day datePart) (time.Time, bool) {
 	y := year.number
 	if year.digits == 2 {
 		y += 1900
-		if year.number < 69 { // the pivot of POSIX
+		if year.number < 69 { // the POSIX pivot year
 			y += 100
 		}
 	}
@@ -146,7 +146,7 @@ func (p *parsedDate) day(year, month, day datePart) (time.Time, bool) {
 	return at, exists && (p.weekday == 0 || p.weekday%7 == int(at.Weekday()))
 }
 
-// parse splits a text into the parts of a date, a time of day and a zone, in any order. It
+// parse splits a string into the parts of a date, a time of day and a zone, in any order. It
 // returns false if the text contains anything else.
 func parse(text string) (p parsedDate, ok bool) {
 	const longest = 100 // JavaScript's format has 60 bytes
@@ -170,7 +170,7 @@ func parse(text string) (p parsedDate, ok bool) {
 	return p, p.count == 3 && hasNumbers && p.applyMeridiem()
 }
 
-// nextDateField cuts the first field off a text. A field ends at a space, at a comma that isn't a
+// nextDateField cuts the first field off a string. A field ends at a space, at a comma that isn't a
 // decimal separator, and at a T between digits. Text in brackets is one field.
 func nextDateField(text string) (field, rest string) {
 	text = strings.TrimLeft(text, " ,")
@@ -204,7 +204,7 @@ func nextDateField(text string) (field, rest string) {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// cutDigits returns the number at the start of a text, its number of digits, and the rest of the
+// cutDigits returns the number at the start of a string, its number of digits, and the rest of the
 // text. It returns no digits for a number with more than nine.
 func cutDigits(text string) (number, digits int, rest string) {
 	for digits < len(text) && isDigit(text[digits]) {
@@ -241,8 +241,8 @@ func (p *parsedDate) addField(field string) bool {
 	return p.addZone(field)
 }
 
-// isClock reports whether a field that begins with a digit is a time of day. Without a colon it is
-// only one behind a complete date, because 10.11 may be a part of the date.
+// isClock reports whether a field that begins with a digit is a time of day. Without a colon, it
+// must follow a complete date, because 10.11 could be part of the date.
 func (p *parsedDate) isClock(field string) bool {
 	if strings.IndexByte(field, ':') > 0 {
 		return true
@@ -289,8 +289,8 @@ func (p *parsedDate) addParts(field string) bool {
 	return true
 }
 
-// cutDatePart cuts a number or the name of a month off a text. Any other word has neither a number
-// nor digits.
+// cutDatePart cuts a number or the name of a month off a string. Any other word has neither a
+// number nor digits.
 func cutDatePart(text string) (part datePart, rest string) {
 	part.number, part.digits, rest = cutDigits(text)
 	if part.digits > 0 {
@@ -380,7 +380,7 @@ func (p *parsedDate) cutClock(field string) (clock clockTime, rest string, ok bo
 	return clock, rest, true
 }
 
-// addFraction adds the fraction of a second at the start of a text, if any, and returns the rest.
+// addFraction adds the fraction of a second at the start of a string, if any, and returns the rest.
 func (p *parsedDate) addFraction(text string) (rest string) {
 	if len(text) < 2 || strings.IndexByte(".,", text[0]) < 0 || !isDigit(text[1]) {
 		return text
@@ -429,7 +429,7 @@ func (p *parsedDate) applyMeridiem() bool {
 	return true
 }
 
-// normalizeWord returns a word in lower case, without accents and dots.
+// normalizeWord returns a word in lowercase, without accents and dots.
 func normalizeWord(word string) string {
 	if strings.ContainsFunc(word, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		word = strings.Map(func(r rune) rune {
@@ -537,7 +537,7 @@ func (p *parsedDate) addZone(text string) bool {
 	case known && sign < 0:
 		offset = hours * 3600
 	default:
-		// An unknown abbreviation adds nothing, and is only accepted behind a zone.
+		// An unknown abbreviation is ignored if it follows a zone, and rejected otherwise.
 		isAbbreviation := len(name) >= 2 && len(name) <= 5 &&
 			strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
 		return p.zone != nil && isAbbreviation

@@ -1,5 +1,5 @@
-// Package daystart has the time at which a day begins in each country. It doesn't use the tz
-// database, which may differ between the machines of replicas.
+// Package daystart computes local midnight for each country. It doesn't use the tz database, which
+// may differ between replicas.
 package daystart
 
 import (
@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// zones has the difference of each country from UTC, and a * if it has the summer time of the
-// European Union. There the difference is exact for the mainland. Elsewhere it is the lowest
-// standard time of the country's zones since 2000, so that no day begins too early.
+// zones lists each country's UTC offset. A * marks EU daylight saving time, and the offset is then
+// exact for the mainland. Other countries have their lowest standard offset since 2000, so that no
+// day begins too early.
 const zones = "" +
 	"AD+0100*AE+0400 AF+0430 AG-0400 AI-0400 AL+0100*AM+0400 AO+0100 AQ-0400 AR-0400 AS-1100 " +
 	"AT+0100*AU+0800 AW-0400 AX+0200*AZ+0400 BA+0100*BB-0400 BD+0600 BE+0100*BG+0200*BH+0300 " +

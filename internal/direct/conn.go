@@ -52,7 +52,7 @@ var (
 type Conn struct {
 	socket   net.Conn
 	codec    wire.Codec
-	maxBytes uint32 // of a received message
+	maxBytes uint32 // size limit for received messages
 
 	reader   *bufio.Reader
 	received []byte // the part of the next message that has arrived, with its length

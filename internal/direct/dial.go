@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// header asks for a key, and has the key in the response.
+	// header requests a key, and carries it in the response.
 	header = "consentd-direct"
 	// preface begins a connection. Its first byte differs from those of HTTP/2 and TLS.
 	preface = "consentd direct 1\n"
@@ -34,8 +34,8 @@ func Key(headers metadata.MD) string {
 	return ""
 }
 
-// Dial opens a connection for the stream with the key, and returns once the server has accepted it.
-// The context is that of the stream: when it ends, the connection is closed.
+// Dial opens a direct connection for the stream with the given key, and waits until the server
+// accepts it. ctx is the stream's context: the connection is closed when it ends.
 func Dial(ctx context.Context, path, key string) (*Conn, error) {
 	socket, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	if err != nil {

@@ -61,15 +61,15 @@ func isPlainSocket(ctx context.Context) bool {
 	return credentials.CheckSecurityLevel(from.AuthInfo, credentials.IntegrityOnly) != nil
 }
 
-// newKey returns a key that nobody can guess, because it stands for the credentials of its stream.
+// newKey returns an unguessable key. The key grants the same access as its stream's credentials.
 func newKey() string {
 	var random [keyBytes / 2]byte
 	_, _ = rand.Read(random[:]) // it never fails
 	return hex.EncodeToString(random[:])
 }
 
-// Credentials returns credentials that take the direct connections away from gRPC, and leave the
-// others to next, which may be nil.
+// Credentials returns credentials that divert direct connections from gRPC, and pass all others to
+// next, which may be nil.
 func (s *Server) Credentials(
 	next credentials.TransportCredentials,
 ) credentials.TransportCredentials {
@@ -85,7 +85,7 @@ type dispatcher struct {
 	server *Server
 }
 
-// ServerHandshake implements credentials.TransportCredentials. gRPC limits its time.
+// ServerHandshake implements credentials.TransportCredentials. gRPC sets its deadline.
 func (d dispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	_, isUnix := raw.(*net.UnixConn)
 	raw = rawconn.Wrap(raw)

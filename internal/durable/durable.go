@@ -19,7 +19,7 @@ import (
 // TemporarySuffix ends the names of incomplete files.
 const TemporarySuffix = ".tmp"
 
-// WriteFile creates or replaces a file. A crash leaves the old or the new file, complete.
+// WriteFile atomically creates or replaces a file.
 func WriteFile(fs vfs.FS, dir, name string, contents []byte) error {
 	path := fs.PathJoin(dir, name)
 	temporary := path + TemporarySuffix
@@ -103,7 +103,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 
 // ManifestFS makes the names of Pebble's manifests durable. Pebble syncs a new manifest, then
 // updates its marker, and syncs the directory only afterwards. A power loss in between may keep the
-// marker and lose the manifest's name, and the database can't be opened any more. Common Linux file
+// marker and lose the manifest's name, and the database can't be opened anymore. Common Linux file
 // systems keep this order, but it isn't guaranteed.
 type ManifestFS struct{ vfs.FS }
 
@@ -137,16 +137,15 @@ func (f *manifestFile) Sync() error {
 	return nil
 }
 
-// ownedFS gives new files and directories an owner.
+// ownedFS sets the owner of new files and directories.
 type ownedFS struct {
 	vfs.FS
-	base        string // a directory with all of them
+	base        string // directory that contains all affected paths
 	user, group int
 }
 
-// KeepOwner returns a file system for a directory, which needn't exist. If the process is root's
-// and the directory isn't, all that the process creates there belongs to the directory's owner,
-// whose server couldn't open it otherwise.
+// KeepOwner returns a file system for dir, which needn't exist. If the process runs as root and
+// another user owns dir, new files get that owner. The server couldn't open them otherwise.
 func KeepOwner(disk vfs.FS, dir string) vfs.FS {
 	if os.Geteuid() != 0 || vfs.Root(disk) != vfs.Default {
 		return disk
@@ -166,10 +165,10 @@ func KeepOwner(disk vfs.FS, dir string) vfs.FS {
 	return ownedFS{FS: disk, base: dir, user: user, group: group}
 }
 
-// give changes the owner of a path. It never follows a link out of the directory, whose owner could
-// have placed it there to get a file of root's. A file system without owners returns an error, and
-// needs no change.
-func (o ownedFS) give(path string) {
+// chown changes the owner of a path. It never follows a symlink out of the directory, because the
+// directory's owner could plant one to take over a root-owned file. Errors are ignored, because
+// some file systems have no owners.
+func (o ownedFS) chown(path string) {
 	root, err := os.OpenRoot(o.base)
 	if err != nil {
 		return
@@ -185,7 +184,7 @@ func (o ownedFS) Unwrap() vfs.FS { return o.FS }
 func (o ownedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := o.FS.Create(name, category)
 	if err == nil {
-		o.give(name)
+		o.chown(name)
 	}
 	return f, err
 }
@@ -193,7 +192,7 @@ func (o ownedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, 
 func (o ownedFS) Lock(name string) (io.Closer, error) {
 	lock, err := o.FS.Lock(name)
 	if err == nil {
-		o.give(name)
+		o.chown(name)
 	}
 	return lock, err
 }
@@ -208,7 +207,7 @@ func (o ownedFS) MkdirAll(dir string, mode os.FileMode) error {
 	}
 	err := o.FS.MkdirAll(dir, mode)
 	for _, path := range created {
-		o.give(path)
+		o.chown(path)
 	}
 	return err
 }

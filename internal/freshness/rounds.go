@@ -10,36 +10,34 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Rounds lets callers wait for a proof that a local copy of the state is the newest. Callers may
-// share a round that hasn't begun yet. One that has begun is of no use to them, because its proof
-// may be older than their call.
+// Rounds batches callers that wait for a freshness proof. Callers share the next round. They can't
+// join a running round, because its proof may predate their call.
 type Rounds struct {
 	Requested chan struct{} // holds one request for a round
 
 	mu    sync.Mutex
-	next  *Round // it hasn't begun yet
+	next  *Round // the round that new callers join
 	ended bool
 }
 
 // Round is an attempt to prove that the state is the newest.
 type Round struct {
 	Done chan struct{}
-	Err  error // valid once Done is closed; nil for a proof
+	Err  error // valid once Done is closed; nil on success
 }
 
-// NewRounds returns Rounds without a request.
+// NewRounds returns an idle Rounds.
 func NewRounds() *Rounds { return &Rounds{Requested: make(chan struct{}, 1), next: newRound()} }
 
 func newRound() *Round { return &Round{Done: make(chan struct{})} }
 
-// End wakes the callers that wait for the round. The error is nil for a proof.
+// End wakes the round's waiters. err is nil if freshness was proven.
 func (r *Round) End(err error) {
 	r.Err = err
 	close(r.Done)
 }
 
-// Begin returns the round that begins now, and that the caller must end. Callers of Wait that come
-// later wait for the next round.
+// Begin starts a round, which the caller must end. Later calls of Wait join the next round.
 func (r *Rounds) Begin() *Round {
 	r.mu.Lock()
 	defer r.mu.Unlock()

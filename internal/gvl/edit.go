@@ -18,7 +18,7 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-var errLayout = errors.New("the layout of the key tcf isn't supported: write tcf and vendors as " +
+var errLayout = errors.New("unsupported layout of the tcf key: write tcf and vendors as " +
 	"indented lines of key: value, with ordinary line breaks")
 
 // editor changes the lines of a valid policy. Encoding the whole document again would lose its
@@ -27,10 +27,10 @@ type editor struct {
 	lines []string // without line breaks
 }
 
-// pair is a key with its value, and the lines that they take.
+// pair is a YAML key and value, with their line range.
 type pair struct {
 	key, value *yaml.Node
-	first, end int // indexes of lines; the comments and empty lines behind the value are left out
+	first, end int // line indexes, excluding trailing comments and blank lines
 }
 
 func (p pair) indent() int { return p.key.Column - 1 }
@@ -68,8 +68,8 @@ func (e *editor) replace(first, end int, lines []string) {
 	e.lines = slices.Replace(e.lines, first, end, lines...)
 }
 
-// prepareVendors gives tcf.vendors a line of its own, with one line or more for each entry below.
-// It also returns the document's indentation per level.
+// prepareVendors converts tcf.vendors to a block mapping, and creates it if necessary. It also
+// returns the document's indentation per level.
 func (e *editor) prepareVendors() (vendors pair, step int, err error) {
 	// Each round makes one change, after which the positions have to be read again.
 	const rounds = 4
@@ -115,7 +115,7 @@ func (e *editor) prepareVendors() (vendors pair, step int, err error) {
 
 func spaces(n int) string { return strings.Repeat(" ", n) }
 
-// pairs returns the pairs of a mapping. Their lines are right only if it isn't in braces.
+// pairs returns the pairs of a mapping. Their line ranges are valid only for a block mapping.
 func (e *editor) pairs(of pair) []pair {
 	content := of.value.Content
 	pairs := make([]pair, 0, len(content)/2)
@@ -147,14 +147,14 @@ func (e *editor) find(in pair, key string) (pair, bool) {
 	return pair{}, false
 }
 
-// unfoldDocument gives each top key of a document in braces, such as JSON, a line of its own.
+// unfoldDocument converts the top level of a flow-style document, such as JSON, to block style.
 func (e *editor) unfoldDocument(root *yaml.Node) (err error) {
 	root.Style = 0
 	e.lines, err = encode(root, 0)
 	return err
 }
 
-// unfold turns a mapping in braces into indented lines.
+// unfold converts a flow mapping to block style.
 func (e *editor) unfold(p pair) error {
 	// The comments above and below the pair aren't in its lines, and stay where they are.
 	p.key.HeadComment, p.key.FootComment, p.value.FootComment = "", "", ""
@@ -240,8 +240,8 @@ func entryLine(indent int, change Change, comment string) string {
 	return strings.TrimRight(line, " ")
 }
 
-// versionNote is the end of the comment behind the key vendors. It only guards against a stale
-// download, so it is no key.
+// versionNote matches the GVL version in the comment after the vendors key. The version only guards
+// against a stale download, so it isn't a policy key.
 var versionNote = regexp.MustCompile(`(?m)^ +"?vendors"?: *#.*(GVL version (\d{1,9}))`)
 
 // notedVersion returns the version of the list that last changed a document, or 0.
@@ -252,7 +252,7 @@ func notedVersion(document []byte) (version int) {
 	return version
 }
 
-// withVersion returns the line of the key vendors with the version of a list, if that has one.
+// withVersion adds or updates the GVL version on the line of the vendors key, unless version is 0.
 func withVersion(line string, version int) string {
 	note := "GVL version " + strconv.Itoa(version)
 	switch at := versionNote.FindStringSubmatchIndex(line); {

@@ -49,18 +49,18 @@ func readList(t interface{ Fatal(...any) }, text string) *List {
 
 func TestReadRejectsOtherFiles(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                           "isn't complete JSON",
-		"<html>":                     "isn't complete JSON",
-		listText[:200]:               "isn't complete JSON",
+		"":                           "invalid or truncated JSON",
+		"<html>":                     "invalid or truncated JSON",
+		listText[:200]:               "invalid or truncated JSON",
 		`{"cmps": {"2": {"id": 2}}}`: "no vendors",
 		`{"vendors": {}}`:            "no vendors",
 		`{"vendors": [{"id": 8, "purposeIds": [1]}]}`:                 "no vendors",
 		`{"vendors": {"8": {"id": 8, "purposeIds": [1]}}}`:            "no vendors",
 		`{"gvlSpecificationVersion": 2}`:                              "outdated format 2",
-		`{"vendors": {"8": {"id": 9, "purposes": [1]}}}`:              `vendor "8": its id is 9`,
-		`{"vendors": {"70000": {"id": 70000, "purposes": [1]}}}`:      "from 1 to 65535",
+		`{"vendors": {"8": {"id": 9, "purposes": [1]}}}`:              `vendor "8": invalid id 9`,
+		`{"vendors": {"70000": {"id": 70000, "purposes": [1]}}}`:      "be 1 to 65535",
 		`{"vendors": {"8": {"id": 8, "purposes": "1"}}}`:              `vendor "8"`,
-		`{"vendors": {"8": {"id": 8, "deletedDate": "28 May 2026"}}}`: "isn't a date",
+		`{"vendors": {"8": {"id": 8, "deletedDate": "28 May 2026"}}}`: "invalid deletedDate",
 	} {
 		_, err := Read(strings.NewReader(text))
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -62,20 +62,20 @@ func Read(in io.Reader) (*List, error) {
 		return nil, err
 	}
 	if len(text) > maxListBytes {
-		return nil, fmt.Errorf("it is larger than %d MiB", maxListBytes>>20)
+		return nil, fmt.Errorf("file is larger than %d MiB", maxListBytes>>20)
 	}
 
 	var file listFile
 	if err := json.Unmarshal(bytes.TrimPrefix(text, []byte(byteOrderMark)), &file); err != nil {
-		return nil, fmt.Errorf("it isn't complete JSON in UTF-8 (%w)", err)
+		return nil, fmt.Errorf("invalid or truncated JSON (%w)", err)
 	}
 	if file.Specification != 0 && file.Specification < oldestSpecification {
-		return nil, fmt.Errorf("it has the outdated format %d, from before TCF 2.2",
+		return nil, fmt.Errorf("outdated format %d, which predates TCF 2.2",
 			file.Specification)
 	}
 
 	if file.Version < 0 || file.Version > vendorlines.LastVersion {
-		return nil, fmt.Errorf("its vendorListVersion is %d, and must be at most %d", file.Version,
+		return nil, fmt.Errorf("invalid vendorListVersion %d: must be 0 to %d", file.Version,
 			vendorlines.LastVersion)
 	}
 
@@ -87,7 +87,7 @@ func Read(in io.Reader) (*List, error) {
 }
 
 // errNoVendors guards against a wrong file, which would remove every vendor from a policy.
-var errNoVendors = errors.New("it has no vendors with purposes")
+var errNoVendors = errors.New("no vendors with purposes found")
 
 func readVendors(text json.RawMessage) (map[int]entry, error) {
 	var inFile map[string]json.RawMessage
@@ -118,7 +118,7 @@ func readVendor(key string, text json.RawMessage) (entry, error) {
 		return entry{}, err
 	}
 	if v.ID < 1 || v.ID > vendorlines.LastVendor || strconv.Itoa(v.ID) != key {
-		return entry{}, fmt.Errorf("its id is %d, and has to equal its key, from 1 to %d", v.ID,
+		return entry{}, fmt.Errorf("invalid id %d: must equal its key, and be 1 to %d", v.ID,
 			vendorlines.LastVendor)
 	}
 
@@ -131,14 +131,14 @@ func readVendor(key string, text json.RawMessage) (entry, error) {
 		return read, nil
 	}
 
-	// A policy has only the day, so the vendor is denied from its start.
+	// A policy stores only the date, so the vendor is denied from the start of that day.
 	day := v.Deleted
 	if at, err := time.Parse(time.RFC3339, v.Deleted); err == nil {
 		day = at.UTC().Format(time.DateOnly)
 	}
 	deleted, ok := vendorlines.ParseDate(day)
 	if !ok {
-		return entry{}, fmt.Errorf("its deletedDate %.40q isn't a date", v.Deleted)
+		return entry{}, fmt.Errorf("invalid deletedDate %.40q", v.Deleted)
 	}
 	read.Deleted = deleted
 	return read, nil

@@ -31,12 +31,12 @@ type Result struct {
 	Document []byte
 	Policy   *consent.Policy
 	Changes  []Change // ascending by id
-	Vendors  int      // in the updated policy
+	Vendors  int      // number of vendors in the updated policy
 	Outdated int      // vendors of the policy that weren't selected, and differ from the list
 }
 
 // ErrNoTCF is returned for a policy that doesn't use consent strings.
-var ErrNoTCF = errors.New("the policy has no key tcf at the top")
+var ErrNoTCF = errors.New("the policy has no top-level tcf key")
 
 // Update returns a policy with the list's entries of the selected vendors. A selected vendor that
 // the list lacks is removed. All other lines of the document stay. It returns a
@@ -52,8 +52,8 @@ func (l *List) Update(document []byte, selected Selection) (*Result, error) {
 
 	// A stale download would bring back purposes and vendors that are gone.
 	if noted := notedVersion(document); l.Version > 0 && l.Version < noted {
-		return nil, fmt.Errorf("the list has version %d, and the policy was updated from version "+
-			"%d: download the current list, or remove the comment behind vendors to go back",
+		return nil, fmt.Errorf("the list has version %d, but the policy was updated from version "+
+			"%d: download the current list, or remove the comment after vendors to downgrade",
 			l.Version, noted)
 	}
 
@@ -179,8 +179,8 @@ func isIdentical(a, b tcf.Registration) bool {
 	return isSame(a, b) && a.Since == b.Since && a.FlexibleSince == b.FlexibleSince
 }
 
-// verify returns the policy in an edited document, if that has the intended vendors and no other
-// change. The edit works on lines, and YAML has more spellings than it knows.
+// verify parses an edited document, and checks that only its vendors changed, as intended. The
+// editor works on lines, and doesn't handle every YAML syntax.
 func verify(original, edited []byte, vendors map[int]tcf.Registration) (*consent.Policy, error) {
 	policy, err := consent.ParsePolicy(edited)
 	if err != nil {

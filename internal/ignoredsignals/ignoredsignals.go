@@ -19,20 +19,20 @@ const maxKeys = 1024
 // Key identifies a signal that a policy can't use for a permission.
 type Key struct {
 	Tenant, Permission string
-	Signal             wire.SignalSet // one kind
+	Signal             wire.SignalSet // exactly one signal
 }
 
 // Counter counts the answers that ignored a signal, and logs the first of each key. The zero
 // value is ready, and it is safe for concurrent use.
 type Counter struct {
-	counts atomic.Pointer[map[Key]*atomic.Uint64] // copied for each new key
+	counts atomic.Pointer[map[Key]*atomic.Uint64] // copy-on-write
 	adding sync.Mutex
 
-	warnedOfVendors sync.Map // the names of tenants
+	warnedOfVendors sync.Map // set of tenant names
 }
 
-// WarnOfVendors is for a check that names vendors. It logs a warning once for each tenant whose
-// policy uses consent strings, and lacks the vendors' registrations.
+// WarnOfVendors warns once per tenant if the policy uses consent strings, but has no vendor
+// registrations. Call it for checks that list vendors.
 func (c *Counter) WarnOfVendors(log *slog.Logger, t *consent.Tenant) {
 	lacksVendors := t.Policy != nil && t.Policy.TCF != consent.TCF{} && t.Policy.Vendors == nil
 	if !lacksVendors {
@@ -108,7 +108,7 @@ func (c *Counter) addKey(log *slog.Logger, key Key) *atomic.Uint64 {
 	return grown[key]
 }
 
-// MissingKey returns the keys of a policy with which a permission uses some signals.
+// MissingKey returns the policy keys that a permission needs in order to use the ignored signals.
 func MissingKey(ignored wire.SignalSet) string {
 	switch {
 	case ignored == wire.SignalTCString:

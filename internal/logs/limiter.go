@@ -1,4 +1,5 @@
-// Package logs limits log lines, and passes the messages of libraries on to slog.
+// Package logs provides log rate limiting, a non-blocking log writer, and a slog adapter for
+// Pebble.
 package logs
 
 import (
@@ -56,20 +57,20 @@ func (l *Limiter) Allow(key string) bool {
 // logged at most once per ErrorInterval. A lasting one is always logged, because Update is called
 // regularly.
 type Stale struct {
-	message string // of the warning
+	message string // text of the warning
 	log     *slog.Logger
 	now     func() time.Time
 	limiter *Limiter
 	since   time.Time // start of the logged interruption; zero if there is none
 }
 
-// NewStale returns a Stale that writes to log. The message is that of the warning.
+// NewStale returns a Stale that warns with message.
 func NewStale(log *slog.Logger, message string, now func() time.Time) *Stale {
 	return &Stale{message: message, log: log, now: now, limiter: NewLimiter(ErrorInterval, now)}
 }
 
-// Update takes the reason why checks aren't answered and the start of the interruption, or nil
-// while they are answered.
+// Update reports the current state. why is nil while checks succeed. Otherwise it is the cause, and
+// since is the start of the interruption.
 func (s *Stale) Update(why error, since time.Time) {
 	switch {
 	case why != nil && s.since.IsZero() && s.limiter.Allow(""):
@@ -110,16 +111,16 @@ func (r *Remote) Warn(about net.Addr, message string, args ...any) {
 		append([]any{"remote", about.String()}, args...)...)
 }
 
-// Reader reads a file again and again, from one goroutine at a time. On a disk or mount that hangs,
-// a system call returns no error, and can't be canceled.
+// Reader guards periodic reads of a file against a hung disk or mount, where a system call blocks
+// and can't be canceled. It isn't safe for concurrent use.
 type Reader struct {
 	hasRead bool
 	running atomic.Bool
 }
 
-// Run calls read, and reports whether it has ended. It logs a file that hangs. It waits for the
-// first read as long as that takes, and gives up a later one after two seconds. Until that one has
-// ended, Run returns false at once.
+// Run calls read, and reports whether it finished. It logs a blocked read. It waits indefinitely
+// for the first read, and two seconds for later ones. While an abandoned read is still blocked, Run
+// returns false immediately.
 func (r *Reader) Run(log *slog.Logger, file string, read func()) bool {
 	if r.running.Swap(true) {
 		return false
@@ -136,7 +137,7 @@ func (r *Reader) Run(log *slog.Logger, file string, read func()) bool {
 			r.hasRead = true
 			return true
 		case <-time.After(wait):
-			log.Error("reading a file hangs", "file", file, "hint", "repair its disk or mount")
+			log.Error("file read is blocked", "file", file, "hint", "repair its disk or mount")
 			if r.hasRead {
 				return false
 			}

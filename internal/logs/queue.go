@@ -14,29 +14,28 @@ import (
 )
 
 const (
-	queueBytes    = 1 << 20                // of a Queue: some 5,000 lines
-	retryInterval = 100 * time.Millisecond // between two attempts to write to an output that fails
-	flushTimeout  = time.Second            // for the last lines of a process
+	queueBytes    = 1 << 20                // capacity of a Queue, about 5,000 lines
+	retryInterval = 100 * time.Millisecond // delay after a failed write
+	flushTimeout  = time.Second            // how long Flush waits
 )
 
-// ErrDropped is returned for a line that the log will never have.
-var ErrDropped = errors.New("the log accepts no more lines: its reader hangs, or it can't be " +
-	"written")
+// ErrDropped is returned for a dropped line.
+var ErrDropped = errors.New("log line dropped: the log output is blocked or failing")
 
-// Queue writes lines to an output that may hang or fail, such as a pipe or a file on a full disk.
-// Nobody waits for the output, except Flush.
+// Queue writes lines asynchronously to an output that may block or fail, such as a pipe or a file
+// on a full disk. Only Flush waits for the output.
 //
-// Without room, the newest lines are dropped, and a line in their place says how many. Dropping the
-// oldest would lose the beginning of an incident, and break a promise: a line that was accepted is
-// written, unless the process ends before. So whoever must not act without a log line writes it
-// first, and gives up on an error.
+// When the queue is full, new lines are dropped, and replaced by a count. Dropping the oldest would
+// lose the start of an incident, and break the guarantee that an accepted line is written unless
+// the process exits first. Audit logging relies on that: it logs before acting, and aborts on an
+// error.
 type Queue struct {
 	output io.Writer
 	format Format
 
 	mu      sync.Mutex
 	entries []queueEntry
-	size    int           // of the lines that aren't written yet, in bytes
+	size    int           // bytes not yet written
 	failing bool          // the output has returned an error, and no line was written since
 	written chan struct{} // closed once all entries are written; nil if there are none
 }
@@ -81,7 +80,7 @@ func (q *Queue) Write(line []byte) (int, error) {
 	return 0, ErrDropped
 }
 
-// add is called with the lock.
+// add appends an entry, and starts the writer if necessary. The caller holds the lock.
 func (q *Queue) add(e queueEntry) {
 	q.entries = append(q.entries, e)
 	if q.written == nil {
@@ -119,7 +118,7 @@ func (q *Queue) writeEntry(e queueEntry) (int, error) {
 		return q.output.Write(e.line)
 	}
 	record := slog.NewRecord(time.Now(), slog.LevelWarn, "dropped log lines", 0)
-	record.Add("lines", e.dropped, "hint", "look at what reads the log")
+	record.Add("lines", e.dropped, "hint", "check the log collector")
 	return 0, q.format(q.output, nil).Handle(context.Background(), record)
 }
 
@@ -151,7 +150,7 @@ func (h queueHandler) WithGroup(name string) slog.Handler {
 	return queueHandler{h.Handler.WithGroup(name), h.queue}
 }
 
-// Exit ends the process after the last lines of a logger are written, as Queue.Flush does it.
+// Exit flushes the logger's queue, if it has one, and exits the process.
 func Exit(log *slog.Logger, code int) {
 	if h, ok := log.Handler().(queueHandler); ok {
 		h.queue.Flush()
@@ -159,13 +158,12 @@ func Exit(log *slog.Logger, code int) {
 	os.Exit(code)
 }
 
-// Pebble passes the messages of a Pebble database on to slog. Those about flushes and compactions
-// get level debug.
+// Pebble adapts slog to pebble.Logger. Informational messages are logged at debug level.
 type Pebble struct {
 	Log    *slog.Logger
-	Prefix string // of each message
-	// Failed receives the error after which the database can't go on. The process ends afterwards.
-	// nil logs the error.
+	Prefix string // prepended to each message
+	// Failed is called with a fatal error before the process exits. If it is nil, the error is
+	// logged.
 	Failed func(error)
 }
 

@@ -12,10 +12,11 @@ import (
 type memoryGroup struct {
 	limit    int64
 	usage    int64 // without reclaimable memory; 0 if unknown
-	isParent bool  // it is above the process's own group
+	isParent bool  // the group is an ancestor of the process's own group
 }
 
-// readCgroups returns the process's group and its parents, as far as they have a memory limit.
+// readCgroups returns the process's cgroup and its ancestors, omitting those without a memory
+// limit.
 func readCgroups(root fs.FS) []memoryGroup {
 	var groups []memoryGroup
 	for _, found := range cgroup.Find(root, "memory") {
@@ -41,7 +42,7 @@ func readV2(root fs.FS, dir string) memoryGroup {
 	}
 
 	// The lists of file pages exclude tmpfs and shared memory, which can't be dropped.
-	stat := readFigures(root, dir+"/memory.stat")
+	stat := readStats(root, dir+"/memory.stat")
 	if len(stat) == 0 {
 		return memoryGroup{limit: limit}
 	}
@@ -53,7 +54,7 @@ func readV2(root fs.FS, dir string) memoryGroup {
 // readV1 reads a group of version 1. Its memory.usage_in_bytes includes the kernel's reclaimable
 // caches, and no file has their size. So the usage is the sum of what can't be dropped.
 func readV1(root fs.FS, dir string) memoryGroup {
-	stat := readFigures(root, dir+"/memory.stat")
+	stat := readStats(root, dir+"/memory.stat")
 
 	// The hierarchical limit includes parents that a container can't see.
 	own := readBytes(root, dir+"/memory.limit_in_bytes")
@@ -61,7 +62,7 @@ func readV1(root fs.FS, dir string) memoryGroup {
 	return memoryGroup{limit: limit, usage: stat["total_rss"] + stat["total_shmem"]}
 }
 
-// lowerLimit returns the lower of two limits, of which 0 stands for none.
+// lowerLimit returns the lower of two limits, where 0 means unlimited.
 func lowerLimit(a, b int64) int64 {
 	if a == 0 || b == 0 {
 		return max(a, b)
@@ -76,10 +77,10 @@ func softLimit(limits, name string) int64 {
 	return parseBytes(soft, 1)
 }
 
-// readFigures reads a file with lines such as "anon 4096" or "VmData:  4 kB". It returns the bytes
+// readStats reads a file with lines such as "anon 4096" or "VmData:  4 kB". It returns the bytes
 // by name.
-func readFigures(root fs.FS, name string) map[string]int64 {
-	figures := map[string]int64{}
+func readStats(root fs.FS, name string) map[string]int64 {
+	stats := map[string]int64{}
 	for line := range strings.Lines(readFile(root, name)) {
 		fields := strings.Fields(line)
 		if len(fields) < 2 {
@@ -90,9 +91,9 @@ func readFigures(root fs.FS, name string) map[string]int64 {
 		if fields[len(fields)-1] == "kB" {
 			unit = 1 << 10
 		}
-		figures[strings.TrimSuffix(fields[0], ":")] = parseBytes(fields[1], unit)
+		stats[strings.TrimSuffix(fields[0], ":")] = parseBytes(fields[1], unit)
 	}
-	return figures
+	return stats
 }
 
 // readBytes reads a file with one number of bytes.
@@ -100,11 +101,11 @@ func readBytes(root fs.FS, name string) int64 {
 	return parseBytes(strings.TrimSpace(readFile(root, name)), 1)
 }
 
-// maxBytes is more than any machine has, and small enough for sums. Version 1 of cgroups writes a
-// larger number for no limit.
+// maxBytes exceeds any real memory size, and can be summed without overflow. cgroup v1 reports a
+// larger number for "unlimited".
 const maxBytes = 1 << 56
 
-// parseBytes parses a number of units. It returns 0 for other texts, such as "max" or "unlimited".
+// parseBytes parses a number of units. It returns 0 for values such as "max" or "unlimited".
 func parseBytes(text string, unit int64) int64 {
 	number, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || number < 0 || number > maxBytes/unit {

@@ -62,12 +62,12 @@ const (
 	// usableTenths is the share of a cgroup's limit for the heap and the memory outside of it. The
 	// rest is for growth between two adjustments.
 	usableTenths = 9
-	// minGarbage is the least room for garbage. With less, the process would only collect.
+	// minGarbage is the minimum headroom for garbage. With less, the GC would run constantly.
 	minGarbage = 16 << 20
 )
 
-// HeapLimit returns the soft limit for the Go runtime that keeps the process within its cgroups and
-// resource limits now, and the limit that it follows from. It returns 0 without such a limit.
+// HeapLimit returns the Go soft memory limit that keeps the process within its cgroup and resource
+// limits, and the limit that determined it. It returns 0 if there is no limit.
 func HeapLimit(root fs.FS) (bytes int64, cause Limit) {
 	heap := readHeap()
 	return heap.softLimit(readLimits(root, heap))
@@ -79,7 +79,7 @@ func (h heapUsage) softLimit(limits []Limit) (bytes int64, cause Limit) {
 		var share int64
 		switch limit.Source {
 		case Machine:
-			// A neighbor that fills the machine for a moment mustn't slow down checks.
+			// A neighbor that fills the machine for a moment must not slow down checks.
 			continue
 		case Cgroup:
 			share = limit.Bytes/10*usableTenths - limit.outsideHeap

@@ -52,7 +52,7 @@ func Tightest(root fs.FS) Limit { return tightest(readLimits(root, readHeap())) 
 func Configured(root fs.FS) int64 {
 	groups := readCgroups(root)
 	if len(groups) == 0 {
-		return readFigures(root, "proc/meminfo")["MemTotal"]
+		return readStats(root, "proc/meminfo")["MemTotal"]
 	}
 
 	least := groups[0].limit
@@ -71,9 +71,9 @@ func tightest(limits []Limit) Limit {
 	})
 }
 
-// readLimits returns all limits of a process whose Go runtime has a heap.
+// readLimits returns all memory limits of the process, given its Go heap usage.
 func readLimits(root fs.FS, heap heapUsage) []Limit {
-	status := readFigures(root, "proc/self/status")
+	status := readStats(root, "proc/self/status")
 	resident := max(0, status["VmRSS"]-status["RssFile"])
 
 	var limits []Limit
@@ -95,7 +95,7 @@ func readLimits(root fs.FS, heap heapUsage) []Limit {
 		limits = append(limits, heap.mappingLimit(AddressSpace, status["VmSize"], limit))
 	}
 
-	machine := readFigures(root, "proc/meminfo")
+	machine := readStats(root, "proc/meminfo")
 	if available, isKnown := machine["MemAvailable"]; isKnown {
 		limits = append(limits, heap.sharedLimit(Machine, resident, available))
 	} else if total := machine["MemTotal"]; total > 0 {

@@ -77,7 +77,7 @@ func machine(available int64) texts {
 }
 
 func TestTightest(t *testing.T) {
-	type figures struct {
+	type stats struct {
 		source      Source
 		used, limit int64 // in MiB
 	}
@@ -85,34 +85,34 @@ func TestTightest(t *testing.T) {
 	tests := []struct {
 		name  string
 		files []texts
-		want  figures
+		want  stats
 	}{
-		{"nothing is known", nil, figures{}},
-		{"the machine", []texts{machine(900)}, figures{Machine, 100, 1000}},
+		{"nothing is known", nil, stats{}},
+		{"the machine", []texts{machine(900)}, stats{Machine, 100, 1000}},
 		{
 			"a machine without MemAvailable",
 			[]texts{{"proc/meminfo": "MemTotal: 1048576 kB\n"}},
-			figures{Machine, 100, 1024},
+			stats{Machine, 100, 1024},
 		},
 		{
 			"a container",
 			[]texts{memberOf("0::/\n"), groupV2("", gibibyte, 150), machine(9000)},
-			figures{Cgroup, 150, 1024},
+			stats{Cgroup, 150, 1024},
 		},
 		{
 			"a container on a full machine",
 			[]texts{memberOf("0::/\n"), groupV2("", gibibyte, 150), machine(50)},
-			figures{Machine, 100, 150},
+			stats{Machine, 100, 150},
 		},
 		{
 			"a group without a limit",
 			[]texts{memberOf("0::/\n"), groupV2("", "max\n", 150), machine(9000)},
-			figures{Machine, 100, 9100},
+			stats{Machine, 100, 9100},
 		},
 		{
 			"a group without counters",
 			[]texts{memberOf("0::/\n"), {"sys/fs/cgroup/memory.max": gibibyte}},
-			figures{Cgroup, 100, 1024},
+			stats{Cgroup, 100, 1024},
 		},
 		{
 			"memory.high",
@@ -120,7 +120,7 @@ func TestTightest(t *testing.T) {
 				memberOf("0::/a\n"), groupV2("/a", gibibyte, 150),
 				{"sys/fs/cgroup/a/memory.high": bytesLine(512)},
 			},
-			figures{Cgroup, 150, 512},
+			stats{Cgroup, 150, 512},
 		},
 		{
 			"a parent that neighbors have filled",
@@ -128,7 +128,7 @@ func TestTightest(t *testing.T) {
 				memberOf("0::/a/b\n"), groupV2("/a/b", gibibyte, 150),
 				groupV2("/a", bytesLine(8000), 7800),
 			},
-			figures{Cgroup, 100, 300},
+			stats{Cgroup, 100, 300},
 		},
 		{
 			"version 1 beside version 2",
@@ -136,37 +136,37 @@ func TestTightest(t *testing.T) {
 				memberOf("5:cpu:/x\n4:blkio,memory:/a\n0::/\n"),
 				groupV1("/a", gibibyte, gibibyte, 150), groupV1("", unlimitedV1, unlimitedV1, 5000),
 			},
-			figures{Cgroup, 150, 1024},
+			stats{Cgroup, 150, 1024},
 		},
 		{
 			"version 1 without a limit",
 			[]texts{memberOf("4:memory:/\n"), groupV1("", unlimitedV1, unlimitedV1, 150)},
-			figures{},
+			stats{},
 		},
 		{
 			"version 1 in a container, with the limit on an invisible parent",
 			[]texts{memberOf("4:memory:/ecs/task/app\n"), groupV1("", unlimitedV1, gibibyte, 150)},
-			figures{Cgroup, 150, 1024},
+			stats{Cgroup, 150, 1024},
 		},
-		{"no resource limits", []texts{rlimits("unlimited", "unlimited")}, figures{}},
+		{"no resource limits", []texts{rlimits("unlimited", "unlimited")}, stats{}},
 		{
 			"RLIMIT_DATA has less headroom than a lower limit",
 			[]texts{
 				rlimits("536870912", "unlimited"),
 				memberOf("0::/\n"), groupV2("", bytesLine(400), 150),
 			},
-			figures{DataSize, 300, 512},
+			stats{DataSize, 300, 512},
 		},
 		{
 			"RLIMIT_AS",
 			[]texts{rlimits("536870912", "2147483648")},
-			figures{AddressSpace, 2000, 2048},
+			stats{AddressSpace, 2000, 2048},
 		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			limit := tightest(readLimits(rootWith(tt.files...), heapUsage{}))
-			if got := (figures{limit.Source, limit.Used / mib, limit.Bytes / mib}); got != tt.want {
+			if got := (stats{limit.Source, limit.Used / mib, limit.Bytes / mib}); got != tt.want {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
 		})
@@ -265,7 +265,7 @@ func TestFiguresRoundTrip(t *testing.T) {
 			want[name] <<= 10
 		}
 
-		if got := readFigures(rootWith(texts{"file": text}), "file"); !maps.Equal(got, want) {
+		if got := readStats(rootWith(texts{"file": text}), "file"); !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})
@@ -276,16 +276,16 @@ func FuzzReadLimits(f *testing.F) {
 	f.Add("0::/a\n", "1000\n", "active_file 2000\n", "Max data size 5 5 bytes\n")
 	f.Add("4:memory:/../a\n", unlimitedV1, "total_rss -1\nVmRSS: 9223372036854775807 kB", "")
 	f.Add("0::\n:", "much", "MemAvailable: 0 kB\nRssFile: 9 kB", "Max address space")
-	f.Fuzz(func(t *testing.T, groups, number, figures, limits string) {
+	f.Fuzz(func(t *testing.T, groups, number, stats, limits string) {
 		files := texts{
 			"proc/self/cgroup": groups, "proc/self/limits": limits,
-			"proc/self/status": figures, "proc/meminfo": figures,
+			"proc/self/status": stats, "proc/meminfo": stats,
 		}
 		for _, dir := range []string{"", "a/", "memory/", "memory/a/"} {
 			for _, name := range []string{"max", "high", "current", "limit_in_bytes"} {
 				files["sys/fs/cgroup/"+dir+"memory."+name] = number
 			}
-			files["sys/fs/cgroup/"+dir+"memory.stat"] = figures
+			files["sys/fs/cgroup/"+dir+"memory.stat"] = stats
 		}
 
 		for _, limit := range readLimits(rootWith(files), heapUsage{retained: mib}) {

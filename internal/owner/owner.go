@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 )
 
-// Keep gives a file the owner and the group of the one that it replaces.
+// Keep copies the owner and group of a replaced file to f.
 func Keep(f *os.File, of fs.FileInfo) error {
 	now, err := f.Stat()
 	if err != nil {
@@ -21,8 +21,8 @@ func Keep(f *os.File, of fs.FileInfo) error {
 	return f.Chown(user, group)
 }
 
-// Inherit gives a new file the group of its directory, and its owner if this process is root's. It
-// does nothing if that is impossible.
+// Inherit gives a new file its directory's group, and its directory's owner if the process runs as
+// root. Errors are ignored.
 func Inherit(f *os.File) {
 	dir, err := os.Stat(filepath.Dir(f.Name()))
 	if err != nil {

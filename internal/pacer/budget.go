@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// budgetShare is the share of a CPU quota up to which bulk work fills the process's CPU use.
-	// The rest is for bursts of checks, and for the garbage collector.
+	// budgetShare is the fraction of the CPU quota above which bulk work is delayed. The rest is
+	// reserved for bursts of checks and for the garbage collector.
 	budgetShare = 0.6
 	// burstShare is the share of one period's quota that an idle process can save up.
 	burstShare = 0.1
 	// minBulkShare is the share of the quota that bulk work gets however much checks use.
 	minBulkShare = 0.2
 
-	// chargeInterval is a loop's work between two charges, which read a clock of the kernel.
+	// chargeInterval is how much work a loop does between charges. Each charge costs a system call.
 	chargeInterval = 500 * time.Microsecond
 	// budgetMemory is how long the budget applies after a check. It is much longer than a window,
 	// because even a single check would wait for most of a period if the quota were used up.
@@ -31,12 +31,12 @@ const (
 // the same quota. So the bucket is charged with the CPU time of the whole process, and only bulk
 // work waits for it.
 type cpuBudget struct {
-	isActive atomic.Bool // there is a quota, and there were checks lately
+	isActive atomic.Bool // there is a quota, and there were checks recently
 
 	mu          sync.Mutex
 	quota       cgroup.CPUQuota
 	activeUntil time.Duration
-	cpuTime     time.Duration // of the process at the last charge
+	cpuTime     time.Duration // process CPU time at the last charge
 	debt        time.Duration // CPU time that no delay covers yet; negative if some is saved up
 	paidUntil   time.Duration // the end of the last delay, or the time of the last charge
 }
@@ -71,7 +71,7 @@ func (b *cpuBudget) noteChecks(now time.Duration, s scheduler) {
 	}
 }
 
-// allowsAtMost reports whether the budget applies, with a quota of so many cores or fewer.
+// allowsAtMost reports whether the budget is active, with a quota of at most the given cores.
 func (b *cpuBudget) allowsAtMost(now time.Duration, cores float64) bool {
 	if !b.isActive.Load() {
 		return false
@@ -117,7 +117,7 @@ func (b *cpuBudget) charge(now, work time.Duration, s scheduler) (delay time.Dur
 	periodQuota := scale(b.quota.Period, b.quota.Cores)
 	b.debt = min(max(b.debt, -scale(periodQuota, burstShare)), periodQuota)
 
-	// A job covers only a multiple of its own work. Otherwise checks could starve it.
+	// Cap a job's delay at a multiple of its own work. Otherwise checks could starve it.
 	covered := min(max(b.debt, 0), scale(work, budgetShare/minBulkShare))
 	b.debt -= covered
 	b.paidUntil += scale(covered, 1/rate)

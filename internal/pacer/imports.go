@@ -15,47 +15,48 @@ const (
 	throttledWrite = 64
 	// fullWrite is the usual number of events in a write of an import that isn't throttled.
 	fullWrite = 1000
-	// restFactor is the rest after such a write, relative to the write's duration.
+	// restFactor is the pause after a throttled write, as a multiple of the write's duration.
 	restFactor = 4
-	// maxRest lets an import proceed on a slow disk.
+	// maxRest caps the pause, so that an import makes progress on a slow disk.
 	maxRest = 10 * time.Millisecond
-	// compactionRestFactor is higher, because an import's compactions run beside its writes.
+	// compactionRestFactor is higher, because compactions run concurrently with an import's writes.
 	compactionRestFactor = 9
 
-	// distantRoundTrip is the round trip from which a write's duration is mostly network latency.
+	// distantRoundTrip is the round-trip time above which network latency dominates a write.
 	distantRoundTrip = 2 * maxRest
-	// distantEventInterval limits the rate of a throttled import at such a distance.
+	// distantEventInterval is the minimum time per event for a throttled import above that latency.
 	distantEventInterval = maxRest / throttledWrite
 
 	// eventWork is the work for which the CPU budget is charged before an event is written.
 	eventWork = 30 * time.Microsecond
 
-	// manyChecks is the number of checks in a window from which imports are throttled, which is 100
-	// checks/s. The throttle costs an import most of its rate, however few checks it protects. Long
-	// waits for a processor can't decide this, because an import on two processors causes its own.
+	// manyChecks is the number of checks per window (100 checks/s) at which imports are throttled.
+	// Throttling costs an import most of its throughput, however few checks benefit. Scheduling
+	// latency alone can't be the trigger, because an import on two CPUs raises it by itself.
 	manyChecks = 10
-	// importProcessors is the number of processors that an import keeps busy by itself.
+	// importProcessors is the number of CPUs that an import keeps busy by itself.
 	importProcessors = 2
-	// Processors are scarce if more than one wait for them in so many is long. Beside checks alone,
-	// one in a thousand is.
+	// CPUs are scarce if more than one in scarceShare scheduling waits is long. With only checks
+	// running, about one in 1,000 is.
 	scarceShare = 100
-	// scarceFor is long, because the throttle itself makes long waits rare.
+	// scarceFor is how long CPUs then count as scarce. It is long, because throttling hides the
+	// symptom.
 	scarceFor = 5 * time.Second
 )
 
 // importThrottle is the state of all imports of a process.
 type importThrottle struct {
 	scarceUntil atomic.Int64
-	rested      atomic.Int64 // total duration of the rests
+	rested      atomic.Int64 // total duration of all pauses
 
-	writing   *semaphore.Weighted // held during a throttled write and the rest before it
+	writing   *semaphore.Weighted // held during a throttled write and the pause before it
 	restUntil time.Duration       // guarded by writing
 	mayPace   atomic.Bool         // no entry was paced yet during the current throttled write
 
-	roundTrip windowedMin // to the leader and its quorum
+	roundTrip windowedMin // round-trip time to the leader and its quorum
 }
 
-// noteWaits takes the number of waits for a processor in a window with checks.
+// noteWaits records the number of scheduling waits in a window that had checks.
 func (p *Pacer) noteWaits(all, long uint64) {
 	mayBeChance := long <= 1
 	if !mayBeChance && long*scarceShare > all {
@@ -63,7 +64,7 @@ func (p *Pacer) noteWaits(all, long uint64) {
 	}
 }
 
-// throttlesImports reports whether imports compete with checks for processors.
+// throttlesImports reports whether imports compete with checks for CPUs.
 func (p *Pacer) throttlesImports() bool {
 	now := p.now()
 	switch {
@@ -95,13 +96,14 @@ func (p *Pacer) WriteSize(most int) int {
 		return min(most, throttledWrite)
 	}
 
-	// The rows of a message are written in order. So one write has the events of a round trip.
+	// A message's rows are written sequentially, so each write carries one round trip's worth of
+	// events.
 	return min(most, int(roundTrip/distantEventInterval))
 }
 
-// BeginReplicatedWrite is BeginWrite for a write of so many events that waits for a quorum.
+// BeginReplicatedWrite is like BeginWrite, for a write that waits for a quorum.
 //
-// Far from the leader or the quorum, such a write uses no processor for most of its duration. So
+// Far from the leader or the quorum, such a write uses no CPU for most of its duration. So
 // these writes overlap, and only the rate at which they begin is limited.
 func (p *Pacer) BeginReplicatedWrite(ctx context.Context, events int) (end func(), err error) {
 	t := &p.imports
@@ -117,8 +119,8 @@ func (p *Pacer) BeginReplicatedWrite(ctx context.Context, events int) (end func(
 	return func() {}, nil
 }
 
-// BeginWrite blocks until an import may write. The caller calls end after the write. Writes outside
-// imports never call it. Its error is that of the context.
+// BeginWrite blocks until an import may write, or the context ends. The caller calls end after the
+// write. Only imports call it.
 //
 // Much of a write's work is in goroutines that can't call Pace: those of Raft, Pebble and the
 // garbage collector. So while imports compete with checks, they write one at a time, and rest in
@@ -142,8 +144,8 @@ func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 	}, nil
 }
 
-// waitToWrite acquires importThrottle.writing, and waits for the end of the rest and for the CPU
-// budget. After an error, it holds nothing.
+// waitToWrite acquires importThrottle.writing, and waits for the pause and the CPU budget. On an
+// error, the semaphore isn't held.
 func (p *Pacer) waitToWrite(ctx context.Context, events int) error {
 	t := &p.imports
 	if err := t.writing.Acquire(ctx, 1); err != nil {
@@ -162,7 +164,7 @@ func (p *Pacer) waitToWrite(ctx context.Context, events int) error {
 	return nil
 }
 
-// ImportLoop returns the loop for applying a log entry with so many imported events, and no others.
+// ImportLoop returns the Loop for applying a log entry that contains only imported events.
 //
 // Withdrawals wait for all entries before them. If each import's entry were paced, a replica with
 // checks would fall seconds behind a leader without any. So the loop paces only one small entry for
@@ -189,7 +191,7 @@ func (l *Loop) Rest() {
 	now := p.now()
 	if p.throttlesImports() {
 		rest := compactionRestFactor * (now - l.stepBegan)
-		if rest < time.Millisecond { // no sleep is shorter
+		if rest < time.Millisecond { // shorter sleeps aren't possible
 			return
 		}
 		time.Sleep(min(rest, maxRest))
@@ -198,7 +200,7 @@ func (l *Loop) Rest() {
 	l.stepBegan = p.now()
 }
 
-// Rested returns how long imports have rested in total.
+// Rested returns the total time for which imports were paused.
 func (p *Pacer) Rested() time.Duration { return time.Duration(p.imports.rested.Load()) }
 
 // minWindow is the least time for which a windowedMin remembers a sample.

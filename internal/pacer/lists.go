@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// A small list has the deadline of a check, so it mustn't queue behind jobs, and jobs yield to
+// A small list has the deadline of a check, so it must not queue behind jobs, and jobs yield to
 // it. But a bulk client may send any number of small lists at once. So lists have slots of their
 // own, which leave one CPU to single checks.
 //

@@ -1,5 +1,5 @@
-// Package pacer makes bulk work give way to checks: segments, batches, imports, snapshots, backups
-// and scans of all records. Such work calls Pace in its loop.
+// Package pacer gives bulk work lower priority than checks. Bulk work includes segments, batches,
+// imports, snapshots, backups and full scans, which call Pace in their loops.
 //
 // The obvious way is to leave this to the schedulers. But a check passes through several goroutines
 // and threads, and a loop that never blocks can delay each of them by milliseconds:
@@ -8,15 +8,15 @@
 //     slice. So a loop yields its thread after each short step.
 //   - Go polls the network only when a processor has nothing to run, or after 10 ms. So a loop has
 //     the network polled after each turn.
-//   - Go runs goroutines in the order in which they became ready. So calls that decide many
-//     questions wait for a slot, and while there are checks, one processor's slot stays empty.
+//   - Go runs goroutines in the order in which they became ready. So bulk calls
+//     wait for a slot, and while there are checks, one CPU's slot stays empty.
 //   - Under a CPU quota, the kernel stops all threads once a period's quota is used up, and an
 //     empty slot doesn't help. So a loop sleeps while the process is above its cpuBudget.
 //
 // Without checks, and without jobs that wait for a slot, Pace only loads three words.
 //
-// An import needs more, because its loops are the smaller part of its cost: see Pacer.BeginWrite,
-// and Loop.Rest for the compactions that follow it. A small list is no bulk work: see
+// Imports need additional throttling, because most of their cost is outside their loops: see
+// Pacer.BeginWrite, and Loop.Rest for compactions. Small lists aren't bulk work: see
 // Pacer.BeginList.
 package pacer
 
@@ -38,13 +38,13 @@ import (
 const (
 	// step is the work between two yields of the thread. A yield takes about a microsecond.
 	step = 30 * time.Microsecond
-	// turn is the work after which the network is polled, and a slot is passed on. Both may move
-	// a job to another processor: a quarter of this costs segments a sixth of their rate.
+	// turn is how long a loop runs before it polls the network and hands over its slot. Both may
+	// migrate the job to another CPU: with a turn of 0.5 ms, segment throughput drops by a sixth.
 	turn = 2 * time.Millisecond
-	// window is the interval in which a pacer looks for checks. It also limits the time for yields
-	// that loops can save up.
+	// window is the interval over which checks are counted. It also caps the yield time that loops
+	// can accumulate.
 	window = 100 * time.Millisecond
-	// shortQueue is the number of waiting jobs for each processor that isn't an overload yet.
+	// shortQueue is the number of waiting jobs per CPU above which the server is overloaded.
 	shortQueue = 4
 	// limitsInterval is the least time between two readings of GOMAXPROCS and the CPU quota. Both
 	// change when a pod is resized.
@@ -56,7 +56,7 @@ const (
 
 // Pacer paces the bulk work of one process. It is safe for concurrent use.
 type Pacer struct {
-	root      fs.FS // has the files of the cgroups
+	root      fs.FS // file system for reading cgroups
 	scheduler scheduler
 	created   time.Time // the origin of the times below
 
@@ -67,12 +67,12 @@ type Pacer struct {
 	checksBefore atomic.Int64 // checks in the previous window
 	hasChecks    atomic.Bool  // from the first check until a window has passed without one
 
-	slots   *semaphore.Weighted // one for each processor
+	slots   *semaphore.Weighted // one for each CPU
 	waiting atomic.Int64        // jobs that wait for a slot
 
 	resizing    sync.Mutex
 	usableSlots int64 // guarded by resizing
-	keepsSlot   bool  // one stays empty for checks; guarded by resizing
+	keepsSlot   bool  // one slot is reserved for checks; guarded by resizing
 
 	polledAt   atomic.Int64 // when a loop last had the network polled
 	mayYieldAt atomic.Int64 // see chargeYield
@@ -82,13 +82,13 @@ type Pacer struct {
 	imports importThrottle
 }
 
-// scheduler is what a pacer needs of the kernel and of Go's runtime.
+// scheduler abstracts the kernel and Go runtime schedulers.
 type scheduler interface {
-	// yieldThread lets the kernel run the threads that wait for this processor.
+	// yieldThread lets the kernel run the threads that wait for this CPU.
 	yieldThread()
 	// yieldToNetwork runs the goroutines that are ready, and those whose input has arrived.
 	yieldToNetwork()
-	// waits returns how often goroutines have waited for a processor, and how often for long.
+	// waits returns the number of scheduling waits so far, and how many of them were long.
 	waits() (all, long uint64)
 	// processors returns GOMAXPROCS, and the number of cores on which the process may run.
 	processors() (gomaxprocs, cores int)
@@ -134,7 +134,7 @@ func (p *Pacer) readLimits() {
 	p.resizeSlots(func() { p.processors.Store(int64(processors)) })
 }
 
-// resizeSlots makes a change, and then gives jobs a slot for each processor, except one that is
+// resizeSlots makes a change, and then gives jobs a slot for each CPU, except one that is
 // kept for checks. It returns once jobs have passed on the slots that they may no longer use.
 func (p *Pacer) resizeSlots(change func()) {
 	p.resizing.Lock()
@@ -156,7 +156,7 @@ func (p *Pacer) resizeSlots(change func()) {
 }
 
 // NoteCheck is called for each check. Only the first calls of a window write to memory, so that
-// processors don't contend for it.
+// CPUs don't contend for it.
 func (p *Pacer) NoteCheck() {
 	if p.checks.Load() >= manyChecks {
 		return
@@ -168,7 +168,7 @@ func (p *Pacer) NoteCheck() {
 	}
 }
 
-// HasChecks reports whether checks have arrived lately.
+// HasChecks reports whether checks have arrived recently.
 func (p *Pacer) HasChecks() bool { return p.hasChecks.Load() }
 
 // beginChecks keeps a slot empty until a window has passed without a check.
@@ -239,8 +239,8 @@ func (p *Pacer) Loop() Loop {
 	return Loop{pacer: p, stepBegan: p.now()}
 }
 
-// Begin waits for a slot, and returns a loop that holds it until End. It is for calls that only
-// compute, and of which clients can send any number at once. Its error is that of the context.
+// Begin waits for a slot, and returns a loop that holds it until End. Use it for CPU-bound calls
+// with unbounded concurrency. It fails only if the context ends.
 func (p *Pacer) Begin(ctx context.Context) (Loop, error) {
 	if err := p.acquire(ctx); err != nil {
 		return Loop{}, err
@@ -258,8 +258,8 @@ func (p *Pacer) Begin(ctx context.Context) (Loop, error) {
 	return Loop{pacer: p, hasSlot: true, stepBegan: now, turnBegan: now}, nil
 }
 
-// waitForBudget charges the CPU budget for some work, and sleeps if the process is above it. Its
-// error is that of the context.
+// waitForBudget charges work to the CPU budget, and sleeps if the budget is exceeded. It fails only
+// if the context ends.
 func (p *Pacer) waitForBudget(ctx context.Context, work time.Duration) error {
 	if !p.budget.isActive.Load() {
 		return nil
@@ -301,7 +301,8 @@ func (l *Loop) End() {
 	l.pacer.passSlot()
 }
 
-// passSlot first runs all ready goroutines. Go would run the slot's next holder before them.
+// passSlot releases a slot. It yields first, or Go would run the next holder before other runnable
+// goroutines.
 func (p *Pacer) passSlot() {
 	if p.waiting.Load() > 0 {
 		runtime.Gosched()
@@ -309,7 +310,8 @@ func (p *Pacer) passSlot() {
 	p.slots.Release(1)
 }
 
-// Pace gives way if that is due. A loop calls it at least every few dozen microseconds.
+// Pace yields to checks and waiting jobs when needed. Call it at least every few dozen
+// microseconds.
 func (l *Loop) Pace() {
 	p := l.pacer
 	if p != nil && (p.hasChecks.Load() || p.waiting.Load() > 0 || p.budget.isActive.Load()) {
@@ -331,7 +333,7 @@ func (l *Loop) giveWay() {
 
 	if l.hasSlot && now-l.turnBegan >= turn && p.waiting.Load() > 0 {
 		p.passSlot()
-		_ = p.acquire(context.Background()) // the caller's loop looks at its own context
+		_ = p.acquire(context.Background()) // the caller checks its own context
 		l.turnBegan = p.now()
 	}
 	l.stepBegan = p.now()
@@ -345,7 +347,7 @@ func (l *Loop) chargeStep(ended time.Duration) {
 		return
 	}
 
-	_ = l.pacer.waitForBudget(context.Background(), l.uncharged) // the caller has the context
+	_ = l.pacer.waitForBudget(context.Background(), l.uncharged) // the caller checks its context
 	l.uncharged = 0
 }
 
@@ -364,7 +366,7 @@ func (p *Pacer) yield(now time.Duration) {
 
 // chargeYield limits yields to three quarters of the time. On a busy machine, each yield gives a
 // whole time slice to another program. Without the limit, a job would get a hundredth of a
-// processor there.
+// CPU there.
 func (p *Pacer) chargeYield(began time.Duration) {
 	took := p.now() - began
 	from := max(time.Duration(p.mayYieldAt.Load()), began-window)

@@ -2,7 +2,7 @@ package pacer
 
 import "io"
 
-// readBytes is about what a decoder of records gets through in a step.
+// readBytes is roughly how much input a record decoder consumes in one step.
 const readBytes = 4 << 10
 
 // Reader paces a decoder by its input, which it hands out in small pieces. A nil pacer returns r.

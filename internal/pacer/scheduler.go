@@ -5,14 +5,14 @@ import (
 	"runtime/metrics"
 )
 
-// longWait is the time in seconds from which a goroutine's wait for a processor is long.
+// longWait is the threshold for a long scheduling wait, in seconds.
 const longWait = 250e-6
 
 func (*systemScheduler) processors() (gomaxprocs, cores int) {
 	return runtime.GOMAXPROCS(0), runtime.NumCPU()
 }
 
-// waits reads the runtime's samples, which are one wait in eight. A call takes some 4 µs.
+// waits reads the runtime's histogram, which samples one wait in eight. A call takes about 4 µs.
 func (*systemScheduler) waits() (all, long uint64) {
 	sample := []metrics.Sample{{Name: "/sched/latencies:seconds"}}
 	metrics.Read(sample)

@@ -26,8 +26,8 @@ func (*systemScheduler) cpuTime() time.Duration {
 	return time.Duration(used.Nano())
 }
 
-// yieldToNetwork has the network polled, unless another loop is doing so. runtime.Gosched alone
-// doesn't, and a sleep takes at least a millisecond here.
+// yieldToNetwork forces a network poll, unless another loop is doing so. runtime.Gosched alone
+// doesn't poll, and a sleep takes at least a millisecond on Linux.
 func (s *systemScheduler) yieldToNetwork() {
 	if s.mu.TryLock() {
 		_ = s.waitForPoller() // without a pipe, the runtime still polls every 10 ms

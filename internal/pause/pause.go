@@ -1,4 +1,4 @@
-// Package pause lets a goroutine sleep until its context ends.
+// Package pause provides a cancelable sleep, and jitter.
 package pause
 
 import (

@@ -16,31 +16,31 @@ import (
 	"time"
 )
 
-// Process is a server that can be started again after its end. On Linux it ends with this process.
+// Process is a restartable child server. On Linux, it is killed when its parent exits.
 type Process struct {
-	Name    string // in errors
+	Name    string // used in error messages
 	Program string // path of the binary
 	Args    []string
-	// Settings for its environment, beside those of this process. Settings of consentd in this
-	// process's environment are left out, because they are meant for other servers.
+	// Env is added to the parent's environment. The parent's CONSENTD_ variables aren't inherited,
+	// because they are meant for other servers.
 	Env       []string
-	LogFile   string   // to which each start appends the output
-	Output    *os.File // gets the output instead of LogFile, unless it is nil
-	OpsListen string   // where a server of consentd serves metrics, after WaitReady
+	LogFile   string   // file to which the output is appended
+	Output    *os.File // if set, receives the output instead of LogFile
+	OpsListen string   // consentd's metrics address, set by WaitReady
 
 	readyFile string // empty for a program other than consentd
 	cmd       *exec.Cmd
 	ended     chan struct{}
 }
 
-// New returns a process whose log is in a folder. It isn't started yet.
+// New returns an unstarted process that logs to a file in dir.
 func New(dir, name, program string, args ...string) *Process {
 	return &Process{
 		Name: name, Program: program, Args: args, LogFile: filepath.Join(dir, name+".log"),
 	}
 }
 
-// NewConsentd is New for a server of consentd, for which WaitReady works.
+// NewConsentd is like New, for a consentd server. The result supports WaitReady.
 func NewConsentd(dir, name, program string, args ...string) *Process {
 	p := New(dir, name, program, args...)
 	p.readyFile = filepath.Join(dir, name+".ready")
@@ -63,7 +63,6 @@ func (p *Process) Start() error {
 	cmd.Stdout, cmd.Stderr = output, output
 	cmd.SysProcAttr = attributes()
 
-	// The process inherits no settings of consentd from the environment.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(setting string) bool {
 		return strings.HasPrefix(setting, "CONSENTD_")
 	})
@@ -82,7 +81,7 @@ func (p *Process) Start() error {
 	return nil
 }
 
-// WaitReady waits until a server of consentd is ready, for a minute at most, and sets OpsListen.
+// WaitReady waits up to a minute for a consentd server to become ready, and sets OpsListen.
 func (p *Process) WaitReady(ctx context.Context) error {
 	var ready struct {
 		OpsListen string `json:"ops_listen"`
@@ -95,8 +94,8 @@ func (p *Process) WaitReady(ctx context.Context) error {
 	return err
 }
 
-// Wait waits until the process is ready, for a minute at most. It returns an error with the end of
-// the log if the process ends before.
+// Wait waits up to a minute for isReady to return true. If the process exits first, the error
+// includes the tail of its log.
 func (p *Process) Wait(ctx context.Context, isReady func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -106,7 +105,7 @@ func (p *Process) Wait(ctx context.Context, isReady func() bool) error {
 		select {
 		case <-ticker.C:
 		case <-p.ended:
-			return fmt.Errorf("%s has ended: %s", p.Name, p.Log())
+			return fmt.Errorf("%s exited: %s", p.Name, p.Log())
 		case <-ctx.Done():
 			return fmt.Errorf("%s isn't ready: %w: %s", p.Name, context.Cause(ctx), p.Log())
 		}
@@ -118,10 +117,10 @@ func (p *Process) Wait(ctx context.Context, isReady func() bool) error {
 func (p *Process) Log() string {
 	text, _ := os.ReadFile(p.LogFile)
 	const longest = 4000
-	return cmp.Or(strings.TrimSpace(string(text[max(0, len(text)-longest):])), "it logged nothing")
+	return cmp.Or(strings.TrimSpace(string(text[max(0, len(text)-longest):])), "no log output")
 }
 
-// PID returns the process's number.
+// PID returns the process id.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
 // Ended returns a channel that is closed when the process ends.
@@ -134,7 +133,7 @@ func (p *Process) Signal(s os.Signal) {
 	}
 }
 
-// Kill ends the process like a crash, and returns the processor time that it had used.
+// Kill kills the process, and returns the CPU time that it used.
 func (p *Process) Kill() time.Duration {
 	if p.cmd == nil {
 		return 0

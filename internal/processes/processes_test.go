@@ -32,7 +32,7 @@ func TestEndBeforeReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := p.Wait(t.Context(), func() bool { return false })
-	if err == nil || !strings.Contains(err.Error(), "server has ended: no such folder") {
+	if err == nil || !strings.Contains(err.Error(), "server exited: no such folder") {
 		t.Errorf("got %v", err)
 	}
 }

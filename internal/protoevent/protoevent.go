@@ -81,11 +81,11 @@ func Date(text *string) *consent.Date {
 	return &consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
 }
 
-// Time returns the time in a request, and zero for nil only. A time outside the calendar becomes
-// one outside of the valid range. Package consent then decides whether to refuse it, and never
-// refuses a denial for its date: see Event.WithPlausibleTime.
+// Time converts a timestamp, and returns zero only for nil. An out-of-range timestamp maps to an
+// invalid consent.Time. Package consent decides whether to reject that, and never rejects a
+// blocking event for its date: see Event.WithPlausibleTime.
 func Time(t *timestamppb.Timestamp) consent.Time {
-	const firstSecond, lastSecond = -62135596800, 253402300799 // of the years 1 and 9999
+	const firstSecond, lastSecond = -62135596800, 253402300799 // years 1 to 9999
 	switch {
 	case t == nil:
 		return 0

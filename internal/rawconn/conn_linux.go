@@ -73,7 +73,7 @@ func (c *conn) Write(p []byte) (written int, err error) {
 // direction is the reading or the writing half of a connection.
 type direction struct {
 	name   string
-	number uintptr // of the system call
+	number uintptr // system call number
 	// poll calls try until it returns true, and waits for the socket in between.
 	poll func(try func(fd uintptr) bool) error
 	try  func(fd uintptr) bool // tryOnce, bound once because that allocates
@@ -96,7 +96,7 @@ func (d *direction) transfer(buffer []byte) (int, error) {
 	err := d.poll(d.try)
 	d.buffer = nil
 
-	// Errors have the form of package net. For example, net/http ignores an error of the Op "read".
+	// Mimic the errors of package net. For example, net/http ignores errors whose Op is "read".
 	if failure, isOpError := err.(*net.OpError); isOpError { //nolint:errorlint // it isn't wrapped
 		failure.Op = d.name
 	}

@@ -3,10 +3,10 @@ package retention
 import "github.com/consentd/consentd/consent"
 
 const (
-	// maxStep is the longest time between two readings that a Clock follows. The leader reads it at
-	// least daily.
+	// maxStep is the largest gap between two readings that isn't treated as a jump. The leader
+	// advances the clock at least daily.
 	maxStep = 2 * day
-	// probation is how long the cluster's clock has to run steadily before a jump is believed.
+	// probation is how long the cluster's clock must run steadily before a jump is accepted.
 	probation = 30 * day
 )
 
@@ -41,7 +41,7 @@ func (c Clock) Advance(now consent.Time) Clock {
 		c.Trusted += step
 	}
 
-	// A clock that is set back was ahead before.
+	// If the cluster's clock moved backward, the earlier readings were too late.
 	c.Trusted = min(c.Trusted, now)
 	return c
 }

@@ -4,9 +4,9 @@
 //
 // # The invariant
 //
-// Within the two limits below, deleting a record never turns a DENY into an ALLOW. An absent record
-// denies a permission that rests on consent alone, so the risk is in what happens beside the
-// record, or later:
+// Within the two limits below, deleting a record never turns a DENY into an ALLOW. A missing record
+// denies a consent-only permission, so the risks come from other permissions, signals and later
+// events:
 //
 //	risk                                       guard
 //	the record denies another permission       [Rules] follows each opt-out to all permissions
@@ -25,7 +25,7 @@
 //
 // # Limits
 //
-// Both limits concern consents without a time of their own: see docs/retention.md.
+// Both limits concern consents without an explicit timestamp: see docs/retention.md.
 //
 //   - An id's replays are recognized only as long as the id is kept.
 //   - A deleted alias no longer cancels another id's consent.

@@ -6,8 +6,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// The rules of the last release drop consents without a time of their own under forget_after, and
-// don't let a policy remove that key. Replicas of both versions have to agree on that.
+// With forget_after, the last release drops consents that have no explicit timestamp, and doesn't
+// let a policy remove that key. Replicas of both versions must agree on this.
 
 // CheckKeyStays returns consent.ErrUpgrade if a permission of a tenant's next policy lacks
 // forget_after, although some of its records are deleted.
@@ -61,9 +61,9 @@ func (t Tenant) newestAbout(permission string) (newest consent.Time) {
 	return newest
 }
 
-// NeedsOwnTime returns a permission with forget_after for which an event lacks a time of its own,
-// or "" if there is none. Only an id's history can show that such an event is a replay, and the
-// history may be gone. The policy may be nil.
+// NeedsOwnTime returns a permission with forget_after for which the event lacks an explicit
+// timestamp, or "". Only the id's history can show that such an event is a replay, and that history
+// may have been deleted. The policy may be nil.
 func NeedsOwnTime(e *consent.Event, policy *consent.Policy) (permission string) {
 	if !GivesConsent(e) {
 		return ""
@@ -87,11 +87,11 @@ func GivesConsent(e *consent.Event) bool {
 // isUntimed reports whether the replay of a consent to a permission would look newer than it is.
 // The permission is nil if the policy doesn't declare it.
 func isUntimed(e *consent.Event, p *consent.Permission) bool {
-	// The consent in a TC string ends by the string's date, and tcf keeps all opt-outs.
+	// A TC string's consent expires based on the string's date, and tcf retains all opt-outs.
 	usesStrings := p != nil && p.TCF != 0
 	endsByItself := usesStrings && isFromString(e) && e.Terms.ExpiresAt != 0
 
-	// The fold takes a string's consent at midnight for undated.
+	// The fold treats a TC string's consent at midnight as undated.
 	isUndated := e.Undated || (isFromString(e) && e.OccurredAt%day == 0)
 
 	getsTimeOfArrival := e.OccurredAt < consent.MinTime || e.Stamped

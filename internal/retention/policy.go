@@ -22,7 +22,7 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 		return affectedBy(policy, trace.subject(names))
 	}
 
-	// A permission has to wait for its newest trace, so its faults name only that date.
+	// The newest trace determines how long a permission must wait, so errors report only that date.
 	newest := map[*consent.Permission]consent.Time{}
 	for _, trace := range t.Traces {
 		for _, p := range affected(trace) {
@@ -31,7 +31,7 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	}
 
 	var faults []consent.Fault
-	var purposes []string // the purpose of each fault
+	var purposes []string // parallel to faults
 	for _, trace := range t.Traces {
 		for _, p := range affected(trace) {
 			trace.Newest = newest[p]
@@ -48,7 +48,7 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 		return nil
 	}
 
-	const maxFaults = 100 // as in a policy that can't be parsed
+	const maxFaults = 100 // same limit as for parse errors
 	faults = faults[:min(len(faults), maxFaults)]
 	lines := purposeLines(document)
 	for i := range faults {
@@ -58,22 +58,24 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	return &consent.PolicyError{Faults: faults}
 }
 
-// withNamesOfTraces returns a tenant's names and policy as they would be with the deleted records.
-// A restore may have removed a name that the policy's lists of other names would include.
+// withNamesOfTraces returns the tenant's names and policy, extended by the names in the traces. A
+// restore may have removed a name whose opt-outs would still apply to a current permission.
 func (t Tenant) withNamesOfTraces(tenant *consent.Tenant) (*consent.Names, *consent.Policy) {
 	names := tenant.Names
 	for _, trace := range t.Traces {
-		names, _ = names.Add(trace.Kind, trace.Name) // without a number, the name is in no list
+		names, _ = names.Add(trace.Kind, trace.Name) // a name that gets no id matches no permission
 	}
 	return names, tenant.Policy.WithNames(tenant.Names, names)
 }
 
-// conflict says why the settings of a permission need the records behind a trace, or returns "".
+// conflict returns why a permission's settings are unsafe without the trace's deleted records, or
+// "".
 func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Policy) string {
 	because := fmt.Sprintf("forget_after has deleted the records of %s", trace.Name)
 	ofOptOuts := fmt.Sprintf("forget_after has deleted opt-outs of %s", trace.Name)
 
-	// A period that isn't longer than under forget_after revives nothing, whatever the clock says.
+	// If expires_after doesn't grow while forget_after applies, no consent is revived, regardless
+	// of the clock.
 	before := current.Permission(p.Name)
 	isLonger := before == nil || before.ForgetAfter == 0 || p.ExpiresAfter > before.ExpiresAfter
 	expiredFrom := trace.Newest + lifetime(p)
@@ -109,7 +111,7 @@ func dateOf(at consent.Time) string { return at.Std().UTC().Format(time.DateOnly
 // purposeLines returns the line of each purpose in a valid policy.
 func purposeLines(document []byte) map[string]int {
 	var root struct{ Purposes yaml.Node }
-	_ = yaml.Unmarshal(document, &root) // without lines, the faults still name their purposes
+	_ = yaml.Unmarshal(document, &root) // on failure, errors only lack line numbers
 
 	lines := map[string]int{}
 	for i := 0; i < len(root.Purposes.Content); i += 2 {

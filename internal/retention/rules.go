@@ -10,21 +10,21 @@ import (
 
 const day = consent.Time(24 * 60 * 60 * 1000)
 
-// never is the retention period of a name under which records have to stay.
+// never is the retention period of records that must not be deleted.
 const never = consent.MaxTime
 
-// Rules tests the records of one tenant by its policy. It isn't safe for concurrent use.
+// Rules decides which of a tenant's records have expired. It isn't safe for concurrent use.
 type Rules struct {
 	tenant *consent.Tenant
 	now    consent.Time
 
-	shortest  consent.Time // no record is deleted sooner after its last event
-	periods   map[subjectOfRule]consent.Time
+	shortest  consent.Time // minimum time between a record's last event and its deletion
+	periods   map[ruleKey]consent.Time
 	footprint consent.Footprint
 }
 
-// subjectOfRule is a name in a record, and whether the record has an opt-out under it.
-type subjectOfRule struct {
+// ruleKey is a name in a record, and whether the record has an opt-out under it.
+type ruleKey struct {
 	name     consent.NameID
 	isOptOut bool
 }
@@ -52,32 +52,32 @@ func ShortestPeriod(p *consent.Policy) (shortest consent.Time) {
 func NewRules(tenant *consent.Tenant, now consent.Time) *Rules {
 	return &Rules{
 		tenant: tenant, now: now, shortest: ShortestPeriod(tenant.Policy),
-		periods: map[subjectOfRule]consent.Time{},
+		periods: map[ruleKey]consent.Time{},
 	}
 }
 
-// Expired returns the footprint of a record that no answer of the policy depends on any more, or
+// Expired returns the footprint of a record that no answer of the policy depends on anymore, or
 // nil. The footprint is valid until the next call.
 func (r *Rules) Expired(record consent.Record) *consent.Footprint {
-	// Most records are too young, which their header shows.
+	// Fast path: the header shows that most records are too recent.
 	age := r.now - record.Newest()
 	if r.shortest == 0 || age < r.shortest {
 		return nil
 	}
 
-	// A replayed string may come with a new time, so the string itself has to be over.
+	// A TC string may be replayed with a new time, so the string itself must have expired.
 	f := &r.footprint
 	if !record.Footprint(r.tenant, f) || f.StringsEnd > r.now {
 		return nil
 	}
 
 	for _, name := range f.Consents {
-		if age < r.period(subjectOfRule{name: name}) {
+		if age < r.period(ruleKey{name: name}) {
 			return nil
 		}
 	}
 	for _, name := range f.OptOuts {
-		if age < r.period(subjectOfRule{name: name, isOptOut: true}) {
+		if age < r.period(ruleKey{name: name, isOptOut: true}) {
 			return nil
 		}
 	}
@@ -85,7 +85,7 @@ func (r *Rules) Expired(record consent.Record) *consent.Footprint {
 }
 
 // period returns how long after its last event a record stays because of one of its names.
-func (r *Rules) period(of subjectOfRule) consent.Time {
+func (r *Rules) period(of ruleKey) consent.Time {
 	if period, isKnown := r.periods[of]; isKnown {
 		return period
 	}
@@ -103,7 +103,7 @@ func (r *Rules) period(of subjectOfRule) consent.Time {
 }
 
 // affectedBy returns the permissions whose answers may depend on the events under a name.
-func affectedBy(policy *consent.Policy, of subjectOfRule) (affected []*consent.Permission) {
+func affectedBy(policy *consent.Policy, of ruleKey) (affected []*consent.Permission) {
 	isName := func(s consent.ScopeID) bool { return s.ID == of.name }
 	for i := range policy.Permissions {
 		p := &policy.Permissions[i]
@@ -150,9 +150,10 @@ func keyThatNeedsOldForms(p *consent.Permission) string {
 // proof doesn't override a refusal.
 func needsOldOptOuts(p *consent.Permission) bool { return p.TCF != 0 || !p.ProofRequired }
 
-// lifetime returns how long after a record's last event a consent that it has ended may allow. An
-// opt-out from a slow clock also ends consents that are dated a little later. And a consent from a
-// fast clock is recorded with the time of its arrival, but replayed with its own.
+// lifetime returns how long after a record's last event a replayed consent could still be valid. It
+// includes the clock skew for two reasons. An opt-out from a slow clock also ends consents with
+// slightly later timestamps. A consent from a fast clock is recorded with its arrival time, but
+// replayed with its original time.
 func lifetime(p *consent.Permission) consent.Time {
 	return consent.Time(p.ExpiresAfter) + consent.MaxClockSkew
 }
@@ -169,17 +170,17 @@ func proofPeriod(p *consent.Permission) consent.Time {
 	}
 }
 
-// IsPlain reports whether a footprint covers all that an event can do. Any other event keeps its
-// id, even if the record doesn't show it. A retracted objection can apply again. A proof or a
-// confirmation dates its own replays, even if the record lacks its permission.
+// IsPlain reports whether a record's footprint captures all effects of an event. Any other event
+// prevents the id's deletion, even if the record doesn't reflect it. For example, a retracted
+// objection can apply again, and a stored proof or confirmation determines the time of its replays.
 func IsPlain(e *consent.Event) bool {
 	switch e.Kind {
 	case consent.Granted:
-		// The dates that a person set also limit the same form with a later date.
+		// Validity dates that the person chose also limit later replays of the same form.
 		hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
 		return !e.IsDenial() && (!hasDates || isFromString(e))
 	case consent.Refused, consent.Withdrawn:
-		// The next list with an undated opt-out would look new, and end the consents since.
+		// After a deletion, a reimported undated opt-out would look new, and end later consents.
 		return !e.Undated
 	case consent.Requested, consent.Used:
 		return true
@@ -188,9 +189,9 @@ func IsPlain(e *consent.Event) bool {
 	}
 }
 
-// IsUndatedConsent reports whether an event is a consent from a list without dates. Such an event
-// keeps its id, because only the id's history shows that the next import of the list isn't new. The
-// consent in a TC string doesn't count, because it ends by the string's date.
+// IsUndatedConsent reports whether an event is a consent from a list without dates. It prevents the
+// id's deletion, because only the history can identify the next import as a replay. A TC string's
+// consent is exempt, because it expires based on the string's date.
 func IsUndatedConsent(e *consent.Event) bool {
 	endsByItself := isFromString(e) && e.Terms.ExpiresAt != 0
 	return e.Kind == consent.Granted && e.Undated && !endsByItself

@@ -6,8 +6,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// State is the replicated state of retention, by the numbers of the tenants. It is immutable once
-// it is published. The zero value is the state of a cluster that doesn't use retention.
+// State is the replicated retention state, keyed by tenant number. It is immutable once published.
+// The zero value means that retention isn't used.
 type State struct {
 	// Tenants has the tenants that have forget_after, or have had records deleted by it.
 	Tenants map[uint32]Tenant
@@ -51,7 +51,7 @@ func (s *State) IsPurging(name string) bool {
 // Step is the kind of a Command. The numbers are part of the log's format.
 type Step uint8
 
-// The steps of a pass of retention, and those of a purge.
+// The steps of a retention pass and of a purge.
 const (
 	Tick          Step = iota // advances the clocks of all tenants
 	DeleteExpired             // deletes those subjects that Rules still finds expired
@@ -70,8 +70,8 @@ type Command struct {
 
 	// Policy is the version by which the subjects of DeleteExpired were chosen.
 	Policy int64
-	// Floor is the earliest time that the traces of these subjects get. Only leaders of the last
-	// release set it.
+	// Floor is a lower bound for Trace.Newest of these subjects. Only leaders of the last release
+	// set it.
 	Floor consent.Time
 	// Scanned is the log index at which the pass began, or zero for no limit. A record that has
 	// changed since stays until the next pass.

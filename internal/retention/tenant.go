@@ -17,8 +17,8 @@ type Tenant struct {
 	Traces []Trace
 }
 
-// Trace is all that is left of the deleted records that had one name. It has the name's text,
-// because a restore changes the numbers.
+// Trace summarizes all deleted records that referred to one name. It stores the name as a string,
+// because a restore changes name ids.
 type Trace struct {
 	Kind     consent.NameKind
 	Name     string
@@ -27,8 +27,8 @@ type Trace struct {
 }
 
 // subject returns the trace's name among a tenant's names.
-func (t Trace) subject(names *consent.Names) subjectOfRule {
-	return subjectOfRule{names.ID(t.Kind, t.Name), t.IsOptOut}
+func (t Trace) subject(names *consent.Names) ruleKey {
+	return ruleKey{names.ID(t.Kind, t.Name), t.IsOptOut}
 }
 
 func compareTraces(a, b Trace) int {
@@ -49,8 +49,7 @@ func (t Tenant) Equal(other Tenant) bool {
 	return t.Clock == other.Clock && hasSameTimes && slices.Equal(t.Traces, other.Traces)
 }
 
-// WithDeleted returns the state after a log entry at a time has deleted a record. floor is
-// Command.Floor.
+// WithDeleted returns the state after a record was deleted at log time now. floor is Command.Floor.
 func (t Tenant) WithDeleted(
 	f *consent.Footprint, names *consent.Names, floor, now consent.Time,
 ) Tenant {

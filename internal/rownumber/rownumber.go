@@ -8,7 +8,7 @@ package rownumber
 import "hash/crc32"
 
 const (
-	minNumber    = 1 << 48 // the numbers of other callers are lower
+	minNumber    = 1 << 48 // other clients use lower row numbers
 	checksumBits = 16
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// Ignored returns the signals of the request for which a permission has no key in the policy. A
-// string that denies it without one isn't ignored. Ignored doesn't allocate.
+// Ignored returns the request's signals that the policy doesn't enable for a permission. A string
+// that denies the permission anyway doesn't count as ignored. Ignored doesn't allocate.
 func (a *Answers) Ignored(p *consent.Policy, permission *consent.Permission) (set wire.SignalSet) {
 	if a.gpc && !permission.HonoursGPC {
 		set |= wire.SignalGPC
@@ -22,7 +22,7 @@ func (a *Answers) Ignored(p *consent.Policy, permission *consent.Permission) (se
 	return set
 }
 
-// ExplainIgnored returns the result of Ignored in words, with the reasons. It is empty for none.
+// ExplainIgnored describes which signals are ignored and why, or returns "".
 func (a *Answers) ExplainIgnored(p *consent.Policy, permission *consent.Permission) string {
 	var names []string
 	if a.gpc && !permission.HonoursGPC {

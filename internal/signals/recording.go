@@ -16,8 +16,8 @@ import (
 
 // The sources of the events that signals are recorded as. They are stored, so they never change.
 const (
-	SourceTCF = "tcf/" // and the id of the dialog's software
-	SourceGPP = "gpp/" // and the number of the section
+	SourceTCF = "tcf/" // followed by the CMP id
+	SourceGPP = "gpp/" // followed by the section number
 	SourceGPC = "gpc"
 )
 
@@ -25,12 +25,12 @@ const (
 type Evidence struct {
 	TCString  string
 	At        time.Time // the beginning of the day on which the person answered
-	Expiry    time.Time // of the consents in the string
-	Source    string    // the consent dialog's software, as tcf/300
+	Expiry    time.Time // when the string's consents expire
+	Source    string    // the CMP, such as tcf/300
 	Reference string    // the hash of the string, as sha256:HEX
 }
 
-// ErrNoTCString is returned for a request without answers to a consent dialog.
+// ErrNoTCString is returned for a request without an applicable TC string.
 var ErrNoTCString = errors.New("no consent string")
 
 // EvidenceOf returns the evidence for a person's answers: the TC string, or else the section for
@@ -38,8 +38,8 @@ var ErrNoTCString = errors.New("no consent string")
 // package tcf for a string that can't be read.
 func EvidenceOf(s *wire.Signals) (Evidence, error) {
 	text := s.TCString
-	counting, _ := inForce(s.GPPSID)
-	if text == "" && s.GPP != "" && counting.has(tcf.SectionEU) {
+	applicable, _ := inForce(s.GPPSID)
+	if text == "" && s.GPP != "" && applicable.has(tcf.SectionEU) {
 		gpp, err := tcf.ParseGPP(s.GPP)
 		if err != nil {
 			return Evidence{}, err
@@ -56,7 +56,7 @@ func EvidenceOf(s *wire.Signals) (Evidence, error) {
 	}
 
 	cmp, _, _ := answers.CMP()
-	// Some pages append padding characters, which doesn't make another answer.
+	// Ignore base64 padding, which some pages append.
 	sum := sha256.Sum256([]byte(strings.ReplaceAll(text, "=", "")))
 	return Evidence{
 		TCString: text, At: answers.Updated(), Expiry: answers.Expiry(),
@@ -68,15 +68,15 @@ func EvidenceOf(s *wire.Signals) (Evidence, error) {
 // hides the person's answer to the dialog.
 func DecodeTC(s *wire.Signals) Answers {
 	strings := wire.Signals{TCString: s.TCString}
-	if counting, _ := inForce(s.GPPSID); counting.has(tcf.SectionEU) {
+	if applicable, _ := inForce(s.GPPSID); applicable.has(tcf.SectionEU) {
 		strings.GPP = s.GPP
 		strings.GPPSID = []int32{int32(tcf.SectionEU)}
 	}
 	return Decode(&strings)
 }
 
-// Answered returns the signal of Explain, if it is what the person answered. A denial because of
-// the publisher, or of a dialog that didn't ask, is no answer.
+// Answered returns the signal that reflects the person's own choice. It returns the zero Signal for
+// a publisher restriction, or a purpose that the CMP didn't ask for.
 func (a *Answers) Answered(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {
@@ -84,12 +84,12 @@ func (a *Answers) Answered(
 	if f.signal.Kind == consent.SignalRefused && !f.isPersonal() {
 		return consent.Signal{}
 	}
-	f.signal.Why = f.words(&p.TCF)
+	f.signal.Why = f.describe(&p.TCF)
 	return f.signal
 }
 
-// AcceptsInterest reports whether a valid TC string says that the person was told of the legitimate
-// interests behind a permission, and didn't object.
+// AcceptsInterest reports whether a valid TC string shows that the permission's legitimate
+// interests were disclosed, and that the person didn't object.
 func (a *Answers) AcceptsInterest(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) bool {
@@ -97,7 +97,7 @@ func (a *Answers) AcceptsInterest(
 }
 
 // ObjectionSource returns the source of the person's objection to ads: SourceGPC, or SourceGPP with
-// a section for the US. It is empty if the request has none.
+// a US section. It is empty if the request has none.
 func (a *Answers) ObjectionSource() string {
 	switch {
 	case a.gpc:
@@ -109,7 +109,7 @@ func (a *Answers) ObjectionSource() string {
 	}
 }
 
-// USSection reports whether a section for the US is in force. It returns an error if a section in
+// USSection reports whether a US section is in force. It returns an error if a section in
 // force is missing or can't be read.
 func (a *Answers) USSection() (isInForce bool, err error) {
 	if a.optOutErr != nil {

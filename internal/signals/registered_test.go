@@ -198,12 +198,12 @@ func TestVendorsFollowTheSpecification(t *testing.T) {
 			t.Fatalf("%+v, and %d of %d vendors are allowed", got.Decision, len(want), len(ids))
 		}
 
-		// A single vendor's finding explains the denials, and comes from VendorBasis.
+		// A single vendor's verdict explains the denials, and comes from VendorBasis.
 		a := Decode(&r)
 		for _, id := range r.Vendors {
 			f := a.findOther(p.Vendors, int(id), p.Permission("ads"), june2026)
 			if f.denies() == slices.Contains(want, id) {
-				t.Fatalf("vendor %d alone has the finding %+v", id, f)
+				t.Fatalf("vendor %d alone has the verdict %+v", id, f)
 			}
 		}
 		allowed += len(want)
@@ -266,9 +266,9 @@ func TestRegisteredVendors(t *testing.T) {
 			"vendor 62 registered purpose 4, or its basis, after the version of the Global Vendor " +
 				"List that the string names"},
 		{"the own vendor needs no entry", "ads", all, june2026, []uint32{755}, []uint32{755},
-			"the consent string agrees"},
+			"the consent string grants consent"},
 		{"before the deletion", "ads", all, deletion.Add(-time.Millisecond), []uint32{52},
-			[]uint32{52}, "the consent string agrees"},
+			[]uint32{52}, "the consent string grants consent"},
 		{"deleted", "ads", all, deletion, []uint32{12, 52}, []uint32{12},
 			"vendor 52 is deleted from the Global Vendor List"},
 		{"reject all", "ads", rejected, june2026, []uint32{12, 99}, nil,
@@ -278,7 +278,7 @@ func TestRegisteredVendors(t *testing.T) {
 		{"too old", "basic", all, june2026.AddDate(2, 0, 0), []uint32{12}, nil,
 			"the answers are older than 13 months: ask again"},
 		{"no string", "basic", wire.Signals{}, june2026, []uint32{12}, nil,
-			"no consent string that applies here has an answer for vendor 12"},
+			"no applicable consent string covers vendor 12"},
 		{"the US has no registrations", "sale", wire.Signals{GPP: testtcf.MaySell}, june2026,
 			[]uint32{12, 99}, []uint32{12, 99}, ""},
 	} {
@@ -378,7 +378,7 @@ func TestRegistrationsApplyInCanada(t *testing.T) {
 		p := newPolicy(t, "tcf: {publisher: true, vendors: {"+vendors+"}}\n"+
 			"purposes: {ads: {bases: [consent], tcf: [1, 3, 4]}}")
 		a := Decode(&r)
-		_, allowed := a.findOthers(p.Vendors, p.Permission("ads"), new(finding), now)
+		_, allowed := a.findOthers(p.Vendors, p.Permission("ads"), new(verdict), now)
 		alone := a.findOther(p.Vendors, 12, p.Permission("ads"), now)
 		if allowed.Len() != want || alone.denies() != (want == 0) {
 			t.Errorf("%s: %d allowed, want %d; alone %+v", vendors, allowed.Len(), want, alone)

@@ -1,6 +1,5 @@
-// Package signals reads what a request says about a person's permissions: consent strings and
-// Global Privacy Control. Replicas, sidecars and the SDK use it alike, so that all of them decide
-// the same.
+// Package signals evaluates a request's privacy signals: TC strings, GPP strings and Global Privacy
+// Control. Replicas, sidecars and the SDK share it, so that their decisions agree.
 package signals
 
 import (
@@ -21,15 +20,13 @@ type sections uint64
 
 func sectionsOf(id tcf.Section) sections { return 1 << min(max(id, 0), 63) }
 
-// notApplicable is the id in a request for which no section of the GPP string is in force. The id 0
-// means that the dialog doesn't know yet.
+// notApplicable is the gpp_sid value for "no section applies". 0 means that the CMP doesn't know
+// yet.
 const notApplicable = -1
 
-// inForce returns the sections of the GPP string that apply, and those of them that the request
-// names. All apply if the request names none, if it says that the dialog doesn't know yet, and if
-// it names sections without the answers of a person: those of the string itself, and of the first
-// version of the IAB's framework.
-func inForce(gppSID []int32) (counting, named sections) {
+// inForce returns the GPP sections that apply, and the sections that gpp_sid lists. All sections
+// apply if gpp_sid is empty or undetermined, or lists a section in withoutAnswers.
+func inForce(gppSID []int32) (applicable, named sections) {
 	isUnknown := len(gppSID) == 0
 	for _, id := range gppSID {
 		if id > 0 {
@@ -51,8 +48,8 @@ func (s sections) has(id tcf.Section) bool { return s&sectionsOf(id) != 0 }
 // Answers are decoded signals. They refer to the strings of the request, and aren't safe for
 // concurrent use.
 type Answers struct {
-	tc tcString // by itself, or else in the GPP string
-	// inGPP is the TC string in the GPP string, if it differs from the one by itself. Only its
+	tc tcString // from the tc_string field, or else from the GPP string
+	// inGPP is the GPP string's TC section, if it differs from the tc_string field. Only its
 	// opt-outs apply.
 	inGPP tcString
 
@@ -61,7 +58,7 @@ type Answers struct {
 	gppErr    error
 	optOut    tcf.Section // the first section in force with an opt-out, or that can't be read
 	optOutErr error
-	hasUS     bool        // a section for the US is in force
+	hasUS     bool        // a US section is in force
 	doNotSell tcf.Section // the first section in force in which the person opted out of ads
 	hasCanada bool
 	canada    tcf.Canada
@@ -70,7 +67,7 @@ type Answers struct {
 
 	gpc bool
 
-	vendors vendorList // without ids for the policy's own
+	vendors vendorList // empty unless the request lists vendors
 }
 
 // Decode reads the strings of a request. It doesn't allocate, unless the request names vendors out
@@ -80,7 +77,7 @@ func Decode(s *wire.Signals) (a Answers) {
 	return a
 }
 
-// Decode is the function of that name for the zero Answers, which saves a copy.
+// Decode decodes s in place, which avoids a copy. The receiver must be the zero value.
 func (a *Answers) Decode(s *wire.Signals) {
 	a.readStrings(s)
 	if len(s.Vendors) == 0 {
@@ -115,8 +112,8 @@ func (a *Answers) readStrings(r *wire.Signals) {
 		a.tc.parse(r.TCString)
 	}
 
-	counting, missing := inForce(r.GPPSID)
-	if counting == 0 {
+	applicable, missing := inForce(r.GPPSID)
+	if applicable == 0 {
 		a.noSectionApplies = true
 		return
 	}
@@ -136,15 +133,15 @@ func (a *Answers) readStrings(r *wire.Signals) {
 
 	for id, text := range gpp.Sections {
 		missing &^= sectionsOf(id)
-		if counting.has(id) {
+		if applicable.has(id) {
 			a.readSection(id, text, r.TCString)
 		}
 	}
 	a.addMissing(missing)
 }
 
-// readSection reads a section of the GPP string. ownTCString is the request's separate TC string.
-// Sections without a case have no answers of a person.
+// readSection reads a section of the GPP string, and skips sections without user choices.
+// ownTCString is the request's tc_string field.
 func (a *Answers) readSection(id tcf.Section, text, ownTCString string) {
 	switch {
 	case id == tcf.SectionEU && ownTCString == "":
@@ -163,7 +160,7 @@ func (a *Answers) readSection(id tcf.Section, text, ownTCString string) {
 }
 
 // addMissing treats the sections that the request names, and that its GPP string lacks, as
-// unreadable: they may have held an opt-out. A separate TC string replaces the section for the EU.
+// unreadable: they may have held an opt-out. A separate TC string replaces the EU section.
 func (a *Answers) addMissing(missing sections) {
 	if missing.has(tcf.SectionEU) && !a.tc.given {
 		a.tc = tcString{given: true, err: errMissingEU}
@@ -190,13 +187,13 @@ func (a *Answers) readUSSection(id tcf.Section, text string) {
 	}
 }
 
-// Errors of sections that are in force, and whose answers are unknown.
+// Errors for sections that apply, but are missing from the GPP string.
 var (
 	errMissing   = errors.New("applies, but is missing")
 	errMissingEU = errors.New("section 2 of the GPP string (EU) applies, but is missing")
 )
 
-// withoutAnswers are the sections without answers that are read.
+// withoutAnswers are the sections that aren't evaluated: TCF v1, the header, and signal integrity.
 const withoutAnswers sections = 1<<1 | 1<<3 | 1<<4
 
 // tcString is a decoded TC string. The zero value is none.
@@ -207,7 +204,7 @@ type tcString struct {
 	dates dates
 }
 
-// dates are the times of a TC string, and its validity at a time. Each vendor and permission of a
+// dates caches a TC string's times and its validity at now. Every vendor and permission of a
 // request needs them, and calendar arithmetic is slow.
 type dates struct {
 	areKnown        bool
@@ -242,19 +239,19 @@ func (a *Answers) For(
 	return a.findOwn(p, permission, now).signal
 }
 
-// Explain returns the signal of For with the reason in words.
+// Explain is like For, but also sets the signal's explanation.
 func (a *Answers) Explain(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {
 	f := a.findOwn(p, permission, now)
-	f.signal.Why = f.words(&p.TCF)
+	f.signal.Why = f.describe(&p.TCF)
 	return f.signal
 }
 
-// findOwn returns the finding that decides for the policy's own registration.
+// findOwn returns the verdict that decides for the policy's own registration.
 func (a *Answers) findOwn(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
-) finding {
+) verdict {
 	if refusal := a.findRefusedSibling(p, permission); refusal.denies() {
 		return refusal
 	}
@@ -265,7 +262,7 @@ func (a *Answers) findOwn(
 // list versions of its entry apply.
 func (a *Answers) findOwnVendor(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
-) finding {
+) verdict {
 	answer := a.find(&p.TCF, permission, now)
 	if answer.denies() || permission.TCF == 0 || p.Vendors == nil {
 		return answer
@@ -279,13 +276,13 @@ func (a *Answers) findOwnVendor(
 	return a.withoutLaterGains(answer, &entry, permission)
 }
 
-// findRefusedSibling returns the person's refusal of another channel of the purpose, if that denies
-// a permission without tcf as it would on record. Anna rejects all in Europe, and the site takes
-// her for a visitor from the US, where ads need no consent.
-func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Permission) finding {
+// findRefusedSibling returns the person's refusal of another channel of the same purpose, if a
+// recorded refusal would also deny this non-TCF permission. For example, Anna rejects all in
+// Europe, and the site then mistakes her for a US visitor, for whom ads need no consent.
+func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Permission) verdict {
 	advertisesWithoutConsent := len(permission.SameAddress) > 0
 	if !a.tc.given || permission.TCF != 0 || !advertisesWithoutConsent {
-		return finding{}
+		return verdict{}
 	}
 
 	for i := range p.Permissions {
@@ -298,17 +295,17 @@ func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Perm
 			return f
 		}
 	}
-	return finding{}
+	return verdict{}
 }
 
-// anyTime is the time at which refusals are looked for. They apply however old the string is.
+// anyTime is a placeholder time for looking up refusals, which apply at any age.
 var anyTime time.Time
 
-// find returns the finding that decides for a registration. Answers that may deny come first.
-func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.Time) finding {
+// find returns the deciding verdict for a registration. Denials take precedence.
+func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.Time) verdict {
 	readsOptOuts := readsOptOuts(permission)
 	if !readsOptOuts && !permission.NeedsDeviceConsent() {
-		return finding{}
+		return verdict{}
 	}
 
 	answer := a.findInTCStrings(r, permission, now)
@@ -321,13 +318,13 @@ func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.
 			return f
 		}
 		if a.hasCanada && !a.isAllowedInCanada(r, permission) {
-			return finding{signal: consent.Signal{Kind: consent.SignalObjected},
+			return verdict{signal: consent.Signal{Kind: consent.SignalObjected},
 				cause: optedOut, section: tcf.SectionCanada}
 		}
 	}
 
 	if a.gppErr != nil {
-		return finding{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
+		return verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
 			err: a.gppErr}
 	}
 	return answer
@@ -338,11 +335,11 @@ func readsOptOuts(permission *consent.Permission) bool {
 	return permission.TCF != 0 || permission.HonoursGPC
 }
 
-// findInTCStrings returns the finding of the TC string, or the stronger opt-out of another one in
+// findInTCStrings returns the verdict of the TC string, or the stronger opt-out of another one in
 // the GPP string.
 func (a *Answers) findInTCStrings(
 	r *consent.TCF, permission *consent.Permission, now time.Time,
-) finding {
+) verdict {
 	answer := a.tc.find(r, permission, now)
 	if !a.inGPP.given {
 		return answer
@@ -355,7 +352,7 @@ func (a *Answers) findInTCStrings(
 	return answer
 }
 
-// isAllowedInCanada reports whether the section for Canada allows all purposes of a permission.
+// isAllowedInCanada reports whether the Canadian section allows all purposes of a permission.
 func (a *Answers) isAllowedInCanada(r *consent.TCF, permission *consent.Permission) bool {
 	purposes := cmp.Or(tcf.Purposes(permission.TCF), adsByProfile)
 	for purpose := range (purposes &^ notInCanada).All {
@@ -370,21 +367,22 @@ func (a *Answers) isAllowedInCanada(r *consent.TCF, permission *consent.Permissi
 	return true
 }
 
-// adsByProfile are the purposes of the section for Canada that stand for Global Privacy Control.
+// adsByProfile are the profiling purposes that the Canadian section must allow for a permission
+// without tcf.
 const adsByProfile = 1<<3 | 1<<4
 
 // notInCanada is purpose 1, which the framework for Canada doesn't have.
 const notInCanada = 1 << 1
 
 // findCommonObjection returns the objection that holds for every vendor.
-func (a *Answers) findCommonObjection(permission *consent.Permission) finding {
+func (a *Answers) findCommonObjection(permission *consent.Permission) verdict {
 	objected := consent.Signal{Kind: consent.SignalObjected}
 	switch {
 	case a.gpc && permission.HonoursGPC:
-		return finding{signal: objected, cause: privacyControl}
+		return verdict{signal: objected, cause: privacyControl}
 	case a.optOut != 0:
-		return finding{signal: objected, cause: optedOut, section: a.optOut, err: a.optOutErr}
+		return verdict{signal: objected, cause: optedOut, section: a.optOut, err: a.optOutErr}
 	default:
-		return finding{}
+		return verdict{}
 	}
 }

@@ -452,14 +452,15 @@ func TestWords(t *testing.T) {
 		permission string
 		want       string
 	}{
-		{wire.Signals{TCString: texts["N1"]}, "ads", "the consent string agrees"},
+		{wire.Signals{TCString: texts["N1"]}, "ads", "the consent string grants consent"},
 		{wire.Signals{TCString: texts["N1"]}, "reports",
 			"the consent string has no objection, but no consent either"},
 		{wire.Signals{TCString: texts["N2"]}, "ads", "the person refused purpose 1, or wasn't asked"},
 		{wire.Signals{TCString: texts["N3"]}, "ads",
-			"the person agreed to purpose 1, and not to vendor 755"},
+			"the person agreed to purpose 1, but not to vendor 755"},
 		{wire.Signals{TCString: texts["N4"]}, "ads", "vendor 755 wasn't shown to the person"},
-		{wire.Signals{TCString: texts["N5"]}, "ads", "the publisher doesn't allow vendor 755 purpose 4"},
+		{wire.Signals{TCString: texts["N5"]}, "ads",
+			"the publisher doesn't allow vendor 755 to use purpose 4"},
 		{wire.Signals{TCString: "C"}, "ads", "the string ends too soon"},
 		{wire.Signals{GPC: true}, "sale", "the browser sent Global Privacy Control"},
 		{wire.Signals{GPP: "DBABLA~" + usOptOut}, "sale", "section 7 of the GPP string has an opt-out"},

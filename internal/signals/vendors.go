@@ -13,23 +13,23 @@ import (
 
 const lastVendor = 1<<16 - 1 // the largest id that a consent string can name
 
-// CheckVendors returns the field and the fault of a list of vendors that can't be asked about, or
-// empty texts.
+// CheckVendors validates a vendor list. It returns the invalid field and a description of the
+// problem, or empty strings.
 func CheckVendors(ids []uint32) (field, fault string) {
 	if len(ids) > tcf.MaxVendors {
-		return "signals.vendors", fmt.Sprintf("has %d vendors: ask about up to %d", len(ids),
+		return "signals.vendors", fmt.Sprintf("has %d vendors: must have at most %d", len(ids),
 			tcf.MaxVendors)
 	}
 	for i, id := range ids {
 		if id-1 >= lastVendor {
-			return fmt.Sprintf("signals.vendors[%d]", i), fmt.Sprintf("is %d: give an id of the "+
-				"Global Vendor List, from 1 to %d", id, lastVendor)
+			return fmt.Sprintf("signals.vendors[%d]", i), fmt.Sprintf("is %d: must be a Global "+
+				"Vendor List id from 1 to %d", id, lastVendor)
 		}
 	}
 	return "", ""
 }
 
-// vendorList has the vendors that a request asks about, and the answers of its TC strings to them.
+// vendorList holds a request's vendors, and their entries in its TC strings.
 type vendorList struct {
 	ids       []uint32 // ascending
 	tc, inGPP tcf.VendorList
@@ -37,27 +37,28 @@ type vendorList struct {
 
 const wordBits = 64
 
-// words returns how many words of a tcf.Positions the list takes. Most take one of sixteen, so
-// loops over these are faster than the methods of the type.
+// words returns how many words of a tcf.Positions the list uses. Most lists use one of the sixteen,
+// so looping over these is faster than calling the type's methods.
 func (l *vendorList) words() int { return (len(l.ids) + wordBits - 1) / wordBits }
 
-// NamesVendors reports whether the request asks about vendors: then DecideVendors answers.
+// NamesVendors reports whether the request lists vendors. If so, use DecideVendors.
 func (a *Answers) NamesVendors() bool { return a.vendors.ids != nil }
 
-// VendorDecision is the answer to a request about vendors. It allows if all of them are allowed.
-// Otherwise it is the denial of one that isn't, with the obligations for the others.
+// VendorDecision is the decision for a request with vendors. It allows only if all vendors are
+// allowed. Otherwise it has the reason of one denied vendor, and the obligations of the allowed
+// ones.
 type VendorDecision struct {
 	consent.Decision
 	Allowed []uint32 // ascending
 
-	decided finding
+	decided verdict
 	about   consent.TCF // the registration of the vendor that decided
 }
 
-// Signal returns the signal of the vendor that decided, with the reason in words.
+// Signal returns the deciding vendor's signal, with its explanation.
 func (d *VendorDecision) Signal() consent.Signal {
 	signal := d.decided.signal
-	signal.Why = d.decided.words(&d.about)
+	signal.Why = d.decided.describe(&d.about)
 	return signal
 }
 
@@ -69,7 +70,7 @@ func (d *VendorDecision) Reword(failed []consent.FailedCondition) {
 		return
 	}
 
-	why := d.decided.words(&d.about)
+	why := d.decided.describe(&d.about)
 	for i := range failed {
 		if f := &failed[i]; f.Reason == consent.ReasonSignalInvalid {
 			f.Summary, f.Detail = why, why
@@ -79,8 +80,8 @@ func (d *VendorDecision) Reword(failed []consent.FailedCondition) {
 }
 
 // vendorRemedy returns the remedy for a vendor that is denied in spite of a valid request, or
-// RemedyNone for other findings.
-func (f *finding) vendorRemedy(vendor int) (consent.Remedy, string) {
+// RemedyNone for other verdicts.
+func (f *verdict) vendorRemedy(vendor int) (consent.Remedy, string) {
 	switch {
 	case f.cause == unlisted:
 		return consent.RemedyMendPolicy, fmt.Sprintf("Add the vendor with 'consentd policy "+
@@ -102,9 +103,9 @@ func (f *finding) vendorRemedy(vendor int) (consent.Remedy, string) {
 // vendorGroup is a group of vendors with the same signal.
 type vendorGroup struct {
 	vendors tcf.Positions
-	finding finding
-	about   consent.TCF // for the words of the finding: the registration of the first one
-	isOwn   bool        // it has the finding of a request without vendors, on which all depend
+	verdict verdict
+	about   consent.TCF // identifies the group's first vendor in explanations
+	isOwn   bool        // the policy's own vendor or publisher, whose denial denies all vendors
 }
 
 // DecideVendors decides a permission for each vendor of the request. Vendors with the same signal
@@ -133,9 +134,9 @@ func (a *Answers) DecideVendors(
 			continue
 		}
 
-		// The own vendor and the allowed ones mostly have the same signal.
-		if !isDecided || q.Signal != g.finding.signal {
-			q.Signal = g.finding.signal
+		// The policy's vendor and the other allowed vendors usually have the same signal.
+		if !isDecided || q.Signal != g.verdict.signal {
+			q.Signal = g.verdict.signal
 			d = consent.DecideWithin(permission, r, q, times)
 			isDecided = true
 		}
@@ -152,9 +153,9 @@ func (a *Answers) DecideVendors(
 		} else if g.isOwn {
 			isOwnDenied = true
 		}
-		if is := rankOf(d, g.finding.signal); is > rank {
+		if is := rankOf(d, g.verdict.signal); is > rank {
 			rank = is
-			answer = VendorDecision{Decision: d, decided: g.finding, about: g.about}
+			answer = VendorDecision{Decision: d, decided: g.verdict, about: g.about}
 		}
 	}
 
@@ -169,7 +170,7 @@ func (a *Answers) DecideVendors(
 	return answer
 }
 
-// firstChange returns the earlier of two times, of which zero means never.
+// firstChange returns the earlier of two times, where zero means never.
 func firstChange(a, b consent.Time) consent.Time {
 	if a == 0 || b == 0 {
 		return max(a, b)
@@ -205,8 +206,8 @@ func (l *vendorList) at(positions *tcf.Positions) []uint32 {
 	return found
 }
 
-// The ranks of the decisions for groups of vendors. The highest one is the answer. A denial by the
-// record says most, because it holds for all vendors.
+// Ranks of the vendor groups' decisions. The highest rank wins. A denial by the record ranks
+// highest, because it applies to all vendors.
 const (
 	rankNoDecision = iota
 	rankAllowed
@@ -225,8 +226,8 @@ func rankOf(d consent.Decision, signal consent.Signal) int {
 	}
 }
 
-// groupVendors fills three empty groups: the policy's own vendor, the others that the strings
-// allow, and all that are left. The own vendor has the signal of a request without vendors.
+// groupVendors partitions the vendors into the policy's own vendor, other allowed vendors, and
+// denied vendors. The first group gets the same signal as a request without vendors.
 func (a *Answers) groupVendors(
 	groups *[3]vendorGroup, p *consent.Policy, permission *consent.Permission, now time.Time,
 ) {
@@ -235,26 +236,26 @@ func (a *Answers) groupVendors(
 
 	if a.hasOneAnswerForAll(permission) {
 		*own = vendorGroup{vendors: tcf.FirstPositions(len(ids)), about: p.TCF, isOwn: true}
-		own.finding = a.find(&p.TCF, permission, now)
+		own.verdict = a.find(&p.TCF, permission, now)
 
-		// "Do not sell" is about bidders, whatever keys the policy has.
-		if !own.finding.denies() {
-			own.finding = a.findCommonObjection(permission)
+		// "Do not sell" applies to bidders regardless of the policy's keys.
+		if !own.verdict.denies() {
+			own.verdict = a.findCommonObjection(permission)
 		}
 		return
 	}
 
-	// Many dialogs ask only for vendors, and leave out the publisher's own purposes. So a publisher
-	// stops the others only if the person has refused it.
-	own.finding = a.findOwn(p, permission, now)
+	// Many CMPs ask only about vendors, and omit the publisher's own purposes. So the publisher's
+	// result blocks the vendors only if it is a refusal.
+	own.verdict = a.findOwn(p, permission, now)
 	own.about = p.TCF
-	own.isOwn = p.TCF.Vendor != 0 || own.finding.signal.Kind == consent.SignalRefused
+	own.isOwn = p.TCF.Vendor != 0 || own.verdict.signal.Kind == consent.SignalRefused
 	ownID := uint32(p.TCF.Vendor) //nolint:gosec // 16 bits
 	if at, found := slices.BinarySearch(ids, ownID); found {
 		own.vendors.Add(at)
 	}
 
-	others.finding, others.vendors = a.findOthers(p.Vendors, permission, &own.finding, now)
+	others.verdict, others.vendors = a.findOthers(p.Vendors, permission, &own.verdict, now)
 	denied.vendors = tcf.FirstPositions(len(ids))
 	for i := range a.vendors.words() {
 		others.vendors[i] &^= own.vendors[i]
@@ -263,27 +264,27 @@ func (a *Answers) groupVendors(
 
 	if at, found := denied.vendors.First(); found {
 		denied.about.Vendor = int(ids[at])
-		denied.finding = a.findOther(p.Vendors, int(ids[at]), permission, now)
+		denied.verdict = a.findOther(p.Vendors, int(ids[at]), permission, now)
 
-		// The whole group gets this finding, which is computed in another way than the group. If
-		// the two ever disagreed, all of its vendors would be allowed.
-		if !denied.finding.denies() {
-			denied.finding = unanswered
+		// The group and its verdict are computed by separate code. Fail closed if they disagree, or
+		// the whole group would be allowed.
+		if !denied.verdict.denies() {
+			denied.verdict = unanswered
 		}
 	}
 }
 
-// unanswered is the finding for a vendor that no consent string of the request has an answer to.
-var unanswered = finding{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: notAnswered}
+// unanswered is the verdict for a vendor that none of the request's consent strings covers.
+var unanswered = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: notAnswered}
 
 // hasOneAnswerForAll reports whether all vendors get the permission's own answer.
 func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 	switch {
 	case a.tc.given, a.hasCanada, permission.TCF != 0:
-		// A TC string and the section for Canada name vendors, and tcf demands one of them.
+		// A TC string and the Canadian section name vendors, and tcf demands one of them.
 		return false
 	case a.hasUS:
-		// A section for the US names no vendors.
+		// A US section names no vendors.
 		return true
 	default:
 		// The visitor is from a region without a section. A consent on record isn't a consent to
@@ -299,25 +300,25 @@ func needsConsent(permission *consent.Permission) bool {
 	return !slices.ContainsFunc(permission.Bases, isOtherBasis)
 }
 
-// findOthers returns the vendors for which findOther finds no opt-out, and their common finding.
-// The registry is nil for a policy without tcf.vendors. own is the finding for the policy's own
+// findOthers returns the vendors for which findOther finds no opt-out, and their common verdict.
+// The registry is nil for a policy without tcf.vendors. own is the verdict for the policy's own
 // registration.
 func (a *Answers) findOthers(
-	registry *tcf.Registry, permission *consent.Permission, own *finding, now time.Time,
-) (f finding, allowed tcf.Positions) {
+	registry *tcf.Registry, permission *consent.Permission, own *verdict, now time.Time,
+) (f verdict, allowed tcf.Positions) {
 	isUnreadable := a.gppErr != nil || a.tc.err != nil || a.inGPP.err != nil
 	if permission.TCF == 0 || isUnreadable || a.findCommonObjection(permission).cause != noCause {
-		return finding{}, tcf.Positions{}
+		return verdict{}, tcf.Positions{}
 	}
 
 	purposes := tcf.Purposes(permission.TCF)
-	agrees := finding{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
+	agrees := verdict{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
 
 	switch {
 	case a.tc.given:
-		// Vendors may rest on their legitimate interest alone. If the person has agreed to nothing,
-		// the string is no consent to passing data on to them, and the record decides.
-		f = finding{cause: byInterest}
+		// Vendors may rely on legitimate interest alone. If the person consented to nothing, the
+		// string isn't a consent to sharing data with them, so the record decides.
+		f = verdict{cause: byInterest}
 		if own.cause == agreed || a.tc.consentsToAny(purposes) {
 			f = agrees
 		}
@@ -345,13 +346,13 @@ func (a *Answers) findOthers(
 	return f, allowed
 }
 
-// lacksAnswer reports whether neither a finding nor the section for Canada has an answer that could
+// lacksAnswer reports whether neither a verdict nor the Canadian section has an answer that could
 // allow another vendor.
-func (a *Answers) lacksAnswer(f *finding, now time.Time) bool {
+func (a *Answers) lacksAnswer(f *verdict, now time.Time) bool {
 	return f.signal.Kind == consent.SignalNone && f.cause != byInterest && !a.agreesInCanada(now)
 }
 
-// agreesInCanada reports whether a consent in the section for Canada is valid.
+// agreesInCanada reports whether a consent in the Canadian section is valid.
 func (a *Answers) agreesInCanada(now time.Time) bool { return a.hasCanada && a.canada.Counts(now) }
 
 func (s *tcString) consentsToAny(purposes tcf.Purposes) bool {
@@ -391,11 +392,11 @@ func (l *vendorList) registeredFor(
 // findRegistration returns a vendor's registration, and a denial unless it covers some purposes.
 func findRegistration(
 	registry *tcf.Registry, id int, purposes tcf.Purposes, now time.Time,
-) (tcf.Vendor, finding) {
+) (tcf.Vendor, verdict) {
 	entry, isListed := registry.Lookup(id)
 	entry.ID = id
 
-	denial := finding{signal: consent.Signal{Kind: consent.SignalInvalid}}
+	denial := verdict{signal: consent.Signal{Kind: consent.SignalInvalid}}
 	switch missing := purposes &^ (entry.Consent | entry.Interest); {
 	case !isListed:
 		denial.cause = unlisted
@@ -406,16 +407,16 @@ func findRegistration(
 		denial.basis = tcf.Unregistered
 		denial.purpose = bits.TrailingZeros32(uint32(missing))
 	default:
-		return entry.Vendor, finding{}
+		return entry.Vendor, verdict{}
 	}
 	return entry.Vendor, denial
 }
 
-// findOther returns the finding for another vendor than the policy's own. The consents on record
-// are for the own vendor, so without an answer to this one in the request, nothing allows it.
+// findOther returns the verdict for a third-party vendor. Recorded consents cover only the policy's
+// own vendor, so a third party is denied unless the request's strings cover it.
 func (a *Answers) findOther(
 	registry *tcf.Registry, id int, permission *consent.Permission, now time.Time,
-) (answer finding) {
+) (answer verdict) {
 	switch {
 	case permission.TCF == 0:
 		return unanswered
@@ -435,10 +436,10 @@ func (a *Answers) findOther(
 	return unanswered
 }
 
-// findRegistered returns the finding for a vendor of a policy with tcf.vendors.
+// findRegistered returns the verdict for a vendor of a policy with tcf.vendors.
 func (a *Answers) findRegistered(
 	registry *tcf.Registry, id int, permission *consent.Permission, now time.Time,
-) finding {
+) verdict {
 	vendor, unregistered := findRegistration(registry, id, tcf.Purposes(permission.TCF), now)
 	answer := a.findVendor(vendor, permission, now)
 
@@ -458,8 +459,8 @@ func (a *Answers) findRegistered(
 // withoutLaterGains returns a denial instead of the answer if a string allows a purpose only by a
 // part of the vendor's registration that is newer than the string.
 func (a *Answers) withoutLaterGains(
-	answer finding, entry *tcf.Registration, permission *consent.Permission,
-) finding {
+	answer verdict, entry *tcf.Registration, permission *consent.Permission,
+) verdict {
 	if !vendorlines.HasVersions(*entry) {
 		return answer
 	}
@@ -478,18 +479,18 @@ func (a *Answers) withoutLaterGains(
 				!s.VendorBasis(&then, purpose).Allows()
 			if isGained {
 				invalid := consent.Signal{Kind: consent.SignalInvalid}
-				return finding{signal: invalid, cause: gainedLater, purpose: purpose}
+				return verdict{signal: invalid, cause: gainedLater, purpose: purpose}
 			}
 		}
 	}
 	return answer
 }
 
-// findStrictest returns the finding for a vendor whose registration is unknown: the stricter
-// finding of the two possible bases.
+// findStrictest returns the verdict for a vendor whose registration is unknown: the stricter
+// verdict of the two possible bases.
 func (a *Answers) findStrictest(
 	id int, permission *consent.Permission, now time.Time,
-) (answer finding) {
+) (answer verdict) {
 	for i, vendor := range tcf.StrictestVendor(id) {
 		f := a.findVendor(vendor, permission, now)
 		if i > 0 && f.cause == notAllowed && !answer.denies() {
@@ -508,7 +509,7 @@ func (a *Answers) findStrictest(
 }
 
 // findVendor is find for the registration of another vendor.
-func (a *Answers) findVendor(v tcf.Vendor, permission *consent.Permission, now time.Time) finding {
+func (a *Answers) findVendor(v tcf.Vendor, permission *consent.Permission, now time.Time) verdict {
 	r := consent.TCF{
 		Vendor: v.ID, Consent: uint32(v.Consent), Interest: uint32(v.Interest),
 		Flexible: uint32(v.Flexible),

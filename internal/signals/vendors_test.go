@@ -215,7 +215,7 @@ func TestOldStringOfCanada(t *testing.T) {
 	a := Decode(&wire.Signals{GPP: agreed, Vendors: []uint32{12}})
 	for year, want := range map[int]int{2019: 0, 2020: 1, 2021: 0} {
 		now := time.Date(year, time.June, 1, 0, 0, 0, 0, time.UTC)
-		_, allowed := a.findOthers(nil, p.Permission("ads"), new(finding), now)
+		_, allowed := a.findOthers(nil, p.Permission("ads"), new(verdict), now)
 		if allowed.Len() != want {
 			t.Errorf("in %d, %d vendors are allowed, want %d", year, allowed.Len(), want)
 		}

@@ -1,12 +1,12 @@
-// Package spelling finds the name that somebody meant.
+// Package spelling provides "did you mean" suggestions.
 package spelling
 
-// maxBytes is the length of the longest name, a permission's. The time to compare grows with the
-// product of the lengths.
+// maxBytes is the maximum length of a permission name. It bounds the quadratic cost of a
+// comparison.
 const maxBytes = 129
 
-// Nearest returns the name that a misspelt one most likely stands for, or "" if none is similar.
-// The edit distance may be a third of the misspelt name's length, rounded up, and at most three.
+// Nearest returns the name that a misspelled one most likely stands for, or "" if none is similar.
+// The edit distance may be a third of the misspelled name's length, rounded up, and at most three.
 func Nearest(name string, names []string) string {
 	if len(name) > maxBytes {
 		return ""

@@ -1,4 +1,4 @@
-// Package steps records the steps of a write, for the trace of the call that made it.
+// Package steps records the phases of a write as trace spans.
 package steps
 
 import (
@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// The steps of a write. One that is repeated, because a leader was lost, has some repeatedly.
+// The steps of a write. A retry after a leader change repeats some of them.
 const (
-	Queue     = "queue"     // waiting for the log entry before, or for the call before
-	Forward   = "forward"   // the call of the leader, with the leader's steps in it
+	Queue     = "queue"     // waiting for the previous log entry or forwarded call
+	Forward   = "forward"   // the RPC to the leader, including the leader's steps
 	SyncLog   = "sync log"  // the leader's disk stores the log entry
 	Replicate = "replicate" // a majority of the voters stores it
 	Apply     = "apply"     // the leader applies it
 )
 
-// Step is one of these steps.
+// Step is a named time span.
 type Step struct {
 	Name         string
 	Began, Ended time.Time
 }
 
-// maxSteps bounds the steps of a call, such as an import of any length.
+// maxSteps caps the steps per call, because an import can have any number of writes.
 const maxSteps = 64
 
 // Recorder records the steps of a call. A nil one records nothing.

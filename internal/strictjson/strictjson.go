@@ -1,6 +1,6 @@
-// Package strictjson reads messages of protocol buffers from JSON. It refuses unknown fields, and
-// names the field and the mistake without repeating anything of the input, which has ids of
-// subjects. The values of enums may lack their prefix: "withdrawn" is EVENT_KIND_WITHDRAWN.
+// Package strictjson decodes protobuf messages from JSON, and rejects unknown fields. Its errors
+// name the field and the problem, but never quote the input, which contains subject ids. Enum
+// values may omit their prefix: "withdrawn" means EVENT_KIND_WITHDRAWN.
 package strictjson
 
 import (
@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	// Root is the Field of a Fault of the whole input.
+	// Root is the Fault.Field for errors that concern the whole input.
 	Root = "body"
-	// maxDepth limits the search for a fault. No request of the API is nested deeper.
+	// maxDepth limits the search for an error. No API request is nested deeper.
 	maxDepth = 12
 )
 
-// Fault is returned for input that isn't the JSON of the message.
+// Fault describes invalid input.
 type Fault struct {
-	Field   string // its path, as events[3].scope.permissions
-	Mistake string // with the remedy
+	Field   string // field path, such as events[3].scope.permissions
+	Mistake string // the problem and its remedy
 }
 
 // Error returns the field and the mistake.
@@ -44,11 +44,11 @@ func Unmarshal(text []byte, m proto.Message) error {
 	wrong, isWrong := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(ignored)))
 	switch {
 	case len(bytes.TrimSpace(text)) == 0:
-		return &Fault{Root, "it is empty: send a JSON object"}
+		return &Fault{Root, "empty input: send a JSON object"}
 	case !utf8.Valid(text):
 		return &Fault{Root, "not valid UTF-8: convert it"}
 	case isWrong:
-		return &Fault{Root, "it isn't valid JSON at " + s.at(max(int(wrong.Offset)-1, 0))}
+		return &Fault{Root, "invalid JSON at " + s.at(max(int(wrong.Offset)-1, 0))}
 	}
 	if fault := s.message(m.ProtoReflect(), part{text: text}.trimmed(), "", 0); fault != nil {
 		return fault
@@ -56,7 +56,7 @@ func Unmarshal(text []byte, m proto.Message) error {
 	if s.end > 0 {
 		return Unmarshal(append(s.long, text[s.end:]...), m)
 	}
-	return &Fault{Root, "it can't be read as " + string(m.ProtoReflect().Descriptor().Name())}
+	return &Fault{Root, "not a valid " + string(m.ProtoReflect().Descriptor().Name())}
 }
 
 // ignored is any JSON value. Decoding it only checks the syntax.
@@ -65,14 +65,15 @@ type ignored struct{}
 // UnmarshalJSON keeps nothing.
 func (*ignored) UnmarshalJSON([]byte) error { return nil }
 
-// search finds the first fault. It is separate from decoding, whose own errors repeat the input.
+// search locates the first error in the input. protojson's own errors can't be used, because they
+// quote the input.
 type search struct {
 	text []byte
-	long []byte // the text up to end, with the whole names of enums; empty if none is short
+	long []byte // text[:end] with enum prefixes added; empty if none was missing
 	end  int
 }
 
-// at returns the position of an offset, as people count.
+// at formats an offset as a 1-based line and column.
 func (s *search) at(offset int) string {
 	before := s.text[:min(offset, len(s.text))]
 	line := bytes.Count(before, []byte("\n")) + 1
@@ -83,19 +84,19 @@ func (s *search) at(offset int) string {
 	return fmt.Sprintf("line %d, column %d", line, column)
 }
 
-// message finds the first fault in the JSON of a message.
+// message returns the first error in a JSON object.
 func (s *search) message(m protoreflect.Message, object part, path string, depth int) *Fault {
 	where := cmp.Or(path, Root)
 	switch first := object.text[0]; {
 	case depth > maxDepth:
-		return &Fault{where, "it is nested too deeply"}
-	case first == 'n': // null counts as left out
+		return &Fault{where, "nested too deeply"}
+	case first == 'n': // null means unset
 		return nil
 	case first != '{':
-		return &Fault{where, "it must be an object in { }"}
+		return &Fault{where, "must be an object"}
 	}
 
-	// The values of an object are its keys and their values, in turn.
+	// values yields keys and values alternately.
 	seen := map[string]bool{}
 	var quotedKey part
 	for i, member := range object.values() {
@@ -105,13 +106,13 @@ func (s *search) message(m protoreflect.Message, object part, path string, depth
 		}
 
 		var key string
-		_ = json.Unmarshal(quotedKey.text, &key) // The syntax is right.
+		_ = json.Unmarshal(quotedKey.text, &key) // the syntax was already validated
 		fields := m.Descriptor().Fields()
 		field := cmp.Or(fields.ByJSONName(key), fields.ByTextName(key))
 		if field == nil {
 			position := s.at(quotedKey.offset)
 			remedy := remedyForUnknown(key, fields)
-			return &Fault{where, position + " has a field that doesn't exist: " + remedy}
+			return &Fault{where, "unknown field at " + position + ": " + remedy}
 		}
 		if isNull(member.text) {
 			continue
@@ -120,7 +121,7 @@ func (s *search) message(m protoreflect.Message, object part, path string, depth
 		fieldPath := strings.TrimPrefix(path+"."+string(field.Name()), ".")
 		group := exclusiveGroup(field)
 		if seen[group] {
-			return &Fault{fieldPath, "it is given twice, or beside another field that excludes it"}
+			return &Fault{fieldPath, "set twice, or together with a mutually exclusive field"}
 		}
 		seen[group] = true
 
@@ -131,7 +132,7 @@ func (s *search) message(m protoreflect.Message, object part, path string, depth
 	return nil
 }
 
-// fieldValue finds the first fault in the value of a field, which isn't null.
+// fieldValue returns the first error in a non-null field value.
 func (s *search) fieldValue(
 	m protoreflect.Message, field protoreflect.FieldDescriptor, value part, path string, depth int,
 ) *Fault {
@@ -147,7 +148,7 @@ func (s *search) fieldValue(
 	}
 }
 
-// exclusiveGroup returns a name that a field shares with the fields that exclude it.
+// exclusiveGroup returns a key that all fields of the same oneof share.
 func exclusiveGroup(field protoreflect.FieldDescriptor) string {
 	if oneof := field.ContainingOneof(); oneof != nil && !oneof.IsSynthetic() {
 		return "oneof " + string(oneof.Name())
@@ -166,9 +167,9 @@ func remedyForUnknown(key string, fields protoreflect.FieldDescriptors) string {
 		return "send {}"
 	}
 	if nearest := consent.Nearest(key, names); nearest != "" {
-		return fmt.Sprintf("write %q", nearest)
+		return fmt.Sprintf("did you mean %q?", nearest)
 	}
-	return "choose among " + strings.Join(names, ", ")
+	return "expected one of " + strings.Join(names, ", ")
 }
 
 func isNull(value []byte) bool { return string(value) == "null" }
@@ -177,14 +178,14 @@ func (s *search) list(
 	m protoreflect.Message, field protoreflect.FieldDescriptor, list part, path string, depth int,
 ) *Fault {
 	if list.text[0] != '[' {
-		return &Fault{path, "it must be a list in [ ]"}
+		return &Fault{path, "must be an array"}
 	}
 	for i, member := range list.values() {
 		value := member.text
 		element := fmt.Sprintf("%s[%d]", path, i)
 		switch {
 		case isNull(value):
-			return &Fault{element, "it is null: leave it out"}
+			return &Fault{element, "must not be null"}
 		case isNested(field):
 			nested := m.NewField(field).List().NewElement().Message()
 			if fault := s.message(nested, member, element, depth+1); fault != nil {
@@ -218,7 +219,7 @@ func enumPrefix(field protoreflect.FieldDescriptor) string {
 	return strings.TrimSuffix(string(field.Enum().Values().Get(0).Name()), "UNSPECIFIED")
 }
 
-// isNested reports whether a field has messages with fields. Google's types have their own forms.
+// isNested reports whether a field is a message other than a map or a well-known type.
 func isNested(field protoreflect.FieldDescriptor) bool {
 	return field.Message() != nil && !field.IsMap() &&
 		field.Message().ParentFile().Package() != "google.protobuf"
@@ -234,26 +235,26 @@ func fits(m protoreflect.Message, field protoreflect.FieldDescriptor, value []by
 func expected(field protoreflect.FieldDescriptor) string {
 	switch field.Kind() {
 	case protoreflect.StringKind:
-		return "it must be a text in quotes"
+		return "must be a string"
 	case protoreflect.BoolKind:
-		return "it must be true or false"
+		return "must be true or false"
 	case protoreflect.BytesKind:
-		return "it must be a text in base64"
+		return "must be a base64 string"
 	case protoreflect.EnumKind:
-		return "it must be one of " + strings.Join(shortEnumNames(field), ", ")
+		return "must be one of " + strings.Join(shortEnumNames(field), ", ")
 	case protoreflect.MessageKind:
 		switch field.Message().Name() {
 		case "Timestamp":
-			return `it must be a time, as "2026-01-31T12:00:00Z"`
+			return `must be a timestamp, such as "2026-01-31T12:00:00Z"`
 		case "Duration":
-			return `it must be a number of seconds, as "1.5s"`
+			return `must be a duration in seconds, such as "1.5s"`
 		}
 	case protoreflect.Int32Kind, protoreflect.Int64Kind:
-		return "it must be a whole number"
+		return "must be an integer"
 	case protoreflect.Uint32Kind, protoreflect.Uint64Kind:
-		return "it must be a whole number from 0"
+		return "must be a non-negative integer"
 	}
-	return "its value has the wrong type"
+	return "wrong type"
 }
 
 // shortEnumNames returns the names of an enum's values without their prefix. It leaves out the zero

@@ -12,7 +12,7 @@ import (
 
 func TestFaults(t *testing.T) {
 	tests := []struct{ name, text, field, mistake string }{
-		{"nothing", " ", "body", "it is empty"},
+		{"nothing", " ", "body", "empty input"},
 		{"cut", `{"events": [{"subject": "anna@`, "body", "at column 30"},
 		{"a comma too much", "{\n  \"tenant\": \"a\",\n}", "body", "line 3, column 1"},
 		{"two objects", `{} {}`, "body", "at column 4"},
@@ -20,24 +20,24 @@ func TestFaults(t *testing.T) {
 		{"a list", `[]`, "body", "must be an object"},
 		{
 			"misspelt", `{"events": [{"subject": "anna@x", "occuredAt": "2026-01-31T12:00:00Z"}]}`,
-			"events[0]", `column 35 has a field that doesn't exist: write "occurred_at"`,
+			"events[0]", `unknown field at column 35: did you mean "occurred_at"?`,
 		},
 		{
 			"misspelt below", "{\"events\": [{}, {\"scope\":\n {\"permision\": \"anna@x\"}}]}",
-			"events[1].scope", `line 2, column 3 has a field that doesn't exist: write "permissions"`,
+			"events[1].scope", `unknown field at line 2, column 3: did you mean "permissions"?`,
 		},
-		{"an id as a name", `{"anna@x": true}`, "body", "choose among tenant, request_id, events"},
+		{"an id as a name", `{"anna@x": true}`, "body", "one of tenant, request_id, events"},
 		{
 			"enum", `{"events": [{"kind": "anna@x"}]}`, "events[0].kind",
 			"one of GRANTED, REQUESTED, ",
 		},
-		{"time", `{"events": [{"occurred_at": "anna@x"}]}`, "events[0].occurred_at", "a time, as"},
-		{"text", `{"events": [{"subject": 17}]}`, "events[0].subject", "in quotes"},
+		{"time", `{"events": [{"occurred_at": "anna@x"}]}`, "events[0].occurred_at", "a timestamp"},
+		{"text", `{"events": [{"subject": 17}]}`, "events[0].subject", "must be a string"},
 		{"bool", `{"validate_only": "anna@x"}`, "validate_only", "true or false"},
-		{"no list", `{"events": {}}`, "events", "must be a list"},
+		{"no list", `{"events": {}}`, "events", "must be an array"},
 		{
 			"element", `{"events": [{"scope": {"permissions": ["a", {"anna@x": 1}]}}]}`,
-			"events[0].scope.permissions[1]", "in quotes",
+			"events[0].scope.permissions[1]", "must be a string",
 		},
 		{"null element", `{"events": [null]}`, "events[0]", "null"},
 		{"twice", `{"tenant": "a", "tenant": "anna@x"}`, "tenant", "twice"},
@@ -64,7 +64,7 @@ func TestFaults(t *testing.T) {
 func TestOneof(t *testing.T) {
 	err := Unmarshal([]byte(`{"segment": {"permission": "a"}, "subjects": {"ids": ["b"]}}`),
 		new(consentv1.CheckSegmentRequest))
-	if err == nil || !strings.Contains(err.Error(), "subjects: it is given twice, or beside") {
+	if err == nil || !strings.Contains(err.Error(), "subjects: set twice, or together with") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -124,7 +124,7 @@ func FuzzUnmarshal(f *testing.F) {
 		if !errors.As(err, &fault) || fault.Field == "" || fault.Mistake == "" {
 			t.Fatalf("%q: error %v", text, err)
 		}
-		if strings.Contains(fault.Error(), "@") || strings.Contains(fault.Error(), "can't be read") {
+		if strings.Contains(fault.Error(), "@") || strings.Contains(fault.Error(), "not a valid") {
 			t.Errorf("%q: the fault is %q", text, fault)
 		}
 	})

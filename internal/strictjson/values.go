@@ -9,18 +9,18 @@ import (
 // request several times for each level of nesting.
 type part struct {
 	text   []byte
-	offset int // in the input
+	offset int // position of text in the input
 }
 
-// trimmed returns the part without its leading blanks, commas and colons.
+// trimmed strips leading whitespace, commas and colons.
 func (p part) trimmed() part {
 	return p.from(len(p.text) - len(bytes.TrimLeft(p.text, " \t\r\n,:")))
 }
 
 func (p part) from(start int) part { return part{p.text[start:], p.offset + start} }
 
-// values returns the elements of a list, or the keys and values of an object in turn. The syntax
-// has to be right.
+// values yields the elements of an array, or the alternating keys and values of an object. The JSON
+// must be valid.
 func (p part) values() iter.Seq2[int, part] {
 	return func(yield func(int, part) bool) {
 		rest := p.from(1).trimmed()
@@ -49,7 +49,7 @@ func valueSize(text []byte) int {
 		case c == '\\':
 			i++
 		case isQuoted:
-			// Brackets in a text open and close nothing.
+			// Ignore brackets inside strings.
 		case c == '[' || c == '{':
 			depth++
 		case c == ']' || c == '}':

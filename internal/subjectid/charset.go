@@ -19,20 +19,20 @@ const (
 	lowercase = "abcdefghijklmnopqrstuvwxyz"
 )
 
-// The sets of unsetValue.
+// Character sets for unsetValue.
 var (
 	space          = newCharSet(spaces)
 	opener         = newCharSet(openers)
 	openerOrSpace  = newCharSet(openers + spaces)
 	closerOrSpace  = newCharSet(`>)]}"'` + spaces)
-	nameSeparator  = newCharSet("-_. ")  // between the parts of a person's name, too
-	valueSeparator = newCharSet(":/=|@") // never before a part of a person's name
+	nameSeparator  = newCharSet("-_. ")  // can also occur inside a person's name
+	valueSeparator = newCharSet(":/=|@") // never occurs inside a person's name
 	prefixEnd      = newCharSet("-_:/=|")
 	anySeparator   = newCharSet("-_:/=|. ")
 	partOfZero     = newCharSet("-.:0")
 )
 
-// The sets of templateIn.
+// Character sets for templateIn.
 var (
 	templateMark = newCharSet(`{[<%$_#@*>("`)
 	wordChar     = newCharSet(uppercase + lowercase + "0123456789_")
@@ -42,10 +42,10 @@ var (
 
 func (s *charSet) has(char byte) bool { return s[char] }
 
-// ends reports whether the last character of a text is in the set.
+// ends reports whether the last character of a string is in the set.
 func (s *charSet) ends(text string) bool { return text != "" && s[text[len(text)-1]] }
 
-// cutPrefix splits a text after the characters of the set at its start.
+// cutPrefix splits a string after the characters of the set at its start.
 func (s *charSet) cutPrefix(text string) (prefix, rest string) {
 	n := 0
 	for n < len(text) && s[text[n]] {

@@ -26,7 +26,7 @@ func unescape(text string) string {
 	return string(append(decoded, text[copied:]...))
 }
 
-// readEscape returns the character that is escaped at the start of a text, and the length of the
+// readEscape returns the character that is escaped at the start of a string, and the length of the
 // escape. The length is 0 if there is none.
 func readEscape(text string) (char byte, size int) {
 	if text[0] == '&' {
@@ -49,7 +49,7 @@ func readEscape(text string) (char byte, size int) {
 	return code[0], urlSize
 }
 
-// mayEncodeAt reports whether decoding a text, once or more often, may give an @. The escapes of
+// mayEncodeAt reports whether decoding a string, once or more often, may give an @. The escapes of
 // Base64, such as %3D, give neither an @ nor a part of another escape.
 func mayEncodeAt(text string) bool {
 	if strings.IndexByte(text, '&') >= 0 {

@@ -17,19 +17,19 @@ var hiddenDeviceForms = append(
 	[]string{HiddenDevice, strings.ReplaceAll(HiddenDevice, "-", "")}, hashesOf(HiddenDevice)...,
 )
 
-// IsHiddenDevice reports whether an id is the advertising id of zeros: also after a prefix, without
-// its hyphens, or as a hash. Unlike other placeholders, it is no mistake of the program that sends
-// it. It says that there is no id.
+// IsHiddenDevice reports whether an id is the all-zero advertising id, possibly prefixed, hashed or
+// without hyphens. Unlike other placeholders, it isn't a bug in the caller: it means that there is
+// no id.
 func IsHiddenDevice(id string) bool {
 	found := Placeholder(id)
 	return found != "" && slices.Contains(hiddenDeviceForms, strings.ToLower(found))
 }
 
-// Placeholder returns the text in an id that belongs to nobody, or "". The text may follow another
-// one, as in customer-undefined, or be encoded as in a URL. But some of these words are names of
-// people too. After another text they match only if no name can stand there: user:null and
-// customer-null are refused, and jennifer-null isn't. Of e-mail addresses that can exist, only
-// those of somebody called undefined are refused.
+// Placeholder returns the placeholder in an id, such as "undefined", or "". It may have a prefix,
+// as in customer-undefined, or be URL-encoded. Some placeholders are also surnames, so they match
+// after a prefix only where a name is implausible: user:null and customer-null match, but
+// jennifer-null doesn't. A valid email address matches only if its local part consists of
+// "undefined".
 func Placeholder(id string) string {
 	if mayBeUnset(id) {
 		if text := strings.TrimSpace(id); isUnsetHash(text) {
@@ -52,8 +52,8 @@ func Placeholder(id string) string {
 	return ""
 }
 
-// mayBeUnset rules out almost all ids by a few bytes. An empty id isn't ruled out, nor is one with
-// a dot at its end: see AddressesIn.
+// mayBeUnset is a fast filter that rules out almost all ids by inspecting a few bytes. It returns
+// true for an empty id, and for one with a trailing dot: see AddressesIn.
 func mayBeUnset(id string) bool {
 	n := len(id)
 	if n == 0 {
@@ -65,7 +65,7 @@ func mayBeUnset(id string) bool {
 		return id[0] < '1' || strings.HasSuffix(id, "-000000000000") || isUnsetHash(id)
 	case '.', '>', ')', ']', '}', '"', '\'', ' ', '\t', '\r', '\n':
 		return true
-	case '-', '_', ':', '/', '=', '|': // after a prefix, which is short
+	case '-', '_', ':', '/', '=', '|': // may be a bare prefix, such as customer-
 		return n < 20 || id[0] <= ' '
 	}
 
@@ -76,7 +76,7 @@ func mayBeUnset(id string) bool {
 		return true
 	}
 
-	// These are the last three letters of undefined, null, none and so on, in lower case.
+	// These are the last three letters of undefined, null, none and so on, in lowercase.
 	switch string([]byte{id[n-3] | ' ', id[n-2] | ' ', id[n-1] | ' '}) {
 	case "ned", "ull", "one", "nil", "nan", "rue", "lse", "ous", "ser", "n/a", "ity":
 		return true
@@ -102,8 +102,8 @@ var unsetTexts = [...]string{
 	"undefined@example.com", "00000000-0000-0000-0000-000000000000",
 }
 
-// unsetHashes has the MD5, SHA-1 and SHA-256 of these texts in lower-case hex, and unsetStarts the
-// first three digits of each. Most hashes of people are ruled out by these.
+// unsetHashes holds the MD5, SHA-1 and SHA-256 hashes of unsetTexts in lowercase hex. unsetStarts
+// indexes their first three digits, which rules out most real hashes quickly.
 var unsetHashes, unsetStarts = hashAll()
 
 func hashAll() (hashes map[string]bool, starts *[1 << 15]bool) {
@@ -120,7 +120,7 @@ func hashAll() (hashes map[string]bool, starts *[1 << 15]bool) {
 	return hashes, starts
 }
 
-// hashesOf returns the MD5, SHA-1 and SHA-256 of a text in lower-case hex.
+// hashesOf returns the MD5, SHA-1 and SHA-256 of a string in lowercase hex.
 func hashesOf(text string) []string {
 	short := md5.Sum([]byte(text))   //nolint:gosec // as above
 	medium := sha1.Sum([]byte(text)) //nolint:gosec // as above
@@ -130,7 +130,7 @@ func hashesOf(text string) []string {
 	}
 }
 
-// startOf returns a number for three hex digits, the same for capitals.
+// startOf returns a case-insensitive index for the first three hex digits.
 func startOf(id string) int {
 	return int(id[0]&31) | int(id[1]&31)<<5 | int(id[2]&31)<<10
 }

@@ -518,9 +518,9 @@ func TestAddressesAreNoPlaceholders(t *testing.T) {
 func TestCheckable(t *testing.T) {
 	for id, want := range map[string]string{
 		"K-00ABC": "", "Anna@X.de": "", "jennifer-null": "", "user-0": "", "user-null": "unset variable",
-		"user-[object Promise]": "unset variable", "Bo Li <bo@example.com>": "address alone",
-		"bo%40example.com": "address alone", "bo@example.com.": "address alone",
-		"Bo@Example.com.": "address alone", "'bo@example.com'": "address alone",
+		"user-[object Promise]": "unset variable", "Bo Li <bo@example.com>": "only the address",
+		"bo%40example.com": "only the address", "bo@example.com.": "only the address",
+		"Bo@Example.com.": "only the address", "'bo@example.com'": "only the address",
 		"okta|bo@example.com": "", "customer-0": "", "10": "", "a[0]": "", "n/a": "unset variable",
 		"-0": "unset variable", "{}": "unset variable", "infinity": "unset variable",
 		"": "1 to 256 bytes", "a\xff": "1 to 256 bytes",

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// template matches variables in the syntax of templates, ad servers and mailing tools, and
-// objects and functions in place of their values. Single brackets and underscores may belong to
-// an id, so a name of a variable has to be in them.
+// template matches unexpanded variables of template engines, ad servers and mailing tools, and
+// stringified objects and functions. Real ids may contain single brackets and underscores, so those
+// match only around a variable name.
 var template = regexp.MustCompile(`\{\{.*\}\}|[$#]\{.*\}|<%.*%>|\{%.*%\}|%%.+%%|\*\|.+\|\*|` +
 	`<no value>|%(?:ID|[A-Z][A-Z_]{2,})%|\B\$[A-Z][A-Z_]+\b|^(?:\{\}|\[\]|"")$|` +
 	`##[\w .-]+##|@@[\w .-]+@@|\{[$!][A-Za-z][\w.]*\}|\[%.+%\]|\$\([A-Za-z][\w.]*\)|` +
@@ -20,8 +20,8 @@ var template = regexp.MustCompile(`\{\{.*\}\}|[$#]\{.*\}|<%.*%>|\{%.*%\}|%%.+%%|
 
 // templateIn returns the first match of template in an id, or "".
 //
-// The expression takes as long as a hundred checks. Ordinary ids have its punctuation too, as in
-// USER#12 and {6F9619FF-…}. So it runs only if the text around a punctuation mark fits.
+// The regexp costs as much as a hundred checks, and ordinary ids such as USER#12 and {6F9619FF-…}
+// contain its punctuation. So it runs only if mayBeTemplate accepts a punctuation mark.
 func templateIn(id string) string {
 	for i := range len(id) {
 		if templateMark.has(id[i]) && mayBeTemplate(id[:i], id[i], id[i+1:]) {
@@ -86,7 +86,7 @@ func namesID(name string) bool {
 		strings.HasSuffix(name, "user")
 }
 
-// isPercentName reports whether the text after a % may complete a verb of printf, a second %, or a
+// isPercentName reports whether the text after a % may complete a printf verb, a second %, or a
 // variable's name and a closing %. Escapes such as %C3%BC%20 don't.
 func isPercentName(after string) bool {
 	name, rest := variableName.cutPrefix(after)

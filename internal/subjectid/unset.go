@@ -6,9 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// unsetValue returns the value of an unset variable at the end of an id, also in brackets or
-// quotes, or "". The test has the same rules as a regular expression, which is too slow for ids
-// that end like such a value, as anil and brennan do.
+// unsetValue returns the value of an unset variable at the end of an id, possibly in brackets or
+// quotes, or "". The tests compare it with an equivalent regexp, which is too slow for real ids
+// with a similar ending, such as anil and brennan.
 func unsetValue(id string) string {
 	text := closerOrSpace.trimRight(id)
 	bare := openerOrSpace.trimLeft(text)
@@ -27,7 +27,7 @@ func unsetValue(id string) string {
 
 const undefined = "undefined"
 
-// undefinedName returns the first word of an e-mail address whose name consists of undefined, as in
+// undefinedName returns the first word of an email address whose name consists of undefined, as in
 // undefined.undefined@example.com, or "".
 func undefinedName(address string) string {
 	for rest := address; len(rest) > len(undefined); rest = rest[len(undefined)+1:] {
@@ -56,7 +56,7 @@ func unsetNumber(text, bare string) string {
 	isZero := strings.HasPrefix(unsigned, "0") && strings.HasSuffix(unsigned, "0") &&
 		partOfZero.trimLeft(unsigned) == ""
 
-	// A longer run of zeros is a number of its own.
+	// A longer run of zeros is reported as a number, not as HiddenDevice.
 	if prefix, found := strings.CutSuffix(text, HiddenDevice); found {
 		_, lastWord := cutLastWord(prefix)
 		if isLonger := isZero && len(prefix) > 1; lastWord == "" && !isLonger {
@@ -70,7 +70,7 @@ func unsetNumber(text, bare string) string {
 	return ""
 }
 
-// isBarePrefix reports whether a text is the prefix of an id with nothing behind it, as customer-.
+// isBarePrefix reports whether text is only an id prefix, such as customer-.
 func isBarePrefix(text string) bool {
 	const mostSeparators = 3
 	word := prefixEnd.trimRight(text)
@@ -80,8 +80,8 @@ func isBarePrefix(text string) bool {
 	return isKind(word) || isAnyOf(word, "mailto", "tel", "urn:uuid")
 }
 
-// unsetWord returns the word for a missing value at the end of a text, or "". Only undefined is no
-// part of any other id. The other words may be names of people.
+// unsetWord returns a trailing word that denotes a missing value, or "". "undefined" always
+// matches. The other words may be people's names, so they depend on what precedes them.
 func unsetWord(text string) string {
 	before, word := cutLastWord(text)
 	switch {
@@ -115,20 +115,20 @@ func endsWithN(text string) bool {
 	return strings.HasSuffix(text, "n/") || strings.HasSuffix(text, "N/")
 }
 
-// excludesName reports whether no name of a person can follow a text.
+// excludesName reports whether the word after this prefix can't be part of a person's name.
 func excludesName(before string) bool {
 	isAlone := space.trimLeft(before) == "" || opener.ends(before)
 	return isAlone || valueSeparator.ends(nameSeparator.trimRight(before)) ||
 		followsKind(before, nameSeparator)
 }
 
-// followsKind reports whether a text ends with a kind of id and separators, as crm_user_ does.
+// followsKind reports whether text ends with an id prefix and separators, such as crm_user_.
 func followsKind(text string, separators *charSet) bool {
 	_, word := cutLastWord(separators.trimRight(text))
 	return separators.ends(text) && isKind(word)
 }
 
-// isKind reports whether programs put a word before an id, and it is no name of a person.
+// isKind reports whether word is a common id prefix, rather than a person's name.
 func isKind(word string) bool {
 	return isAnyOf(word, "account", "client", "contact", "cookie", "customer", "device", "email",
 		"id", "kunde", "member", "person", "phone", "subscriber", "uid", "user", "visitor")
@@ -140,7 +140,7 @@ func isAnyOf(word string, words ...string) bool {
 		return false
 	}
 
-	// Two letters beyond ASCII equal s and k in any case.
+	// Two non-ASCII letters case-fold to s and k, so a non-ASCII first byte may match too.
 	first := word[0] | ' '
 	for _, candidate := range words {
 		mayMatch := first == candidate[0] || first >= utf8.RuneSelf
@@ -151,7 +151,7 @@ func isAnyOf(word string, words ...string) bool {
 	return false
 }
 
-// cutLastWord splits a text before the letters at its end.
+// cutLastWord splits a string before the letters at its end.
 func cutLastWord(text string) (before, word string) {
 	const iotaSubscript = '\u0345' // a mark whose uppercase form is a letter
 	before = text

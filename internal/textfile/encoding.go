@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 )
 
-// The encodings.
+// Supported encodings.
 const (
 	UTF8    = "utf-8"
 	UTF16   = "utf-16"
@@ -37,7 +37,7 @@ func ParseEncoding(name string) (string, error) {
 	case "windows-1252", "cp1252", "iso-8859-1", "latin1":
 		return Windows, nil
 	}
-	return "", fmt.Errorf("encoding %q: choose %s, %s or %s", name, UTF8, Windows, UTF16)
+	return "", fmt.Errorf("unknown encoding %q: use %s, %s or %s", name, UTF8, Windows, UTF16)
 }
 
 // SampleBytes is the number of bytes that are inspected if a file can't be read twice.
@@ -57,8 +57,8 @@ func bomEncoding(start []byte) string {
 // ErrNoText is returned for a file with binary data.
 var ErrNoText = errors.New("the file isn't text: save it as CSV")
 
-// DetectEncoding returns the encoding of a text without a stated one, and whether it starts with a
-// byte order mark. It rejects files of other types.
+// DetectEncoding returns the stated encoding, or else detects it, and reports whether there is a
+// byte order mark. It rejects files that aren't plain text.
 func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, err error) {
 	text := bufio.NewReaderSize(in, SampleBytes)
 	start, err := text.Peek(SampleBytes)
@@ -119,7 +119,7 @@ func guessEncoding(in *bufio.Reader) (string, error) {
 // encodingCounts has the evidence for the encoding of a text.
 type encodingCounts struct {
 	valid   int // UTF-8 characters beyond ASCII
-	invalid int // bytes that are no part of a UTF-8 character
+	invalid int // bytes that aren't valid UTF-8
 	words   nonASCIIRuns
 }
 
@@ -158,8 +158,7 @@ func (c *encodingCounts) encoding() (string, error) {
 	case c.invalid <= c.valid:
 		return UTF8, nil
 	case c.words.long > c.words.short:
-		return "", errors.New("the text is in no known encoding: its letters aren't those of " +
-			"Western Europe (save the file as UTF-8)")
+		return "", errors.New("unsupported text encoding: save the file as UTF-8")
 	default:
 		return Windows, nil
 	}
@@ -183,7 +182,7 @@ func asciiPrefix(text []byte) int {
 // Western European languages are single or in pairs, while Cyrillic, Greek or Asian encodings
 // produce whole words of such bytes.
 type nonASCIIRuns struct {
-	long, short  int // bytes in runs with at least 4 changes of the byte, and in others
+	long, short  int // bytes in runs with at least 4 value changes, and in all other runs
 	run, changes int
 	last         byte
 }
@@ -215,7 +214,7 @@ func IsValid(cells []string, encoding string) bool {
 
 	for _, cell := range cells {
 		if !isValid(cell) {
-			// A delimiter may stand between the bytes of a character.
+			// A delimiter may split a multibyte character.
 			return isValid(strings.Join(cells, ""))
 		}
 	}
@@ -224,24 +223,24 @@ func IsValid(cells []string, encoding string) bool {
 
 // signatures are the first bytes of files that aren't lists, whatever their extensions.
 var signatures = []struct {
-	start string // of markup in any letter case
+	start string // matched case-insensitively if it is a markup tag
 	err   error
 }{
-	// Workbooks with a password have the container of those before 2007.
-	{"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", errors.New("this is an old workbook (.xls), or one with " +
-		"a password: save it as .xlsx without a password, or as CSV")},
-	{"%PDF-", errors.New("this is a PDF, which has no columns: export the list as CSV")},
+	// Password-protected workbooks use the same container as pre-2007 .xls files.
+	{"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", errors.New(".xls and password-protected workbooks " +
+		"aren't supported: save as .xlsx without a password, or as CSV")},
+	{"%PDF-", errors.New("PDF files aren't supported: export the list as CSV")},
 	{"\xff\xd8\xff", errPicture}, {"\x89PNG", errPicture}, {"GIF8", errPicture},
-	{"\x1f\x8b", errors.New("this is packed by gzip: unpack it first")},
-	{"7z\xbc\xaf\x27\x1c", errors.New("this is packed by 7-Zip: unpack it first")},
-	{"Rar!\x1a", errors.New("this is packed by RAR: unpack it first")},
-	{"{\\rtf", errors.New("this is a text document: save the list as CSV")},
+	{"\x1f\x8b", errors.New("gzip files aren't supported: decompress the file first")},
+	{"7z\xbc\xaf\x27\x1c", errors.New("7-Zip files aren't supported: decompress the file first")},
+	{"Rar!\x1a", errors.New("RAR files aren't supported: decompress the file first")},
+	{"{\\rtf", errors.New("RTF documents aren't supported: save the list as CSV")},
 	{"<!doctype", errMarkup}, {"<html", errMarkup}, {"<table", errMarkup}, {"<?xml", errMarkup},
 	{"<meta", errMarkup},
 }
 
-var errPicture = errors.New("this is a picture: choose the file with the list")
+var errPicture = errors.New("images aren't supported: choose the file with the list")
 
 // errMarkup is returned for web pages and XML, which some tools export with the extension .xls.
 var errMarkup = errors.New(
-	"this is a web page or XML: open it in a spreadsheet, and save it as .xlsx or CSV")
+	"HTML and XML aren't supported: open the file in a spreadsheet, and save it as .xlsx or CSV")

@@ -16,7 +16,7 @@ import (
 // longest known cells are Mailchimp's notes, with a few thousand bytes.
 const RowBytes = 256 << 10
 
-// ErrRowTooLong is returned for a longer row.
+// ErrRowTooLong is returned for a row longer than RowBytes.
 var ErrRowTooLong = fmt.Errorf("the row is longer than %d KiB", RowBytes>>10)
 
 // Line is one line of a file.
@@ -31,7 +31,7 @@ type Line struct {
 type Lines struct {
 	in      *bufio.Reader
 	number  int
-	pending []Line // returned before all others
+	pending []Line // lines that were pushed back, which Next returns first
 	buffer  []byte // for a line that exceeds the buffer of in
 }
 
@@ -88,8 +88,7 @@ func (crReplacer) Transform(dst, src []byte, atEOF bool) (written, read int, err
 	return n, n, err
 }
 
-// Start returns up to SampleBytes of the text without reading them. They are valid until the next
-// call.
+// Start peeks at up to SampleBytes of the input. The result is valid until the next call.
 func (l *Lines) Start() ([]byte, error) {
 	start, err := l.in.Peek(SampleBytes)
 	if errors.Is(err, io.EOF) {
@@ -169,7 +168,7 @@ func HasCRLineEnds(start []byte) bool {
 	return single > others
 }
 
-// HasLoneCR reports whether a carriage return without a line feed is in the text, which it reads.
+// HasLoneCR consumes the input, and reports whether it has a carriage return without a line feed.
 func (l *Lines) HasLoneCR() (bool, error) {
 	for {
 		_, err := l.in.ReadSlice('\r')

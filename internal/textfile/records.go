@@ -8,19 +8,19 @@ import (
 	"strings"
 )
 
-// The errors of single records.
+// Errors that affect only one record.
 var (
-	ErrUnclosedQuote   = errors.New("a quote is opened and never closed")
+	ErrUnclosedQuote   = errors.New("unclosed quote")
 	ErrMalformedQuotes = errors.New(
-		"something follows a closing quote within a cell: quotes inside a cell are doubled")
+		"unexpected text after a closing quote: quotes inside a cell must be doubled")
 )
 
 // maxSharedBytes is the size up to which a row's cells share the memory of its line. A job keeps
 // thousands of ids, and each would keep a longer line from being freed.
 const maxSharedBytes = 1 << 10
 
-// Whitespace is the delimiter that stands for any run of spaces and tabs. Such a run separates
-// nothing at the start or the end of a row.
+// Whitespace is a delimiter that matches any run of spaces and tabs. Leading and trailing runs are
+// ignored.
 const Whitespace = " \t"
 
 // Record is a row of a file, split into cells.
@@ -47,8 +47,8 @@ func NewRecords(lines *Lines, delimiter string) *Records {
 	return &Records{lines: lines, delimiter: delimiter}
 }
 
-// Split returns the records of the first lines of a text. It omits one that continues after them,
-// unless it is the only one.
+// Split parses a sample of lines into records. A record that continues past the sample gets
+// ErrUnclosedQuote.
 func Split(lines []Line, delimiter string) []Record {
 	nothing := bufio.NewReader(strings.NewReader(""))
 	r := NewRecords(&Lines{in: nothing, pending: slices.Clone(lines)}, delimiter)

@@ -30,7 +30,7 @@ func (s *Spool) Write(p []byte) (int, error) {
 			return 0, spoolError(err)
 		}
 		s.rest = file
-		_ = os.Remove(file.Name()) // so that a crash leaves no ids behind; Windows refuses
+		_ = os.Remove(file.Name()) // unlink now, so that a crash leaves no ids; fails on Windows
 	}
 
 	n, err := s.rest.Write(p)
@@ -57,6 +57,6 @@ func (s *Spool) Close() error {
 		return nil
 	}
 	err := s.rest.Close()
-	_ = os.Remove(s.rest.Name()) // usually it has no name any more
+	_ = os.Remove(s.rest.Name()) // usually already unlinked
 	return err
 }

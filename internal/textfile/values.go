@@ -27,7 +27,7 @@ func ValueText(value gjson.Result) string {
 	return value.Raw
 }
 
-// Values returns the values of a JSON document, which are in an array or follow one another.
+// Values streams the values of a JSON array, or a sequence of top-level JSON values.
 type Values struct {
 	json    *json.Decoder
 	in      *tokenReader
@@ -58,7 +58,7 @@ func (v *Values) Next() (value json.RawMessage, line int, err error) {
 		if _, err = v.json.Token(); errors.Is(err, io.EOF) {
 			return nil, 0, io.EOF
 		}
-		err = cmp.Or(err, errors.New("something follows the array"))
+		err = cmp.Or(err, errors.New("unexpected data after the array"))
 	}
 	if err != nil {
 		return nil, 0, v.wrapError(err)
@@ -80,10 +80,10 @@ func (v *Values) wrapError(err error) error {
 		err = io.ErrUnexpectedEOF
 	}
 
-	// The decoder stands at the end of the last valid value, and the broken one follows.
+	// The decoder is positioned after the last valid value, just before the invalid one.
 	unread, _ := io.ReadAll(v.json.Buffered()) // it is in memory
 	space := len(unread) - len(bytes.TrimLeft(unread, ", \t\r\n"))
-	return fmt.Errorf("line %d: the JSON is broken (%w): export the file again",
+	return fmt.Errorf("line %d: invalid JSON (%w): export the file again",
 		v.in.lineAt(v.json.InputOffset()+int64(space)), err)
 }
 
@@ -113,7 +113,7 @@ func (r *tokenReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// lineAt returns the line number of an offset. Offsets mustn't decrease.
+// lineAt returns the line number of an offset. Offsets must not decrease.
 func (r *tokenReader) lineAt(offset int64) int {
 	n, _ := slices.BinarySearch(r.lineEnds, offset+1)
 	r.lineEnds = slices.Delete(r.lineEnds, 0, n)
@@ -121,8 +121,8 @@ func (r *tokenReader) lineAt(offset int64) int {
 	return r.linesBefore + 1
 }
 
-// Documents returns the values in one array of each JSON object of a text, so that an object may be
-// larger than the memory for a row.
+// Documents streams the elements of one array field from a sequence of JSON objects, so that an
+// object may exceed RowBytes.
 type Documents struct {
 	*Values
 	name, array string // the keys of an object's name and of its array
@@ -131,14 +131,13 @@ type Documents struct {
 	current           string // name of the current object
 }
 
-// NewDocuments returns the values in the arrays of a text's objects. An object has a name, and has
-// it before the array.
+// NewDocuments returns a reader for objects with the keys name and array. name must come first.
 func NewDocuments(text *Lines, name, array string) *Documents {
 	return &Documents{Values: NewValues(text, false), name: name, array: array}
 }
 
-// AreDocuments reports whether a text starts with an object that begins with a name, and has an
-// array behind nothing but simple values.
+// AreDocuments reports whether the input starts with an object whose first key is name, and whose
+// first non-scalar value is the given array.
 func AreDocuments(start []byte, name, array string) bool {
 	in := json.NewDecoder(bytes.NewReader(start))
 	if token, err := in.Token(); err != nil || token != json.Delim('{') {

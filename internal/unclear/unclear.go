@@ -8,19 +8,19 @@ import (
 	"strings"
 )
 
-// Table is a table of which nothing may be recorded, because it has rows for several purposes or
-// values with an unknown meaning. It is an error.
+// Table is the error for a table that can't be imported at all, because it mixes purposes or has
+// unrecognized values.
 type Table struct {
 	File   string
 	Header []string
-	// Open are the columns with open questions, each with the first value in question.
+	// Open holds the first unrecognized value of each ambiguous column.
 	Open []Cell
 	// MixesPurposes is set if the column Purpose holds other purposes than the imported one.
 	MixesPurposes bool
-	// Hints has the columns that a command for the table can't safely ignore.
+	// Hints lists the columns that a suggested import command can't safely ignore.
 	Hints map[string]Hint
 
-	// The remaining fields describe the columns with a certain meaning. A missing column is "".
+	// The remaining fields name the recognized columns. A missing column is "".
 
 	ID      string
 	Purpose string
@@ -30,7 +30,7 @@ type Table struct {
 	Answers []Answer
 	// OtherPermissions are the boolean columns that are named after another permission.
 	OtherPermissions []Answer
-	// UpdatedAt has the last change of a row, and ChosenAt the time of its answer.
+	// UpdatedAt is the column with a row's last change, and ChosenAt with the time of the choice.
 	UpdatedAt, ChosenAt  string
 	GrantedAt, RevokedAt string
 
@@ -46,12 +46,13 @@ type Table struct {
 // Hint says why a column may affect the answers.
 type Hint uint8
 
-// The hints.
+// Hint values.
 const (
 	NoHint Hint = iota
-	// Categories are several values that are neither booleans nor times, and so may be purposes.
+	// Categories marks a column with several values that aren't booleans or times, and may be
+	// purposes.
 	Categories
-	// Scopes are Categories under a name about consents or channels, such as consent_type.
+	// Scopes is like Categories, but the column's name suggests consents or channels: consent_type.
 	Scopes
 	// PossibleOptOut is named like an opt-out, which may be about something else: do_not_track.
 	PossibleOptOut
@@ -73,7 +74,7 @@ type Answer struct {
 // Meaning is the meaning of a value in a column of answers.
 type Meaning string
 
-// The meanings.
+// Meaning values.
 const (
 	Yes     Meaning = "yes"
 	No      Meaning = "no"

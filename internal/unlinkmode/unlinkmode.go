@@ -11,9 +11,9 @@ import "slices"
 type Mode int
 
 const (
-	// Dissolve also ends the links for the other ids in them. The first four rules wrote it.
+	// Dissolve also ends the links between the other ids. Rules up to FourthRules wrote it.
 	Dissolve Mode = iota
-	// Leave takes the id out of its group, and ends all sharing. The fifth rules wrote it.
+	// Leave removes the id from its group, and ends all sharing. FifthRules wrote it.
 	Leave
 	// LeaveAndShare takes the id out of its group. Both sides keep the blocking events that they
 	// have shared so far. All later rules write it.

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrDirectory is returned when a path names a directory instead of a file.
-var ErrDirectory = errors.New("is a directory: name a file")
+var ErrDirectory = errors.New("is a directory: specify a file")
 
 // maxLinks is the length of the longest chain of symbolic links, as in Linux.
 const maxLinks = 40
@@ -23,21 +23,20 @@ const maxLinks = 40
 // descriptors matches the directories of a process's open files, to which /dev/stdout leads.
 var descriptors = regexp.MustCompile(`^(/dev|/proc/\d+(/task/\d+)?)/fd$`)
 
-// Target is what a path leads to.
+// Target is a resolved path.
 type Target struct {
-	// Path is the end of the symbolic links. It needn't exist.
+	// Path is the path after following symlinks. It needn't exist.
 	Path string
-	// Info is nil if nothing is there.
+	// Info is nil if the target doesn't exist.
 	Info fs.FileInfo
 	// IsStream is true for a device, a pipe, a socket, and a file that a process writes to, such as
 	// /dev/stdout. A stream is written to, and never replaced or removed.
 	IsStream bool
 }
 
-// Resolve follows the symbolic links of a path, also one whose target doesn't exist yet.
+// Resolve follows the symlinks of a path, including a dangling one.
 func Resolve(path string) (Target, error) {
-	// The kernel follows the links first, because it refuses loops, and links of other users in
-	// /tmp.
+	// Stat first, so that the kernel rejects loops, and other users' symlinks in /tmp.
 	info, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Target{}, err
@@ -78,9 +77,9 @@ func followLinks(path string) (end string, isDescriptor bool) {
 	return path, false
 }
 
-// isInputFile reports whether a descriptor is that of a regular file that is open only for reading.
+// isInputFile reports whether a descriptor refers to a regular file that is open read-only.
 func isInputFile(descriptor string) bool {
-	link, err := os.Lstat(descriptor) // its mode is that in which the file was opened
+	link, err := os.Lstat(descriptor) // the link's permissions reflect the open mode
 	if err != nil || link.Mode().Perm()&0o200 != 0 {
 		return false
 	}
@@ -106,8 +105,8 @@ func (t Target) OpenStream() (*os.File, error) {
 	return os.OpenFile(t.Path, flags, 0)
 }
 
-// AwaitReader waits until a pipe has a reader, and returns an error if none comes in time. Until
-// release is called, the reader sees no end of the pipe. Other targets need no reader.
+// AwaitReader waits until a named pipe has a reader, or fails after the timeout. The reader sees no
+// EOF until release is called. For other targets, it returns immediately.
 func (t Target) AwaitReader(timeout time.Duration) (release func(), err error) {
 	if t.Info == nil || t.Info.Mode().Type() != fs.ModeNamedPipe {
 		return func() {}, nil
@@ -123,7 +122,7 @@ func (t Target) AwaitReader(timeout time.Duration) (release func(), err error) {
 		}
 		return func() { _ = pipe.Close() }, nil
 	}
-	return nil, fmt.Errorf("nobody reads the pipe %s", t.Path)
+	return nil, fmt.Errorf("timed out waiting for a reader on pipe %s", t.Path)
 }
 
 // Remove removes the regular file that a path leads to, if there is one. Links and streams stay.
@@ -139,8 +138,8 @@ func Remove(path string) error {
 	return nil
 }
 
-// File is an output that appears complete or not at all: it is written to a temporary file beside
-// its target, which Commit renames. A stream is written directly.
+// File is an atomic output file: it is written to a temporary file in the target's directory, which
+// Commit renames. A stream is written directly.
 type File struct {
 	*os.File
 	target Target
@@ -159,12 +158,12 @@ func (t Target) Create() (*File, error) {
 	dir, name := filepath.Split(t.Path)
 	file, err := os.CreateTemp(dir+".", "."+name+".*")
 	if err != nil {
-		return nil, fmt.Errorf("%s can't be written: %w", t.Path, err)
+		return nil, fmt.Errorf("failed to create %s: %w", t.Path, err)
 	}
 	return &File{File: file, target: t}, nil
 }
 
-// Commit closes the file, and gives it its name.
+// Commit closes the file, and renames it to its target.
 func (f *File) Commit() error {
 	err := f.Close()
 	if f.target.IsStream {
@@ -187,7 +186,7 @@ func (f *File) Discard() {
 	}
 }
 
-// Write writes a whole output. After a crash, a file is the old or the new one, complete.
+// Write replaces the target atomically, or writes to it if it is a stream.
 func (t Target) Write(text []byte) error {
 	file, err := t.Create()
 	if err != nil {

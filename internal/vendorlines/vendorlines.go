@@ -24,7 +24,7 @@ import (
 const (
 	LastVendor  = 1<<16 - 1
 	LastPurpose = 11
-	LastVersion = 1<<16 - 1 // of the list
+	LastVersion = 1<<16 - 1 // Global Vendor List version
 )
 
 var (
@@ -89,8 +89,8 @@ func HasVersions(r tcf.Registration) bool {
 	return r.Since != Versions{} || r.FlexibleSince != Versions{}
 }
 
-// WithoutVersions returns a document in which each vendor's line has lost its versions, together
-// with the purposes and the flexibility that they limit. It allows no more than the original.
+// WithoutVersions removes since and flexible_since from each vendor line, along with the purposes
+// and flexibility that they qualify. The result allows no more than the original.
 func WithoutVersions(document []byte) (edited []byte) {
 	for line := range bytes.Lines(document) {
 		text := bytes.TrimLeft(line, " ")
@@ -111,13 +111,12 @@ func WithoutVersions(document []byte) (edited []byte) {
 // that they followed.
 type Omitted map[int][]tcf.Registration
 
-// Abridge returns a document in which each run of vendors' lines keeps only its first. The others
-// become empty, so that all lines keep their numbers.
+// Abridge blanks all but the first line in each run of vendor lines, so line numbers are preserved.
 //
-// Abridge knows no YAML: such lines may also stand within a text. They are entries only if the
-// first line of their run turns out to be a key of a block mapping, and the caller checks that.
+// Abridge doesn't parse YAML, so it may also match lines inside a multiline string. The caller must
+// check that each run's first line is a key in a block mapping.
 func Abridge(document []byte) (abridged []byte, omitted Omitted) {
-	// YAML knows further line breaks, after which its line numbers would differ from those here.
+	// YAML has line breaks other than \n, which would make its line numbers differ from ours.
 	newlines := bytes.Count(document, []byte("\n"))
 	if !bytes.Contains(document, []byte("vendors")) ||
 		yamldoc.LineOf(document, len(document)) != newlines+1 {
@@ -149,8 +148,8 @@ func Abridge(document []byte) (abridged []byte, omitted Omitted) {
 	return abridged, omitted
 }
 
-// parseLine reads a line without its indentation. It accepts only normalized registrations in the
-// form of Format, so each fault and warning comes from the policy's parser.
+// parseLine parses an unindented line. It accepts only normalized registrations as Format writes
+// them, so that all errors and warnings come from the policy parser.
 func parseLine(line []byte) (r tcf.Registration, ok bool) {
 	s := scanner{rest: line}
 	r.ID = s.number(LastVendor)

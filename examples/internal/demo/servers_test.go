@@ -15,7 +15,7 @@ func TestFailureComesWithTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = servers.StartHTTP(t.Context(), "go", "no-such-command")
-	if err == nil || !strings.Contains(err.Error(), "go has ended") {
+	if err == nil || !strings.Contains(err.Error(), "go exited") {
 		t.Errorf("error %v of a program that ended", err)
 	}
 	failure := errors.New("the demo failed")

@@ -78,7 +78,7 @@ func (p Program) Command(t *testing.T, args ...string) *exec.Cmd {
 		t.Fatal(err)
 	}
 
-	// The program consentd-sidecar may take the place of the command.
+	// RUN_AS_SIDECAR substitutes the consentd-sidecar binary for the sidecar command.
 	if small := os.Getenv("RUN_AS_SIDECAR"); small != "" && slices.Index(args, "sidecar") == 0 {
 		path = small
 		args = args[1:]
@@ -130,14 +130,14 @@ func (p Program) Start(t *testing.T, addr string, args ...string) *ServerProcess
 	return s
 }
 
-// StartReplica starts a replica that is alone, without waiting.
+// StartReplica starts a single replica without waiting.
 func (p Program) StartReplica(t *testing.T, addr, dataDir string, more ...string) *ServerProcess {
 	t.Helper()
 	args := []string{"serve", "--listen", addr, "--ops-listen", "127.0.0.1:0"}
 	return p.Start(t, addr, append(args, shopFlags(dataDir, more...)...)...)
 }
 
-// Replica starts a replica that is alone, and waits until it is ready.
+// Replica starts a single replica, and waits until it is ready.
 func (p Program) Replica(t *testing.T, dataDir string, more ...string) *ServerProcess {
 	t.Helper()
 	return p.ReplicaAt(t, "unix://"+filepath.Join(ShortDir(t), "s.sock"), dataDir, more...)
@@ -211,7 +211,7 @@ func (p *ServerProcess) Signal(t *testing.T, s os.Signal) {
 	}
 }
 
-// Stop ends the process in good order.
+// Stop shuts the process down gracefully.
 func (p *ServerProcess) Stop(t *testing.T) {
 	t.Helper()
 	p.Signal(t, syscall.SIGTERM)
@@ -220,7 +220,7 @@ func (p *ServerProcess) Stop(t *testing.T) {
 	}
 }
 
-// Get reads a page of the ops address.
+// Get fetches a path from the ops listener.
 func (p *ServerProcess) Get(t *testing.T, path string) (status int, body string) {
 	t.Helper()
 	reply, err := http.Get("http://" + p.Ops + path)
@@ -255,7 +255,7 @@ func (p *ServerProcess) WaitMetric(t *testing.T, line string) {
 	})
 }
 
-// NewKey creates a pseudonym key by command.
+// NewKey creates a pseudonym key with 'keys new'.
 func NewKey(t *testing.T, dir string) (path string) {
 	t.Helper()
 	path = filepath.Join(dir, "pseudonym.key")
@@ -276,7 +276,7 @@ type Member struct {
 // Cluster consists of processes on this machine. They connect to each other over TCP, and serve
 // clients on unix sockets.
 type Cluster struct {
-	program  Program // of new members
+	program  Program // binary for new members
 	Dir, Key string
 	Members  []*Member
 }
@@ -384,7 +384,7 @@ func (c *Cluster) WaitStatus(
 	return out
 }
 
-// Healthy returns a condition for a healthy cluster with numbers of members and voters.
+// Healthy returns a predicate for a healthy cluster with the given member and voter counts.
 func Healthy(members, voters int) func(ClusterState) bool {
 	return func(out ClusterState) bool {
 		voting := 0

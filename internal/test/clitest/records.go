@@ -12,7 +12,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Subject is the person of tests that need just one.
+// Subject is the default subject id for tests.
 const Subject = "anna@example.com"
 
 // StartShop starts a server with the customer anna, who has consented to calls and gets letters on
@@ -66,7 +66,7 @@ func CheckWithdrawn(t *testing.T, addr string, subjects []string) {
 	}
 }
 
-// Dial returns a connection to a server, which may not be ready. Nothing is repeated over it.
+// Dial returns a raw connection, without health checks or retries.
 func Dial(t *testing.T, addr string) *grpc.ClientConn {
 	t.Helper()
 	conn, err := client.Connect(addr, client.ConnOptions{

@@ -29,7 +29,7 @@ func (r *Recorder) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(r
 // Warnings returns the lines with warnings.
 func (r *Recorder) Warnings() []string { return r.Lines("level=WARN") }
 
-// Lines returns the lines that contain a text.
+// Lines returns the lines that contain a string.
 func (r *Recorder) Lines(with string) []string {
 	var lines []string
 	for line := range strings.Lines(r.String()) {

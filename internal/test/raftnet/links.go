@@ -1,4 +1,4 @@
-// Package raftnet is a network between the Rafts of a test, with faults.
+// Package raftnet implements an in-memory Raft network with fault injection.
 package raftnet
 
 import (
@@ -18,7 +18,7 @@ type Net struct {
 	mu         sync.Mutex
 	links      map[[2]string]*Link
 	transports map[string]*Transport
-	messages   sync.WaitGroup // being delivered
+	messages   sync.WaitGroup // messages in flight
 	closed     chan struct{}
 }
 

@@ -21,7 +21,7 @@ const SnapshotTimeout = time.Second
 // Transport is the Raft transport of one replica. It has no pipeline, so every message is
 // answered before the next is sent.
 type Transport struct {
-	*raft.InmemTransport // the addresses
+	*raft.InmemTransport // provides only the address methods
 	net                  *Net
 	id                   string
 	consumer             chan raft.RPC

@@ -66,7 +66,7 @@ func (l *Log) events() (events []store.KeyedEvent) {
 	return events
 }
 
-// link returns the events that link two or three ids of a group of four, so that people stay small.
+// link returns events that link two or three ids from a fixed group of four, to keep groups small.
 func (l *Log) link() (events []store.KeyedEvent) {
 	const group = 4
 	first := l.random.IntN(l.IDs/group) * group
@@ -235,7 +235,7 @@ func (l *Log) attributes() consent.Attributes {
 	}
 }
 
-// sometimes returns one of the values, or mostly nil.
+// sometimes returns one of the values with probability 1/4, and otherwise nil.
 func sometimes[T any](l *Log, values ...T) *T {
 	if !l.oneIn(4) {
 		return nil

@@ -1,5 +1,5 @@
-// Package testads makes ids and ad requests in the shapes that real ones have, for tests and
-// benchmarks. All are random, and the same in each run.
+// Package testads generates realistic ids and ad requests for tests and benchmarks, from fixed
+// seeds.
 package testads
 
 import (
@@ -27,8 +27,8 @@ func (f IDFormat) IDs(n int) []string {
 	return ids
 }
 
-// IDFormats has the usual formats. Where some ids of a format resemble a placeholder, all ids of
-// the entry do: they begin and end with a zero, or end like null.
+// IDFormats lists common formats. Where possible, each generates its worst case: ids that resemble
+// a placeholder, because they begin and end with a zero, or end like "null".
 var IDFormats = []IDFormat{
 	{"uuid", UUID},
 	{"uuid-zeros", func(r *rand.Rand) string { return "0" + UUID(r)[1:35] + "0" }},

@@ -70,10 +70,10 @@ func PolicyWithVendors(week int) string {
 // OwnVendor is the ad server's id in the Global Vendor List.
 const OwnVendor = 755
 
-// Permissions are those that each request asks about.
+// Permissions are the permissions that every request checks.
 var Permissions = []string{"ad_personalization", "ad_measurement"}
 
-// Request is an ad server's question about a visitor.
+// Request is an ad server's check for one visitor.
 type Request struct {
 	Subject, Alias string   // UUIDs
 	TCString       string   // 500 to 850 characters, with publisher restrictions
@@ -83,13 +83,12 @@ type Request struct {
 // Shape is a kind of consent dialog.
 type Shape struct {
 	Name         string
-	vendors      int // that the dialog lists
+	vendors      int // number of vendors that the dialog lists
 	restrictions int
 	restricted   int // vendors in each restriction
 }
 
-// Shapes has a dialog with so few vendors that its strings list them as ranges, and a dialog whose
-// strings have a bit for each vendor.
+// Shapes covers both vendor encodings of a TC string: ranges and a bit field.
 var Shapes = []Shape{{"ranges", 52, 8, 10}, {"bits", 900, 3, 4}}
 
 // Requests returns requests of n visitors. Each has answered a dialog with other vendors, two days

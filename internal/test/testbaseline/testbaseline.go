@@ -1,5 +1,5 @@
-// Package testbaseline has benchmarks of work that no change of consentd affects. bench/guard
-// relates other benchmarks of the same run to them.
+// Package testbaseline provides reference benchmarks that don't depend on consentd's code.
+// bench/guard normalizes other benchmarks by them.
 package testbaseline
 
 import (

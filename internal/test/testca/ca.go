@@ -82,7 +82,7 @@ func (c *CA) WriteCertificate(tb testing.TB, path string) {
 	writePEM(tb, path, "CERTIFICATE", c.Certificate.Raw)
 }
 
-// sign returns a certificate with a new key. The first one is that of the CA itself.
+// sign returns a certificate with a new key. The first call self-signs the CA's certificate.
 func (c *CA) sign(
 	tb testing.TB, template *x509.Certificate, edits []func(*x509.Certificate),
 ) (*x509.Certificate, *ecdsa.PrivateKey) {

@@ -1,4 +1,4 @@
-// Package testcrash has the seeds of random tests, and their power losses.
+// Package testcrash provides seeds and simulated power losses for randomized tests.
 package testcrash
 
 import (

@@ -1,5 +1,5 @@
-// Package testhistory has random histories of the replicated state for tests of caches, and judges
-// the caches' answers by them.
+// Package testhistory generates random histories of the replicated state, and validates a cache's
+// answers against them.
 package testhistory
 
 import (
@@ -34,7 +34,7 @@ func New(at consent.Revision, subjects int) *History {
 // Newest returns the newest state.
 func (h *History) Newest() *State { return &h.States[len(h.States)-1] }
 
-// Add adds a state after a number of indexes, at which subjects change.
+// Add appends a state that is indexes entries later, and in which the given subjects changed.
 func (h *History) Add(indexes uint64, changed ...int) *State {
 	next := *h.Newest()
 	next.At.Index += indexes
@@ -113,8 +113,8 @@ func (h *History) JudgeView(v consent.View) error {
 	return nil
 }
 
-// JudgeRecord returns an error unless a record was the subject's at a revision from one to another
-// of the same epoch.
+// JudgeRecord returns an error unless record was the subject's record at some revision between from
+// and to, within from's epoch.
 func (h *History) JudgeRecord(from, to consent.Revision, subject int, record consent.Record) error {
 	first, _ := h.Find(from)
 	last, _ := h.Find(to)

@@ -1,5 +1,4 @@
-// Package testparallel measures in benchmarks how much processors disturb each other that run the
-// same operation.
+// Package testparallel benchmarks the contention between CPUs that run the same operation.
 package testparallel
 
 import (
@@ -12,7 +11,7 @@ import (
 	"time"
 )
 
-// The units of Contention, for an operation on one processor and on all at once.
+// The metrics that Contention reports: the time per operation on one CPU, and on all CPUs at once.
 const (
 	One = "ns/op-on-one"
 	All = "ns/op-on-all"
@@ -21,18 +20,17 @@ const (
 const (
 	chunk  = 20 * time.Microsecond // least time between two readings of the clock
 	window = 25                    // chunks of each goroutine that are measured together
-	phase  = 20 * window           // chunks of each goroutine before one and all take turns
+	phase  = 20 * window           // chunks per goroutine before switching between one and all CPUs
 )
 
-// Contention runs an operation on one processor and on all at once, alternately, once for each
-// iteration of the benchmark. It reports how long the operation takes in both cases. The times are
-// equal if the processors don't disturb each other. If a lock admits one at a time, that on all is
-// as many times longer as there are processors.
+// Contention alternately runs an operation on one CPU and on all CPUs, and reports the time per
+// operation for both. Without contention, the times are equal. With a global lock, they differ by a
+// factor of the CPU count.
 //
 // Each goroutine calls start once, and then only its own operation, with consecutive numbers.
 //
-// Other load on the machine only increases durations, so the shortest one counts. It is that of a
-// short window, because a busy machine seldom runs all goroutines at once for long.
+// Background load only increases durations, so the minimum is reported. It is taken over short
+// windows, because a busy machine rarely runs all goroutines at once for long.
 func Contention(b *testing.B, start func() (operation func(n int))) {
 	b.Helper()
 	operations := make([]func(int), runtime.GOMAXPROCS(0))
@@ -68,12 +66,11 @@ func chunkSize(operation func(int)) int {
 	}
 }
 
-// shortest runs each operation on a processor of its own, all at once, for a phase. It returns the
-// nanoseconds of an operation in the window in which the goroutines together ended their chunks
-// soonest.
+// shortest runs the operations concurrently for one phase, each pinned to a CPU. It returns the
+// nanoseconds per operation in the fastest window.
 //
-// In each turn, the goroutines have other processors, one of which may be slower, and their stacks
-// have other distances: see package stripes.
+// Each turn varies the CPU assignment, because one CPU may be slower, and the stack offsets: see
+// package stripes.
 func shortest(operations []func(int), size, turn int) float64 {
 	ended := make([][]time.Duration, len(operations))
 	var begun atomic.Int64

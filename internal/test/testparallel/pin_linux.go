@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pin binds the goroutine to the n-th processor that the process may use. Otherwise the kernel may
-// leave all goroutines on one processor for seconds while other processes use the rest. The thread
+// pin binds the goroutine to the n-th CPU that the process may use. Otherwise the kernel may
+// leave all goroutines on one CPU for seconds while other processes use the rest. The thread
 // ends with the goroutine, because it stays locked.
 func pin(n int) {
 	runtime.LockOSThread()

@@ -19,15 +19,15 @@ const (
 
 // Choice is a person's choice in a consent dialog.
 type Choice struct {
-	At        time.Time // as in the string: dialogs write the start of the day
-	Purposes  []int     // with consent
-	Interests []int     // with a legitimate interest that the person didn't object to
-	Vendors   []int     // with consent, and a legitimate interest
-	Objected  []int     // of Vendors, those without a legitimate interest
+	At        time.Time // the string's timestamp; real CMPs truncate it to the day
+	Purposes  []int     // purposes with consent
+	Interests []int     // purposes with a legitimate interest and no objection
+	Vendors   []int     // vendors with both consent and legitimate interest
+	Objected  []int     // subset of Vendors without legitimate interest
 	Refused   []int     // vendors with a legitimate interest, and without consent
 	Disclosed []int     // the vendors that the dialog listed
 
-	ListVersion  int // of the Global Vendor List; 7 by default
+	ListVersion  int // Global Vendor List version; 7 by default
 	Restrictions []Restriction
 	UsesRanges   bool // vendors are written as ranges where that is shorter than a bit for each
 

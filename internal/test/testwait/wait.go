@@ -1,4 +1,4 @@
-// Package testwait waits in tests for conditions that another goroutine or process brings about.
+// Package testwait polls for asynchronous conditions in tests.
 package testwait
 
 import (

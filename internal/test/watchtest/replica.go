@@ -1,4 +1,4 @@
-// Package watchtest has a replica for tests of change streams, which write its messages.
+// Package watchtest provides a scriptable fake replica for change stream tests.
 package watchtest
 
 import (

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// Remaining returns how long an answer of another process may still be cached. That process allowed
-// cacheFor, the time elapsed has passed since, and after the time left the data is stale here.
+// Remaining returns the remaining TTL of an answer from another process. cacheFor is its original
+// TTL, elapsed is the time since then, and left is the time until the data is stale locally.
 func Remaining(cacheFor, elapsed, left time.Duration) time.Duration {
 	return max(min(cacheFor-elapsed, left), 0)
 }
@@ -19,14 +19,14 @@ func Elapsed(since, now time.Time) time.Duration {
 	return max(now.Sub(since), time.Duration(now.UnixNano()-since.UnixNano()), 0)
 }
 
-// Receive adjusts an answer of another process: how long it may be cached is measured from now, and
-// older versions leave out whether it allows.
+// Receive adjusts an answer from another process. It makes CacheFor relative to now, and sets
+// Allowed, which older versions omit.
 func Receive(a *consentv1.Answer, elapsed, left time.Duration) {
 	a.CacheFor = ReceiveCacheFor(a.GetCacheFor(), elapsed, left)
 	a.Allowed = a.GetDecision() == consentv1.Decision_DECISION_ALLOW
 }
 
-// ReceiveCacheFor is Remaining for a message, which is nil for zero.
+// ReceiveCacheFor is like Remaining for a protobuf duration. It returns nil instead of zero.
 func ReceiveCacheFor(
 	cacheFor *durationpb.Duration, elapsed, left time.Duration,
 ) *durationpb.Duration {

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Always logs a line whatever the log's level is, or returns an error if the log didn't take it.
+// Always logs a line regardless of the log level. It returns an error if the handler rejects the
+// line.
 func Always(log *slog.Logger, message string, args ...any) error {
 	line := slog.NewRecord(time.Now(), slog.LevelInfo, message, 0)
 	line.Add(args...)

@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// finding is a signal with its cause.
-type finding struct {
+// verdict is a signal with its cause.
+type verdict struct {
 	signal  consent.Signal
 	cause   cause
 	basis   tcf.Basis   // for notAllowed
@@ -26,32 +26,33 @@ type cause uint8
 
 const (
 	noCause        cause = iota
-	agreed               // by consent, at least to one purpose
-	byInterest           // nothing was agreed to, and nothing objected to
+	agreed               // consent was given for at least one purpose
+	byInterest           // there is neither a consent nor an objection
 	notAllowed           // a purpose isn't allowed
-	notAsked             // purpose 1 wasn't asked
+	notAsked             // the CMP didn't ask for purpose 1
 	noPublisher          // the string has no answers for the publisher itself
 	emptyPublisher       // the publisher's segment was never filled
 	unreadable           // the string can't be read
-	invalid              // the string can be read, and its consent isn't valid
+	invalid              // the string parses, but its consent isn't valid
 	privacyControl       // Global Privacy Control
 	optedOut             // a section of the GPP string for Canada or the US
-	notAnswered          // the request has no answer to the vendor
-	onlyByConsent        // a purpose isn't allowed by legitimate interest, and may rest on it
+	notAnswered          // the request has no choice for the vendor
+	onlyByConsent        // consent is required, but the vendor may rely on legitimate interest
 	unlisted             // tcf.vendors doesn't have the vendor
 	deleted              // the vendor is deleted from the Global Vendor List
 	gainedLater          // the vendor's registration for a purpose is newer than the string
 )
 
-// isPersonal reports whether the person answered, not the publisher or a dialog that didn't ask.
-func (f *finding) isPersonal() bool { return isPersonal(f.cause, f.basis) }
+// isPersonal reports whether the verdict is the person's choice, rather than a publisher
+// restriction or a purpose that the CMP didn't ask for.
+func (f *verdict) isPersonal() bool { return isPersonal(f.cause, f.basis) }
 
 func isPersonal(c cause, basis tcf.Basis) bool { return c != notAsked && basis != tcf.Restricted }
 
-// denies reports whether the finding of a TC string is an opt-out.
-func (f *finding) denies() bool { return f.rank() >= rankInvalid }
+// denies reports whether the verdict of a TC string is an opt-out.
+func (f *verdict) denies() bool { return f.rank() >= rankInvalid }
 
-// The ranks of the findings of TC strings. The highest one decides.
+// The ranks of the verdicts of TC strings. The highest one decides.
 const (
 	rankNone = iota
 	rankGiven
@@ -60,7 +61,7 @@ const (
 	rankRefusedByPerson
 )
 
-func (f *finding) rank() int { return rankOfSignal(f.signal.Kind, f.isPersonal()) }
+func (f *verdict) rank() int { return rankOfSignal(f.signal.Kind, f.isPersonal()) }
 
 func rankOfSignal(kind consent.SignalKind, isPersonal bool) int {
 	switch {
@@ -78,12 +79,12 @@ func rankOfSignal(kind consent.SignalKind, isPersonal bool) int {
 }
 
 // find returns what the TC string says about a permission.
-func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time.Time) finding {
+func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time.Time) verdict {
 	switch {
 	case !s.given, permission.TCF == 0 && !permission.NeedsDeviceConsent():
-		return finding{}
+		return verdict{}
 	case s.err != nil:
-		return finding{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
+		return verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
 			err: s.err}
 	case permission.TCF == 0:
 		return s.readDeviceRefusal(r)
@@ -99,20 +100,20 @@ func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time
 // deviceAccess is the framework's purpose of storing and reading information on a device.
 const deviceAccess = 1
 
-// readDeviceRefusal returns the person's refusal of access to the device, or no finding. It is for
+// readDeviceRefusal returns the person's refusal of access to the device, or no verdict. It is for
 // permissions without tcf. The policy doesn't say which purposes they need, so no string allows
 // them.
-func (s *tcString) readDeviceRefusal(r *consent.TCF) finding {
-	refusal := finding{signal: consent.Signal{Kind: consent.SignalRefused}, cause: notAllowed,
+func (s *tcString) readDeviceRefusal(r *consent.TCF) verdict {
+	refusal := verdict{signal: consent.Signal{Kind: consent.SignalRefused}, cause: notAllowed,
 		purpose: deviceAccess, basis: tcf.Refused}
 	vendor := tcf.Vendor{ID: r.Vendor, Consent: tcf.PurposesOf(deviceAccess)}
 
 	switch {
 	case s.OneTreatment(): // the dialog didn't ask
-		return finding{}
+		return verdict{}
 	case r.Publisher && s.HasPublisher() && !s.isPublisherDefault(r, deviceAccess):
 		if s.PublisherConsent(deviceAccess) {
-			return finding{}
+			return verdict{}
 		}
 		return refusal
 	case !s.PurposeConsent(deviceAccess):
@@ -121,14 +122,14 @@ func (s *tcString) readDeviceRefusal(r *consent.TCF) finding {
 		refusal.basis = tcf.VendorRefused
 		return refusal
 	default:
-		return finding{}
+		return verdict{}
 	}
 }
 
-// read returns what a readable TC string says about some purposes. A purpose that the person
-// refused comes before every other fault of the string.
-func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding {
-	// Findings are large, so only the deciding purpose gets one.
+// read evaluates a parsed TC string for a set of purposes. The person's refusal of a purpose takes
+// precedence over all other problems.
+func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) verdict {
+	// A verdict is large, so build one only for the deciding purpose.
 	var deciding purposeAnswer
 	for purpose := range tcf.Purposes(purposes).All {
 		if one := s.readPurpose(r, purpose); one.rank() > deciding.rank() {
@@ -136,7 +137,7 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding 
 		}
 	}
 
-	answer := finding{
+	answer := verdict{
 		signal: consent.Signal{Kind: deciding.kind}, cause: cmp.Or(deciding.cause, byInterest),
 		purpose: deciding.purpose, basis: deciding.basis,
 	}
@@ -146,7 +147,7 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) finding 
 	return s.limit(answer, now)
 }
 
-// purposeAnswer is what a TC string says about one purpose, with the fields of a finding. The zero
+// purposeAnswer is what a TC string says about one purpose, with the fields of a verdict. The zero
 // value stands for a legitimate interest without an objection.
 type purposeAnswer struct {
 	kind    consent.SignalKind
@@ -181,16 +182,16 @@ func (s *tcString) readPurpose(r *consent.TCF, purpose int) purposeAnswer {
 	}
 }
 
-// isPublisherDefault reports whether the publisher's segment is a CMP's default, and no answer
-// about a purpose. A CMP that isn't configured to fill the segment often sends zeros, also after
-// "accept all". Beside a core that refuses the purpose too, the zeros are a refusal.
+// isPublisherDefault reports whether the publisher segment is a CMP default rather than a choice.
+// An unconfigured CMP often sends all zeros, even after "accept all". If the core segment also
+// refuses the purpose, the zeros are a refusal.
 func (s *tcString) isPublisherDefault(r *consent.TCF, purpose int) bool {
 	if !s.isPublisherEmpty() {
 		return false
 	}
 
-	// Many CMPs leave the legitimate interests on after "reject all". So an interest is accepted
-	// only beside a consent.
+	// Many CMPs leave legitimate interests on after "reject all", so an interest is accepted only
+	// if the string also has a consent.
 	mayRestOnInterest := !tcf.Purposes(r.Consent).Has(purpose)
 	acceptsInterest := mayRestOnInterest && s.PurposeInterest(purpose) &&
 		s.consentsToAny(anyPurpose)
@@ -235,14 +236,14 @@ func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 }
 
 // limit applies the age and the validity of the TC string to an answer without an opt-out.
-func (s *tcString) limit(answer finding, now time.Time) finding {
+func (s *tcString) limit(answer verdict, now time.Time) verdict {
 	dates := s.datesAt(now)
 	updated, err := dates.updated, dates.invalid
 	switch {
 	case errors.Is(err, tcf.ErrTooOld):
-		return finding{cause: invalid, err: err}
+		return verdict{cause: invalid, err: err}
 	case err != nil:
-		answer = finding{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: invalid,
+		answer = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: invalid,
 			err: err}
 		if errors.Is(err, tcf.ErrFuture) {
 			answer.signal.Until = consent.TimeOf(updated.Add(-tcf.MaxLead))
@@ -259,22 +260,22 @@ func (s *tcString) limit(answer finding, now time.Time) finding {
 	return answer
 }
 
-// words returns the cause in words, or an empty text if the request says nothing.
-func (f *finding) words(r *consent.TCF) string {
+// describe explains the cause, or returns "" if there is no signal.
+func (f *verdict) describe(r *consent.TCF) string {
 	switch f.cause {
 	case agreed:
-		return "the consent string agrees"
+		return "the consent string grants consent"
 	case byInterest:
 		return "the consent string has no objection, but no consent either"
 	case notAllowed:
 		return f.whyNotAllowed(r.Vendor)
 	case notAsked:
-		return "purpose 1, access to the device, wasn't asked"
+		return "the CMP didn't ask for purpose 1 (device access)"
 	case noPublisher:
-		return "the consent string has no answers for the publisher itself"
+		return "the consent string has no publisher segment"
 	case emptyPublisher:
-		return "the consent string has only zeros for the publisher itself: configure the CMP to " +
-			"fill the segment Publisher TC"
+		return "the consent string's publisher segment has only zeros: configure the CMP to " +
+			"fill the Publisher TC segment"
 	case unreadable, invalid:
 		return strings.TrimPrefix(f.err.Error(), "tcf: ")
 	case privacyControl:
@@ -286,7 +287,7 @@ func (f *finding) words(r *consent.TCF) string {
 		}
 		return fmt.Sprintf("section %d of the GPP string has an opt-out", f.section)
 	case notAnswered:
-		return fmt.Sprintf("no consent string that applies here has an answer for vendor %d",
+		return fmt.Sprintf("no applicable consent string covers vendor %d",
 			r.Vendor)
 	case onlyByConsent:
 		return fmt.Sprintf("vendor %d may only use purpose %d with consent, but may be "+
@@ -303,14 +304,15 @@ func (f *finding) words(r *consent.TCF) string {
 	}
 }
 
-// whyNotAllowed returns in words why a TC string doesn't allow the finding's purpose.
-func (f *finding) whyNotAllowed(vendor int) string {
+// whyNotAllowed describes why a TC string doesn't allow the verdict's purpose.
+func (f *verdict) whyNotAllowed(vendor int) string {
 	switch f.basis {
 	case tcf.VendorRefused:
-		return fmt.Sprintf("the person agreed to purpose %d, and not to vendor %d", f.purpose,
+		return fmt.Sprintf("the person agreed to purpose %d, but not to vendor %d", f.purpose,
 			vendor)
 	case tcf.Restricted:
-		return fmt.Sprintf("the publisher doesn't allow vendor %d purpose %d", vendor, f.purpose)
+		return fmt.Sprintf("the publisher doesn't allow vendor %d to use purpose %d",
+			vendor, f.purpose)
 	case tcf.Undisclosed:
 		return fmt.Sprintf("vendor %d wasn't shown to the person", vendor)
 	case tcf.Unregistered:

@@ -6,22 +6,22 @@ import (
 	"strings"
 )
 
-// Tools change ids on their way. A line that is read keeps its end, psql pads its columns, and one
-// empty cell makes pandas write 16 as 16.0. Such an id must not be taken for a stranger, whom a
+// Tools mangle ids: a line reader keeps the newline, psql pads its columns, and one empty cell
+// makes pandas write 16 as 16.0. A mangled id must not be treated as an unknown person, whom a
 // legitimate interest would allow.
 
-// Rounded is what is wrong with an id for which IsRounded is true.
-const Rounded = "is a number that a tool has rounded, as 9.06123E+17, and its last digits are " +
+// Rounded is the error text for an id for which IsRounded is true.
+const Rounded = "is a number that a tool has rounded (such as 9.06123E+17), so digits are " +
 	"lost: read and export the ids as text or as integers"
 
-// maxExactFloat is the first whole number that a float of 64 bits shares with another one.
+// maxExactFloat is the smallest integer that a float64 can't distinguish from its successor.
 const maxExactFloat = 1 << 53
 
-// Restore returns an id as it was before a tool changed it, and whether it was changed: without
-// blanks, line ends and invisible characters at its ends, and as a whole number if it is written as
-// a float. It doesn't allocate for an unchanged id.
+// Restore returns the original form of a mangled id, and whether it differs. It trims whitespace
+// and invisible characters, and converts float notation to an integer. It doesn't allocate for an
+// intact id.
 func Restore(id string) (restored string, isChanged bool) {
-	if !mayBeChanged(id) {
+	if !mayBeMangled(id) {
 		return id, false
 	}
 
@@ -35,8 +35,8 @@ func Restore(id string) (restored string, isChanged bool) {
 	return restored, restored != id
 }
 
-// RestoredForm returns the second id under which a changed id is checked and recorded, or "" if
-// there is none. Addresses have rules of their own: see Normalize and AddressesIn.
+// RestoredForm returns the additional id under which a mangled id is checked and recorded, or "".
+// Email addresses are handled by Normalize and AddressesIn instead.
 func RestoredForm(id string) string {
 	restored, isChanged := Restore(id)
 	if !isChanged || AddressesIn(id, false) != nil || isAddress(restored) {
@@ -45,8 +45,8 @@ func RestoredForm(id string) string {
 	return restored
 }
 
-// earlierForms returns the spellings that a changed id has had. One tool may have written 16 as
-// 16.0, and the next one added a line end.
+// earlierForms returns the previous forms of a mangled id. One tool may have written 16 as 16.0,
+// and the next added a newline.
 func earlierForms(id, restored string) []string {
 	trimmed := trimInvisible(id)
 	if trimmed == id || trimmed == restored {
@@ -55,7 +55,7 @@ func earlierForms(id, restored string) []string {
 	return []string{restored, trimmed}
 }
 
-// CommonChanges returns the spellings that tools most often make of an id. There are none of an
+// CommonChanges returns the most common mangled forms of an id. It returns none for an email
 // address, which Normalize trims.
 func CommonChanges(id string) []string {
 	changes := []string{id + ".0", id + "\n", id + "\r\n", id + "\r", id + " ", " " + id}
@@ -64,18 +64,18 @@ func CommonChanges(id string) []string {
 	})
 }
 
-// IsRounded reports whether an id is a whole number that was written as a float, and may have lost
-// digits by that. Nobody can tell whose id it was.
+// IsRounded reports whether an id is an integer in float notation that may have lost digits. The
+// original id can't be recovered.
 func IsRounded(id string) bool {
-	if !mayBeChanged(id) {
+	if !mayBeMangled(id) {
 		return false
 	}
 	whole, isExact := readFloat(trimInvisible(id))
 	return whole != "" && !isExact
 }
 
-// mayBeChanged rules out almost all ids by a few bytes.
-func mayBeChanged(id string) bool {
+// mayBeMangled is a fast filter that rules out almost all ids by inspecting a few bytes.
+func mayBeMangled(id string) bool {
 	n := len(id)
 	if n < 2 {
 		return false
@@ -108,9 +108,8 @@ func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789") == "" }
 
-// readFloat returns the whole number that a text writes as a float, and whether no digit can have
-// been lost. It returns "" for any other text, such as 16, 1.5, 007.0, and 7e12, which may be an id
-// in hexadecimal.
+// readFloat returns the digits of an integer in float notation, and whether they are exact. It
+// returns "" for other input, such as 16, 1.5, 007.0, or 7e12, which may be a hexadecimal id.
 func readFloat(text string) (whole string, isExact bool) {
 	number, isNegative := strings.CutPrefix(text, "-")
 	mantissa, exponent, isScientific := strings.Cut(strings.Replace(number, "E", "e", 1), "e")
@@ -144,8 +143,8 @@ func readDecimal(number string) string {
 
 // readScientific returns the digits of a whole number in scientific notation, or else "".
 //
-// Java and Spark write all digits but the last zeros, and no plus: 1.2E7. Spreadsheets and printf
-// write a plus, and round: 1.2E+07 may have been 12000003.
+// Java and Spark omit only trailing zeros, and write no plus sign: 1.2E7. Spreadsheets and printf
+// write a plus sign, and round: 1.2E+07 may have been 12000003.
 func readScientific(mantissa, exponent string) (whole string, isExact bool) {
 	exponent, mayBeRounded := strings.CutPrefix(exponent, "+")
 	first, fraction, hasPoint := strings.Cut(strings.Replace(mantissa, ",", ".", 1), ".")

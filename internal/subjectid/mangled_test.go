@@ -61,7 +61,7 @@ func FuzzRestore(f *testing.F) {
 	f.Fuzz(func(t *testing.T, id string) {
 		trimmed := strings.TrimFunc(id, isInvisible)
 		whole, _ := readFloat(trimmed)
-		if (whole != "" || trimmed != id && trimmed != "") && !mayBeChanged(id) {
+		if (whole != "" || trimmed != id && trimmed != "") && !mayBeMangled(id) {
 			t.Errorf("%q is ruled out", id)
 		}
 		restored, _ := Restore(id)
