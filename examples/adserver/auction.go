@@ -50,8 +50,8 @@ func vendorsOf(bidders []bidder) (ids []uint32) {
 // sender sends the same bid request to several bidders, and returns their bids.
 type sender func(request []byte, to []bidder) []openrtb2.SeatBid
 
-// auction sends each bidder the personal data that it may have. Bidders that may do the same get
-// the same bytes, which are encoded once.
+// auction sends each bidder the personal data that it may receive. The request is encoded once for
+// each set of permissions.
 func (s *adserver) auction(
 	r *openrtb2.BidRequest, d decision,
 ) (response openrtb2.BidResponse, err error) {
@@ -86,7 +86,7 @@ func (s *adserver) auction(
 	return response, err
 }
 
-// Explanation is the extension of an answer to a request in test mode (test: 1).
+// Explanation is the response extension for a request in test mode (test: 1).
 type Explanation struct {
 	Personalization string              `json:"personalization"` // the reason of the decision
 	Measurement     string              `json:"measurement"`
@@ -96,7 +96,7 @@ type Explanation struct {
 // ad is an advertisement of the example's bidders.
 type ad struct {
 	topic, text string
-	price       float64 // in dollars, for a thousand views
+	price       float64 // CPM in dollars
 }
 
 var ads = []ad{
@@ -110,8 +110,8 @@ var anyAd = ad{"", "Books for everybody", 0.8}
 // Ads for somebody's own interests sell for more than those that fit the page.
 const personalFactor = 1.5
 
-// bid stands in for the bidders, which all have the same ads. They see only the request as it is
-// after stripping: with a person's interests they bid on these, and else on the topic of the page.
+// bid simulates the bidders, which all have the same ads. They see only the stripped request, and
+// bid on the person's interests if present, or else on the page's topic.
 func bid(request []byte, to []bidder) []openrtb2.SeatBid {
 	var r struct {
 		ID         string

@@ -14,14 +14,14 @@ var permissions = []string{"ad_personalization", "ad_measurement"}
 var usesOf = [...]uses{personalize, measure}
 
 const (
-	maxFurtherIDs = 7  // in a question
-	maxIDs        = 64 // in a bid request; more than that is no person
+	maxFurtherIDs = 7  // aliases per check
+	maxIDs        = 64 // ids per bid request; more are implausible for one person
 )
 
 // The reasons of denials that don't come from consentd.
 const (
-	reasonChild      = "CHILD" // the exchange says so, or the year of birth
-	reasonNoID       = "NO_ID" // nobody to ask about
+	reasonChild      = "CHILD" // flagged by the exchange, or by the year of birth
+	reasonNoID       = "NO_ID" // the request has no usable id
 	reasonTooManyIDs = "TOO_MANY_IDS"
 	reasonNoAnswer   = "NO_ANSWER" // consentd can't be reached, or can't decide
 	reasonNotAsked   = "NOT_ASKED"
@@ -42,8 +42,7 @@ func deny(bidders []bidder, reason string) decision {
 	return decision{make([]uses, len(bidders)), [2]string{reason, reason}}
 }
 
-// check asks consentd what each bidder may do with the data of the person of a request. Without an
-// answer, nothing is allowed.
+// check asks consentd what each bidder may do with the request's personal data. It fails closed.
 func check(
 	ctx context.Context, consentd checker, r *request, bidders []bidder, now time.Time,
 ) decision {
@@ -68,8 +67,7 @@ func check(
 		choice.Vendors = vendors
 		q := client.Question{Subject: ids[0], Signals: &choice}
 
-		// An opt-out under any of the ids applies, so those that one question can't take go into
-		// the next.
+		// An opt-out under any id applies, so aliases beyond the limit go into additional checks.
 		for others := ids[1:]; ; {
 			n := min(len(others), maxFurtherIDs)
 			q.AlsoKnownAs = client.NewIDs(others[:n]...)
@@ -96,7 +94,7 @@ func check(
 	return d
 }
 
-// add keeps the uses that an answer allows too.
+// add intersects the allowed uses with the results of another check.
 func (d *decision) add(results []client.Result, bidders []bidder) {
 	for i := range results {
 		r := &results[i]
@@ -111,7 +109,7 @@ func (d *decision) add(results []client.Result, bidders []bidder) {
 	for b := range bidders {
 		var allowed uses
 		for i := range results {
-			// Obligations, such as recording each use, are more than this server does.
+			// This server can't meet obligations, such as recording each use, so it denies.
 			if r := &results[i]; r.Obligations == 0 && r.AllowsVendor(bidders[b].Vendor) {
 				allowed |= usesOf[i]
 			}

@@ -32,10 +32,10 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("adserver", flag.ContinueOnError)
 	addr := flags.String("addr", "127.0.0.1:7433",
-		"where consentd listens: host:port or unix:///path")
-	listen := flags.String("listen", "127.0.0.1:8080", "the address to answer bid requests on")
+		"consentd address: host:port or unix:///path")
+	listen := flags.String("listen", "127.0.0.1:8080", "listen address for bid requests")
 	file := flags.String("bidders", "bidders.json", "the file with the bidders")
-	cache := flags.Int64("near-cache", 64<<20, "how many bytes of memory to keep records in")
+	cache := flags.Int64("near-cache", 64<<20, "size of the in-process cache in bytes")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 
-	// An exchange waits for 100 ms and more, so a slow answer of consentd doesn't cost the bid.
+	// Exchanges wait at least 100 ms, so there is still time to bid after a check times out.
 	const patience = 50 * time.Millisecond
 	consentd, err := client.Dial(ctx, *addr, client.WithNearCache(*cache),
 		client.WithTimeout(patience), client.WithoutWaiting(), client.WithLogger(slog.Default()))
@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	defer consentd.Close()
 	if err := tryCheck(ctx, consentd, bidders); err != nil {
-		slog.Warn("consentd can't decide: until it can, all ads are contextual", "why", err)
+		slog.Warn("test check failed, serving contextual ads until checks succeed", "why", err)
 	}
 
 	return serve(ctx, *listen, newHandler(&adserver{consentd, bidders, bid, time.Now}))
@@ -84,8 +84,8 @@ func serve(ctx context.Context, address string, handler http.Handler) error {
 	return server.Shutdown(end)
 }
 
-// tryCheck waits until consentd is ready. It finds a policy without the permissions, and ids that
-// no vendor can have.
+// tryCheck waits until consentd is ready, and runs a test check to detect missing permissions and
+// invalid vendor ids.
 func tryCheck(ctx context.Context, consentd *client.Client, bidders []bidder) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -147,6 +147,6 @@ func (s *adserver) answer(w http.ResponseWriter, r *http.Request, decide func(*r
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Server-Timing", "consentd;dur="+strconv.FormatFloat(took, 'f', 4, 64))
 	if err := json.NewEncoder(w).Encode(response); err != nil {
-		slog.Debug("an exchange didn't wait for its answer", "why", err)
+		slog.Debug("failed to write the response", "why", err)
 	}
 }

@@ -35,8 +35,8 @@ const (
 type personalField struct {
 	path  string // as in JSON; "*.ext" is the field ext of every object that no other row covers
 	kind  string
-	needs uses // all of them
-	// shorten returns the part that needs no permission. Without shorten, nothing stays.
+	needs uses // all of these uses must be allowed
+	// shorten returns the part that needs no permission. If it is nil, the field is removed.
 	shorten func(string) string
 }
 
@@ -70,7 +70,7 @@ var personalData = []personalField{
 	{"app.content.url", kindProfile, personalize, withoutQuery},
 	{"app.storeurl", kindProfile, personalize, withoutQuery},
 
-	{"user.geo", kindLocation, locate, nil}, // the home
+	{"user.geo", kindLocation, locate, nil}, // home location
 	{"device.geo.lat", kindLocation, locate, nil},
 	{"device.geo.lon", kindLocation, locate, nil},
 	{"device.geo.accuracy", kindLocation, locate, nil},
@@ -83,7 +83,7 @@ var personalData = []personalField{
 	{"user.ext", kindExtensions, everything, onlySignals},
 	{"device.ext", kindExtensions, everything, onlySignals},
 	{"regs.ext", kindExtensions, everything, onlySignals},
-	{"*.ext", kindExtensions, everything, nil}, // of an exchange's own: they may hold anything
+	{"*.ext", kindExtensions, everything, nil}, // exchange-specific, so it may hold anything
 }
 
 // withoutQuery returns the address of a page without its query and fragment.
@@ -112,8 +112,7 @@ func network(address string) string {
 	return netip.PrefixFrom(ip, bits).Masked().Addr().String()
 }
 
-// onlySignals returns an extension with the signals that OpenRTB has there: bidders have to know a
-// refusal.
+// onlySignals reduces an extension to its privacy signals, because bidders must see opt-outs.
 func onlySignals(ext string) string {
 	var signals struct {
 		Consent   string          `json:"consent,omitempty"`
@@ -129,7 +128,7 @@ func onlySignals(ext string) string {
 		return ""
 	}
 
-	// A longer value is no flag, and may be a text about somebody.
+	// A longer value isn't a flag, and may contain personal data.
 	const longest = len(`"false"`)
 	for _, flag := range []*json.RawMessage{
 		&signals.ATTS, &signals.GDPR, &signals.GPC, &signals.Minors,
@@ -150,7 +149,7 @@ func onlySignals(ext string) string {
 type node struct {
 	index  int
 	data   *personalField // nil for an object that holds personal data
-	fields []node         // of that object
+	fields []node         // children of that object
 }
 
 // personalNodes are the fields of a bid request that lead to personal data.

@@ -19,7 +19,7 @@ import (
 
 const maxRequestBytes = 256 << 10
 
-// request is a bid request of OpenRTB 2.6, and what the person said about personal data.
+// request is an OpenRTB 2.6 bid request with the person's privacy choices.
 type request struct {
 	*openrtb2.BidRequest
 	// The person's choices, as the request's fields and its extensions have them. The strictest
@@ -28,8 +28,7 @@ type request struct {
 	isForMinors bool
 }
 
-// readRequest reads a bid request of OpenRTB 2.6 or older. Fields that 2.6 moved are at their new
-// places afterwards, so that nothing else has to know the old ones.
+// readRequest reads a bid request of OpenRTB 2.6 or older, and normalizes it to the 2.6 layout.
 func readRequest(body io.Reader) (r request, err error) {
 	text, err := io.ReadAll(io.LimitReader(body, maxRequestBytes+1))
 	switch {
@@ -155,8 +154,8 @@ func mergeChoices(a, b client.Signals) []client.Signals {
 
 func isFlagSet(flag *int8) bool { return flag != nil && *flag != 0 }
 
-// isSet reports whether Global Privacy Control is on. The specification writes "1", and exchanges
-// write 1 and true as well. So any value objects that doesn't say no.
+// isSet reports whether a flag such as Global Privacy Control is on. The specification uses "1",
+// but exchanges also send 1 and true, so anything but an empty or false value counts.
 func isSet(gpc json.RawMessage) bool {
 	switch strings.ToLower(strings.Trim(string(gpc), "\" \t")) {
 	case "", "0", "false", "null":
@@ -165,13 +164,13 @@ func isSet(gpc json.RawMessage) bool {
 	return true
 }
 
-// deniesTracking reports whether an Apple device says that tracking isn't authorized, which is 3.
+// deniesTracking reports whether Apple's ATT status is set to anything but 3 (authorized).
 func deniesTracking(atts json.RawMessage) bool {
 	text := strings.Trim(string(atts), `"`)
 	return text != "" && text != "null" && text != "3"
 }
 
-// optsOut reports whether the older string for the US objects. One that can't be read does.
+// optsOut reports whether a US Privacy string has an opt-out, or is malformed.
 func optsOut(usPrivacy string) bool {
 	if usPrivacy == "" {
 		return false
@@ -187,9 +186,8 @@ func (r *request) isChild(now time.Time) bool {
 	return r.Regs.COPPA != 0 || r.isForMinors || mayBeUnder18
 }
 
-// ids returns the ids of the person, the most lasting one first: that of the person on all devices,
-// then those of the device, of the browser at the exchange, and others. It leaves out ids that
-// can't be checked, such as the zeros that devices send if they hide their id.
+// ids returns the person's ids, most stable first: cross-device ids, the device id, cookie ids, and
+// the rest. It omits ids that can't be checked, such as the all-zero advertising id.
 func (r *request) ids() (all []string) {
 	add := func(id string) {
 		_, fault := consent.CheckableSubject(id, true)
@@ -220,9 +218,8 @@ func (r *request) ids() (all []string) {
 	return all
 }
 
-// sharesLocation reports whether the person agrees to the use of the precise location in all
-// choices: special feature 1 of the IAB's framework. A string that is too old agrees to nothing.
-// Nor does any string if the law of another region may be in force.
+// sharesLocation reports whether all TC strings opt in to precise geolocation (special feature 1).
+// It is false for an expired string, or if another region's law may apply.
 func (r *request) sharesLocation(now time.Time) bool {
 	return !slices.ContainsFunc(r.choices, func(s client.Signals) bool {
 		const preciseLocation = 1

@@ -1,6 +1,6 @@
-// Latency asks a running consentd one question many times, and prints how long the answers took.
+// Latency repeats one check against a running consentd, and prints the latency percentiles.
 //
-// It is also a short Go program that asks: dial, Check, and treat everything but ALLOW as a denial.
+// It also shows minimal SDK usage: dial, check, and treat everything but ALLOW as a denial.
 package main
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-const step = 10 * time.Nanosecond // of what is printed
+const step = 10 * time.Nanosecond // resolution of the output
 
 func main() {
 	if err := run(os.Args[1:], os.Stdout); err != nil {
@@ -38,17 +38,17 @@ func parseOptions(args []string) (options, error) {
 	flags := flag.NewFlagSet("latency", flag.ContinueOnError)
 	var o options
 	flags.StringVar(&o.addr, "addr", "127.0.0.1:7433",
-		"where consentd listens: host:port or unix:///path, or several with commas between")
+		"consentd address: host:port or unix:///path, or a comma-separated list")
 	flags.StringVar(&o.tenant, "tenant", "default", "the tenant")
-	flags.StringVar(&o.subject, "subject", "anna@example.com", "whom to ask about")
-	flags.StringVar(&o.permission, "permission", "newsletter/email", "what to ask")
-	flags.IntVar(&o.checks, "checks", 10_000, "how many checks")
+	flags.StringVar(&o.subject, "subject", "anna@example.com", "id to check")
+	flags.StringVar(&o.permission, "permission", "newsletter/email", "permission to check")
+	flags.IntVar(&o.checks, "checks", 10_000, "number of checks")
 	flags.IntVar(&o.callers, "callers", 1,
-		"how many callers ask at a time, each waiting for its answer")
+		"number of concurrent closed-loop callers")
 	flags.BoolVar(&o.unary, "unary", false,
-		"ask by a call for each check, instead of by the stream that all callers share")
+		"use unary calls instead of the shared stream")
 	flags.Int64Var(&o.near, "near-cache", 0,
-		"answer from this process's own memory, of which so many bytes are used: 16777216 or more")
+		"size of the in-process cache in bytes, at least 16777216")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
@@ -109,7 +109,7 @@ func run(args []string, out io.Writer) error {
 	return err
 }
 
-// ask has the callers share the checks, and returns the time of each, or the first error.
+// ask splits the checks among the callers, and returns their latencies or the first error.
 func ask(c *client.Client, o options, checks int) ([]time.Duration, error) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)

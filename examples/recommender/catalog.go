@@ -7,7 +7,7 @@ type page struct {
 	Title    string   `json:"title"`
 	Products []string `json:"products"`
 	Ad       ad       `json:"ad"`
-	Reasons  []string `json:"reasons,omitempty"` // consentd's, for each of the permissions
+	Reasons  []string `json:"reasons,omitempty"` // one per permission
 }
 
 type ad struct {

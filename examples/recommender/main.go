@@ -22,10 +22,9 @@ const checkTimeout = 50 * time.Millisecond
 
 func main() {
 	addr := flag.String("addr", "127.0.0.1:7433",
-		"where consentd listens: host:port or unix:///path")
-	listen := flag.String("listen", "127.0.0.1:8080", "the address to answer visitors on")
-	near := flag.Int64("near-cache", 0, "answer checks from this process's own memory, of which "+
-		"so many bytes are used: 16777216 or more")
+		"consentd address: host:port or unix:///path")
+	listen := flag.String("listen", "127.0.0.1:8080", "listen address of the shop")
+	near := flag.Int64("near-cache", 0, "size of the in-process cache in bytes, at least 16777216")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, *addr, *listen, *near)

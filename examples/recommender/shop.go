@@ -12,11 +12,11 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// permissions are those of the policy that the shop asks for, in the order of decision.
+// permissions are the permissions that the shop checks, in the order of decision's fields.
 var permissions = []string{"recommendations/web", "ad_personalization/web"}
 
 const (
-	noticeVersion = 3 // of the privacy notice that the shop's form links to
+	noticeVersion = 3 // the privacy notice that the shop's form links to
 	noAnswer      = "NO_ANSWER"
 )
 
@@ -75,7 +75,7 @@ func newHandler(c consentd) http.Handler {
 	mux.HandleFunc("POST /privacy", func(w http.ResponseWriter, r *http.Request) {
 		saveAnswer(w, r, c)
 	})
-	// Other sites can't say yes in a visitor's name.
+	// Prevent other sites from forging a consent (CSRF).
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 

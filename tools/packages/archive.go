@@ -19,7 +19,7 @@ import (
 // entry is a file of an archive.
 type entry struct {
 	name   string
-	source string // the file with the content; empty for a folder
+	source string // the file with the content; empty for a directory
 	mode   fs.FileMode
 	owner  int // the numeric id of user and group
 }
@@ -49,7 +49,7 @@ func (r *release) writeArchive(target platform) error {
 	return r.writeTarGz(folder+".tar.gz", entries)
 }
 
-// writeFile creates a file in the folder of the results.
+// writeFile creates a file in the output directory.
 func (r *release) writeFile(name string, write func(io.Writer) error) error {
 	file, err := os.Create(filepath.Join(r.out, name))
 	if err != nil {
@@ -69,7 +69,6 @@ func writeTar(w io.Writer, entries []entry, at time.Time) error {
 			Uid: e.owner, Gid: e.owner,
 		}
 
-		// An entry without a source is a folder.
 		var content []byte
 		var err error
 		if e.source == "" {
@@ -90,7 +89,7 @@ func writeTar(w io.Writer, entries []entry, at time.Time) error {
 	return archive.Close()
 }
 
-// filesBelow returns an entry for each file at or below a path in a folder.
+// filesBelow returns an entry for each file at or below a path in a directory.
 func filesBelow(folder, root string) (entries []entry, err error) {
 	err = fs.WalkDir(os.DirFS(folder), root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

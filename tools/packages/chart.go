@@ -12,8 +12,8 @@ import (
 // chartFolder is the Helm chart, below the root of the checkout.
 const chartFolder = "deploy/kubernetes"
 
-// chartFiles are the patterns of the chart's files beside Chart.yaml. They leave out any keys and
-// callers that somebody has made in the folder.
+// chartFiles lists the chart's files other than Chart.yaml. It is an allowlist, so that local keys
+// and callers files aren't packaged.
 var chartFiles = []string{
 	".helmignore", "README.md", "learners.md", "values.yaml", "values.schema.json", "templates/*",
 	"consentd.yaml", "sidecar.yaml", "backup-files.yaml",

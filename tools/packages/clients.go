@@ -19,8 +19,8 @@ import (
 // manifestVersion finds the version in pyproject.toml, package.json, composer.json and pom.xml.
 var manifestVersion = regexp.MustCompile(`(?m)^\s*(?:"?version"?\s*[:=]\s*"|<version>)([^"<]+)`)
 
-// writeClients packs the clients for other languages as pip, npm, Composer and Maven install them.
-// Of the tools of these languages, it needs only javac.
+// writeClients builds the pip, npm, Composer and Maven packages. The only tool that it needs is
+// javac.
 func (r *release) writeClients(ctx context.Context) error {
 	if err := r.writeJavaClient(ctx); err != nil {
 		return err
@@ -78,8 +78,8 @@ func (r *release) writePHPClient() error {
 	return r.writeZip("consentd-php-"+version+".zip", php)
 }
 
-// clientFiles returns the files of a client that match the patterns, also in folders that do, and
-// the version in its manifest.
+// clientFiles returns a client's files that match the patterns, recursing into directories, and the
+// version in its manifest.
 func (r *release) clientFiles(
 	language, manifest string, patterns ...string,
 ) (entries []entry, version string, err error) {

@@ -56,8 +56,7 @@ func (r *release) writePackage(target platform, program, format string) error {
 	})
 }
 
-// contentsOf lists the files of a package. Those below /etc are the administrator's: an
-// upgrade keeps them once they were changed.
+// contentsOf lists the files of a package. Upgrades preserve local changes to the files under /etc.
 func (r *release) contentsOf(target platform, program, format string) (contents files.Contents) {
 	add := func(source, destination, kind string, mode fs.FileMode) {
 		contents = append(contents, &files.Content{
@@ -104,8 +103,8 @@ func (r *release) contentsOf(target platform, program, format string) (contents 
 	return contents
 }
 
-// writeSidecarFiles writes the unit and the settings of the sidecar in the package consentd. They
-// run that program, and open no port that an installation didn't have before an upgrade.
+// writeSidecarFiles adapts the sidecar's unit and settings for the consentd package: the unit runs
+// 'consentd sidecar', and the settings omit HTTP, so that an upgrade opens no new port.
 func (r *release) writeSidecarFiles() error {
 	deploy := filepath.Join(r.root, "deploy", "systemd")
 	unit, unitErr := os.ReadFile(filepath.Join(deploy, "consentd-sidecar.service"))

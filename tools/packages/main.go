@@ -1,9 +1,8 @@
-// Packages builds what a release of consentd consists of: archives for Linux, macOS and Windows,
-// deb and rpm packages, container images, a Helm chart, packages of the clients for other
-// languages, a list of the libraries in it, and checksums of all.
+// Packages builds the release artifacts: archives for Linux, macOS and Windows, deb and rpm
+// packages, container images, a Helm chart, client packages, an SBOM and checksums.
 //
-// Equal sources, versions and times give equal bytes: every file has the time of the commit,
-// belongs to root, and stands in a fixed order. "make packages" runs this program.
+// The build is reproducible: files have the commit's timestamp, are owned by root, and are sorted.
+// "make packages" runs this program.
 package main
 
 import (
@@ -21,17 +20,17 @@ import (
 const defaultPlatforms = "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64,windows/amd64," +
 	"windows/arm64"
 
-// release is what to build, and from what.
+// release holds the inputs and settings of a build.
 type release struct {
 	root    string // the checkout
-	out     string // the folder for the results
-	scratch string // the folder for what they are made of
+	out     string // output directory
+	scratch string // directory for intermediate files
 	version string // as "git describe" prints it
 	commit  string
-	time    time.Time // of the commit
+	time    time.Time // commit time
 	targets []platform
 
-	documents []string // below root
+	documents []string // documentation files, relative to root
 }
 
 // platform is an operating system and a processor architecture, in Go's terms.
@@ -65,7 +64,7 @@ func run(ctx context.Context, args []string) (err error) {
 	}
 
 	if r.version == "" || r.commit == "" || *seconds <= 0 {
-		return errors.New("-version, -commit and -time are needed: make packages sets them")
+		return errors.New("-version, -commit and -time are required: make packages sets them")
 	}
 	r.time = time.Unix(*seconds, 0).UTC()
 	for name := range strings.SplitSeq(*platforms, ",") {
@@ -83,7 +82,7 @@ func run(ctx context.Context, args []string) (err error) {
 	return r.build(ctx)
 }
 
-// build writes all packages into an emptied folder.
+// build writes all packages into an emptied directory.
 func (r *release) build(ctx context.Context) error {
 	if err := os.RemoveAll(r.out); err != nil {
 		return err
@@ -151,7 +150,7 @@ func (r *release) buildTarget(ctx context.Context, target platform) error {
 	return nil
 }
 
-// programs have packages and an image each. Archives have only the first.
+// programs each get Linux packages and an image. The archives contain only consentd.
 var programs = []string{"consentd", "consentd-sidecar"}
 
 func (r *release) binary(target platform, name string) string {

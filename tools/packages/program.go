@@ -26,8 +26,8 @@ var completions = []struct{ shell, file string }{
 // manual is the name of the manual page.
 const manual = "consentd.1"
 
-// compile builds a static program, whose bytes depend neither on this machine nor on its settings.
-// The page about traces in gRPC, which consentd doesn't serve, would keep every method in it.
+// compile builds a reproducible static binary. It disables gRPC's unused trace page, which would
+// keep the linker from removing dead methods.
 func (r *release) compile(ctx context.Context, target platform, program string) error {
 	compiler := cmp.Or(os.Getenv("GO"), "go")
 	build := exec.CommandContext(ctx, compiler, "build", "-trimpath", "-buildvcs=false", "-tags",
@@ -70,7 +70,7 @@ func (r *release) describe(ctx context.Context) error {
 		return err
 	}
 
-	// The compressed page has no name or time in it.
+	// The gzip header has no name or timestamp, for reproducibility.
 	var small bytes.Buffer
 	compressed := gzip.NewWriter(&small)
 	_, err := compressed.Write(page.Bytes())

@@ -25,9 +25,8 @@ func newComponent(kind, module, version string) component {
 	return component{kind, purl, module, version, purl}
 }
 
-// writeBillOfMaterials lists the modules in the programs of all platforms, as the compiler has
-// recorded them, in the format CycloneDX. The clients for other languages consist of their own
-// files alone.
+// writeBillOfMaterials writes a CycloneDX SBOM from the build info of all binaries. The clients for
+// other languages have no dependencies.
 func (r *release) writeBillOfMaterials() error {
 	libraries := map[string]component{}
 	for _, target := range r.targets {

@@ -58,7 +58,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		return err
 	}
 
-	views := make([]view, o.requests) // of pages, by random people
+	views := make([]view, o.requests) // page views by random people
 	for i := range views {
 		p := &people[random.IntN(len(people))]
 		views[i] = view{p, p.request(random, i)}

@@ -19,21 +19,20 @@ const (
 
 const (
 	bidderCount      = 50
-	vendorCount      = 800 // that dialogs list
+	vendorCount      = 800 // vendors that the CMP lists
 	vendorsPerBidder = vendorCount / bidderCount
 	ownVendor        = 755 // the ad server in policy.yaml; no bidder has this id
 )
 
-// answer is an answer of people about ads, and its way to consentd.
+// answer is a consent scenario: what people chose, and how consentd learns of it.
 type answer struct {
-	words   string // for the report
-	percent int    // of all people
-	consent string // of the IAB's framework
+	words   string // label in the report
+	percent int    // share of the population
+	consent string // TC string
 	gpc     bool
-	// record returns what was recorded before the request. Nil for nothing.
+	// record returns the events to record before the request. It may be nil.
 	record func(p *person) []*consentv1.Event
-	// How many bidders may have ids and profiles, and how many the full IP address. The demo fails
-	// if others get them.
+	// The expected numbers of bidders that receive ids and profiles, and the full IP address.
 	personalized, measured int
 }
 
@@ -89,7 +88,7 @@ func withoutOwnVendor(ids []int) []int {
 
 const (
 	tooOld = 400 * 24 * time.Hour // 13 months
-	cutAt  = 40                   // characters, within the first part of a string
+	cutAt  = 40                   // length of a string truncated inside its core segment
 )
 
 // made returns the string of a choice that was made some time ago.
@@ -212,8 +211,8 @@ func uuid(random *rand.Rand) string {
 
 func pick(random *rand.Rand, from ...string) string { return from[random.IntN(len(from))] }
 
-// request returns a bid request for a view of a page by the person. Every fourth is of OpenRTB 2.5,
-// whose consent string is at another place.
+// request returns a bid request for a page view. One in four uses OpenRTB 2.5, which has the
+// consent string in an extension.
 func (p *person) request(random *rand.Rand, number int) []byte {
 	banner := &openrtb2.Banner{W: new(int64(300)), H: new(int64(250))}
 	r := openrtb2.BidRequest{

@@ -37,8 +37,8 @@ func show(ctx context.Context, server string, views []view, out io.Writer) error
 	return compare(ctx, server, views, first, out)
 }
 
-// verifyKept returns an error unless the bidders got exactly the data that each person allows.
-// Without an answer of consentd, it is right that they got nothing.
+// verifyKept returns an error unless the bidders got exactly the data that each person allows. If
+// the check failed, they must get nothing.
 func verifyKept(views []view, results []reply) error {
 	for i, v := range views {
 		got := &results[i]
@@ -62,7 +62,7 @@ var columns = []string{"ids", "profile", "location", "IP address"}
 
 func columnWidth(kind string) int { return max(len(kind), len("50")) + 2 }
 
-// printKept prints a row for everything that people may say.
+// printKept prints a row for each consent scenario.
 func printKept(views []view, results []reply, out io.Writer) {
 	fmt.Fprintf(out, "Number of bidders (out of %d) that receive personal data, in %d synthetic "+
 		"bid requests:\n\n", bidderCount, len(views))
@@ -119,12 +119,11 @@ func addNew(reasons []string, reason string) []string {
 	return append(reasons, reason)
 }
 
-// noAnswer is the ad server's reason if consentd needed longer than an exchange waits.
+// noAnswer is the ad server's reason for a failed or timed-out check.
 const noAnswer = "NO_ANSWER"
 
-// compare sends all requests again, each with a check and without, and the next one the other way
-// round. So the machine's load is the same for both, and the ad server has all records in its
-// memory. Three rounds are enough for a stable difference at p99.
+// compare resends each request with and without a check, in alternating order, so that both see the
+// same load. The cache is warm by now. Three rounds give a stable p99 difference.
 func compare(
 	ctx context.Context, server string, views []view, first demo.Times, out io.Writer,
 ) error {

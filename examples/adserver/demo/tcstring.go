@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// choice is a person's choice in a consent banner of the IAB's framework.
+// choice is a person's choice in a TCF CMP.
 type choice struct {
 	at        time.Time
-	purposes  []int // with consent
-	interests []int // with a legitimate interest that nobody objected to
+	purposes  []int // purposes with consent
+	interests []int // purposes with a legitimate interest and no objection
 	features  []int // special features with an opt-in
-	vendors   []int // with consent, and a legitimate interest
+	vendors   []int // vendors with both consent and legitimate interest
 	disclosed []int // vendors that the banner listed
 }
 
@@ -42,7 +42,7 @@ func (c choice) String() string {
 	core.letters("EN")
 	core.number(vendorList, 12)
 	core.number(policyVersion, 6)
-	core.number(1, 1) // for this service only, as all strings have to be
+	core.number(1, 1) // service-specific, which is mandatory
 	core.number(0, 1) // standard texts
 
 	core.set(c.features, 12)
@@ -83,8 +83,7 @@ func (b *bits) set(members []int, size int) {
 	}
 }
 
-// vendors writes sorted ids: a bit for each up to the last one, or each as a range of its own. It
-// takes the shorter way.
+// vendors writes sorted ids as a bit field or as ranges, whichever is shorter.
 func (b *bits) vendors(ids []int) {
 	if len(ids) == 0 {
 		b.number(0, 16+1)

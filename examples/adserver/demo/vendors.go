@@ -32,7 +32,7 @@ func vendorListFile() []byte {
 }
 
 // policyWithVendors writes a copy of the policy with the registrations of all vendors into a
-// folder, and returns its path.
+// directory, and returns its path.
 func policyWithVendors(ctx context.Context, o options, dir string) (string, error) {
 	document, err := os.ReadFile(o.policy)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Walks one made-up subject through consentd: asks, records a double opt-in, reads its own writes, asks in batches and over a stream,
-// has a denial and an error explained, withdraws. Prints a line of JSON for each step, and ends with status 1 if an answer is another
-// than expected. The tenant's policy must be that of examples/shop.
+// Demonstrates the gRPC API with a test subject: checks, a double opt-in, read-your-writes,
+// batches, streams, explanations and a withdrawal. It prints a JSON line for each step, and exits
+// with 1 on an unexpected answer. It requires the policy in examples/shop.
 //
 //   node check.js [ADDRESS]      or CONSENTD_ADDR=ADDRESS node check.js; otherwise 127.0.0.1:7433
 'use strict';
@@ -13,7 +13,7 @@ const address = process.argv[2] || process.env.CONSENTD_ADDR || '127.0.0.1:7433'
 const newsletter = 'newsletter/email';
 const phone = 'newsletter/phone';
 
-// A person nobody has asked yet. Letter case and space around an address make no other person.
+// A new person. Case and surrounding whitespace don't matter in an email address.
 const name = `node-${randomUUID()}`;
 const subject = `${name}@example.org`;
 const spelledOtherwise = ` ${name.toUpperCase()}@Example.ORG `;
@@ -28,7 +28,7 @@ function answerOf({ permission, result, answer, status }) {
   assert.equal(result, 'answer', `${permission} wasn't decided: ${status && status.message}`);
   return {
     permission,
-    allowed: answer.allowed, // never the decision: a denial is a text too, and so it is true
+    allowed: answer.allowed, // don't test decision: 'DECISION_DENY' is truthy
     reason: answer.reason.replace('REASON_', ''),
     basis: answer.basis.replace('BASIS_', ''),
   };
@@ -39,7 +39,7 @@ function expect(decision, allowed, reason) {
   assert.deepEqual({ allowed: decision.allowed, reason: decision.reason }, { allowed, reason });
 }
 
-// ask checks one permission, at a revision or as things stand.
+// ask checks one permission, optionally at a minimum revision.
 async function ask(consentd, who, permission, revision) {
   const response = await consentd.check({
     subject: who,
@@ -84,7 +84,7 @@ async function doubleOptIn(consentd) {
     {
       kind: 'EVENT_KIND_CONFIRMED',
       occurred_at: timestamp(new Date(asked.getTime() + 30_000)),
-      evidence: { method: 'METHOD_EMAIL', reference: 'forms/1' }, // of the form that it confirms
+      evidence: { method: 'METHOD_EMAIL', reference: 'forms/1' }, // the form being confirmed
     },
   ]);
   report('confirmed', confirmed);
@@ -109,7 +109,7 @@ async function askInBatches(consentd, revision) {
   assert.notEqual(unusable.status.code, 0);
 }
 
-// askInALargeBatch asks the most that a batch may: 10,000 questions, 100,000 answers.
+// askInALargeBatch sends the largest possible batch: 10,000 checks, 100,000 answers.
 async function askInALargeBatch(consentd) {
   const response = await consentd.batchCheck({
     questions: Array.from({ length: 10_000 }, (_, i) => ({ subject: `nobody-${i}@example.org` })),
@@ -121,7 +121,8 @@ async function askInALargeBatch(consentd) {
   assert.ok(answers.every((answer) => !answer.allowed));
 }
 
-// askOverAStream sends all questions before it reads an answer. Answers may overtake each other, and say which question they are to.
+// askOverAStream pipelines its checks. Responses carry a correlation id, because they may arrive
+// out of order.
 function askOverAStream(consentd, revision) {
   const questions = [newsletter, phone, 'recommendations/web'];
   return new Promise((resolve, reject) => {

@@ -19,7 +19,7 @@ const loaded = grpc.loadPackageDefinition(
 );
 const contract = loaded.consent.v1;
 
-// The same types once more, to check requests and to read errors by.
+// Load the types again with protobufjs, to validate requests and decode errors.
 const types = new protobuf.Root();
 types.resolvePath = (/** @type {string} */ from, /** @type {string} */ file) =>
   file.startsWith('google/protobuf/') ? file : path.join(protos, file); // those come with protobufjs
@@ -32,9 +32,9 @@ const EventKind = types.lookupEnum('consent.v1.EventKind');
 const options = {
   // Large batches are answered in more than the 4 MiB that are accepted by default.
   'grpc.max_receive_message_length': 32 * 1024 * 1024,
-  // A server that was away is found within a second of its return. By default that takes up to two minutes.
+  // Reconnect within a second of a server's recovery. The default backoff reaches two minutes.
   'grpc.max_reconnect_backoff_ms': 1000,
-  // A server that can't answer at once, as in an election, is asked again. A write has a request id, so that a repeat writes nothing twice.
+  // Retry transient errors, as during an election. Request ids make writes idempotent.
   'grpc.service_config': JSON.stringify({
     methodConfig: [
       {
@@ -112,8 +112,8 @@ function connect(address, { ca = process.env.CONSENTD_CA, tokenFile = process.en
 }
 
 /**
- * Returns a response, and throws an Error if it doesn't consider all further ids and signals of its question. Servers of the first release
- * ignore them, and an opt-out in them.
+ * Returns the response, or throws if the server ignored aliases or signals, which may carry an
+ * opt-out. Servers of the first release do that.
  *
  * @param {any} question
  * @param {any} response
@@ -133,7 +133,7 @@ function checkConsidered(question, response) {
 }
 
 /**
- * Returns a stream that refuses messages which aren't of a type.
+ * Returns a stream that validates each message against a type.
  *
  * @param {any} stream
  * @param {string} type
@@ -150,8 +150,8 @@ function checked(stream, type) {
 }
 
 /**
- * Returns what a failed call says in code: the ErrorInfo's reason, and the fields that are invalid. gRPC carries them as a google.rpc.Status
- * in the trailer grpc-status-details-bin.
+ * Returns a failed call's reason and invalid fields, from the google.rpc.Status in the
+ * grpc-status-details-bin trailer.
  *
  * @param {Partial<grpc.ServiceError>} error
  * @returns {{code: string, message: string, reason: string, domain: string, fields: string[]}}
@@ -179,7 +179,7 @@ function explainError(error) {
 }
 
 /**
- * Returns a UUIDv7. A write that is repeated with the same one happens once, however often its outcome was unknown.
+ * Returns a UUIDv7. Retries with the same request id are idempotent.
  *
  * @returns {string}
  */

@@ -1,14 +1,14 @@
-// Refuses requests that the library would send without a part of them. It drops fields that a message doesn't have and values that an enum
-// doesn't have, and what is left may say something else: without a misspelt scope, a lifted objection is all of them.
+// Validates requests. The gRPC library silently drops unknown fields and enum values, which can
+// change the meaning: with a misspelled scope, an event would revoke all objections.
 'use strict';
 
 const protobuf = require('protobufjs');
 
-// These events take an opt-out back. Without a scope they take back all that there are.
+// These events revoke an opt-out. Without a scope, they revoke all of them.
 const lifting = ['EVENT_KIND_OBJECTION_LIFTED', 'EVENT_KIND_DELIVERABLE', 'EVENT_KIND_GROUNDS_RECORDED'];
 
 /**
- * Throws a TypeError for the first part of a request that its type doesn't have. The message says where it is, and what is likely meant.
+ * Throws a TypeError for the first invalid field or value, with its path and a suggestion.
  *
  * @param {protobuf.Type} type
  * @param {any} message
@@ -75,7 +75,7 @@ function likely(wrong, names) {
 }
 
 /**
- * Reports whether one text becomes the other by one letter more, less or changed, or is its end.
+ * Reports whether two strings differ by one edit, or one is a suffix of the other.
  *
  * @param {string} a
  * @param {string} b
@@ -88,8 +88,8 @@ function areAlike(a, b) {
 }
 
 /**
- * Throws a TypeError for an event that takes every opt-out of a kind back, which is easily written by mistake: the API takes an empty scope for
- * everything.
+ * Throws a TypeError for an event that would revoke all opt-outs of a kind. That is an easy
+ * mistake, because an empty scope means everything.
  *
  * @param {{events?: Array<{kind?: string | number, scope?: Record<string, string[]>}>}} request
  * @param {protobuf.Enum} kinds

@@ -23,7 +23,7 @@ import (
 )
 
 // Main runs a demo, which prints to out. The context ends when the demo is interrupted, or when
-// nobody reads its output any more. After this or another failure, Main ends the process with exit
+// nobody reads its output anymore. After this or another failure, Main ends the process with exit
 // code 1.
 func Main(run func(ctx context.Context, out io.Writer) error) {
 	signal.Ignore(syscall.SIGPIPE) // so that writes to a closed pipe return an error
@@ -32,7 +32,7 @@ func Main(run func(ctx context.Context, out io.Writer) error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	err := run(ctx, output{os.Stdout, cancel})
 	if ctx.Err() != nil {
-		err = context.Cause(ctx) // a signal, whatever it interrupted
+		err = context.Cause(ctx) // report the signal, not the error that it caused
 	}
 	cancel(nil)
 	stop()
@@ -59,7 +59,7 @@ func (o output) Write(text []byte) (int, error) {
 // Times are measured durations.
 type Times []time.Duration
 
-// Percentile returns the time that so many percent don't exceed, and 0 for no times.
+// Percentile returns the given percentile, or 0 without samples.
 func (t Times) Percentile(percent int) time.Duration {
 	if len(t) == 0 {
 		return 0
@@ -79,8 +79,8 @@ type Timing struct {
 	Whole, Check time.Duration
 }
 
-// Send sends a request, and returns the body of a successful answer. The time of the check is that
-// in the header Server-Timing, as in "consentd;dur=0.0123", and 0 without the header.
+// Send sends a request, and returns the body of a successful response. The check's duration comes
+// from the Server-Timing header, such as "consentd;dur=0.0123", and is 0 without it.
 func Send(request *http.Request) (body []byte, t Timing, err error) {
 	t.Sent = time.Now()
 	response, err := http.DefaultClient.Do(request)
@@ -93,7 +93,7 @@ func Send(request *http.Request) (body []byte, t Timing, err error) {
 		return nil, t, err
 	}
 	if response.StatusCode >= http.StatusMultipleChoices {
-		return nil, t, fmt.Errorf("%s answers %s: %s", request.URL, response.Status, body)
+		return nil, t, fmt.Errorf("%s returned %s: %s", request.URL, response.Status, body)
 	}
 	if _, number, found := strings.Cut(response.Header.Get("Server-Timing"), "dur="); found {
 		t.Check, err = time.ParseDuration(number + "ms")
@@ -106,7 +106,7 @@ const StartTimeout = time.Minute
 
 // Servers are programs that run until the demo ends.
 type Servers struct {
-	Dir     string // temporary folder for their files
+	Dir     string // temporary directory for their files
 	started []*Server
 }
 
@@ -117,13 +117,13 @@ type Server struct {
 	URL     string          // set by StartHTTP
 }
 
-// NewServers returns Servers with a new folder. Call Close in the end.
+// NewServers creates the servers' temporary directory. The caller must call Close.
 func NewServers() (*Servers, error) {
 	dir, err := os.MkdirTemp("", "consentd-demo-")
 	return &Servers{Dir: dir}, err
 }
 
-// Socket returns the address of a unix socket in the folder.
+// Socket returns the address of a unix socket in the directory.
 func (s *Servers) Socket(name string) string {
 	return "unix://" + filepath.Join(s.Dir, name+".sock")
 }
@@ -145,8 +145,7 @@ func (s *Servers) Start(ctx context.Context, program string, args ...string) (*S
 	return server, nil
 }
 
-// StartReplica starts consentd with a policy, and writes what people said before the demo. It
-// returns the address that the replica answers on.
+// StartReplica starts consentd with a policy, records the initial events, and returns its address.
 func (s *Servers) StartReplica(
 	ctx context.Context, consentd, policy string, events []*consentv1.Event,
 ) (replica *Server, addr string, err error) {
@@ -159,7 +158,7 @@ func (s *Servers) StartReplica(
 	}
 	ctx, cancel := context.WithTimeout(replica.Running, StartTimeout)
 	defer cancel()
-	// An opt-out of somebody who never consented is no mistake here.
+	// Discard warnings about opt-outs of unknown ids, which are intended here.
 	c, err := client.Dial(ctx, addr, client.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		return nil, "", errors.Join(context.Cause(ctx), err)

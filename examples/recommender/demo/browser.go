@@ -55,7 +55,7 @@ func (b *browser) get(ctx context.Context, path, visitor string) (p page, err er
 		return p, err
 	}
 	if err := json.Unmarshal(text, &p); err != nil || len(p.Products) == 0 {
-		return p, fmt.Errorf("the shop's answer is no page: %q", text)
+		return p, fmt.Errorf("invalid page from the shop: %q", text)
 	}
 	p.Timing = timing
 	return p, nil

@@ -118,12 +118,12 @@ func (p *page) verify(visitor, reason string) error {
 const (
 	// stalenessBound is how long a withdrawn consent may still be decided ALLOW in a new cluster.
 	stalenessBound = 2 * time.Second
-	// Pages in a row without personal data after which no further personalized one is expected.
+	// contextualPages is the number of consecutive unpersonalized pages that ends a measurement.
 	contextualPages = 20
 )
 
 // withdraw records a withdrawal at the replica while the visitor loads pages of the shop. It
-// returns the time from the acknowledgement to the last personalized page.
+// returns the time from the acknowledgment to the last personalized page.
 func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, error) {
 	before, err := s.shop.answered(ctx, visitor, agreed)
 	if err != nil {
@@ -145,7 +145,7 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 		done <- written{time.Now(), err}
 	}()
 
-	// Pages are loaded until the acknowledgement has come, and enough in a row aren't personalized.
+	// Pages are loaded until the acknowledgment has come, and enough in a row aren't personalized.
 	last := before.received()
 	var acknowledged time.Time
 	for others := 0; others < contextualPages || acknowledged.IsZero(); others++ {
@@ -176,12 +176,12 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 	return last.Sub(acknowledged), nil
 }
 
-// latencies are those of one kind of page.
+// latencies holds the measurements for one kind of page.
 type latencies struct {
 	shop         *browser
 	path, reason string
 	first        demo.Times // the check of each visitor's first page
-	whole, check demo.Times // of later pages
+	whole, check demo.Times // page and check times of later pages
 	unanswered   int        // checks that took longer than the shop waits
 }
 
