@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
+	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -17,7 +18,15 @@ import (
 )
 
 // errSilent is the error of calls that were aborted because their server was silent.
-var errSilent = errors.New("the replica doesn't answer")
+var errSilent error = silentError{apierrors.ErrSilent}
+
+// silentError adds a gRPC status to a sentinel.
+type silentError struct{ error }
+
+func (e silentError) Unwrap() error { return e.error }
+
+// GRPCStatus returns the status Unavailable.
+func (e silentError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
 
 // callKind says how failure detection treats the calls of a method.
 type callKind uint8
@@ -27,7 +36,7 @@ const (
 	ordinary callKind = iota
 	// A bulk stream is an ordinary call that can't be retried without losing its work.
 	bulk
-	// An idle stream may be quiet for long. Its owner says when it expects a response.
+	// An idle stream may be quiet for a long time. Its owner signals when it expects a response.
 	idle
 	// A changes stream is an idle stream that is only aborted in favor of another server. It
 	// continues by itself when its server recovers.
@@ -51,12 +60,12 @@ type trackedCall struct {
 	route     *route
 	kind      callKind
 	abort     context.CancelCauseFunc
-	isWaiting atomic.Bool // for a response
+	isWaiting atomic.Bool // the caller is waiting for a response
 }
 
 type callKey struct{}
 
-// trackCall returns a call, and the context that leads the picker to it.
+// trackCall returns a new call, and a context that carries it to the picker.
 func trackCall(ctx context.Context, kind callKind) (context.Context, *trackedCall) {
 	call := &trackedCall{kind: kind}
 	ctx, call.route = ensureRoute(ctx)
@@ -68,7 +77,7 @@ func trackCall(ctx context.Context, kind callKind) (context.Context, *trackedCal
 // abortedError replaces the error of an aborted call, which gRPC reports as canceled.
 func abortedError(ctx context.Context, err error) error {
 	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), errSilent) {
-		return status.Error(codes.Unavailable, errSilent.Error())
+		return errSilent
 	}
 	return err
 }
@@ -173,7 +182,7 @@ func (r *replica) abortCalls(s *servers) {
 	}
 }
 
-// recoveryGrace is the time by which a Silent connection may respond later than a hedged one.
+// recoveryGrace is how long a Silent connection gets to recover after an alternative has responded.
 const recoveryGrace = 50 * time.Millisecond
 
 // abortUnlessRecovering aborts a call that is expensive to restart. After a pause of the server,

@@ -1,10 +1,22 @@
 package apierrors
 
-import "strings"
+import (
+	"errors"
+	"strings"
+)
 
-// WrongPort is the cause if something else answers than consentd's API.
+var (
+	// ErrSilent is wrapped by the error of a call that the SDK aborted because its server had
+	// stopped responding.
+	ErrSilent = errors.New("the replica isn't responding")
+	// ErrForeignServer is wrapped by the error that the SDK logs when it rejects a cloned replica,
+	// or a server of another cluster. The CLI detects a mixed --addr by it.
+	ErrForeignServer = errors.New("the server is a clone, or belongs to another cluster")
+)
+
+// WrongPort describes a connection to something other than consentd's API.
 const WrongPort = "this isn't consentd's API, or it requires TLS: use a --listen address, not " +
-	"one of --raft-listen or --ops-listen, and TLS at both ends or at none"
+	"--raft-listen or --ops-listen, and enable TLS on both sides or neither"
 
 // ConnectionCause returns why a server couldn't be reached, without gRPC's own text around it. It
 // returns other messages unchanged.
@@ -18,7 +30,8 @@ func ConnectionCause(message string) string {
 		return parts[len(parts)-1]
 	}
 
-	// Without an error of HTTP/2, the server has refused the certificate, or is silent.
+	// A preface error that isn't from HTTP/2 means that the server rejected the certificate, or is
+	// silent.
 	_, cause, found := strings.Cut(message, "error reading server preface: ")
 	if found && strings.Contains(cause, "http2: ") {
 		return WrongPort
