@@ -40,6 +40,7 @@ func (n *Node) refold(ctx context.Context) {
 
 	switch err := run.commitAll(ctx); {
 	case err == nil:
+		// This message must not change: operators and upgrade scripts wait for it.
 		n.log.Info("upgraded records of an older version",
 			"subjects", run.done, "took", time.Since(run.began).Round(time.Millisecond))
 	case ctx.Err() == nil:

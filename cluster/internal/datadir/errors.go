@@ -13,6 +13,9 @@ import (
 
 // ErrUnusable is returned when a data directory belongs to another program or node, is in use, or
 // is damaged.
+//
+// The text must not change: stopnotice matches it in LastCopyFile, which another version may have
+// written.
 var ErrUnusable = errors.New("the data directory can't be used")
 
 // repairAdvice is the advice for a damaged data directory.

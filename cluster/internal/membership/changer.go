@@ -89,6 +89,9 @@ func NewChanger(o Options) *Changer {
 }
 
 // ErrRemoved is the fatal error of a replica that isn't a member of its cluster.
+//
+// The text must not change: stopnotice matches it in datadir.LastCopyFile, which another version
+// may have written.
 var ErrRemoved = errors.New("this replica doesn't belong to its cluster")
 
 // ErrTransferred is returned by Change when this replica has transferred its leadership, so that

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 )
 
@@ -13,6 +14,17 @@ import (
 // given node of the same cluster.
 func (m *Mux) DialPeer(ctx context.Context, id, address string) (net.Conn, error) {
 	return m.dial(ctx, kindGRPC, id, address)
+}
+
+// dialPrefix begins every error of dial. The node, ": " and the cause follow.
+const dialPrefix = "connecting to node "
+
+// DialCause returns the cause of the DialPeer failure that err reports, or "" for other errors. It
+// parses the message, because gRPC flattens a dialer's error into a quoted string.
+func DialCause(err error) string {
+	_, rest, _ := strings.Cut(err.Error(), dialPrefix)
+	_, cause, _ := strings.Cut(rest, ": ")
+	return strings.TrimRight(cause, `")`)
 }
 
 // Redirect makes connections to a node go to another address than the configured address, until a
@@ -42,7 +54,7 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 
 	me := m.identity.Load()
 	if me == nil {
-		return nil, fmt.Errorf("connecting to node %s at %s: %w", id, address, errNotReady)
+		return nil, fmt.Errorf(dialPrefix+"%s at %s: %w", id, address, errNotReady)
 	}
 
 	// Closing the mux ends the attempt too.
@@ -54,10 +66,10 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 	dialer := net.Dialer{KeepAliveConfig: keepAlive}
 	raw, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("connecting to node %s: %w", id, err)
+		return nil, fmt.Errorf(dialPrefix+"%s: %w", id, err)
 	}
 	if !m.track(raw, kind) {
-		return nil, fmt.Errorf("connecting to node %s at %s: %w", id, address, net.ErrClosed)
+		return nil, fmt.Errorf(dialPrefix+"%s at %s: %w", id, address, net.ErrClosed)
 	}
 
 	conn, err := m.handshake(ctx, raw, preface{
@@ -65,7 +77,7 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 	})
 	if err != nil {
 		_ = m.drop(raw)
-		return nil, fmt.Errorf("connecting to node %s at %s: %w", id, address, err)
+		return nil, fmt.Errorf(dialPrefix+"%s at %s: %w", id, address, err)
 	}
 	return &muxConn{Conn: conn, mux: m, raw: raw}, nil
 }

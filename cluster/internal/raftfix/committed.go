@@ -15,8 +15,11 @@ import (
 // as after an old copy of its disk was put back.
 //
 // Raft doesn't notice this. It deletes applied entries, and treats new entries with the same
-// indexes as applied. There is no report yet: AppendEntries should refuse to replace committed
+// indexes as applied. Not reported upstream yet: AppendEntries should refuse to replace committed
 // entries.
+//
+// The text must not change. It is stored on disk and sent to other versions in stop notices, and
+// membernotes.IsLoss matches it to decide whether checks fail closed.
 var ErrCommittedLost = errors.New("the cluster has lost acknowledged writes")
 
 // Ledger is the state that Raft's log is applied to.

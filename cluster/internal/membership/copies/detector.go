@@ -41,8 +41,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrOldCopy is the cause of the stop of a replica whose data lacks what the other members
-// remember.
+// ErrOldCopy stops a replica whose data is older than the other members remember it.
+//
+// The text must not change: stopnotice matches it in datadir.LastCopyFile, which another version
+// may have written.
 var ErrOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes",
 	datadir.ErrUnusable)
 
@@ -61,6 +63,8 @@ type Detector struct {
 	confirmed atomic.Bool
 	// unaware holds the ids of the members that don't remember it. The first Confirm sets it.
 	unaware atomic.Pointer[[]string]
+	// cloneAddress is the address of the clone that copyWarning reports, or nil.
+	cloneAddress atomic.Pointer[string]
 }
 
 // Replica is the replica of a Detector.
@@ -266,7 +270,8 @@ func (d *Detector) announceStartTo(ctx context.Context, m health.Member, start [
 	})
 }
 
-// cloneError returns the error of a replica that another member has refused as a clone.
+// cloneError returns the error of a replica that another member has rejected as a clone. That
+// member may run another version, so the text of consent.ErrUnknownMember must not change.
 func cloneError(refusal error) error {
 	_, why, _ := strings.Cut(refusal.Error(), consent.ErrUnknownMember.Error()+": ")
 	return fmt.Errorf("%w: %s", membership.ErrRemoved, why)

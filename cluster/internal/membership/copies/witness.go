@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/membership/health"
@@ -99,16 +98,16 @@ func (d *Detector) refuseClone(
 ) error {
 	text := fmt.Sprintf("%s is at %s, and a replica that advertises %s has a copy of its data",
 		notice.GetNodeId(), originalAddress, notice.GetAddress())
+	d.cloneAddress.Store(new(notice.GetAddress()))
 	d.options.Warnings.Show(copyWarning,
 		"refused at "+d.replica.Now().UTC().Format(time.RFC3339)+": "+text)
 	d.options.Logger.Error("refused a replica", "error", text)
 	return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
 }
 
-// endCloneWarning removes the warning about a clone at an address where a member was accepted. The
-// text of the warning is the only record of that address.
+// endCloneWarning removes the warning about a clone once a member is accepted at its address.
 func (d *Detector) endCloneWarning(address string) {
-	if strings.Contains(d.options.Warnings.Text(copyWarning), "advertises "+address+" ") {
+	if clone := d.cloneAddress.Load(); clone != nil && *clone == address {
 		d.options.Warnings.End(copyWarning)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/async"
+	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -77,16 +78,14 @@ func Collect(
 	return all
 }
 
-// certificateProblem returns the reason of a failed connection, for the end of a sentence, if it is
-// about certificates. Other reasons, such as a refused connection, say nothing new.
+// certificateProblem returns ": " and the cause of a failed connection if it concerns a
+// certificate. Other causes, such as a refused connection, add nothing to "can't be reached".
 func certificateProblem(err error) string {
-	// The reason follows the node and its address in the text of the error.
-	_, reason, _ := strings.Cut(err.Error(), "connecting to node ")
-	_, reason, _ = strings.Cut(reason, ": ")
+	reason := peernet.DialCause(err)
 	if !strings.Contains(reason, "certificate") {
 		return ""
 	}
-	return ": " + strings.TrimRight(reason, `")`)
+	return ": " + reason
 }
 
 // evaluate sets the term, and the lag and health of each member.
