@@ -133,7 +133,8 @@ func TestUndoOfLongHistories(t *testing.T) {
 		if took := time.Since(began); took > proposal.DefaultTimeout/2 {
 			t.Errorf("the follower took %s to believe a refusal", took)
 		}
-		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "except for ids") {
+		if !errors.Is(err, consent.ErrLongHistory) || !strings.Contains(err.Error(), "import "+
+			"partly undone") {
 			t.Errorf("the undo: %v", err)
 		}
 		for i := range 3 {

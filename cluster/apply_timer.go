@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// applyWindowMinutes is the time for which a slow entry stays visible. It is longer than any usual
-// scrape interval, and short enough that an alert resolves.
+// applyWindowMinutes is how long a slow entry stays visible in the metric. It exceeds any usual
+// scrape interval, and is short enough for an alert to resolve.
 const applyWindowMinutes = 5
 
 // applyTimer finds the longest time that an entry has recently taken to be applied, including its
@@ -16,14 +16,14 @@ type applyTimer struct {
 	mu    sync.Mutex
 	began time.Time // zero between entries
 
-	// minutes has the current minute and those of the window, by their Unix minute.
+	// minutes is a ring buffer of the maximum per Unix minute, including the current minute.
 	minutes [applyWindowMinutes + 1]struct {
 		number  int64
 		longest time.Duration
 	}
 }
 
-// begin notes that an entry is being applied from now on.
+// begin starts timing an entry.
 func (t *applyTimer) begin() {
 	if t == nil {
 		return
@@ -34,7 +34,7 @@ func (t *applyTimer) begin() {
 	t.began = time.Now()
 }
 
-// end notes that the entry is applied.
+// end records the duration of the current entry.
 func (t *applyTimer) end() {
 	if t == nil {
 		return

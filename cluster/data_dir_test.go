@@ -246,7 +246,7 @@ func wantLostLog(t *testing.T, o Options, message string) {
 			closeNode(t, n)
 			t.Fatal("the node has started without its log")
 		}
-		for _, part := range []string{message, "must not go on under its old name", repairAdvice} {
+		for _, part := range []string{message, "could vote twice", repairAdvice} {
 			if !errors.Is(err, ErrDataDir) || !strings.Contains(err.Error(), part) {
 				t.Errorf("%v, want %v with %q", err, ErrDataDir, part)
 			}
@@ -287,10 +287,10 @@ func TestOlderLog(t *testing.T) {
 		}, "log is gone"},
 		{"a term before the last entry's", func(s *raftlog.Store) error {
 			return putTerm(s, 1)
-		}, "knows of term 1"},
+		}, "has term 1"},
 		{"a term before the snapshot's", func(s *raftlog.Store) error {
 			return errors.Join(putTerm(s, 1), s.DeleteRange(0, math.MaxUint64))
-		}, "knows of term 1"},
+		}, "has term 1"},
 		{"the end of the log", func(s *raftlog.Store) error {
 			return s.DeleteRange(0, math.MaxUint64)
 		}, "it ends at 0"},

@@ -20,18 +20,17 @@ func (n *Node) logBudget(maxBytes uint64) uint64 {
 }
 
 const (
-	// fullLogBytes limits the entries that a snapshot covers, on a nearly full disk.
+	// fullLogBytes limits the size of the log on a nearly full disk.
 	fullLogBytes = 16 << 20
-	// shrinkInterval is the time between two comparisons of the log's size with fullLogBytes.
+	// shrinkInterval is how often the log's size is compared with fullLogBytes.
 	shrinkInterval = 10 * time.Second
 )
 
 // shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
 // entries as Raft does after each snapshot, but no more than fit into maxBytes.
 //
-// On a nearly full disk, the space below the floor is for blocking events, and not for entries that
-// have been applied. Few blocking events arrive, and Raft takes its next snapshot after 1,024
-// entries.
+// On a nearly full disk, the remaining space is needed for blocking events. Raft wouldn't free any
+// soon: it takes a snapshot only after 1,024 entries, and few are written now.
 func (n *Node) shrinkLog(ctx context.Context, maxBytes uint64) error {
 	fitting := n.logs.NewestWithin(maxBytes)
 	if first, last := n.logs.Bounds(); last-first < fitting {

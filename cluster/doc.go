@@ -159,6 +159,9 @@ Node is the API, and wires these packages of the folder "internal" together:
 
 No component imports this package. Each declares the interface that it needs, and wiring.go
 implements them all. start.go creates the components, and workers.go starts their goroutines.
-DESIGN.md says what is durable when, and explains the decisions.
+DESIGN.md describes the durability guarantees and the design decisions.
+
+This package is frozen: its released names keep working, but it gets no additions. New programs
+should use package client.
 */
 package cluster

@@ -112,7 +112,7 @@ func TestElectionsAreExplained(t *testing.T) {
 		})
 		c.kill(c.followers()[0])
 		testwait.For(t, "a leader that says why it stops", func() bool {
-			return explained(slog.LevelWarn, "stopped leading: no answer")
+			return explained(slog.LevelWarn, "stopped leading: no response")
 		})
 	})
 }

@@ -21,7 +21,7 @@ var (
 	// lead the cluster.
 	ErrNotLeading = election.ErrNotLeading
 	// ErrClock is the cause of failed writes while this machine's clock is certainly wrong. Writes
-	// go on once the clock is corrected.
+	// resume once the clock is corrected.
 	ErrClock = clock.ErrWrong
 	// ErrPlaintext is returned for connections to other machines without TLS, unless plaintext is
 	// allowed explicitly.

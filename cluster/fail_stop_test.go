@@ -84,10 +84,10 @@ var operationNames = map[errorfs.OpKind]string{
 	errorfs.OpFileRead:      "reading",
 	errorfs.OpFileReadAt:    "reading",
 	errorfs.OpList:          "listing",
-	errorfs.OpMkdirAll:      "making",
+	errorfs.OpMkdirAll:      "creating",
 	errorfs.OpOpen:          "opening",
 	errorfs.OpOpenDir:       "opening",
-	errorfs.OpStat:          "looking at",
+	errorfs.OpStat:          "stat",
 }
 
 // operationsOf lists the operations that a node uses in each phase.

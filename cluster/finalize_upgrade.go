@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// finalizeInterval is the time between two checks whether all members have saved a finalization.
+// finalizeInterval is how often FinalizeUpgrade polls the members.
 const finalizeInterval = 100 * time.Millisecond
 
 // FinalizeUpgrade releases Options.HoldUpgrade for the version that the replicas run, after which

@@ -13,18 +13,18 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// forceNewAdvice is the advice that the status gives to a cluster without a majority. It is zero
-// for a cluster with a majority.
+// forceNewAdvice is the recovery advice in the status after a loss of quorum. It is zero while the
+// cluster has a quorum.
 type forceNewAdvice struct {
-	survivor string // the id of the voter to make a new cluster of
-	text     string // the end of a sentence that begins with the survivor's id
+	survivor string // the id of the voter to run force-new on
+	text     string // the advice, worded to follow the survivor's id
 
-	// onlyWay is true if no majority can return, because too many voters have stopped for good.
+	// onlyWay is true if too many voters have stopped permanently for the quorum to return.
 	onlyWay bool
 }
 
-// adviseForceNew names the answering voter with the newest log, if too few voters answer. Voters
-// that have stopped for good can't return and follow that log: each side may have an opt-out that
+// adviseForceNew recommends the responding voter with the newest log if there is no quorum.
+// Permanently stopped voters can't rejoin and follow that log: each side may have an opt-out that
 // the other lacks.
 func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 	var answering, silent, stoppedForGood []health.Member
@@ -54,15 +54,15 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 		flags = n.offlineFlags()
 	}
 
-	const newest = "has the newest log of the voters that answer, but no majority without"
-	steps := fmt.Sprintf("stop the service of %s, run 'consentd cluster force-new %s' on its "+
-		"machine, and start it again. Then replace the other replicas: run their commands, if the "+
-		"status has any, and start them with empty data directories, never with the old ones",
+	const newest = "has the newest log of the reachable voters, but no quorum without"
+	steps := fmt.Sprintf("stop %s, run 'consentd cluster force-new %s' on its machine, and start "+
+		"it again. Then replace the other replicas: run any recovery commands that the status "+
+		"lists for them, and start them with empty data directories, never with the old ones",
 		survivor.ID, flags)
 
 	switch {
 	case len(answering)+len(silent) < majority:
-		// Even the return of all silent voters would make no majority.
+		// There would be no quorum even if all unreachable voters returned.
 		return forceNewAdvice{
 			survivor: survivor.ID, onlyWay: true,
 			text: fmt.Sprintf("%s %s. First %s", newest, health.JoinIDs(stoppedForGood, " and "),
@@ -71,8 +71,8 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 	case h.Leader == "":
 		return forceNewAdvice{
 			survivor: survivor.ID,
-			text: fmt.Sprintf("%s %s. Bring a majority back if you can. Only if the data is lost "+
-				"for good, %s", newest, health.JoinIDs(silent, " or "), steps),
+			text: fmt.Sprintf("%s %s. Restore the quorum if you can. Only if their data is "+
+				"permanently lost, %s", newest, health.JoinIDs(silent, " or "), steps),
 		}
 	default:
 		// There is a leader, so it reaches the voters that this replica doesn't.
@@ -95,7 +95,7 @@ func (n *Node) offlineFlags() string {
 	return offlineFlags(n.options.DataDir, n.options.PseudonymKeyFile)
 }
 
-// absolutePath returns a path that works in any directory, or path itself if that is unknown.
+// absolutePath returns the absolute form of path, or path itself on error.
 func absolutePath(path string) string {
 	absolute, _ := filepath.Abs(path) // empty after an error
 	return cmp.Or(absolute, path)

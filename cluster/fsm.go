@@ -15,13 +15,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// errStopped answers the entries after an entry that couldn't be applied. Applying them would make
-// this replica differ from the other replicas.
+// errStopped is returned for all entries after one that couldn't be applied. Applying them would
+// make this replica diverge.
 var errStopped = errors.New("this replica has stopped applying the log")
 
 // errRestoring refuses a snapshot while a backup is being restored through the log: after a crash,
 // the restore is replayed from there.
-var errRestoring = errors.New("a backup is being restored: take the snapshot after it")
+var errRestoring = errors.New("a backup is being restored: take the snapshot when the restore " +
+	"has finished")
 
 // fsm applies the log to the store. Raft calls it from one goroutine.
 type fsm struct {
@@ -93,7 +94,7 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 	}
 }
 
-// halt stops applying entries for good. The log isn't truncated any more.
+// halt permanently stops applying entries and truncating the log.
 func (f *fsm) halt(err error) error {
 	f.stopped = true
 	f.failStop.Report(err)

@@ -76,7 +76,7 @@ func TestKilledWhileApplying(t *testing.T) {
 		c.start("n1")
 		var want []string
 		if isKill {
-			want = []string{"killed while it applied entry", "more memory",
+			want = []string{"killed while applying entry", "more memory",
 				n.pseudonyms.Of("shop", "anna").String()}
 		}
 		wantWarning(t, c.node(c.leader()), want...)

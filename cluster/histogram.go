@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// durationBounds end the buckets: from the sync of a fast SSD to the timeout of the disk watchdog.
+// durationBounds are the upper bounds of the buckets. They range from a fast SSD's sync time to the
+// timeout of the disk watchdog.
 var durationBounds = [...]time.Duration{
 	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,

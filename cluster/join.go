@@ -7,14 +7,13 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// Introduce returns the identity and bootstrap state of this replica (the RPC is an Identify).
+// Introduce returns the identity and bootstrap state of this replica.
 func (n *Node) Introduce(context.Context) (*peerv1.IntroduceResponse, error) {
 	return n.bootstrap.Introduce(), nil
 }
 
-// Promise binds this replica to a cluster that another replica is founding, and returns once that
-// is durable (the RPC is a PreBootstrap). It returns consent.ErrMembership with the reason if it
-// refuses.
+// Promise durably binds this replica to a cluster that another replica is bootstrapping. It returns
+// consent.ErrMembership with the reason if it refuses.
 func (n *Node) Promise(_ context.Context, p *peerv1.PromiseRequest) error {
 	return n.bootstrap.Promise(p)
 }
@@ -26,10 +25,9 @@ func (n *Node) Join(ctx context.Context, addresses []string) (clusterID string, 
 	return n.bootstrap.Join(ctx, addresses)
 }
 
-// Enrol adds a replica to this one's cluster as a learner, or updates the address of a member (the
-// RPC is a Join). It returns consent.ErrMembership with the reason for a refusal,
-// consent.ErrUnknownMember if a replica claims to be a member and isn't, and consent.ErrNoLeader if
-// no leader can make the change.
+// Enrol adds a replica to this cluster as a learner, or updates a member's address. It returns
+// consent.ErrMembership with the reason for a rejection, consent.ErrUnknownMember if the replica
+// wrongly claims to be a member, and consent.ErrNoLeader if no leader can make the change.
 func (n *Node) Enrol(ctx context.Context, e *peerv1.EnrolRequest) (*peerv1.EnrolResponse, error) {
 	if err := n.checkRunning(); err != nil {
 		return nil, err

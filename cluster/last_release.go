@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// By the rules of the last release, the store drops consents without a time of their own under
-// forget_after, and reports them as superseded. This file gives the caller an error instead.
+// Under the previous release's rules, forget_after makes the store drop consents without an
+// explicit time, and report them as superseded. This file returns an error to the caller instead.
 
 // commitWrite commits a write. It returns consent.ErrUpgrade if the cluster's rules drop one of its
 // consents. The blocking events of such a write are recorded all the same.
@@ -35,11 +35,13 @@ func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (stor
 	if err := n.commitBlockingEvents(ctx, *write); err != nil {
 		return store.Result{}, err
 	}
-	return store.Result{}, fmt.Errorf("%w. Until then a consent to %s needs its own time, because "+
-		"of forget_after. Of this write, only blocking events are recorded", refused, permission)
+	return store.Result{}, fmt.Errorf("%w. Until the upgrade is complete, forget_after requires "+
+		"an explicit time for a consent to %s. Only the blocking events of this write were "+
+		"recorded", refused, permission)
 }
 
-// needsOwnTime returns a permission for which the last release drops a consent of a write, or "".
+// needsOwnTime returns a permission whose consent in write the previous release would drop for lack
+// of an explicit time, or "".
 func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
 	tenant := n.store.Head().Tenants[write.Tenant]
 	if tenant == nil {
@@ -57,7 +59,7 @@ func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
 // commitBlockingEvents commits only the blocking events and attributes of a rejected write. They
 // get a new request id, because the caller's id stands for all events.
 func (n *Node) commitBlockingEvents(ctx context.Context, write store.WriteCommand) (err error) {
-	// An import separates the blocking events of a rejected row by itself.
+	// An import itself resubmits the blocking events of a rejected row.
 	if write.Import {
 		return nil
 	}
@@ -115,6 +117,6 @@ func (n *Node) checkNoneDropped(
 	if !slices.Contains(preview.Effects, consent.Applied) {
 		return nil
 	}
-	return fmt.Errorf("%w. Until then forget_after rejects a consent of this write. The other "+
-		"events were recorded", refused)
+	return fmt.Errorf("%w. Until the upgrade is complete, forget_after rejects a consent in this "+
+		"write. The other events were recorded", refused)
 }

@@ -17,12 +17,11 @@ import (
 // Any of these writes may be a withdrawal, so from then on every ALLOW may be wrong. The cluster
 // answers no check until an operator has restored the writes, or has given them up.
 //
-// The knowledge is the note about the stopped member: see package membernotes. It outlives
-// force-new.
+// The loss is recorded in the note about the stopped member, which survives force-new: see package
+// membernotes.
 //
-// A replica with such a note returns views with a bound of zero, which are never fresh. So each
-// decision fails as it does on stale data. The proofs of freshness and the readiness go on, because
-// opt-outs, backups and the repair need them.
+// A replica with such a note returns views with a bound of zero, so every check fails as stale.
+// Freshness proofs and readiness are unaffected, because opt-outs, backups and recovery need them.
 
 // LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
 // returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh. It
@@ -44,7 +43,7 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 
 	reportsLoss := func(m health.Member) bool {
 		return slices.ContainsFunc(m.Report.GetStopped(), func(note *peerv1.StoppedMember) bool {
-			// The losses of other members aren't ended by this repair.
+			// This repair doesn't resolve the losses of other members.
 			return note.GetNodeId() == id && membernotes.IsLoss(note.GetStop())
 		})
 	}

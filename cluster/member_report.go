@@ -67,7 +67,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 	return report, nil
 }
 
-// restoreState returns how far this replica is with the pending restore, if there is one.
+// restoreState returns this replica's progress in the pending restore, if any.
 func (n *Node) restoreState() *peerv1.RestoreState {
 	percent, _ := n.store.RestoreProgress()
 	return &peerv1.RestoreState{
@@ -130,7 +130,7 @@ func unixSeconds(t time.Time) int64 {
 	return t.Unix()
 }
 
-// lastContactMs returns how long ago the leader was last heard of, or -1 if it never was.
+// lastContactMs returns the time since the last contact with the leader, or -1 if there was none.
 func (n *Node) lastContactMs() int64 {
 	last := n.raft.LastContact()
 	switch {
@@ -143,8 +143,8 @@ func (n *Node) lastContactMs() int64 {
 	}
 }
 
-// reportedChecksums is the number of checksums in a report: a replica may be behind by as many
-// entries without commands.
+// reportedChecksums is the number of checksums in a report. With several, a replica that lags by a
+// few empty entries can still be compared.
 const reportedChecksums = 4
 
 // checksumsOf returns the newest checksums for a report, or none while they can't be compared.
@@ -162,7 +162,7 @@ func checksumsOf(state *store.Store) []*peerv1.StateChecksum {
 	return reported
 }
 
-// agreementWarning returns the warning of an unsettled replica for the cluster's status, or "".
+// agreementWarning returns a status warning while a state transfer is outstanding, or "".
 func (n *Node) agreementWarning() string {
 	if n.store.Agreement() == store.Settled || len(n.servers()) == 1 {
 		return ""
@@ -171,15 +171,17 @@ func (n *Node) agreementWarning() string {
 	outdated := n.notes.OlderThan(consent.OldestRules, n.servers())
 	switch {
 	case n.store.Agreement() == store.Migrated && len(outdated) > 0:
-		return "upgraded from an older release: no check is answered until the replicas have the " +
-			"same records. Start the others with this version too: " + strings.Join(outdated, "; ")
+		return "upgraded from an older release: checks are unavailable until the replicas have " +
+			"the same records. Start the others with this version too: " + strings.Join(outdated,
+			"; ")
 	case n.store.Agreement() == store.Migrated:
-		return "upgraded from an older release: no check is answered until all replicas have the " +
-			"same records. If that takes long, start the members that are down with this version"
+		return "upgraded from an older release: checks are unavailable until all replicas have " +
+			"the same records. If that takes long, start the members that are down with this " +
+			"version"
 	default:
-		return "applied writes of an older release: some records may differ until this replica " +
-			"has sent its own to the others. If that doesn't happen, start or remove the " +
-			"members that are down"
+		return "applied writes from an older release: records may differ until this replica has " +
+			"sent its state to the others. If that doesn't happen, start or remove the members " +
+			"that are down"
 	}
 }
 
@@ -188,11 +190,11 @@ func (n *Node) clusterHealth(ctx context.Context) health.Cluster {
 	leader := n.leaderID(n.leader.Current())
 	servers := n.servers()
 
-	// The connections to removed and moved members are closed on this occasion.
+	// Also close the connections to members that were removed or have moved.
 	n.peers.Keep(raftconf.Peers(servers))
 
 	// This is the lowest staleness bound that the election timeout allows. An election fits into
-	// it, so an ordinary change of the leader doesn't make a member unhealthy by its silence.
+	// it, so a normal failover doesn't mark members as unhealthy.
 	maxSilence := electionsPerBound * n.options.tuning.electionTimeout
 	return health.Collect(ctx, servers, leader, maxSilence, n.memberReport)
 }

@@ -44,9 +44,8 @@ func (n *Node) remove(
 		return nil, err
 	}
 
-	// The reports of the other members bring their notes. The leader checks for a last copy too,
-	// but the caller has to be told which writes it gives up, and the leader's response doesn't say
-	// that.
+	// Refresh the notes from the other members. The leader checks for a last copy too, but its
+	// response doesn't tell the caller which writes are being abandoned.
 	n.clusterHealth(ctx)
 	if err := n.notes.CheckLastCopy(id); err != nil {
 		if !goneForGood {
@@ -60,8 +59,7 @@ func (n *Node) remove(
 		GoneForGood: goneForGood,
 	})
 
-	// Only lost writes keep the members from answering checks, so only then is there an end to wait
-	// for.
+	// Members reject checks while writes are lost, so wait until they learn of the removal.
 	if err == nil && membernotes.IsLoss(lost) {
 		n.waitRepairKnown(ctx, id)
 	}
@@ -208,8 +206,8 @@ func (n *Node) sendChange(
 		// The request can't have arrived.
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, err)
 	default:
-		return nodeerr.Refuse("the leader, %s, hasn't said whether it was done (%w): look at the "+
-			"cluster's status", epoch.Remote().ID, err)
+		return nodeerr.Refuse("leader %s didn't confirm the change (%w): check 'consentd cluster "+
+			"status'", epoch.Remote().ID, err)
 	}
 }
 

@@ -48,9 +48,9 @@ type memoryWatch struct {
 	forecast memgate.Forecast // only check uses it
 }
 
-// admit returns nil if the members have memory for a write. release is nil, or has to be called
-// once the write is applied or dropped. Other commands are always admitted, with write nil: they
-// add next to nothing, an operator needs them, and a restore has a check of its own.
+// admit returns nil if the members have memory for a write. If release isn't nil, it must be called
+// once the write is applied or dropped. Other commands pass a nil write, and are always admitted:
+// they are tiny, operators need them, and a restore is checked separately.
 func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err error) {
 	if write == nil {
 		return nil, nil
@@ -114,7 +114,7 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	records := w.records()
 	full, exhausted := w.gate.Update(voters, records)
 
-	// During a restore, the usage includes the second copy that the forecast is about.
+	// During a restore, the usage already includes the second copy, so skip the forecast.
 	if _, isRestoring := w.store.RestoreProgress(); !isRestoring {
 		w.forecast.Update(own, records.Bytes)
 	}

@@ -101,7 +101,8 @@ func TestFullLearnerStopsData(t *testing.T) {
 				t.Errorf("%s: MemoryFull is %t", id, got)
 			}
 		}
-		wantMemoryWarnings(t, c.node("n1"), low, "l1: the records (4 MiB) no longer fit",
+		wantMemoryWarnings(t, c.node("n1"), low, "l1: not enough memory for a second copy of the "+
+			"records (4 MiB)",
 			c.leader()+": "+full)
 		stats := c.node("l1").Stats()
 		if !stats.MemoryTooSmallForRestore || stats.MemoryReserveBytes != 192<<20 {

@@ -16,7 +16,7 @@ type Peer = struct {
 	Address string // the host:port of its peer port
 }
 
-// Peers calls the other replicas, for everything but Raft itself. The package server implements it
+// Peers calls the other replicas, foreverything but Raft itself. The package server implements it
 // over gRPC, on connections of Options.Wire. On the other side the methods of Node with the same
 // names answer. A refusal is returned as an error with the remote message.
 type Peers interface {
@@ -55,7 +55,7 @@ type Discovery interface {
 type noPeers struct{}
 
 func unreached(id string) error {
-	return fmt.Errorf("%w: %s, for this replica knows no others", consent.ErrUnreached, id)
+	return fmt.Errorf("%w: %s (this replica has no peers configured)", consent.ErrUnreached, id)
 }
 
 func (noPeers) Term(_ context.Context, of Peer) (uint64, error) { return 0, unreached(of.ID) }

@@ -19,9 +19,9 @@ const (
 	refoldWarning = "upgrade of records"
 )
 
-// refold rebuilds the records that older rules folded. It does nothing until every member knows the
-// newest rules, because an older member couldn't apply the command. Only the leader does this. An
-// error ends it. The next call, or the next leader, goes on with the records that are left.
+// refold rebuilds the records that were folded under older rules. It runs only on the leader, and
+// only once every member supports the newest rules. After an error, the next call or the next
+// leader continues with the remaining records.
 func (n *Node) refold(ctx context.Context) {
 	// The count reads all records, so it is skipped once the store knows that none is left.
 	if !n.leads() || !n.store.MayNeedRefold() || n.rules.Allow(consent.NewestRules) != nil {
@@ -100,7 +100,7 @@ func (r *refoldRun) report() {
 	done := min(r.done, r.total)
 	percent := 100 * done / r.total
 	r.node.warnings.Show(refoldWarning, fmt.Sprintf(
-		"is upgrading %d records of an older version (%d %%): wait for the end before the next "+
+		"is upgrading %d records of an older version (%d %%): let it finish before the next "+
 			"upgrade", r.total, percent))
 
 	if time.Since(r.loggedAt) < refoldLogInterval {
@@ -108,7 +108,7 @@ func (r *refoldRun) report() {
 	}
 	facts := []any{"done", done, "records", r.total, "percent", percent}
 
-	// One command says too little about the rate.
+	// One command isn't enough to estimate the remaining time.
 	if isFirst := r.loggedAt.IsZero(); !isFirst {
 		left := float64(time.Since(r.began)) * float64(r.total-done) / float64(done)
 		facts = append(facts, "left", time.Duration(left).Round(time.Second))

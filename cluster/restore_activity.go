@@ -7,14 +7,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// restoreActivity shows in the cluster's status what this replica does for a restore that it has
-// received. The caller of the restore gives up if the work stops.
+// restoreActivity reports this replica's progress on an uploaded backup in the cluster status. The
+// client gives up if the progress stops.
 type restoreActivity struct {
 	stage atomic.Pointer[string]
 	work  atomic.Uint64 // the bytes that were verified, read or written before the first step
 }
 
-// setStage describes the current work. The empty string stands for none.
+// setStage describes the current stage. The empty string means idle.
 func (a *restoreActivity) setStage(stage string) { a.stage.Store(&stage) }
 
 // Write counts bytes as work. It never fails.
@@ -30,7 +30,7 @@ func (a *restoreActivity) fillStatus(status *consentv1.GetClusterStatusResponse)
 	}
 }
 
-// activeFS counts the access to its files as work for a restore.
+// activeFS counts file I/O as restore progress.
 type activeFS struct {
 	vfs.FS
 	activity *restoreActivity

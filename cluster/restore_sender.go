@@ -22,10 +22,10 @@ const (
 	// restoreChunk is the size of the log entries that carry a backup: well below the maximum of an
 	// entry, and large enough that the cost per entry doesn't matter.
 	restoreChunk = 512 << 10
-	// restoreWindow is the number of committed pieces that a member may have yet to apply. Its
-	// checks lag by the time that it needs for them.
+	// restoreWindow is how many committed pieces a member may have left to apply. It bounds how far
+	// that member's checks lag.
 	restoreWindow = 4
-	// restoreKeepAlive is how often the sender of a restore confirms it while there is no data.
+	// restoreKeepAlive is the interval of keep-alive entries while the sender has no data to send.
 	restoreKeepAlive = time.Second
 	// restoreStepTimeout limits one step. It is longer than an election.
 	restoreStepTimeout = 30 * time.Second
@@ -94,7 +94,7 @@ func (s *restoreSender) sendPieces(ctx context.Context, stream io.Reader) error 
 
 // readPiece returns the next piece of a stream, or an empty piece at its end.
 func readPiece(stream io.Reader) ([]byte, error) {
-	piece := make([]byte, restoreChunk) // Raft keeps each piece, so none is used again
+	piece := make([]byte, restoreChunk) // Raft retains the buffer, so it can't be reused
 	n, err := io.ReadFull(stream, piece)
 
 	// The error for a truncated backup wraps io.ErrUnexpectedEOF too.
@@ -185,7 +185,7 @@ func (s *restoreSender) keepAlive(ctx context.Context, wait func(context.Context
 		case <-due:
 			if _, err := s.step(ctx, store.RestorePiece, nil); err != nil {
 				cancel()
-				<-done // its error is only the cancellation
+				<-done // waitErr only reports the cancellation
 				return err
 			}
 		}

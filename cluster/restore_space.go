@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// fitReportTimeout is how long a member may take to report its resources. It is longer than
-	// health.ReportTimeout, because a busy member is the most likely to lack some.
+	// fitReportTimeout is how long a member may take to report its resources. It exceeds
+	// health.ReportTimeout, because a busy member is the most likely to be short of them.
 	fitReportTimeout = 2 * time.Second
-	// reclaimInterval is the time after which a replica looks whether a restore has ended.
+	// reclaimInterval is how often a replica checks whether a restore has ended.
 	reclaimInterval = 500 * time.Millisecond
 )
 
@@ -43,7 +43,8 @@ func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int
 
 	for _, id := range unchecked {
 		n.log.Warn("restoring without checking the memory and disk of a member", "member", id,
-			"hint", "it doesn't answer: give it as much as the other replicas before it starts")
+			"hint", "it is unreachable: before starting it, give it as much memory and disk as "+
+				"the others")
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ type storedBackup struct {
 	sum [sha256.Size]byte
 }
 
-// discard removes what is left of the file. After an error, the next start does.
+// discard removes the rest of the file. If that fails, the next start removes it.
 func (b *storedBackup) discard() { _ = b.file.Close() }
 
 // prepareBackup stores and verifies an upload, and checks that it fits every member. It migrates a
@@ -43,8 +43,8 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 		return nil, err
 	}
 
-	// This check spares the upload if the restore can't fit, whatever the backup contains. A ledger
-	// is compressed less than a backup.
+	// Fail before the upload if even a lower bound doesn't fit. A ledger is larger than its
+	// compressed backup.
 	least := fit.Restore{Stream: announced, IsLowerBound: true}
 	if isCompressed {
 		least.Ledger = announced
@@ -155,7 +155,8 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	scratch := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
 	defer func() { _ = n.dir.FS().RemoveAll(scratch) }()
 
-	// Between its input and its output, only the store's disk access shows the progress.
+	// While the migration is neither reading input nor writing output, only disk I/O shows
+	// progress.
 	options := n.storeOptions(scratch)
 	options.FS = activeFS{options.FS, &n.restoreActivity}
 
@@ -165,13 +166,13 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 		// The header is copied as it is read.
 		in := UncompressBackup(n.whileSpace(ctx, old.file))
 		if err := backups.SkipHeader(io.TeeReader(in, pipe)); err != nil {
-			_ = pipe.CloseWithError(err) // it never fails
+			_ = pipe.CloseWithError(err) // always returns nil
 			return
 		}
 		_ = pipe.CloseWithError(store.MigrateStream(options, in, pipe))
 	})
 	defer migrating.Wait()
-	defer migrated.Close() //nolint:errcheck // it never fails, and ends the writing
+	defer migrated.Close() //nolint:errcheck // always returns nil; unblocks the writer
 
 	return n.storeBackup(n.whileSpace(ctx, migrated), false)
 }

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	reapInterval  = time.Second            // the time between two checks whether a pass is due
-	purgeInterval = 250 * time.Millisecond // the time between two checks for purges
+	reapInterval  = time.Second            // how often to check whether a pass is due
+	purgeInterval = 250 * time.Millisecond // how often to check for pending purges
 
-	// reclaimDiskInterval is how long no record has to be deleted before the ledger is compacted.
+	// reclaimDiskInterval is the quiet period after deletions before the ledger is compacted.
 	reclaimDiskInterval = 5 * time.Second
 
 	// maxPurgeWait is how long one call of PurgeTenant waits for the end of the purge.
@@ -36,7 +36,7 @@ func (d deleter) DeleteExpired(ctx context.Context) (int, error) {
 }
 
 // finishPurges deletes the records of purged tenants. After an error, the next call or the next
-// leader goes on with the records that are left.
+// leader continues with the remaining records.
 func (d deleter) finishPurges(ctx context.Context) {
 	if !d.Leads() {
 		return
@@ -45,7 +45,7 @@ func (d deleter) finishPurges(ctx context.Context) {
 	err := d.node.store.FinishPurges(ctx, d.committer(ctx))
 	if err != nil && ctx.Err() == nil && d.Leads() {
 		d.node.log.Warn("failed to purge a tenant, retrying", "error", err)
-		_ = pause.For(ctx, maxPurgeWait) // a lasting fault must not cause continuous scans
+		_ = pause.For(ctx, maxPurgeWait) // avoids continuous scans after a persistent error
 	}
 }
 
@@ -56,7 +56,7 @@ func (d deleter) committer(ctx context.Context) store.Committer {
 	var previous uint64 // the log index of the previous command
 
 	return func(command store.Command) error {
-		// Only a leader's own store shows the result of a command at once.
+		// Don't forward the command: only the leader's store reflects its result immediately.
 		command.Rules = d.node.rules.NewestKnown()
 		command.Writer = d.node.options.Version
 		if err := d.node.proposeLocal(ctx, command); err != nil {
@@ -138,8 +138,8 @@ func (n *Node) tenantToPurge(r *consentv1.PurgeTenantRequest) (store.TenantRef, 
 	_, err = fmt.Sscanf(r.GetToken(), "%x-%x", &earlier.Epoch, &earlier.Number)
 	if err != nil || !n.store.IsPurged(earlier) {
 		return earlier, &consent.EventError{
-			Field: "token", Message: "it isn't of this tenant, or a backup was restored since: " +
-				"begin again without a token",
+			Field: "token", Message: "the token belongs to another tenant or predates a restore: " +
+				"start again without a token",
 		}
 	}
 	return earlier, nil

@@ -12,7 +12,7 @@ func (n *Node) SampleRecords(
 	ctx context.Context, tenant *consent.Tenant, shouldStop func() bool,
 	visit func(consent.Record) error,
 ) (fraction float64, err error) {
-	// A tenant may have no record for a long stretch, so the context also ends the sample.
+	// visit may not be called for a long time, so the stop condition checks the context.
 	isOver := func() bool { return ctx.Err() != nil || shouldStop() }
 	fraction, err = n.store.SampleRecords(tenant, isOver, visit)
 	if err != nil {

@@ -14,8 +14,8 @@ const diskCheckInterval = 100 * time.Millisecond
 func (n *Node) checkLeaderDisk(ctx context.Context) {
 	epoch := n.leader.Current()
 
-	// A follower whose disk hangs can't store what its leader sends. Its callers are sent away only
-	// while another replica leads, because only then is there a better replica to ask.
+	// A follower whose disk hangs can't store new entries. Waiting calls are canceled only while
+	// another replica leads, because only then can they succeed elsewhere.
 	isStalled := epoch.IsRemote() && n.logSyncHangs()
 	n.stallCanceller.Set(!isStalled)
 
@@ -38,9 +38,9 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 	}
 
 	if n.transport.Abdicate(epoch.Local().Term) {
-		n.log.Warn("gave up leadership, because the disk hangs", "log_sync", self.LogSync())
+		n.log.Warn("gave up leadership, because the disk is stalled", "log_sync", self.LogSync())
 	}
 }
 
-// logSyncHangs reports whether this replica's disk takes longer for a sync than a leader's may.
+// logSyncHangs reports whether the log's sync time has reached the limit for a leader.
 func (n *Node) logSyncHangs() bool { return n.logs.SyncTime() >= n.options.tuning.leaderSync }

@@ -139,9 +139,9 @@ func (n *Node) warnOfSlowEntry() {
 		return
 	}
 
-	n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed "+
-		"while it applied %s. It is applied again now. If that repeats, start this replica "+
-		"with more memory", entry))
+	n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed while "+
+		"applying %s. Retrying the entry. If this happens again, start this replica with more "+
+		"memory", entry))
 	_ = n.dir.Remove(slowEntryFile) // the next start would only repeat the warning
 }
 
@@ -160,7 +160,7 @@ func (n *Node) Start(ctx context.Context) error {
 
 func (n *Node) start(ctx context.Context) error {
 	if err := n.openState(ctx); err != nil {
-		return cmp.Or(ctx.Err(), err) // an interrupted start says nothing about the data
+		return cmp.Or(ctx.Err(), err) // don't report a canceled start as corruption
 	}
 
 	if err := n.bootstrap.Run(ctx); err != nil {
@@ -176,8 +176,8 @@ func (n *Node) start(ctx context.Context) error {
 	// Without a peer port, a member of a larger cluster would run cut off from the other members.
 	if members := len(*n.lastMembers.Load()); members > 1 && n.options.isolated() {
 		return fmt.Errorf("%w: %s belongs to a cluster of %d replicas, which need to reach it: "+
-			"start it with --raft-listen. If the others are lost for good, run 'consentd cluster "+
-			"force-new %s' to create a new cluster from it", ErrForming, n.dir.NodeID(),
+			"start it with --raft-listen. If the others are permanently lost, run 'consentd "+
+			"cluster force-new %s' to create a new cluster from it", ErrForming, n.dir.NodeID(),
 			members, n.offlineFlags())
 	}
 
@@ -208,7 +208,7 @@ func (n *Node) openState(ctx context.Context) error {
 	// The first leader sets the check value at the start of its term.
 	if check, isSet := n.store.KeyCheck(); isSet && check != n.pseudonyms.CheckValue() {
 		return fmt.Errorf("%w: %s isn't the key of this cluster: copy the key file from another "+
-			"replica or from your safe copy", ErrPseudonymKey, n.options.PseudonymKeyFile)
+			"replica or from your key backup", ErrPseudonymKey, n.options.PseudonymKeyFile)
 	}
 	n.recordKeyPath()
 
@@ -334,8 +334,8 @@ func (n *Node) startRaft(ctx context.Context) error {
 		store: n.store, warnings: &n.warnings, log: n.log,
 	}
 
-	// The start is recorded late, so that a loop of failed starts doesn't push out the start that
-	// the other members remember.
+	// Record the start late, so that a crash loop doesn't evict the start id that the other members
+	// remember.
 	if err := n.dir.AddStart(n.instance[:]); err != nil {
 		return err
 	}
@@ -392,7 +392,7 @@ func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
 		Failed:  n.failStop.Report,
 		Lost: func(err error) {
 			n.stopWithLastCopy(n.stops.LostWrites(fmt.Errorf("%w (other replicas run with an old "+
-				"copy of their data, such as an image of a disk)", err)))
+				"copy of their data, such as a disk image)", err)))
 		},
 	}
 }

@@ -24,7 +24,7 @@ type Stats struct {
 	Leads         bool          // this replica leads, and has committed the first entry of its term
 	LeadsSince    time.Time     // zero if it doesn't lead
 	LeaderKnown   bool          // this replica knows the current leader
-	LeaderChanges uint64        // changes since the start, also back to an earlier leader
+	LeaderChanges uint64        // leader changes since startup, including reelections
 	LastContact   time.Duration // time since the last contact with the leader; -1 s for none
 	Members       int
 	Voters        int // members that vote
@@ -32,8 +32,8 @@ type Stats struct {
 	// on replicas that don't lead.
 	FailuresTolerated int
 
-	// ClockOffset is how far this replica's clock is certainly ahead of the clocks of most
-	// replicas. It is negative if this clock is behind.
+	// ClockOffset is the local clock's smallest possible offset from the quorum's time. It is
+	// negative if the clock is behind.
 	ClockOffset time.Duration
 
 	Fresh bool          // checks are answered, because the state is proven fresh enough
@@ -73,8 +73,7 @@ type Stats struct {
 	Streams     Durations // durations of the state transfers to other replicas since the start
 	StreamBytes uint64    // bytes of all state transfers
 
-	// StateDifferences is the number of comparisons since the start that found another replica with
-	// other records.
+	// StateDifferences counts the comparisons since startup that found diverging replicas.
 	StateDifferences uint64
 
 	// LastBackup is the creation time of the newest backup that this replica has written
@@ -208,7 +207,7 @@ func (n *Node) fillMemberStats(stats *Stats) {
 		}
 	}
 
-	// After force-new, the holder of a last copy is no member.
+	// After force-new, the replica with the last copy is no longer a member.
 	for _, id := range n.notes.LastCopies() {
 		stats.LastCopy[id] = true
 	}

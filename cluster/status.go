@@ -74,7 +74,7 @@ func (n *Node) memberStatus(
 		n.clockMonitor.ProblemOf(m.ID),
 	}
 
-	// The members that run lack the lost writes. A silent member may have them.
+	// The running members lack the lost writes. An unreachable member may have them.
 	if m.Report != nil && n.LostWrites() != nil {
 		flaws = append(flaws, "lacks acknowledged writes")
 	}
@@ -93,8 +93,8 @@ func (n *Node) memberStatus(
 	return status
 }
 
-// shownStop returns why a member has stopped, with the commands that can work. It returns nil if no
-// stop is known, or if the member answers again.
+// shownStop returns why a member stopped, with the applicable recovery commands. It returns nil if
+// no stop is known, or if the member responds again.
 func (n *Node) shownStop(
 	cluster *health.Cluster, m *health.Member, advice forceNewAdvice,
 ) *consentv1.MemberStop {
@@ -116,5 +116,5 @@ func (n *Node) shownStop(
 // ReportLoad makes the load of this replica's API a part of its reports.
 func (n *Node) ReportLoad(load func() *consentv1.MemberLoad) { n.load.Store(&load) }
 
-// withoutRemoval returns the commands of a stop that save its data.
+// withoutRemoval drops the last recovery command, which removes the member.
 func withoutRemoval(commands []string) []string { return commands[:max(0, len(commands)-1)] }

@@ -19,8 +19,8 @@ func (n *Node) announceStop(err error) {
 	}
 }
 
-// stopWithLastCopy ends this replica for good, because it may have the last copy of acknowledged
-// writes.
+// stopWithLastCopy stops this replica permanently, because it may have the last copy of
+// acknowledged writes.
 func (n *Node) stopWithLastCopy(stop *stopnotice.Error) {
 	n.failStop.Report(n.stops.MarkLastCopy(stop, n.logs, n.store.Applied()))
 }

@@ -22,9 +22,9 @@ const (
 	undosInFlight = 8
 )
 
-// BeginImport returns the number of a new import, or the given number if that import can go on. It
-// returns 0 for an import that can't be undone, because a replica doesn't know how, or only
-// blocking events are accepted now.
+// BeginImport returns the number of a new import, or the given number if that import can be
+// resumed. It returns 0 if the import won't be undoable, because a replica doesn't support undo or
+// only blocking events are accepted.
 func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error) {
 	if number != 0 {
 		// The import may have begun at another replica a moment ago.
@@ -42,16 +42,15 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 	// The number of an import is the stamp of the entry that begins it.
 	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{Tenant: tenant}})
 
-	// The import goes on without a number, because its list may have opt-outs, which must not get
-	// lost.
+	// Continue without a number, because the import may contain opt-outs, which must not be lost.
 	if nodeerr.IsAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
 		return 0, nil
 	}
 	return uint64(result.Stamp), err //nolint:gosec // a stamp is never negative
 }
 
-// Imports returns up to limit imports of a tenant, from the number newest down, as the leader has
-// them. It counts up to most subjects of each.
+// Imports returns up to limit imports of a tenant in descending order, starting at number newest.
+// The read is fully consistent. most caps the subject count of each import.
 func (n *Node) Imports(
 	ctx context.Context, tenant string, newest uint64, limit, most int,
 ) ([]consent.ListedImport, error) {
@@ -108,7 +107,7 @@ func (n *Node) SampleUndo(
 type undoPreview struct {
 	importUndo
 	visit func(consent.RecordChange)
-	// outsiders are the visited ids that are only linked with subjects of the import.
+	// outsiders are the visited ids that weren't imported, but are linked with imported ids.
 	outsiders map[store.Key]bool
 }
 
@@ -132,8 +131,8 @@ func (p *undoPreview) visitPage(subjects []store.Key) error {
 		}
 	}
 
-	// A subject of the import is left to its own page. Otherwise each of its links would be a
-	// further chance to get into the sample.
+	// An imported subject is visited only on its own page. Otherwise subjects with many links would
+	// be overrepresented in the sample.
 	for key, change := range records {
 		isImported, err := n.store.IsImported(p.number, key)
 		if err != nil {
@@ -151,9 +150,9 @@ func keysOf(subjects []store.ImportedSubject) []store.Key {
 	return mapped(subjects, func(subject store.ImportedSubject) store.Key { return subject.Key })
 }
 
-// UndoImport takes back what an import recorded of a page of up to limit subjects, and calls visit
-// for each of them. It returns the token of the next page, or "" after the last page. An undo that
-// broke off can begin again. The limit must be at least 1.
+// UndoImport reverts an import for one page of up to limit subjects, and calls visit for each. It
+// returns the next page token, or "" after the last page. An interrupted undo can be restarted. The
+// limit must be at least 1.
 func (n *Node) UndoImport(
 	ctx context.Context, tenant string, number uint64, page string, limit int,
 	visit func(consent.UndoneSubject),
@@ -191,15 +190,15 @@ func (n *Node) UndoImport(
 	return next, revision, err
 }
 
-// newestRevision returns the newest of at least one revision. A restore may lie between them, but
-// only the indexes have an order: they go on rising, and the new epoch is random.
+// newestRevision returns the newest revision in a nonempty list. It compares only indexes: they
+// keep increasing across a restore, whereas epochs are random.
 func newestRevision(revisions []consent.Revision) consent.Revision {
 	return slices.MaxFunc(revisions, func(a, b consent.Revision) int {
 		return cmp.Compare(a.Index, b.Index)
 	})
 }
 
-// importUndo takes back one import of a tenant.
+// importUndo reverts one import of a tenant.
 type importUndo struct {
 	node   *Node
 	tenant string
@@ -209,7 +208,7 @@ type importUndo struct {
 // beginPage waits until the local state has all subjects of the import, and returns its revision.
 func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revision, error) {
 	if isFirst {
-		// An undo without subjects ends the import's writes, so that the pages have all of them.
+		// An undo without subjects blocks further writes of the import, so the pages miss none.
 		return u.commit(ctx, nil)
 	}
 
@@ -247,10 +246,10 @@ func (u importUndo) undoPage(
 	return undone, revisions, nil
 }
 
-// errUndoIncomplete ends an undo that had to leave out subjects.
-var errUndoIncomplete = apierrors.WithText(consent.ErrLongHistory, "the import is undone, except "+
-	"for ids with too many events. Their rows are among those with later events, and still apply: "+
-	"record the opposite for them, or erase them")
+// errUndoIncomplete is returned at the end of an undo that skipped subjects.
+var errUndoIncomplete = apierrors.WithText(consent.ErrLongHistory, "import partly undone: ids "+
+	"with very long histories were skipped, and their imported events still apply. They are "+
+	"listed with the ids that have later events. Record a correcting event for each, or erase it")
 
 // nextPage returns the token of the page after some undone subjects, or "" if the undo is complete.
 func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (string, error) {
@@ -261,8 +260,8 @@ func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (strin
 			return "", err
 		}
 
-		// The error comes with an empty page of its own, so that the caller first gets the counts
-		// of the last page.
+		// Return the error with a separate, empty page, so that the caller first gets the counts of
+		// the last page.
 		if len(subjects) == 0 {
 			return "", errUndoIncomplete
 		}
@@ -333,7 +332,7 @@ func (u importUndo) commitInHalves(
 	return u.commit(ctx, subjects[half:])
 }
 
-// copyRecord returns a subject's record in memory of its own.
+// copyRecord returns a copy of a subject's record.
 func (n *Node) copyRecord(key store.Key) consent.Record {
 	var buffer consent.Buffer
 	return slices.Clone(n.store.Record(key, &buffer))

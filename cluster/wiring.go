@@ -19,8 +19,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// components is a Node as its components see it. It implements the interfaces that they declare, so
-// that these methods stay out of the API of Node.
+// components adapts a Node to the interfaces that its components declare, which keeps these methods
+// out of Node's public API.
 type components struct{ *Node }
 
 func (n components) Now() time.Time { return n.now() }
@@ -84,7 +84,7 @@ func (n components) OtherLeader() Peer { return n.otherLeader() }
 // StartTerm applies the first command of this replica's term. It bypasses the queue of proposals,
 // which accepts commands only once the term has started.
 func (n components) StartTerm(ctx context.Context) (uint64, error) {
-	// The clocks of the members date the entry.
+	// The entry's timestamp depends on the members' clocks.
 	if err := n.clockMonitor.Wait(ctx); err != nil {
 		return 0, err
 	}
@@ -125,7 +125,7 @@ func (n components) Resign() error {
 	others := all.Answering(n.dir.NodeID())
 	slices.SortFunc(others, func(a, b health.Member) int { return cmp.Compare(a.Lag, b.Lag) })
 
-	err := errors.New("no other voter answers")
+	err := errors.New("no other voter is reachable")
 	for _, m := range others {
 		if err = n.transfer.To(m.ID, m.Address); err == nil {
 			return nil
@@ -150,7 +150,7 @@ func (n components) WaitApplied(ctx context.Context, index uint64) error {
 	return n.store.WaitApplied(ctx, index)
 }
 
-// ProofIndex also waits until the clocks have been compared, because decisions follow the proof.
+// ProofIndex also waits for the first clock comparison, because the proof enables checks.
 func (n components) ProofIndex(ctx context.Context) (uint64, error) {
 	index, err := n.readIndex.Query(ctx)
 	if err != nil {
@@ -172,8 +172,8 @@ func (n components) WarnHigherBound() {
 
 // The following methods are for package proposal.
 
-// NewestKnownRules makes the rules final before the leader uses them. So a hold that is set
-// afterwards doesn't promise a rollback.
+// NewestKnownRules finalizes the rules before the leader uses them, so that a later --hold-upgrade
+// doesn't suggest that a rollback is still possible.
 func (n components) NewestKnownRules() consent.Rules {
 	rules := n.rules.NewestKnown()
 	if rules > n.hold.Final() && n.leads() && n.hold.Advance(rules) != nil {
@@ -182,7 +182,7 @@ func (n components) NewestKnownRules() consent.Rules {
 	return rules
 }
 
-// AllowAfterReport is like membership.RulesGate.allow, but asks the members for new reports before
+// AllowAfterReport is like membership.RulesGate.Allow, but asks the members for new reports before
 // it refuses. A member may have been upgraded since its last report.
 func (n components) AllowAfterReport(ctx context.Context, rules consent.Rules) error {
 	if n.rules.Allow(rules) == nil {

@@ -114,7 +114,7 @@ func (n *Node) startDiskWorkers(workers workerGroup) {
 		n.shrinkLogIfFull)
 	workers.tryEvery(reclaimInterval, "failed to shrink the Raft log after a restore",
 		(&logReclaimer{node: n}).check)
-	workers.tryEvery(appliedInterval, "failed to store how far the log is applied",
+	workers.tryEvery(appliedInterval, "failed to save the applied index",
 		func(context.Context) error { return n.logs.SaveApplied() })
 
 	if schedule := n.options.Backups; schedule.Dir != "" {
@@ -144,7 +144,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 
 	// Without a summary, the next event of an id would wait until its long history is read.
 	if !n.options.tuning.skipSummaries {
-		workers.tryEvery(summaryInterval, "failed to read long histories ahead",
+		workers.tryEvery(summaryInterval, "failed to summarize long histories",
 			n.store.BuildSummaries)
 	}
 

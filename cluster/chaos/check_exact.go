@@ -14,9 +14,9 @@ import (
 // is known, and contains no write that began after the answer. Near caches report Upto, so mostly
 // only one state is possible.
 //
-// Of an epoch that a restore has ended, only the acknowledged writes are known. Subjects that may
-// have further writes are left out. So is the policy, because the order of two versions in the same
-// entry isn't known any more.
+// For an epoch that ended with a restore, only the acknowledged writes are known. Subjects that may
+// have other writes are skipped. So is the policy, because the order of two versions in one entry
+// is no longer known.
 func CheckExact(h *History) error {
 	v := &violations{checker: "exactness"}
 	timelines := h.timelines()
@@ -32,7 +32,7 @@ func CheckExact(h *History) error {
 
 		last := line.lastIndexFor(check)
 		if !line.hadState(check.Allowed, check.Revision.Index, last) {
-			v.fault("%s, and no state was so from there on, up to %d", check, last)
+			v.fault("%s, but no state from that index up to %d gives this answer", check, last)
 		}
 	}
 	return v.err()
@@ -45,7 +45,7 @@ func (t *timeline) isUncertainFor(check *Op) bool {
 	})
 }
 
-// lastIndexFor returns the highest index that the answer of a check can belong to.
+// lastIndexFor returns the highest index that a check may have read.
 func (t *timeline) lastIndexFor(check *Op) uint64 {
 	if check.Upto != 0 {
 		return check.Upto
@@ -85,10 +85,10 @@ type subjectEpoch struct {
 // timeline holds the changes of a subject's consent.
 type timeline struct {
 	changes   []change
-	uncertain []*Op // writes that changes may lack
+	uncertain []*Op // writes that may be missing from changes
 }
 
-// change sets the consent from an index on.
+// change is a write that takes effect at a log index.
 type change struct {
 	index uint64
 	dated consent.Time
@@ -138,8 +138,8 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 
 // addByReply adds a write to the timeline of an epoch that has ended.
 func (t *timeline) addByReply(write *Op, epoch uint64) {
-	// Any other write may have been done in this epoch too, without a reply. The replies don't show
-	// the order of two versions of the policy in one entry.
+	// Any other write may also have been applied in this epoch, unacknowledged. Responses don't
+	// reveal the order of two policy versions in one entry.
 	isAcknowledgedHere := write.Outcome == Done && write.Revision.Epoch == epoch
 	if isAcknowledgedHere && write.Subject != PolicySubject {
 		t.changes = append(t.changes, change{write.Revision.Index, write.Stamp, write})

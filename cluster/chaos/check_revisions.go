@@ -46,7 +46,7 @@ func CheckRevisions(h *History) error {
 
 // checkStamps checks the stamps of acknowledged writes.
 func (h *History) checkStamps(v *violations, writes []*Op) {
-	// A write that a restore or a settling has moved to another index keeps its old stamp.
+	// A write keeps its stamp when a restore or a state transfer moves it to another index.
 	restored := h.firstRecorded().Index
 	mayBeMoved := h.writesAcrossSettling()
 	stamped := slices.DeleteFunc(slices.Clone(writes), func(op *Op) bool {
@@ -88,21 +88,21 @@ func checkOrderOfReplies(v *violations, answered []*Op) {
 	})
 }
 
-// checkFreshness checks that the data of each check is as new as was required, and as it claims.
+// checkFreshness verifies that each check's data is as fresh as requested and as reported.
 func (h *History) checkFreshness(v *violations, checks, writes []*Op) {
 	for _, check := range checks {
 		if check.Age < 0 || check.Age >= h.Bound {
-			v.fault("%s: its data is older than %s", check, h.Bound)
+			v.fault("%s: data is older than %s", check, h.Bound)
 		}
 		if check.Level == AtLeast && check.Revision.Index < check.Asked.Index {
-			v.fault("%s is below the revision asked for, %d", check, check.Asked.Index)
+			v.fault("%s is below the requested revision %d", check, check.Asked.Index)
 		}
 	}
 
 	provenAt := func(check *Op) time.Duration { return check.Call - check.Age }
 	withNewestReply(checks, writes, provenAt, func(check, write *Op) {
 		if check.Revision.Index < write.Revision.Index {
-			v.fault("%s lacks a write acknowledged before its data was proven new: %s",
+			v.fault("%s lacks a write acknowledged before its data was proven fresh: %s",
 				check, write)
 		}
 	})
@@ -118,7 +118,7 @@ func checkMonotonicChecks(v *violations, checks []*Op) {
 	for _, ofReplica := range byReplica {
 		withNewestReply(ofReplica, ofReplica, callTime, func(check, newest *Op) {
 			if check.Revision.Index < newest.Revision.Index {
-				v.fault("%s goes backward behind %s", check, newest)
+				v.fault("%s has a lower revision than the earlier %s", check, newest)
 			}
 		})
 	}
@@ -126,8 +126,8 @@ func checkMonotonicChecks(v *violations, checks []*Op) {
 
 func callTime(op *Op) time.Duration { return op.Call }
 
-// withNewestReply calls compare with each call, and with the newest of the replies that were
-// returned before a time of that call.
+// withNewestReply calls compare with each call and the newest response that was returned before
+// timeOf(call).
 func withNewestReply(
 	calls, replies []*Op, timeOf func(*Op) time.Duration, compare func(o, newest *Op),
 ) {

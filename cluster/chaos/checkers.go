@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// maxFaults is how many violations a checker lists. The first ones explain most.
+// maxFaults limits the violations that a checker lists. The first few are the most informative.
 const maxFaults = 10
 
 // CheckHistory returns all violations of a cluster's guarantees in a history, or nil if there are
@@ -87,7 +87,7 @@ func CheckStale(h *History) error {
 			case mayBeGranted(ops, op, withdrawal):
 				// The answer may be right.
 			case withdrawal == nil:
-				v.fault("%s, and nothing was granted", op)
+				v.fault("%s, but nothing was granted", op)
 			default:
 				v.fault("%s, which began %s after it was withdrawn: %s", op,
 					op.Call-withdrawal.Return, withdrawal)
@@ -144,7 +144,7 @@ func CheckWrites(h *History) error {
 	v := &violations{checker: "writes"}
 	replicas := slices.Sorted(maps.Keys(h.Recorded))
 	if len(replicas) == 0 {
-		v.fault("no replica was asked what it has recorded")
+		v.fault("the history has no recorded events from any replica")
 	}
 
 	first := h.firstRecorded()
@@ -180,7 +180,7 @@ func (h *History) checkReplicaWrites(v *violations, replica string, first consen
 
 		switch {
 		case len(found) > 1:
-			v.fault("%s was executed %d times, says %s", write, len(found), replica)
+			v.fault("%s was executed %d times on %s", write, len(found), replica)
 		case write.Outcome == Done && h.Restore.before(write):
 			// The restore drops the writes after its backup on purpose, so this write may be
 			// missing.
@@ -189,18 +189,18 @@ func (h *History) checkReplicaWrites(v *violations, replica string, first consen
 		case write.Outcome == Done && len(found) == 0:
 			v.fault("%s was acknowledged, and is lost on %s", write, replica)
 		case write.Outcome == NotDone && len(found) > 0:
-			v.fault("%s was said not to be written, and %s has it", write, replica)
+			v.fault("%s was reported as not written, but %s has it", write, replica)
 		case write.Outcome == Done:
 			event := found[0]
 			if event.Revision != h.finalRevision(write, first) || event.Stamp != write.Stamp {
-				v.fault("%s has another revision or stamp on %s: %d, %s", write, replica,
+				v.fault("%s has a different revision or stamp on %s: %d, %s", write, replica,
 					event.Revision.Index, event.Stamp)
 			}
 		}
 	}
 
 	if total != written {
-		v.fault("%s has recorded %d events, and %d of them were written", replica, total, written)
+		v.fault("%s has recorded %d events, but only %d match a write", replica, total, written)
 	}
 }
 
@@ -211,13 +211,13 @@ func (r *Restore) checkEarlierWrite(
 ) {
 	switch {
 	case !isInBackup && write.Return < r.Began:
-		v.fault("%s was acknowledged before the backup was begun, at %.6fs, and isn't in "+
-			"it, says %s", write, r.Began.Seconds(), replica)
+		v.fault("%s was acknowledged before the backup began at %.6fs, but is missing from it on "+
+			"%s", write, r.Began.Seconds(), replica)
 	case isInBackup && write.Call > r.Ended && !r.keeps(write):
-		v.fault("%s was written after the backup was whole, at %.6fs, and is in it, says "+
-			"%s", write, r.Ended.Seconds(), replica)
+		v.fault("%s was written after the backup ended at %.6fs, but is in it on %s",
+			write, r.Ended.Seconds(), replica)
 	case isInBackup && found[0].Stamp != write.Stamp:
-		v.fault("%s has another stamp on %s: %s", write, replica, found[0].Stamp)
+		v.fault("%s has a different stamp on %s: %s", write, replica, found[0].Stamp)
 	}
 }
 

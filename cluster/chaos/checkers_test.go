@@ -146,21 +146,21 @@ func TestCheckersFindFaults(t *testing.T) {
 			recorded(func(e map[string][]Event) {
 				e["anna"] = []Event{{Reference: "x"}}
 			}, with(granted, func(o *Op) { o.Outcome, o.Reference = NotDone, "x" })),
-			"said not to be written",
+			"reported as not written",
 		},
 		{
 			"a write of nobody",
 			recorded(func(e map[string][]Event) { e["bert"] = []Event{{Reference: "x"}} }, granted),
-			"1 of them were written",
+			"only 1 match a write",
 		},
 		{
 			"a write is elsewhere",
 			recorded(func(e map[string][]Event) { e["anna"][0].Revision.Index++ }, granted),
-			"another revision or stamp",
+			"different revision or stamp",
 		},
 		{"replicas differ", recorded(func(e map[string][]Event) { delete(e, "anna") },
 			with(granted, func(o *Op) { o.Outcome = Unknown }), withdrawn), "different events"},
-		{"nobody was asked", &History{}, "no replica was asked"},
+		{"nobody was asked", &History{}, "no recorded events"},
 
 		{
 			"allowed too long", historyOf(granted, withdrawn, check(Fast, 131, 132, 5, true)),
@@ -181,7 +181,7 @@ func TestCheckersFindFaults(t *testing.T) {
 			historyOf(granted, with(check(Fast, 11, 12, 5, true), func(o *Op) {
 				o.Revision.Epoch = 2
 			})),
-			"another epoch",
+			"different epoch",
 		},
 		{"a revision twice", historyOf(granted, write(Grant, 11, 12, 5)), "isn't above"},
 		{"a write below", historyOf(granted, write(Grant, 11, 12, 4)), "isn't above"},
@@ -208,7 +208,7 @@ func TestCheckersFindFaults(t *testing.T) {
 			historyOf(granted, with(check(AtLeast, 11, 12, 5, true), func(o *Op) {
 				o.Asked = at(6)
 			})),
-			"below the revision asked for",
+			"below the requested revision",
 		},
 		{
 			"older than the bound",
@@ -224,7 +224,7 @@ func TestCheckersFindFaults(t *testing.T) {
 		{
 			"backward on a replica",
 			historyOf(granted, check(Fast, 11, 12, 6, true), check(Fast, 13, 14, 5, true)),
-			"goes backward",
+			"lower revision than the earlier",
 		},
 
 		{

@@ -1,8 +1,10 @@
-// Package chaos injects faults into clusters, records the calls of clients, and checks the history
+// Package chaos injects faults into clusters, records client calls, and checks the history
 // afterwards, as Jepsen does. Its own tests run real processes, and the tests of package cluster
-// run replicas in one process. They share a load that records every call, plans of faults that a
-// seed reproduces, network links that can be cut and slowed in each direction, and checkers that
-// check the history.
+// run replicas in one process. Both use its recording load generator, seeded fault plans, network
+// links that can be cut or slowed in each direction, and history checkers.
 //
-// The program doesn't use this package.
+// The consentd binary doesn't use this package.
+//
+// This package is frozen: its released names keep working, but it gets no additions. New programs
+// should use package client.
 package chaos

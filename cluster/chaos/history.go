@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Kind is the purpose of a call.
+// Kind is the type of an operation.
 type Kind uint8
 
 // The kinds of calls.
@@ -21,7 +21,7 @@ const (
 // Level is the consistency that a check requires.
 type Level uint8
 
-// The levels, from the weakest.
+// The consistency levels, weakest first.
 const (
 	Fast    Level = iota // minimize_latency: the data may be as old as the staleness bound
 	AtLeast              // at_least: the data is at least as new as a revision
@@ -34,38 +34,38 @@ type Outcome uint8
 
 // The outcomes of a write.
 const (
-	Unknown Outcome = iota // the write may have been done, or may still be
-	Done                   // it has been done
-	NotDone                // it hasn't been done, and never will be
+	Unknown Outcome = iota // the write may have been applied, or may still be
+	Done                   // the write was applied
+	NotDone                // the write wasn't applied, and never will be
 )
 
-// Op is a call and its result. A write that was repeated with its request id is one Op.
+// Op is a call and its result. All retries of a write with one request id form one Op.
 type Op struct {
 	Kind    Kind
 	Replica string // the replica or near cache that answered
 	Near    bool   // a near cache answered
 	Subject string
-	// Call and Return are when the call began and ended, since the history began. Return means
-	// nothing for a write of unknown outcome.
+	// Call and Return are the start and end of the call, relative to the start of the history.
+	// Return is meaningless for a write with an unknown outcome.
 	Call, Return time.Duration
 
-	// Reference, Outcome and Stamp belong to writes.
-	Reference string // of the event's evidence; unique
+	// Reference, Outcome and Stamp are set for writes.
+	Reference string // the unique reference in the event's evidence
 	Outcome   Outcome
 	Stamp     consent.Time
 
-	// Level, Asked, Allowed, Age and Upto belong to checks.
+	// Level, Asked, Allowed, Age and Upto are set for checks.
 	Level   Level
 	Asked   consent.Revision // the required revision, with AtLeast
 	Allowed bool
-	Age     time.Duration // of the data, as the reply states it
-	// highest index that the answer can belong to, as reported after the answer; 0 if unknown
+	Age     time.Duration // the age of the data, according to the response
+	// Upto is the highest index that the check may have read, or 0 if unknown.
 	Upto uint64
 
-	Revision consent.Revision // of the reply
+	Revision consent.Revision // the revision in the response
 }
 
-// answered reports whether a result was returned that the checkers can check.
+// answered reports whether the operation returned a result.
 func (o *Op) answered() bool { return o.Kind == Check || o.Outcome == Done }
 
 // Event is an event of a subject as a replica has recorded it.
@@ -79,7 +79,7 @@ type Event struct {
 // History is everything that the callers of a cluster observed, with times from a single clock.
 type History struct {
 	Bound time.Duration // the cluster's staleness bound
-	Began consent.Time  // by the callers' clock
+	Began consent.Time  // the start time, on the callers' clock
 	// Skew is the largest difference between the callers' clock and the clocks of most replicas.
 	// Zero means that the clocks agree, so stamps increase with revisions.
 	Skew time.Duration
@@ -87,13 +87,13 @@ type History struct {
 	// Recorded holds the events that each replica had recorded at the end: by replica, then by
 	// subject, oldest first.
 	Recorded map[string]map[string][]Event
-	Restore  *Restore // of a backup during the history; nil for none
-	// MaySettle is true if replicas may have sent their state through the log: see CheckSettling.
-	// With a Restore, that has to be over before the backup begins.
+	Restore  *Restore // the restore during the history, or nil
+	// MaySettle is true if a state transfer may have happened: see CheckSettling. If Restore is set
+	// too, the transfer must have ended before the backup began.
 	MaySettle bool
 }
 
-// Recorder records a history. Several goroutines may use it.
+// Recorder records a history. It is safe for concurrent use.
 type Recorder struct {
 	began time.Time
 
@@ -103,7 +103,7 @@ type Recorder struct {
 	refused Refusals
 }
 
-// Refusals counts the checks that failed. They promise nothing, so the checkers ignore them.
+// Refusals counts failed checks. They carry no guarantee, so the checkers ignore them.
 type Refusals struct{ Stale, Other int }
 
 // NewRecorder returns a recorder whose history begins now.

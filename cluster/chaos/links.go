@@ -10,15 +10,15 @@ import (
 	"github.com/consentd/consentd/internal/pause"
 )
 
-// Condition is the condition of a link. The zero Condition has no fault.
+// Condition describes the faults of a link. The zero value is a healthy link.
 type Condition struct {
-	Stalled bool          // data arrives only after the stall, as when lost packets are sent again
-	Delay   time.Duration // from the sending of a byte to its arrival
-	Rate    int           // bytes a second; 0 for no limit
+	Stalled bool          // data is held until the stall ends, as with packet loss
+	Delay   time.Duration // one-way latency
+	Rate    int           // bytes per second; 0 for no limit
 }
 
-// Links are the links between the replicas of a cluster. There is one from each replica to each
-// other one, and it carries all connections.
+// Links simulates the network of a cluster. Each ordered pair of replicas has one link, which
+// carries all their connections.
 type Links struct {
 	mu       sync.Mutex
 	links    map[[2]string]*link
@@ -62,7 +62,7 @@ func (l *Links) Heal() {
 // Affected returns how often data was sent over a link with a fault.
 func (l *Links) Affected() int64 { return l.affected.Load() }
 
-// Break closes the connections between two replicas, whichever of them dialled.
+// Break closes the connections between two replicas, whichever of them dialed.
 func (l *Links) Break(a, b string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,7 +100,7 @@ const (
 	maxChunks  = 64
 )
 
-// carry copies data from a reader to a writer under the condition of the link, until either fails.
+// carry copies from a reader to a writer, subject to the link's faults, until either fails.
 func (l *link) carry(ctx context.Context, to io.Writer, from io.Reader) {
 	ctx, cancel := context.WithCancel(ctx)
 	chunks := make(chan chunk, maxChunks)
@@ -109,7 +109,7 @@ func (l *link) carry(ctx context.Context, to io.Writer, from io.Reader) {
 		l.deliver(ctx, to, chunks)
 	}()
 
-	// After the end of the reader, the chunks that are under way still have to arrive.
+	// Chunks in flight are still delivered after the reader ends.
 	defer func() {
 		close(chunks)
 		<-ctx.Done()
@@ -132,7 +132,7 @@ func (l *link) carry(ctx context.Context, to io.Writer, from io.Reader) {
 	}
 }
 
-// deliver writes each chunk when it may arrive, until the channel is closed or something fails.
+// deliver writes each chunk when it is due, until the channel is closed or an error occurs.
 func (l *link) deliver(ctx context.Context, to io.Writer, chunks <-chan chunk) {
 	for c := range chunks {
 		if l.pass(ctx, c) != nil {
@@ -144,7 +144,7 @@ func (l *link) deliver(ctx context.Context, to io.Writer, chunks <-chan chunk) {
 	}
 }
 
-// pass waits until a chunk may arrive.
+// pass waits until a chunk is due and the link isn't stalled.
 func (l *link) pass(ctx context.Context, c chunk) error {
 	condition, _ := l.state()
 	if condition != (Condition{}) {

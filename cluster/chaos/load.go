@@ -22,24 +22,24 @@ var ErrNotDone = errors.New("not done")
 type Write struct {
 	Kind      Kind
 	Subject   string
-	Reference string // of the event's evidence
+	Reference string // the reference in the event's evidence
 	RequestID consent.RequestID
 }
 
-// Question is a check of the only permission.
+// Question is a check request. The load uses a single permission.
 type Question struct {
 	Subject string
 	Level   Level
 	Asked   consent.Revision // the required revision, with AtLeast
 }
 
-// Reply is the reply to a Write or a Question.
+// Reply is the response to a Write or a Question.
 type Reply struct {
 	Revision consent.Revision
-	Stamp    consent.Time  // of a write
+	Stamp    consent.Time  // the timestamp of a write
 	Allowed  bool          // result of a check
-	Age      time.Duration // of a check's data
-	Upto     uint64        // highest index that a check's answer can belong to; 0 if unknown
+	Age      time.Duration // the age of a check's data
+	Upto     uint64        // the highest index that a check may have read; 0 if unknown
 }
 
 // Checker answers the consent checks of the load. For the checkers of a history, see CheckHistory.
@@ -47,7 +47,7 @@ type Checker interface {
 	Check(ctx context.Context, q Question) (Reply, error)
 }
 
-// Replica is a replica that the load calls, whether it runs or not.
+// Replica is a target of the load. It may be down.
 type Replica interface {
 	Checker
 	Write(ctx context.Context, w Write) (Reply, error)
@@ -67,15 +67,15 @@ type Load struct {
 	Recorder  *Recorder
 
 	mu sync.Mutex // guards the maps during Run
-	// Callers repeat writes of unknown outcome until calm is done.
+	// Callers retry writes with an unknown outcome until calm is done.
 	calm context.Context
 }
 
-// One in abandonOneIn writes of unknown outcome isn't repeated. Its outcome stays unknown.
+// One in abandonOneIn writes with an unknown outcome isn't retried, so its outcome stays unknown.
 const abandonOneIn = 5
 
-// Run makes calls until ctx ends. Writes of unknown outcome are then repeated until calm ends. It
-// returns when all callers are done.
+// Run makes calls until ctx ends. It then retries writes with an unknown outcome until calm ends,
+// and returns when all callers are done.
 func (l *Load) Run(ctx, calm context.Context) {
 	l.calm = calm
 	var callers sync.WaitGroup
@@ -135,7 +135,7 @@ func (c *caller) anyReplica() (name string, r Replica) {
 	return anyOf(c.rng, c.Replicas)
 }
 
-// anyOf returns a random element of a map, and the same one for the same random number.
+// anyOf returns a random element of a map. The choice depends only on rng.
 func anyOf[T any](rng *rand.Rand, from map[string]T) (name string, one T) {
 	names := slices.Sorted(maps.Keys(from))
 	name = names[rng.IntN(len(names))]
@@ -144,12 +144,11 @@ func anyOf[T any](rng *rand.Rand, from map[string]T) (name string, one T) {
 
 func (c *caller) anySubject() string { return c.Subjects[c.rng.IntN(len(c.Subjects))] }
 
-// write writes an event. It repeats the write on random replicas until the outcome is known, or
-// until it gives up.
+// write writes an event. It retries on random replicas until the outcome is known or it gives up.
 func (c *caller) write(context.Context) {
 	id, err := uuid.NewV7()
 	if err != nil {
-		panic(fmt.Errorf("no random numbers for a request id: %w", err))
+		panic(fmt.Errorf("generating a request id: %w", err))
 	}
 	w := Write{
 		Kind: Grant, Subject: c.anySubject(), Reference: fmt.Sprintf("%s-%d", c.name, c.writes),
@@ -187,7 +186,7 @@ func (c *caller) write(context.Context) {
 		if o.Outcome != Unknown || c.rng.IntN(abandonOneIn) == 0 || c.calm.Err() != nil {
 			break
 		}
-		_ = pause.For(c.calm, 20*time.Millisecond) // no tight loop of calls that are refused
+		_ = pause.For(c.calm, 20*time.Millisecond) // avoids a busy loop of rejected calls
 	}
 
 	c.Recorder.Add(o)
@@ -224,7 +223,7 @@ func (c *caller) ask(q Question) {
 	reply, err := checker.Check(ctx, q)
 	if err != nil {
 		c.Recorder.Refuse(err)
-		return // a failed check promises nothing
+		return // a failed check carries no guarantee
 	}
 
 	c.Recorder.Add(Op{

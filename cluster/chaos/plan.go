@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// Step is a fault of a plan.
+// Step is one fault in a Plan.
 type Step struct {
 	Fault string
-	At    time.Duration // since the plan began
-	For   time.Duration // duration
+	At    time.Duration // the start, relative to the start of the plan
+	For   time.Duration // the duration of the fault
 	Dice  uint64        // seed for the fault's details
 }
 
@@ -50,7 +50,7 @@ func (p Plan) String() string {
 	return strings.Join(texts, ", ")
 }
 
-// Random returns the random numbers for a step's details.
+// Random returns the random number generator for a step's parameters.
 func (s Step) Random() *rand.Rand { return rand.New(rand.NewPCG(s.Dice, 2)) }
 
 // Play runs a plan. It calls begin at the time of each step, and the function that begin returned,
@@ -81,7 +81,7 @@ func Play(plan Plan, begin func(Step) (end func())) {
 	finish(math.MaxInt64)
 }
 
-// Seeds returns count seeds, from CHAOSSEED on. Without CHAOSSEED the clock determines the first.
+// Seeds returns count consecutive seeds, starting at CHAOSSEED or else at the current time.
 func Seeds(tb testing.TB, count int) iter.Seq[uint64] {
 	tb.Helper()
 	first := envNumber(tb, "CHAOSSEED", uint64(time.Now().UnixMilli()))
@@ -104,7 +104,7 @@ func Runs(tb testing.TB, runs int) int {
 	return envNumber(tb, "CHAOSRUNS", runs)
 }
 
-// envNumber returns the number in an environment variable, or the usual one if that is empty.
+// envNumber returns the number in an environment variable, or usual if it isn't set.
 func envNumber[T int | uint64](tb testing.TB, name string, usual T) T {
 	tb.Helper()
 	number, err := strconv.ParseUint(cmp.Or(os.Getenv(name), fmt.Sprint(usual)), 10, 64)
@@ -114,7 +114,7 @@ func envNumber[T int | uint64](tb testing.TB, name string, usual T) T {
 	return T(number)
 }
 
-// Faults returns the names of the faults that CHAOSFAULTS lists, or of all without it.
+// Faults returns the fault names in CHAOSFAULTS, or all names if it isn't set.
 func Faults[T any](tb testing.TB, all map[string]T) []string {
 	tb.Helper()
 	text := os.Getenv("CHAOSFAULTS")
@@ -124,7 +124,7 @@ func Faults[T any](tb testing.TB, all map[string]T) []string {
 	names := strings.Split(text, ",")
 	for _, name := range names {
 		if _, known := all[name]; !known {
-			tb.Fatalf("CHAOSFAULTS: there is no %q", name)
+			tb.Fatalf("CHAOSFAULTS: unknown fault %q", name)
 		}
 	}
 	return names

@@ -7,13 +7,13 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// The policy that changes is treated as a subject, so that the checkers also check policies. A
-// grant puts a version that allows the only subject of a separate tenant, a withdrawal puts a
-// version that denies it, and a check asks for this subject.
+// Policy changes are modeled as writes to a subject, so that the checkers cover them too. A grant
+// stores a policy that allows the only subject of a separate tenant, a withdrawal stores one that
+// denies it, and a check queries that subject.
 const (
 	PolicySubject = "the policy"
 	PolicyTenant  = "changing"
-	PolicyHolder  = "holder" // has a grant without confirmation
+	PolicyHolder  = "holder" // the subject, who has an unconfirmed consent
 )
 
 // PolicyVersions is the number of versions before the load begins.
@@ -21,7 +21,7 @@ const PolicyVersions = 1
 
 const referenceMark = "# "
 
-// PolicyOf returns the document that a write puts. Each write has a different one.
+// PolicyOf returns the policy document for a write. Each write gets a distinct document.
 func PolicyOf(w Write) []byte {
 	doubleOptIn := w.Kind == Withdraw
 	return fmt.Appendf(

@@ -110,7 +110,7 @@ func (r *Report) end() {
 	r.logf(r.tb, "%s%s", r.totals(), faultTable(planned, took, isMeasured))
 	if isMeasured {
 		for _, name := range ineffective(planned, took) {
-			r.tb.Errorf("%q was planned %d times, and never did anything", name, planned[name])
+			r.tb.Errorf("%q was planned %d times, but never had an effect", name, planned[name])
 		}
 	}
 
@@ -121,7 +121,7 @@ func (r *Report) end() {
 	}
 }
 
-// totals returns the lines about the runs of the series and their calls.
+// totals returns the summary of all runs and their calls.
 func (r *Report) totals() string {
 	var calls callCounts
 	var checked, overlapping int
@@ -176,7 +176,7 @@ func faultTable(planned, took map[string]int, isMeasured bool) string {
 	return text
 }
 
-// minPlanned is how often a fault has to be planned before it is an error that it never works.
+// minPlanned is how often a fault must be planned before its lack of effect fails the test.
 const minPlanned = 8
 
 // ineffective returns the faults that were planned often and never had an effect.
@@ -225,7 +225,7 @@ func (c *callCounts) String() string {
 		text += fmt.Sprintf("; %s %d ALLOW, %d DENY", level, c.allow[level], c.deny[level])
 	}
 	if c.near > 0 {
-		text += fmt.Sprintf("; %d answered by caches in programs", c.near)
+		text += fmt.Sprintf("; %d answered by in-process caches", c.near)
 	}
 	return text
 }

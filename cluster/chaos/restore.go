@@ -11,7 +11,7 @@ import (
 // Restore is the restore of a backup under load. Writes that were acknowledged after the backup are
 // lost, as intended. The restore divides a history into two eras with different epochs.
 type Restore struct {
-	// Began and Ended are when the backup began and was complete, since the history began.
+	// Began and Ended are the start and end of the backup, relative to the start of the history.
 	Began, Ended time.Duration
 	// Call and Return are when the restore was requested and acknowledged. Return is Never if the
 	// restore happened without an acknowledgement.
@@ -136,7 +136,7 @@ func (h *History) eraAfterRestore() *History {
 func CheckRestore(h *History) error {
 	v := &violations{checker: "restore"}
 	restored := h.firstRecorded().Index
-	var firstOld *Op // the first reply that isn't of a restored state
+	var firstOld *Op // the first response from before the restore
 	for i := range h.Ops {
 		op := &h.Ops[i]
 		if !op.answered() {
@@ -150,7 +150,7 @@ func CheckRestore(h *History) error {
 
 		firstOld = cmp.Or(firstOld, op)
 		if !h.MaySettle && op.Revision.Epoch != firstOld.Revision.Epoch {
-			v.fault("%s is of another epoch than %s", op, firstOld)
+			v.fault("%s has a different epoch than %s", op, firstOld)
 		}
 		if h.Restore != nil {
 			h.Restore.checkOldReply(v, op, h.Bound)
@@ -159,15 +159,16 @@ func CheckRestore(h *History) error {
 	return v.err()
 }
 
-// checkNewReply checks a reply of the restored state. The events of the backup have the index
-// restored.
+// checkNewReply checks a response from the restored state. restored is the index of the backup's
+// events.
 func (r *Restore) checkNewReply(v *violations, op *Op, restored uint64) {
 	switch {
 	case op.Return < r.Call:
-		v.fault("%s is of the restored state, and that was asked for at %.6fs", op,
+		v.fault("%s has the restored epoch, but the restore was only requested at %.6fs", op,
 			r.Call.Seconds())
 	case op.Kind == Check && op.Revision.Index < restored:
-		v.fault("%s is of the restored state, and before it: its events stand at %d", op, restored)
+		v.fault("%s has the restored epoch, but precedes the restored events at index %d",
+			op, restored)
 	}
 }
 
@@ -183,13 +184,13 @@ func (r *Restore) checkOldReply(v *violations, op *Op, bound time.Duration) {
 	case hasNewIndex && !sharesLastStep:
 		// The old state ends at the index of the acknowledgement, if there was one. Only a
 		// withdrawal in that very entry is still answered in the old epoch.
-		v.fault("%s is of the state before the restore, and behind it: that stands at %d", op,
+		v.fault("%s has the old epoch, but follows the restore at index %d", op,
 			r.Revision.Index)
 	case op.Kind == Check && op.Call-bound > r.Return:
-		v.fault("%s began later than the bound after another state was restored, at %.6fs", op,
-			r.Return.Seconds())
+		v.fault("%s read the old state more than the staleness bound after the restore at %.6fs",
+			op, r.Return.Seconds())
 	case op.Kind == Check && claimsNewerData:
-		v.fault("%s lacks a restore acknowledged before its data was proven new, at %.6fs", op,
+		v.fault("%s lacks a restore acknowledged before its data was proven fresh, at %.6fs", op,
 			r.Return.Seconds())
 	case op.Kind != Check && beganAfter:
 		v.fault("%s was written to a state that was replaced at %.6fs", op, r.Return.Seconds())

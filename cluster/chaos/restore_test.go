@@ -100,7 +100,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		{
 			"what the backup had to hold is lost",
 			changed(func(h *History) { h.Restore.Began = ms(80); h.Restore.Ended = ms(90) }),
-			"isn't in it",
+			"is missing from it",
 		},
 		{
 			"what came after the backup is in it",
@@ -109,7 +109,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		},
 		{
 			"another stamp", changed(func(h *History) { h.Recorded["a"]["anna"][0].Stamp++ }),
-			"another stamp",
+			"different stamp",
 		},
 		{
 			"a write to the new state is lost", restored(inEpoch(2, write(Grant, 130, 140, 25))),
@@ -117,7 +117,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		},
 		{
 			"allowed from the old state long after", restored(check(Fast, 221, 222, 5, true)),
-			"later than the bound",
+			"more than the staleness bound",
 		},
 		{
 			"the old state said to be the newest",
@@ -131,18 +131,18 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		{
 			"the new state before it was asked for",
 			restored(inEpoch(2, check(Fast, 90, 91, 22, true))),
-			"asked for",
+			"only requested",
 		},
 		{
 			"the new state before the restore's index",
-			restored(inEpoch(2, check(Fast, 130, 131, 19, true))), "and before it",
+			restored(inEpoch(2, check(Fast, 130, 131, 19, true))), "precedes the restored events",
 		},
 		{
 			"the old state behind the restore's index", restored(check(Fast, 90, 91, 30, false)),
-			"and behind it",
+			"follows the restore",
 		},
 		{"written to the old state", restored(write(Grant, 130, 131, 21)), "written to a state"},
-		{"a third epoch", restored(inEpoch(3, check(Fast, 90, 91, 7, false))), "another epoch"},
+		{"a third epoch", restored(inEpoch(3, check(Fast, 90, 91, 7, false))), "different epoch"},
 		{
 			"denied though the backup grants it",
 			restored(inEpoch(2, check(Full, 130, 131, 22, false))),

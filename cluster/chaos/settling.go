@@ -10,9 +10,10 @@ import (
 
 // CheckSettling checks the epochs of a history with MaySettle.
 //
-// Replicas that have met an older release settle: one of them sends its state through the log. That
-// begins an epoch, and moves all earlier events to the index at which the sending began. Unlike the
-// restore of a backup, it loses no write, so the other checkers treat these epochs as one era.
+// After running with an older release, replicas converge by a state transfer: one of them sends its
+// state through the log. That begins an epoch, and moves all earlier events to the index at which
+// the transfer began. Unlike a restore, it loses no write, so the other checkers treat these epochs
+// as one era.
 //
 // All replicas switch at one index. So the checks of an index have one epoch, and an epoch that has
 // ended never returns.
@@ -43,8 +44,8 @@ func CheckSettling(h *History) error {
 	return v.err()
 }
 
-// finalRevision returns the revision that the event of an acknowledged write has at the end. first
-// is the lowest recorded revision. A withdrawal during the last sending keeps its index.
+// finalRevision returns the final revision of an acknowledged write's event. first is the lowest
+// recorded revision. A withdrawal during the last state transfer keeps its index.
 func (h *History) finalRevision(write *Op, first consent.Revision) consent.Revision {
 	if !h.MaySettle || write.Revision.Epoch == first.Epoch {
 		return write.Revision
@@ -52,9 +53,9 @@ func (h *History) finalRevision(write *Op, first consent.Revision) consent.Revis
 	return consent.Revision{Epoch: first.Epoch, Index: max(write.Revision.Index, first.Index)}
 }
 
-// writesAcrossSettling returns the acknowledged writes that began before any reply had their epoch.
-// Such a write may have been executed in an earlier epoch. Its repeat then has the old stamp and
-// the moved index.
+// writesAcrossSettling returns the acknowledged writes that began before their epoch appeared in
+// any response. Such a write may have been executed in an earlier epoch, so its retry returns the
+// old stamp with the new index.
 func (h *History) writesAcrossSettling() map[*Op]bool {
 	if !h.MaySettle {
 		return nil

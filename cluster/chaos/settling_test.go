@@ -48,8 +48,8 @@ func TestCheckersFindFaultsOfSettling(t *testing.T) {
 		history *History
 		want    string
 	}{
-		{"no older release took part", unexpected, "another epoch"},
-		{"an event has another index", misplaced, "another revision"},
+		{"no older release took part", unexpected, "different epoch"},
+		{"an event has another index", misplaced, "different revision"},
 		{"a write of the old epoch is lost", settled(write(Withdraw, 20, 30, 7)), "is lost on"},
 		{"a withdrawal is ignored", settled(inEpoch(2, check(Fast, 300, 301, 22, true))), "no state"},
 		{"the old epoch goes on", settled(check(Fast, 150, 151, 23, false)), "overlaps"},

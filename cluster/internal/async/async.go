@@ -17,8 +17,8 @@ func Map[T, A any](targets []T, ask func(T) A) []A {
 	return answers
 }
 
-// Wait returns the result of f, or the context's error if the context ends first. In that
-// case f goes on in the background.
+// Wait returns the result of f, or the context's error if the context ends first. In that case f
+// continues in the background.
 func Wait(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()

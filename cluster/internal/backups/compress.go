@@ -87,8 +87,8 @@ func (d *decompressor) Read(p []byte) (int, error) {
 	return n, d.from.orElse(readError(err))
 }
 
-// IsCompressed reports whether a backup is compressed, and consumes none of it. A file that is too
-// short to tell is left to the reader of the header.
+// IsCompressed reports whether a backup is compressed, without consuming input. It returns false
+// for a truncated file, which then fails in readHeader.
 func IsCompressed(r *bufio.Reader) (bool, error) {
 	begin, err := r.Peek(len(zstdMagic))
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -28,7 +28,7 @@ func WriteFile(
 ) (*Info, error) {
 	target, err := userpath.Resolve(path)
 	if err != nil {
-		return nil, fmt.Errorf("the backup can't be written: %w", err)
+		return nil, fmt.Errorf("failed to write the backup: %w", err)
 	}
 	if target.IsStream {
 		return nil, fmt.Errorf("%s isn't a regular file: choose another name", path)
@@ -64,20 +64,20 @@ func writeVerified(
 	inspected, pipe := io.Pipe()
 	inspecting.Go(func() {
 		info, inspectErr = Inspect(inspected, pace)
-		_ = inspected.CloseWithError(inspectErr) // it never fails, and ends the writing
+		_ = inspected.CloseWithError(inspectErr) // always returns nil; unblocks the writer
 	})
 
 	written := crc32.New(codec.Castagnoli)
 	err := writeCompressed(io.MultiWriter(&syncingFile{File: file}, written, pipe), write)
-	_ = pipe.CloseWithError(err) // it never fails
+	_ = pipe.CloseWithError(err) // always returns nil
 	inspecting.Wait()
 
-	// The inspection has the error of the writing, unless it has found damage before.
+	// inspectErr includes the write error, unless Inspect found corruption first.
 	if err := cmp.Or(inspectErr, err); err != nil {
 		return nil, err
 	}
 	if err := file.Sync(); err != nil {
-		return nil, fmt.Errorf("the backup can't be written: %w", err)
+		return nil, fmt.Errorf("failed to write the backup: %w", err)
 	}
 
 	stored := crc32.New(codec.Castagnoli)
@@ -86,13 +86,13 @@ func writeVerified(
 		return nil, err
 	}
 	if stored.Sum32() != written.Sum32() {
-		return nil, backupError(fmt.Errorf("%s differs from the data that was written to it: "+
-			"check its disk", file.Name()))
+		return nil, backupError(fmt.Errorf("checksum mismatch after writing %s: check the disk",
+			file.Name()))
 	}
 	return info, nil
 }
 
-// writeCompressed compresses the output of write. After an error, the output lacks its end.
+// writeCompressed compresses the output of write. On error, the output is truncated.
 func writeCompressed(to io.Writer, write func(io.Writer) error) error {
 	compressed, err := Compress(to)
 	if err != nil {
@@ -102,7 +102,7 @@ func writeCompressed(to io.Writer, write func(io.Writer) error) error {
 		return err
 	}
 	if err := compressed.Close(); err != nil {
-		return fmt.Errorf("the backup can't be written: %w", err)
+		return fmt.Errorf("failed to write the backup: %w", err)
 	}
 	return nil
 }
@@ -110,22 +110,22 @@ func writeCompressed(to io.Writer, write func(io.Writer) error) error {
 // createPart creates a temporary file, or empties the file that an interrupted backup has
 // left.
 func createPart(path string) (*os.File, error) {
-	// Opening a symbolic link would empty its target, and a pipe or device is no file to rename.
+	// Opening a symbolic link would truncate its target, and a pipe or device mustn't be renamed.
 	if existing, err := os.Lstat(path); err == nil && !existing.Mode().IsRegular() {
-		return nil, fmt.Errorf("the backup needs %s for a temporary file: move what is there, or "+
+		return nil, fmt.Errorf("temporary file %s exists and isn't a regular file: move it, or "+
 			"choose another name", path)
 	}
 
 	//nolint:gosec // the operator names the directory
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("the backup can't be written: %w", err)
+		return nil, fmt.Errorf("failed to write the backup: %w", err)
 	}
 	return file, nil
 }
 
-// backupSyncBytes is the size of the pieces in which a backup is synced to disk. Syncing all of it
-// at the end would delay the log of a replica whose disk is the same.
+// backupSyncBytes is the number of bytes between syncs of a backup. One large sync at the end would
+// stall a Raft log on the same disk.
 const backupSyncBytes = 16 << 20
 
 // syncingFile syncs a file after every backupSyncBytes.

@@ -1,5 +1,4 @@
-// Package backups has the format of a backup, and the schedule by which the leader writes backups
-// to a directory.
+// Package backups implements the backup format and scheduled backups.
 //
 // [Write] produces a backup from a store, [Inspect] verifies one, and [WriteFile] does both for a
 // file. The [Scheduler] calls WriteFile at an interval, and deletes old backups.
@@ -104,7 +103,7 @@ func readHeader(r io.Reader) (header, error) {
 	}, nil
 }
 
-// readMagic reads the beginning of a backup, and checks that this version has its format.
+// readMagic reads the magic bytes of a backup, and checks that its format is supported.
 func readMagic(r io.Reader) ([]byte, error) {
 	begin := make([]byte, len(magic))
 	if _, err := io.ReadFull(r, begin); err != nil {
@@ -114,7 +113,7 @@ func readMagic(r io.Reader) ([]byte, error) {
 	switch {
 	case !bytes.HasPrefix(begin, []byte(title)):
 		return nil, backupError(fmt.Errorf(
-			"not a backup of consentd: it begins with %q, not with %q", begin, magic))
+			"not a consentd backup: the file begins with %q, expected %q", begin, magic))
 	case string(begin) != magic:
 		return nil, backupError(fmt.Errorf("unsupported format %q, this version reads %q: restore "+
 			"it with the version that created it", begin, magic))
@@ -130,7 +129,7 @@ func readError(err error) error {
 		return backupError(fmt.Errorf("the file is incomplete: use another copy (%w)",
 			io.ErrUnexpectedEOF))
 	case errors.Is(err, consent.ErrBackup):
-		return err // the decompressor has explained it already
+		return err // already wrapped by the decompressor
 	default:
 		return backupError(fmt.Errorf("the file is damaged: use another copy (%w)", err))
 	}
@@ -149,11 +148,11 @@ type Origin struct {
 	MadeAt    time.Time
 	KeyCheck  [16]byte // the check value of the pseudonym key
 	ClusterID string
-	NodeID    string // the stopped replica that has the data; empty for a running cluster
+	NodeID    string // the source replica of an offline backup; otherwise empty
 }
 
-// Write writes an uncompressed backup of a store, for a reader that knows some rules. It stops when
-// the context ends.
+// Write writes an uncompressed backup of a store, for a client that supports rules up to version
+// reader. It stops when the context ends.
 func Write(
 	ctx context.Context, s *store.Store, origin Origin, reader consent.Rules, w io.Writer,
 ) (err error) {

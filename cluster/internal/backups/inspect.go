@@ -16,7 +16,7 @@ import (
 type Info struct {
 	Origin
 	Contents store.Contents
-	Bytes    int64 // its size as it was read, compressed or not
+	Bytes    int64 // the number of bytes read, before decompression
 }
 
 // Inspect reads and verifies a whole backup, compressed or not. It returns consent.ErrBackup, or
@@ -69,8 +69,7 @@ func (r *Reader) Verify(tap io.Writer, p *pacer.Pacer) (*Info, error) {
 func (r *Reader) inspectStream(tap io.Writer, p *pacer.Pacer) (store.Contents, error) {
 	stream := r.plain
 	if tap != nil {
-		// Decompressing and a tap that hashes take about as long as decoding, so they run beside
-		// it.
+		// Decompressing and hashing take about as long as decoding, so they run concurrently.
 		ahead := readahead.New(io.TeeReader(stream, tap))
 		defer ahead.Close()
 		stream = ahead

@@ -18,9 +18,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Only intact backups of this cluster are considered kept, and only they are deleted. The obvious
-// way to know them is to read them all. But that takes as long as making them, and would be
-// repeated after each restart and failover.
+// Only intact backups of this cluster count toward the retention limit, and only they are deleted.
+// Verifying them all would take as long as creating them, after every restart and failover.
 //
 // So a verified file gets a mark: its modification time is set to the time in its name. Any later
 // write removes the mark, and every replica that shares the directory can see it. Files of older
@@ -32,7 +31,7 @@ import (
 const (
 	// readsPerBackup is the number of files without a mark that are read after each backup.
 	readsPerBackup = 2
-	// headerReadBytes is the size of the reads of a header. It saves reading the data behind it.
+	// headerReadBytes limits each read of a header, to avoid reading much of the data after it.
 	headerReadBytes = 1 << 10
 	// shortageTopic is the topic of the warning about a volume that holds too few backups.
 	shortageTopic = "backup space"
@@ -42,13 +41,13 @@ const (
 type backupState int
 
 const (
-	backupUnread   backupState = iota // its header is of this cluster
-	backupVerified                    // it was read to its end, and hasn't changed since
+	backupUnread   backupState = iota // the header names this cluster; the rest is unverified
+	backupVerified                    // fully verified, and unchanged since
 	backupDamaged
-	backupForeign // it is a backup of another cluster
+	backupForeign // belongs to another cluster
 )
 
-// checkedBackup is the state of a file, which holds as long as the file doesn't change.
+// checkedBackup caches the state of a file until the file changes.
 type checkedBackup struct {
 	file  os.FileInfo
 	state backupState
@@ -146,8 +145,8 @@ func (s *Scheduler) verify(ctx context.Context, name string) (backupState, error
 	})
 }
 
-// read decodes a file, and records and returns its state. That is passed if decode finds this
-// cluster's id.
+// read decodes a file, and records and returns its state. The state is the value of passed if
+// decode succeeds and returns this cluster's id.
 func (s *Scheduler) read(
 	ctx context.Context, name string, passed backupState,
 	decode func(io.Reader) (clusterID string, err error),
@@ -191,7 +190,7 @@ func (s *Scheduler) markVerified(file os.FileInfo) {
 	path := filepath.Join(s.dir, file.Name())
 	mark := s.timeOf(file.Name())
 
-	// The file is looked at again, because some file systems ignore the time, or round it.
+	// Stat the file again, because some file systems ignore or round the time.
 	if err := os.Chtimes(path, time.Time{}, mark); err == nil {
 		if marked, err := os.Stat(path); err == nil {
 			file = marked
@@ -220,7 +219,7 @@ func isUnchangedFile(before, now os.FileInfo) bool {
 func (s *Scheduler) remove(name string) error {
 	err := os.Remove(filepath.Join(s.dir, name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("an old backup can't be deleted: %w", err)
+		return fmt.Errorf("failed to delete an old backup: %w", err)
 	}
 	delete(s.checked, name)
 	return nil
@@ -240,7 +239,7 @@ func isVolumeFull(err error) bool { return nodeerr.IsAny(err, syscall.ENOSPC, sy
 func (s *Scheduler) writeWithRoom(
 	ctx context.Context, now time.Time, write func() error,
 ) error {
-	// A backup fails only near its end, so a volume that was full gets its room beforehand.
+	// A backup runs out of space only near its end, so free space first if the volume was full.
 	if s.isShortOfSpace && s.lacksRoom() {
 		if _, err := s.makeRoom(ctx, now, 1); err != nil {
 			return err
@@ -272,7 +271,7 @@ func (s *Scheduler) lacksRoom() bool {
 	return err == nil && !s.hasRoom(newest.Size())
 }
 
-// hasRoom reports whether the volume is known to have some free bytes.
+// hasRoom reports whether the volume is known to have at least the given free space.
 func (s *Scheduler) hasRoom(bytes int64) bool {
 	usage, err := vfs.Default.GetDiskUsage(s.dir)
 	return err == nil && usage.AvailBytes >= uint64(max(bytes, 0))
@@ -340,7 +339,7 @@ func (s *Scheduler) beforeNewestVerified(
 	}
 
 	for i, name := range slices.Backward(names) {
-		// A wrong clock has named this file, which may be older than all others.
+		// The name has a future time from a wrong clock, so the file may really be the oldest.
 		if s.timeOf(name).After(now.Add(backupPoll)) {
 			continue
 		}

@@ -26,8 +26,8 @@ const (
 	partSuffix       = ".part"
 	backupTimeFormat = "20060102T150405Z"
 
-	backupPoll     = time.Minute // the longest time between two looks at the directory
-	maxBackupPause = time.Hour   // the longest time between two attempts that fail
+	backupPoll     = time.Minute // the maximum interval between directory scans
+	maxBackupPause = time.Hour   // the maximum backoff after a failure
 
 	// maxBackupDoublings limits how often failures double the pause, so that it can't overflow.
 	maxBackupDoublings = 8
@@ -48,22 +48,22 @@ type Scheduler struct {
 	warnings *warning.Set
 	log      *slog.Logger
 
-	// checked holds what this process has found out about the files without a mark, by name.
+	// checked caches the state of files without a verification mark, by name.
 	checked map[string]checkedBackup
-	// isShortOfSpace is true from a full volume until it has room for all backups to keep.
+	// isShortOfSpace is set when the volume fills up, and cleared once it holds keep backups.
 	isShortOfSpace bool
 
 	// hangTimer calls warnHang after a minute in which a check has made no progress.
 	hangTimer *time.Timer
 }
 
-// Replica is the replica of a Scheduler.
+// Replica is the interface that a Scheduler needs from the local replica.
 type Replica interface {
 	// ID returns the node id.
 	ID() string
 	// ClusterID returns the id of the cluster.
 	ClusterID() string
-	// ClusterTime returns the local time, or the nearest time that most clocks allow.
+	// ClusterTime returns the local time, clamped to the range of the voters' plausible clocks.
 	ClusterTime() time.Time
 	// WriteBackup writes a backup with all writes that were acknowledged before the call.
 	WriteBackup(ctx context.Context, madeAt time.Time, w io.Writer) error
@@ -107,7 +107,7 @@ func (s *Scheduler) warn(failure, hint string, more ...any) {
 		fmt.Sprintf("scheduled backup to %s failed: %s: %s", s.dir, failure, hint))
 }
 
-// progressContext restarts a timer before each read and write of a backup, which call Err.
+// progressContext resets the hang timer in Err, which a backup calls before each read and write.
 type progressContext struct {
 	context.Context
 	hangTimer *time.Timer
@@ -124,7 +124,7 @@ func (c progressContext) Err() error {
 
 // Run makes the backups that are due, until the context ends.
 func (s *Scheduler) Run(ctx context.Context) {
-	failures := 0 // in a row
+	failures := 0 // consecutive failures
 	diskCompared := false
 	for {
 		epoch := s.leader.Current()
@@ -178,12 +178,12 @@ func backupRemedy(err error) string {
 	case errors.Is(err, fs.ErrNotExist):
 		return "create the directory, or mount it"
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return "let the user of this process write there. In a systemd unit, add the directory " +
-			"to ReadWritePaths"
+		return "give the consentd user write access. In a systemd unit, add the directory to " +
+			"ReadWritePaths"
 	case isVolumeFull(err):
 		return "free some space there, or enlarge the volume: it needs room for two backups"
 	default:
-		return "look at 'consentd cluster status', and at the disk of the directory"
+		return "check 'consentd cluster status' and the backup disk"
 	}
 }
 
@@ -195,7 +195,7 @@ func (s *Scheduler) check(
 ) (untilDue time.Duration, err error) {
 	part := filepath.Join(s.dir, s.prefix()+s.replica.ID()+partSuffix)
 	if epoch.Local() == nil {
-		s.warnings.End(shortageTopic) // only the leader keeps it current
+		s.warnings.End(shortageTopic) // only the leader updates this warning
 		file, err := createPart(part)
 		if err != nil {
 			return 0, err
@@ -271,13 +271,13 @@ func (s *Scheduler) backUp(
 	return s.every, nil
 }
 
-// prefix begins the names of this cluster's backups. Several clusters may share a directory.
+// prefix returns the file name prefix of this cluster's backups. Clusters may share a directory.
 func (s *Scheduler) prefix() string {
 	id := s.replica.ClusterID()
 	return backupPrefix + id[:min(8, len(id))] + "-"
 }
 
-// list returns the names that a schedule of this cluster gives to its backups, the oldest first.
+// list returns the file names of this cluster's scheduled backups, oldest first.
 func (s *Scheduler) list() (names []string, err error) {
 	entries, err := os.ReadDir(s.dir)
 	for _, entry := range entries {

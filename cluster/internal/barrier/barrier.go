@@ -5,9 +5,9 @@
 // checks are stale. At the last step its apply loop then waits until the state is built, and if
 // that member leads, all opt-outs wait too.
 //
-// A restore is also the way out of a disaster, so no member may block it for ever. The barrier
-// doesn't wait for a member while that doesn't answer, or makes no progress. Such a member applies
-// the same steps later, and answers no check until it has caught up.
+// A restore is also used for disaster recovery, so no member may block it forever. The barrier
+// doesn't wait for a member that is unreachable or makes no progress. Such a member applies the
+// same steps later, and answers no check until it has caught up.
 package barrier
 
 import (
@@ -29,7 +29,7 @@ const (
 
 	// applyPatience is how long a member may take to apply its next entry.
 	applyPatience = 10 * time.Second
-	// minBuildPatience is the least time that a member gets for the next percent of its build.
+	// minBuildPatience is the minimum time allowed for building each percent of the restored state.
 	minBuildPatience = time.Minute
 
 	// The pause between two requests is a tenth of the wait so far, within these limits.
@@ -43,11 +43,11 @@ type Cluster interface {
 	Servers() []raft.Server
 	// MemberReport requests a member's report.
 	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
-	// Awaiting is told the ids of the members that a wait is still for.
+	// Awaiting receives the ids of the members that the barrier is waiting for.
 	Awaiting(ids []string)
 }
 
-// Barrier follows the members during one restore. Only one goroutine at a time may use it.
+// Barrier tracks the members' progress during one restore. It isn't safe for concurrent use.
 type Barrier struct {
 	cluster Cluster
 	began   time.Time
@@ -57,16 +57,16 @@ type Barrier struct {
 	// Requests outlive a wait, so that a member that is down delays only the first wait.
 	requests sync.WaitGroup
 	answers  chan answer
-	ctx      context.Context // ends the requests
+	ctx      context.Context // cancels the requests
 	cancel   context.CancelFunc
 }
 
 // member is what the barrier knows about a member.
 type member struct {
 	report       *peerv1.ReportResponse // the newest report; nil before the first
-	reportWait   int                    // the number of the wait that has requested it
+	reportWait   int                    // the value of Barrier.waits when report was requested
 	isAsked      bool                   // a request is in flight
-	failingSince time.Time              // the start of the first failed request in a row, or zero
+	failingSince time.Time              // the start of the current series of failures, or zero
 	isDown       bool
 	progressAt   time.Time
 	isStalled    bool
@@ -75,7 +75,7 @@ type member struct {
 // answer is the result of a request. The report is nil after an error.
 type answer struct {
 	of      *member
-	wait    int // the number of the wait that has sent the request
+	wait    int // the value of Barrier.waits when the request was sent
 	askedAt time.Time
 	report  *peerv1.ReportResponse
 }
@@ -114,8 +114,8 @@ type Build struct {
 // Straggler is a member that hasn't built the state.
 type Straggler struct {
 	ID     string
-	IsDown bool // it doesn't answer; otherwise it makes no progress
-	Leads  bool // by its newest report
+	IsDown bool // true if unreachable, false if stalled
+	Leads  bool // whether it was the leader in its last report
 }
 
 // WaitBuilt returns once each member has built the state, is down, or is stalled. It returns the
@@ -166,7 +166,7 @@ func (g goal) hasProgressed(before, after *peerv1.ReportResponse) bool {
 		before.GetRestore().GetPercent() != after.GetRestore().GetPercent()
 }
 
-// wait requests reports until no member is awaited.
+// wait polls the members until each has reached the goal, is down, or is stalled.
 func (b *Barrier) wait(ctx context.Context, g goal) error {
 	defer b.cluster.Awaiting(nil)
 	b.waits++
@@ -233,7 +233,7 @@ func (b *Barrier) askAll() {
 	}
 }
 
-// record updates a member by an answer.
+// record updates a member's state from a response.
 func (b *Barrier) record(a answer, g goal) {
 	m := a.of
 	m.isAsked = false
@@ -270,11 +270,11 @@ func (b *Barrier) patience(m *member, g goal) time.Duration {
 		return applyPatience
 	}
 
-	// The time for a percent grows with the data, so a fixed patience would limit its size.
+	// Each percent takes longer with more data, so a fixed timeout would limit the backup size.
 	return max(minBuildPatience, 2*m.progressAt.Sub(b.began))
 }
 
-// awaited returns the sorted ids of the members that work towards a goal.
+// awaited returns the sorted ids of the members that are still progressing toward a goal.
 func (b *Barrier) awaited(g goal) (ids []string) {
 	for _, server := range b.cluster.Servers() {
 		m := b.member(server.ID)

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// maxPlausibleOffset is how far a clock that may be right differs from most voters' clocks.
+	// maxPlausibleOffset is the offset from the quorum's time beyond which a clock is ignored.
 	maxPlausibleOffset = 5 * time.Minute
 	// warnOffset is how far a clock may differ from most voters' clocks before it is reported.
 	warnOffset = time.Second
-	// driftDivisor limits the drift between two clocks to this part of the elapsed time. NTP slews
-	// by half of that.
+	// driftDivisor bounds the drift between two clocks to 1/driftDivisor of the elapsed time. NTP
+	// slews at up to half that rate.
 	driftDivisor = 1000
 )
 
@@ -41,8 +41,7 @@ func readingOf(
 // wallOnly returns a time without its monotonic reading, which Sub and Before would prefer.
 func wallOnly(t time.Time) time.Time { return t.Round(0) }
 
-// addSaturating adds differences of clocks, which may be centuries apart: a sum that is too large
-// becomes the largest duration.
+// addSaturating returns a+b, saturating on overflow. Clocks may be centuries apart.
 func addSaturating(a, b time.Duration) time.Duration {
 	const most = time.Duration(math.MaxInt64)
 	switch {
@@ -93,11 +92,11 @@ func (r reading) intersect(previous reading) reading {
 type comparison struct {
 	at       time.Time
 	majority reading       // the latest time that a majority of the voters' clocks had reached
-	slowest  time.Duration // how far the slowest voter's clock is at least ahead of this replica's
-	// plausible has the clocks by which checks are decided. It is nil if this replica is the only
+	slowest  time.Duration // a lower bound on the offset of the slowest voter's clock
+	// plausible is the range of clocks that checks use. It is nil if this replica is the only
 	// voter.
 	plausible *consent.Clocks
-	// problems describes wrong clocks by replica id, as the end of a sentence about the replica.
+	// problems describes each wrong clock by replica id. The text is worded to follow that id.
 	problems map[string]string
 }
 
@@ -128,8 +127,7 @@ func compareClocks(
 		problems: map[string]string{},
 	}
 
-	// The only voter has no other clock to correct its own by. A learner beside one voter does: it
-	// goes by that voter's clock.
+	// A sole voter has no other clock to compare with. Its learners use that voter's clock.
 	isOnlyVoter := len(voters) == 1 && voters[0] == self
 	if !isOnlyVoter {
 		c.plausible = c.plausibleClocks(ofVoters, quorum)
@@ -178,19 +176,19 @@ func (c *comparison) describeProblem(r reading, agreed bool) string {
 	switch {
 	case !agreed:
 		return fmt.Sprintf("has a clock that reads %s, and no majority of the voters agrees on "+
-			"the time: set those that are wrong", consent.TimeOf(c.at.Add(r.lower)))
+			"the time: synchronize the clocks", consent.TimeOf(c.at.Add(r.lower)))
 	case ahead > warnOffset:
-		return fmt.Sprintf("has a clock that is %s ahead of most replicas' clocks: set it",
+		return fmt.Sprintf("has a clock that is %s ahead of most replicas' clocks: synchronize it",
 			rounded(ahead))
 	case ahead < -warnOffset:
-		return fmt.Sprintf("has a clock that is %s behind most replicas' clocks: set it",
+		return fmt.Sprintf("has a clock that is %s behind most replicas' clocks: synchronize it",
 			rounded(-ahead))
 	default:
 		return ""
 	}
 }
 
-// rounded returns a difference with the precision that a reader needs.
+// rounded rounds a clock offset for display.
 func rounded(apart time.Duration) time.Duration {
 	if apart > time.Minute {
 		return apart.Round(time.Second)
@@ -208,8 +206,8 @@ func (c *comparison) within(maxOffset time.Duration, readings []reading) (near [
 	return near
 }
 
-// distance returns how far a clock is certainly ahead of most voters' clocks, negative if behind.
-// It returns 0 if the bounds overlap.
+// distance returns a clock's smallest possible offset from the quorum's time, negative if the clock
+// is behind. It returns 0 if the bounds overlap.
 func (c *comparison) distance(r reading) time.Duration {
 	switch {
 	case r.lower > c.majority.upper:

@@ -12,25 +12,23 @@ import (
 )
 
 // ErrWrong is returned in place of an entry's times while this machine's clock is certainly wrong.
-var ErrWrong = errors.New("the clock of this machine can't be right")
+var ErrWrong = errors.New("invalid system clock")
 
 const (
-	// maxStamp is the latest time that an EntryClock believes. The state machine accepts stamps up
-	// to consent.MaxTime. The room between lets it raise the stamp of a leader that doesn't know
-	// the last stamp.
+	// maxStamp is the latest time that an EntryClock accepts. The margin up to consent.MaxTime lets
+	// the state machine advance the stamp of a leader that doesn't know the last stamp.
 	maxStamp = consent.MaxTime - consent.Time(24*time.Hour/time.Millisecond)
 	// maxAhead is how far stamps may be ahead of the clock before entries contain both times:
 	// leaders' clocks always differ a little.
 	maxAhead = consent.Time(time.Second / time.Millisecond)
-	// maxClockStep is how far a clock that no other clock confirms may be set before it is taken
-	// as possibly wrong.
+	// maxClockStep is the largest clock jump that is trusted without confirmation by other clocks.
 	maxClockStep = consent.Time(5 * time.Minute / time.Millisecond)
 )
 
 // TimeSource is the part of a Monitor that an EntryClock needs.
 type TimeSource interface {
-	Time() time.Time    // the time of most replicas' clocks
-	Agreed() bool       // whether most clocks agree on that time, so that it is right
+	Time() time.Time    // the quorum's time
+	Agreed() bool       // whether a quorum of clocks agrees on that time
 	Slowest() time.Time // the time of the slowest replica's clock
 }
 
@@ -39,15 +37,16 @@ type AppliedState interface {
 	Head() *consent.Head
 }
 
-// EntryClock gives log entries their times.
+// EntryClock assigns timestamps to log entries.
 //
-// A stamp is later than all earlier stamps and times of events, by this leader or a previous
-// leader, so a stamp that is ahead can't be taken back. While the clocks agree, the stamp is also
-// their time, and one time is enough: an entry of format 2. After a clock was ahead, stamps stay
-// ahead for as long, and entries also contain the real time, which dates events and decides whether
-// request ids are valid: format 3. Entries also have format 3 after a clock was set without another
-// clock to confirm it, and if not all clocks have reached their time: neither may make the state
-// machine forget requests or evidence.
+// A stamp is later than all earlier stamps and event times, across leaders, so a stamp in the
+// future can't be undone. Normally the stamp equals the current time, and the entry contains only
+// the stamp (format 2).
+//
+// After a clock has run ahead, stamps stay ahead until real time catches up. Entries then also
+// contain the real time, which dates events and validates request ids (format 3). Format 3 is also
+// used after an unconfirmed clock jump, and while a clock lags behind the entry. Neither case may
+// cause the state machine to drop request ids or evidence early.
 type EntryClock struct {
 	clocks  TimeSource
 	applied AppliedState
@@ -55,7 +54,7 @@ type EntryClock struct {
 	log     *slog.Logger
 
 	// These two fields describe the same moment: see steadyTime.
-	startTime      time.Time // the time of most clocks at the start
+	startTime      time.Time // the quorum's time at startup
 	startMonotonic time.Time // this machine's monotonic clock at the start
 
 	mu          sync.Mutex
@@ -119,7 +118,7 @@ func (c *EntryClock) noteRefusal(err error) {
 		c.log.Error("clock is wrong, refusing all writes",
 			"hint", "set the clock, for example with chrony", "error", err)
 	case !refused && c.refused:
-		c.log.Info("clock is right again, accepting writes")
+		c.log.Info("clock is correct again, accepting writes")
 	}
 	c.refused = refused
 }
@@ -134,11 +133,12 @@ func (c *EntryClock) noteStampsAhead(times EntryTimes) {
 
 	// If most clocks agree, an earlier clock was ahead. Otherwise this clock may be slow.
 	if c.clocks.Agreed() {
-		c.log.Info("newest entry has a time in the future, writing with the time of most replicas",
+		c.log.Info("last log entry has a future timestamp, using the quorum's clock",
 			"clock", times.Now, "newest_entry", times.Stamp)
 		return
 	}
-	c.log.Warn("clock is behind the newest entry; consents that end before that entry are expired",
+	c.log.Warn("clock is behind the newest entry; treating consents that end before that entry "+
+		"as expired",
 		"hint", "check the clocks of all replicas", "clock", times.Now, "newest_entry", times.Stamp)
 }
 
@@ -155,7 +155,7 @@ func (c *EntryClock) WaitForClock() {
 	}
 }
 
-// Peek returns about the times that Next would return, and changes nothing.
+// Peek returns approximately what Next would return, without side effects.
 func (c *EntryClock) Peek() (EntryTimes, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,16 +170,16 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	agreed := c.clocks.Agreed()
 	steady := c.steadyTime()
 
-	// A clock may be centuries off. Writes then go on with the best time that is left.
+	// A clock may be centuries off. Writes then fall back to the next best valid time.
 	now, found := firstValidTime(wall, steady, lastStamp)
 	if !found {
-		return EntryTimes{}, fmt.Errorf("%w: it says %s: set it", ErrWrong, wall)
+		return EntryTimes{}, fmt.Errorf("%w: %s is out of range: set the clock", ErrWrong, wall)
 	}
 	now = advancePast(now, c.lastNow)
 	now = advancePast(now, head.Now)
 
-	// Evidence that is due is removed for good. So every clock that may be right has to have
-	// reached dueBy. After a step that no other clock confirms, that includes the former clock.
+	// Expired evidence is deleted permanently, so every plausible clock must have reached dueBy.
+	// After an unconfirmed jump, that includes the clock as it ran before the jump.
 	dueBy := min(now, consent.TimeOf(c.clocks.Slowest()))
 	unconfirmedStep := !agreed && (now-steady).Abs() > maxClockStep
 	if unconfirmedStep {
@@ -189,8 +189,8 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 
 	stamp := max(now, lastStamp+1)
 	if stamp > consent.MaxTime {
-		return EntryTimes{}, fmt.Errorf("%w: the time of an entry would be %s, which is the "+
-			"latest possible time: set it", ErrWrong, stamp)
+		return EntryTimes{}, fmt.Errorf("%w: entry timestamp %s exceeds the maximum: set the clock",
+			ErrWrong, stamp)
 	}
 
 	timesDiffer := stamp > now+maxAhead || dueBy < now-maxAhead
@@ -206,7 +206,7 @@ func (c *EntryClock) steadyTime() consent.Time {
 	return consent.TimeOf(c.startTime.Add(time.Since(c.startMonotonic)))
 }
 
-// firstValidTime returns the first of some times that an entry may have.
+// firstValidTime returns the first argument that is a valid entry time.
 func firstValidTime(times ...consent.Time) (first consent.Time, found bool) {
 	for _, t := range times {
 		if t >= consent.MinTime && t <= maxStamp {

@@ -1,5 +1,5 @@
-// Package clock keeps a wrong clock from dating events and deciding checks. A Monitor compares the
-// clocks of a cluster's members. An EntryClock derives the times of log entries from that.
+// Package clock protects event timestamps and checks against a wrong system clock. A Monitor
+// compares the members' clocks, and an EntryClock uses the result to timestamp log entries.
 package clock
 
 import (
@@ -227,7 +227,7 @@ func (m *Monitor) logProblems(newest *comparison) {
 		case isWrong && !wasWrong:
 			m.log.Warn("replica's clock is wrong", "replica", id, "reason", problem)
 		case !isWrong && wasWrong:
-			m.log.Info("replica's clock is right again", "replica", id)
+			m.log.Info("replica's clock is correct again", "replica", id)
 		}
 		m.reportedWrong[id] = isWrong
 	}
@@ -242,9 +242,9 @@ func (m *Monitor) hasCompared() bool {
 	}
 }
 
-// Wait returns nil once a majority has answered, so that nothing rests on this replica's clock
-// alone. It also returns nil once waitTimeout is over since the first call, because missing clocks
-// mustn't keep a replica from answering for good.
+// Wait blocks until a quorum has responded, so that no decision depends on the local clock alone.
+// It also returns nil once waitTimeout has passed since the first call, because missing clock
+// readings mustn't block checks forever.
 func (m *Monitor) Wait(ctx context.Context) error {
 	m.waitOnce.Do(func() { m.waitStart = time.Now() })
 
@@ -252,7 +252,7 @@ func (m *Monitor) Wait(ctx context.Context) error {
 	case <-m.compared:
 	case <-time.After(waitTimeout - time.Since(m.waitStart)):
 	case <-ctx.Done():
-		return fmt.Errorf("the clocks of the other replicas aren't known yet: %w", ctx.Err())
+		return fmt.Errorf("waiting for the other replicas' clock readings: %w", ctx.Err())
 	}
 	return nil
 }
@@ -289,10 +289,10 @@ func (m *Monitor) Agreed() bool {
 // is the only voter, or before the first comparison.
 func (m *Monitor) Plausible() *consent.Clocks { return m.newest.Load().plausible }
 
-// Offset returns how far this replica's clock is certainly ahead of most voters' clocks. It is
-// negative if the clock is behind.
+// Offset returns the local clock's smallest possible offset from the quorum's time. It is negative
+// if the clock is behind.
 func (m *Monitor) Offset() time.Duration { return m.newest.Load().distance(reading{}) }
 
-// ProblemOf returns how a member's clock is wrong, as the end of a sentence about the member. It
-// returns "" if the clock is right or unknown.
+// ProblemOf describes a member's clock error, worded to follow the member's id. It returns "" if
+// the clock is correct or unknown.
 func (m *Monitor) ProblemOf(id string) string { return m.newest.Load().problems[id] }

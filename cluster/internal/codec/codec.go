@@ -1,4 +1,4 @@
-// Package codec has the parts that the formats of a replica's files share: fields and checksums.
+// Package codec provides field decoding and checksums for a replica's binary formats.
 package codec
 
 import (
@@ -12,8 +12,8 @@ const ChecksumBytes = 4
 // Castagnoli is the polynomial of all checksums.
 var Castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// AppendChecksum appends the checksum of dst from start on. number is part of the checksum but not
-// of the data: an entry under the index of another entry fails the check.
+// AppendChecksum appends the checksum of dst[start:]. The checksum also covers number, which isn't
+// stored, so that a log entry stored under the wrong index fails verification.
 func AppendChecksum(dst []byte, start int, number uint64) []byte {
 	return binary.LittleEndian.AppendUint32(dst, checksum(number, dst[start:]))
 }

@@ -25,17 +25,18 @@ const (
 type Binding struct {
 	State     State
 	ClusterID string // empty in StateNew
-	Founder   string // in StateJoining, the replica that is still founding the cluster
+	Founder   string // in StateJoining, the replica that is bootstrapping the cluster
 }
 
-// RefuseOther returns consent.ErrMembership for a replica that should be bound to another cluster.
+// RefuseOther returns the consent.ErrMembership for an attempt to bind to a second cluster.
 func (b Binding) RefuseOther(id string) error {
 	if b.Founder != "" {
-		return nodeerr.Refuse("%s is bound to cluster %s, which %s founds: if that one is lost, "+
-			"start %s with an empty data directory", id, b.ClusterID, b.Founder, id)
+		return nodeerr.Refuse("%s is already joining cluster %s, which %s is bootstrapping: if "+
+			"that replica is gone, restart %s with an empty data directory",
+			id, b.ClusterID, b.Founder, id)
 	}
-	return nodeerr.Refuse("%s belongs to cluster %s: to have it in another one, remove it there, "+
-		"and start it with an empty data directory", id, b.ClusterID)
+	return nodeerr.Refuse("%s belongs to cluster %s: to move it, remove it from that cluster and "+
+		"restart it with an empty data directory", id, b.ClusterID)
 }
 
 // encode returns the lines of FORMAT that hold the binding.
@@ -112,7 +113,7 @@ func (d *Dir) BecomeMember() error {
 }
 
 // setBinding writes a binding durably before it takes effect. After a failure it returns the same
-// error for ever: the state on disk is unknown, and a later successful sync would prove nothing.
+// error forever: the state on disk is unknown, and a later successful sync would prove nothing.
 // The caller holds d.mu.
 func (d *Dir) setBinding(to Binding) error {
 	if d.saveErr != nil {

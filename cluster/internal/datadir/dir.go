@@ -1,8 +1,8 @@
-// Package datadir owns the data directory of a replica: its lock, its layout, and the small files
-// beside the databases.
+// Package datadir manages a replica's data directory: its lock, its layout, its metadata files and
+// the pseudonym key.
 //
 // The file FORMAT has the node id, and the [Binding] of the replica to its cluster. Each change of
-// the binding is durable before it takes effect, so a replica belongs to one cluster for ever. The
+// the binding is durable before it takes effect, so a replica belongs to one cluster forever. The
 // file "starts" has a random number for each start, by which other members detect a copy of the
 // directory.
 //
@@ -39,7 +39,7 @@ const (
 	SnapshotsDir = "snapshots"     // markers and streams of snapshots, and uploaded backups
 	KeyFile      = "pseudonym.key" // the default place of the pseudonym key
 
-	// NotesFile and LastCopyFile are about the replica's cluster, and don't survive an Exchange.
+	// NotesFile and LastCopyFile are specific to a cluster, and don't survive an Exchange.
 	NotesFile    = "members.rules"
 	LastCopyFile = "DIFFERS"
 )
@@ -79,7 +79,7 @@ type Dir struct {
 	// exchanging is true while the databases are being replaced by their copies in OfflineDir.
 	exchanging bool
 
-	// Writes of small files share this lock, and Close holds it alone to set closed.
+	// writes is read-locked while a small file is written, and write-locked to set closed.
 	writes sync.RWMutex
 	closed bool
 
@@ -93,7 +93,7 @@ type Dir struct {
 func Open(fs vfs.FS, path, nodeID string) (*Dir, error) {
 	fs = durable.KeepOwner(fs, path)
 	if err := durable.MakeDir(fs, path, 0o750); err != nil {
-		return nil, fmt.Errorf("%w: creating it: %w", ErrUnusable, err)
+		return nil, fmt.Errorf("%w: creating the directory: %w", ErrUnusable, err)
 	}
 
 	lock, err := fs.Lock(fs.PathJoin(path, lockFile))
@@ -125,7 +125,7 @@ func lockError(path string, err error) error {
 	}
 }
 
-// Close unlocks the directory. Calls of other replicas may outlive it, and then write nothing.
+// Close unlocks the directory. Peer RPCs may still be running, and their writes then fail.
 func (d *Dir) Close() error {
 	d.writes.Lock()
 	defer d.writes.Unlock()
@@ -215,7 +215,7 @@ func (d *Dir) parseFormatFile(text string) error {
 	number, hasTitle := strings.CutPrefix(title, formatTitle)
 	_, numberErr := strconv.ParseUint(number, 10, 16)
 	isSupported := number == format || number == exchangeFormat
-	// A title without a number is damage, and is reported below.
+	// A title without a number indicates corruption, which is reported below.
 	if hasTitle && numberErr == nil && !isSupported {
 		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
 			"version that wrote it", ErrUnusable, d.Join(formatFile), number, format)
@@ -236,14 +236,14 @@ func (d *Dir) parseFormatFile(text string) error {
 	return nil
 }
 
-// create writes FORMAT, unless the directory has files that don't exist before the first start.
+// create writes FORMAT. It fails if the directory contains unexpected files.
 func (d *Dir) create(nodeID string) error {
 	names, err := d.fs.List(d.path)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnusable, err)
 	}
 
-	// Databases are looked for first, because their error is more exact than the next one.
+	// Check for databases first, because that error is more specific.
 	for _, name := range names {
 		if slices.Contains(databases, name) {
 			return Explain(fmt.Errorf("%s is missing, but %s exists: if you moved it, move "+
@@ -268,7 +268,7 @@ func (d *Dir) create(nodeID string) error {
 	return d.save(format, d.bound)
 }
 
-// save writes FORMAT, with the number of a format and a binding.
+// save writes FORMAT with the given format number and binding.
 func (d *Dir) save(format string, b Binding) error {
 	lines := fmt.Sprintf("%s%s\nnode: %s\n%s", formatTitle, format, d.nodeID, b.encode())
 	if err := d.WriteChecked(formatFile, lines); err != nil {
@@ -277,8 +277,8 @@ func (d *Dir) save(format string, b Binding) error {
 	return nil
 }
 
-// checksumLine returns the line that follows the other lines of a file. Without it, a flipped bit
-// in an id of FORMAT would bind the replica to another cluster, for which it would wait for ever.
+// checksumLine returns the final line of a checksummed file. Without it, a flipped bit in FORMAT
+// could make the replica wait forever for a cluster that doesn't exist.
 func checksumLine(lines string) string {
 	return fmt.Sprintf("%s%08x\n", checksumName, crc32.Checksum([]byte(lines), codec.Castagnoli))
 }

@@ -32,9 +32,9 @@ func TestFileSystemWithoutLocks(t *testing.T) {
 // disk has failed.
 func TestDiskErrorAdvice(t *testing.T) {
 	for cause, words := range map[syscall.Errno][2]string{
-		syscall.EIO:     {"the disk fails", "look at the disk"},
+		syscall.EIO:     {"disk I/O error", "check the disk"},
 		syscall.EROFS:   {"the disk is read-only", "cluster backup"},
-		syscall.ENOSPC:  {"the disk is full", "make space"},
+		syscall.ENOSPC:  {"the disk is full", "free up space"},
 		syscall.EMFILE:  {"too many open files", "LimitNOFILE"},
 		syscall.EACCES:  {"can't be used", "read and write"},
 		syscall.EISDIR:  {"is damaged", "consentd cluster restore"},

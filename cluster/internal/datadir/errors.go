@@ -19,10 +19,10 @@ import (
 var ErrUnusable = errors.New("the data directory can't be used")
 
 // repairAdvice is the advice for a damaged data directory.
-const repairAdvice = "move the data directory away, and keep its pseudonym.key. A replica of " +
-	"several is removed by 'consentd cluster remove' and starts again with an empty one, and the " +
-	"others fill it; one that is alone starts with an empty one that has that key, and " +
-	"'consentd cluster restore' brings the newest backup back"
+const repairAdvice = "move the data directory away, and keep its pseudonym.key. In a cluster, " +
+	"run 'consentd cluster remove' and restart the replica with an empty directory. For a single " +
+	"replica, start with a directory that contains only that key, and run 'consentd cluster " +
+	"restore' with the newest backup"
 
 // ErrDamaged marks the errors of a damaged data directory. Its text is the advice.
 var ErrDamaged = errors.New(repairAdvice)
@@ -32,15 +32,14 @@ func repairHint(err error) (failure, advice string) {
 	switch {
 	case nodeerr.IsAny(err, syscall.ENOSPC, syscall.EDQUOT):
 		return "the disk is full",
-			"make space and start this replica again: nothing acknowledged is lost, and a " +
-				"replica of a cluster catches up"
+			"free up space and restart this replica; no acknowledged writes are lost"
 	case nodeerr.IsAny(err, syscall.EMFILE, syscall.ENFILE):
-		return "there are too many open files",
-			"raise the limit (ulimit -n, or LimitNOFILE of the unit) and start this replica " +
-				"again: nothing acknowledged is lost"
+		return "too many open files",
+			"raise the limit (ulimit -n, or LimitNOFILE in systemd) and restart this replica; no " +
+				"acknowledged writes are lost"
 	case nodeerr.IsAny(err, syscall.EACCES, syscall.EPERM):
-		return "the data directory can't be used", "let the user that consentd runs as read and " +
-			"write all that is in it"
+		return "the data directory can't be used", "give the consentd user read and write access " +
+			"to all its files"
 	case nodeerr.IsAny(err, syscall.EROFS):
 		return "the disk is read-only",
 			"it may be failing, so first back up its data with 'consentd cluster backup FILE " +
@@ -49,9 +48,9 @@ func repairHint(err error) (failure, advice string) {
 	case nodeerr.IsAny(err, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR):
 		return "the data directory is damaged", repairAdvice
 	default:
-		return "the disk fails",
-			"look at the disk and how it is mounted, and start this replica again: nothing " +
-				"acknowledged is lost. If the disk is, replace it"
+		return "disk I/O error",
+			"check the disk and its mount, and restart this replica; no acknowledged writes are " +
+				"lost. Replace the disk if it has failed"
 	}
 }
 
@@ -61,7 +60,7 @@ func Explain(err error) error {
 	_, isFromSystem := errors.AsType[syscall.Errno](err)
 	switch {
 	case err == nil, errors.Is(err, ErrUnusable), errors.Is(err, keyfile.ErrUnusable):
-		// These errors have their advice already, and nil needs none.
+		// These errors already include advice.
 		return err
 	case errors.Is(err, store.ErrFormat):
 		// The data is intact, and another version can read it.

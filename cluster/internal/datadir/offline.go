@@ -151,14 +151,14 @@ func (d *Dir) Exchange(to Binding) error {
 	return d.finishExchange()
 }
 
-// finishExchange makes the steps of an exchange that follow the switch. OfflineDir stays intact
-// until the end, so all steps can be repeated after a crash.
+// finishExchange completes an exchange that FORMAT has committed to. OfflineDir stays intact until
+// the end, so all steps can be repeated after a crash.
 func (d *Dir) finishExchange() error {
 	if err := copyDatabases(d.fs, d.Join(OfflineDir), d.path, d.fs.Link); err != nil {
 		return err
 	}
 
-	// The mark of a last copy and the notes about members belong to the old cluster.
+	// LastCopyFile and NotesFile belong to the old cluster.
 	if err := d.fs.RemoveAll(d.Join(LastCopyFile)); err != nil {
 		return err
 	}
@@ -192,8 +192,7 @@ func (d *Dir) RemoveOffline() error {
 // CheckExists returns ErrUnusable unless a replica has used a directory. Open would create
 // a new data directory at a mistyped path.
 func CheckExists(fs vfs.FS, path string) error {
-	// The databases count too, so that a replica that has lost its formatFile gets the error of
-	// Open about that.
+	// A directory with databases but no formatFile passes, so that Open reports the missing file.
 	isOfReplica := func(name string) bool {
 		return name == formatFile || name == LogDir || name == LedgerDir
 	}
@@ -227,7 +226,7 @@ func CopyReadOnly(fs vfs.FS, path string) (string, error) {
 		return "", err
 	}
 	giveUp := func(cause error) error {
-		return errors.Join(fmt.Errorf("%w: copying it from a read-only disk to %s: %w: make "+
+		return errors.Join(fmt.Errorf("%w: copying it from a read-only disk to %s: %w: free up "+
 			"space there, or set TMPDIR to a directory on another disk", ErrUnusable, dir, cause),
 			os.RemoveAll(dir))
 	}

@@ -5,25 +5,25 @@ import (
 	"slices"
 )
 
-// LoadStarts reads the numbers of the earlier starts.
+// LoadStarts reads the ids of earlier starts.
 func (d *Dir) LoadStarts() error {
 	text, err := d.Read(startsFile)
 
 	d.startsMu.Lock()
 	defer d.startsMu.Unlock()
 
-	// A damaged file may end within a number. That rest would shift each number that AddStart adds.
+	// Drop a truncated id at the end, which would misalign all ids that AddStart appends.
 	incomplete := len(text) % startBytes
 	d.starts = []byte(text[:len(text)-incomplete])
 	return Explain(err)
 }
 
-// AddStart records the number of a start durably, after LoadStarts.
+// AddStart durably records the id of a start. LoadStarts must be called first.
 func (d *Dir) AddStart(number []byte) error {
 	d.startsMu.Lock()
 	d.starts = append(d.starts, number...)
 	if len(d.starts) > maxStarts*startBytes {
-		// The second start goes, because the first identifies the directory.
+		// Drop the second-oldest id, because the first identifies the directory.
 		d.starts = slices.Delete(d.starts, startBytes, 2*startBytes)
 	}
 	d.startsMu.Unlock()
@@ -31,10 +31,10 @@ func (d *Dir) AddStart(number []byte) error {
 	return Explain(d.Write(startsFile, string(d.starts)))
 }
 
-// FirstStart returns the number of the first start, which identifies the directory.
+// FirstStart returns the id of the first start, which identifies the directory.
 func (d *Dir) FirstStart() []byte { return d.starts[:startBytes] }
 
-// Start returns the numbers of the first and of the newest start, or nil before the first.
+// Start returns the concatenated ids of the first and the latest start, or nil if there is none.
 func (d *Dir) Start() []byte {
 	d.startsMu.Lock()
 	defer d.startsMu.Unlock()
@@ -44,8 +44,8 @@ func (d *Dir) Start() []byte {
 	return slices.Concat(d.FirstStart(), d.starts[len(d.starts)-startBytes:])
 }
 
-// Lacks reports whether another replica remembers a start of this directory that it doesn't have.
-// The remembered value is a result of Start.
+// Lacks reports whether a start that a peer remembers is missing from this directory's history.
+// remembered is an earlier result of Start.
 func (d *Dir) Lacks(remembered []byte) bool {
 	// A start of a former directory with the same node id says nothing about this directory.
 	newest, isOfThisDir := bytes.CutPrefix(remembered, d.FirstStart())

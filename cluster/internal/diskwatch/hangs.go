@@ -17,7 +17,7 @@ func ReportHangs(
 	hangs := hangingDisk{operations: map[string]hangingOperation{}}
 	watched, closer := vfs.WithDiskHealthChecks(fs, stall, nil, func(slow vfs.DiskSlowInfo) {
 		if hangs.confirm(slow) {
-			report(fmt.Errorf("the disk hangs: %s of %s has taken %s so far", slow.OpType,
+			report(fmt.Errorf("disk stalled: %s of %s has taken %s so far", slow.OpType,
 				slow.Path, slow.Duration.Round(time.Second)))
 		}
 	})
@@ -35,7 +35,7 @@ type hangingDisk struct {
 // hangingOperation has the times of an operation's start, and of Pebble's first report about it.
 type hangingOperation struct{ started, reported time.Time }
 
-// hangConfirmation is the time between two reports of an operation that hangs.
+// hangConfirmation is the minimum time between the two reports that confirm a hang.
 const hangConfirmation = time.Second
 
 // confirm records Pebble's report of a slow operation, and reports whether the operation hangs.

@@ -6,8 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// CountBytes returns a file system that adds to bytes what is read from opened files, and written
-// to created files.
+// CountBytes returns a file system that adds the size of each read and write to bytes.
 func CountBytes(fs vfs.FS, bytes *atomic.Uint64) vfs.FS { return meteredFS{FS: fs, bytes: bytes} }
 
 // meteredFS implements CountBytes.

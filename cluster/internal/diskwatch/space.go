@@ -28,7 +28,7 @@ import (
 // that blocking events, compactions or the next start have room. It is created again when there is
 // enough space.
 //
-// The zero Space has no limit. Only Check isn't safe for concurrent use.
+// The zero Space has no limit. All methods except Check are safe for concurrent use.
 type Space struct {
 	fs            vfs.FS
 	dir           string
@@ -50,8 +50,8 @@ const CheckInterval = time.Second
 
 const (
 	ballastFile      = "ballast"
-	ballastShare     = 4 // the ballast is this fraction of the floor
-	blockingShare    = 4 // blockingFloor is this fraction of the floor, up to the maximum
+	ballastShare     = 4 // the ballast is floor/ballastShare
+	blockingShare    = 4 // blockingFloor is floor/blockingShare, up to maxBlockingFloor
 	maxBlockingFloor = 64 << 20
 )
 
@@ -83,7 +83,7 @@ func (s *Space) Check() error {
 		return err
 	}
 
-	// A deleted ballast has made space. With the old measurement, blocking events would be refused.
+	// Measure again after deleting the ballast, or blocking events would be rejected needlessly.
 	adjusted, ballastErr := s.adjustBallast(free)
 	if adjusted {
 		free, err = s.measure()
@@ -96,7 +96,7 @@ func (s *Space) Check() error {
 	return ballastErr
 }
 
-// publish sets the flags by which writes are refused, and logs if they change.
+// publish updates the full and exhausted flags, and logs any change.
 func (s *Space) publish(free uint64) {
 	s.free.Store(int64(min(free, math.MaxInt64)))
 	full := free < s.floor
@@ -144,8 +144,8 @@ func (s *Space) Floor() uint64 { return s.floor }
 // BlockingFloor returns the free bytes below which the disk is exhausted.
 func (s *Space) BlockingFloor() uint64 { return s.blockingFloor }
 
-// NoSuccessor returns why no other replica can take over from this full disk, or nil if that isn't
-// known. Check forgets the reason when the disk becomes exhausted.
+// NoSuccessor returns why no other replica can take over leadership, or nil if unknown. Check
+// clears the reason when the disk becomes exhausted.
 func (s *Space) NoSuccessor() *string { return s.noSuccessor.Load() }
 
 // SetNoSuccessor replaces the result of NoSuccessor, and returns the previous result.

@@ -11,21 +11,21 @@ import (
 )
 
 // ErrNotLeading is the cause of a failed request that only the leader can answer.
-var ErrNotLeading = errors.New("this replica doesn't lead the cluster")
+var ErrNotLeading = errors.New("this replica isn't the leader")
 
-// Leadership is this replica's leadership in one Raft term. It starts when the replica has applied
-// its own term start.
+// Leadership is this replica's leadership in one Raft term. It begins once the replica has applied
+// its TermStart command.
 type Leadership struct {
 	Term  uint64
 	Since time.Time
 }
 
-// Epoch is the current leader as known to this replica, until that changes. With neither
-// local nor remote set there is no leader: an election is running, or this replica has won one and
-// hasn't started its term yet.
+// Epoch is a period in which the known leader doesn't change. If neither local nor remote is set,
+// there is no leader: an election is running, or this replica has won it and hasn't started its
+// term yet.
 type Epoch struct {
 	local   *Leadership   // set while this replica leads
-	remote  raftconf.Peer // the other replica that leads, if it has an id
+	remote  raftconf.Peer // set while another replica leads
 	closing bool          // the node is being closed
 	period  async.Period
 
@@ -63,8 +63,8 @@ func (e *Epoch) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 // new leader's notes are always fetched anew.
 func (e *Epoch) NotesAsOf() *time.Time { return e.notesAsOf.Load() }
 
-// SetNotesAsOf records that this replica has the notes that the epoch's leader had at a time. If
-// this replica leads, they are the notes of a quorum.
+// SetNotesAsOf records when this replica last fetched the leader's notes about stopped members. On
+// the leader, it records when the notes of a quorum were fetched.
 func (e *Epoch) SetNotesAsOf(at time.Time) { e.notesAsOf.Store(&at) }
 
 // MinBackoff and MaxBackoff limit the pause before the retry of a request that no leader executed.

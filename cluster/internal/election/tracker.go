@@ -38,9 +38,9 @@ type Tracker struct {
 	changes      atomic.Uint64         // the number of epochs with a leader
 }
 
-// Replica is the replica of a Tracker.
+// Replica is the interface that a Tracker needs from the local replica.
 type Replica interface {
-	// OtherLeader returns the other replica that Raft takes for the leader, or the zero Peer.
+	// OtherLeader returns Raft's leader if that is another replica, or else the zero Peer.
 	OtherLeader() raftconf.Peer
 	// StartTerm applies the first command of the term that this replica was elected for.
 	StartTerm(context.Context) (term uint64, err error)
@@ -69,8 +69,8 @@ func NewTracker(
 	return t
 }
 
-// Observe has Raft signal each change of its leader. Raft may drop a signal while an earlier signal
-// is waiting, because Run then asks for the current leader anyway.
+// Observe subscribes to Raft's leader changes. A signal may be dropped while another is pending,
+// which is safe because Run reads the current leader anyway.
 func (t *Tracker) Observe(r *raft.Raft) {
 	isAboutLeader := func(observation *raft.Observation) bool {
 		_, ok := observation.Data.(raft.LeaderObservation)
@@ -144,7 +144,7 @@ func (t *Tracker) Run(ctx context.Context) {
 			notification++
 			lead = nil
 			if isElected {
-				number := notification // the variable changes later
+				number := notification // copied for the goroutine
 				t.starts.Go(func() { t.beginTerm(ctx, number, started) })
 			}
 
@@ -195,9 +195,9 @@ const termStartRetry = 50 * time.Millisecond
 // termStartTimeout is how long a leader may take to start its term. Writes wait for it.
 const termStartTimeout = 10 * time.Second
 
-// beginTerm starts this replica's term and sends the outcome to started. Raft sends no new
-// notification when the clock is set, or when a leadership transfer fails that was requested before
-// the term had started. So the term start is retried until then, or until another replica leads.
+// beginTerm starts this replica's term and sends the result to started. It retries while the clock
+// is wrong or a leadership transfer is in progress, because Raft sends no new notification when
+// either condition ends.
 func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<- termStart) {
 	starting, finish := context.WithCancel(ctx)
 	defer finish()
@@ -223,8 +223,8 @@ func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<
 func (t *Tracker) resignWhileLate(starting context.Context) {
 	for pause.For(starting, termStartTimeout) == nil {
 		if err := t.replica.Resign(); err != nil {
-			t.log.Warn("elected, but failed to start the term and to transfer leadership; "+
-				"writes fail", "error", err)
+			t.log.Warn("failed to start the term or transfer leadership, writes are unavailable",
+				"error", err)
 		} else {
 			t.log.Warn("elected, but failed to start the term; transferred leadership")
 		}

@@ -18,7 +18,7 @@ import (
 type FSOptions struct {
 	Space  interface{ IsFull() bool } // the free space of the disk
 	Exit   func()                     // ends the process
-	OnSync func(took time.Duration)   // is called after each sync; may be nil
+	OnSync func(took time.Duration)   // called after each sync; may be nil
 }
 
 // Wrap returns a file system for a database. It keeps disk errors away from Pebble, which
@@ -65,7 +65,7 @@ func (s *guardedFS) checkRead(operation, path string, err error) error {
 	return err
 }
 
-// isHarmless reports whether a result is one that a healthy disk gives too.
+// isHarmless reports whether err can also occur on a healthy disk.
 func isHarmless(err error) bool {
 	return nodeerr.IsAny(err, nil, io.EOF, fs.ErrNotExist, fs.ErrExist, fs.ErrClosed,
 		vfs.ErrUnsupported)
@@ -123,7 +123,7 @@ func (s *guardedFS) Rename(from, to string) error {
 }
 
 func (s *guardedFS) MkdirAll(name string, mode os.FileMode) error {
-	return s.checkWrite("making", name, s.FS.MkdirAll(name, mode))
+	return s.checkWrite("creating", name, s.FS.MkdirAll(name, mode))
 }
 
 func (s *guardedFS) List(name string) ([]string, error) {
@@ -133,10 +133,10 @@ func (s *guardedFS) List(name string) ([]string, error) {
 
 func (s *guardedFS) Stat(name string) (vfs.FileInfo, error) {
 	info, err := s.FS.Stat(name)
-	return info, s.checkRead("looking at", name, err)
+	return info, s.checkRead("stat", name, err)
 }
 
-// wrap returns a file whose errors are checked too, or nil for the nil of a failed opening.
+// wrap returns a file that checks its errors. It returns nil if f is nil.
 func (s *guardedFS) wrap(f vfs.File, name string) vfs.File {
 	if f == nil {
 		return nil
@@ -151,8 +151,8 @@ type guardedFile struct {
 	name string
 }
 
-// fullReserve is how much Pebble reserves for a log while the disk is nearly full. If another
-// program takes the rest, writes go on until the ballast is given up.
+// fullReserve is how much Pebble preallocates for a WAL on a nearly full disk. If another program
+// fills the disk, this space lets writes continue until the ballast is deleted.
 const fullReserve = 1 << 20
 
 // Preallocate implements vfs.File. On a nearly full disk it reserves less: Pebble asks for 18 MB

@@ -24,8 +24,8 @@ type Guard struct {
 	limiter *logs.Limiter
 }
 
-// New returns a guard that calls stop once, with the first fatal error. stop has to end all
-// answers, and may tell the other replicas.
+// New returns a guard that calls stop once, with the first fatal error. stop must prevent any
+// further answers, and may notify the other replicas.
 func New(log *slog.Logger, stop func(error)) *Guard {
 	return &Guard{
 		log: log, stop: stop, stopped: make(chan struct{}), fatal: make(chan error, 1),

@@ -2,9 +2,9 @@
 // member that runs out of memory during a restore does so again at each start, because it replays
 // the pieces from its log. So the decision comes before the first piece is proposed.
 //
-// Until the last step, a member holds the restored state beside its current one. In memory, these
-// are the restored records and the buffers of a second ledger. On disk, these are the second ledger
-// and the pieces in the log.
+// Until the last step, a member holds both the restored and the current state. It needs memory for
+// the restored records and a second ledger's buffers, and disk space for that ledger and the pieces
+// in the log.
 package fit
 
 import (
@@ -22,8 +22,8 @@ const (
 	minWorkingMemory = 16 << 20
 	maxWorkingMemory = 192 << 20
 
-	// remedyMargin is added to a recommended limit, with a tenth of that limit. The usage varies
-	// between attempts, and the heap takes more under a higher limit.
+	// remedyMargin, plus 10 %, is added to a recommended memory limit. Usage varies between
+	// attempts, and the heap grows larger under a higher limit.
 	remedyMargin = 128 << 20
 
 	// maxWorkingDisk is for write-ahead logs, and for the input of running compactions.
@@ -61,7 +61,7 @@ type Member struct {
 }
 
 // Check returns nil if a restore fits every member. Otherwise it returns a consent.ErrStorageFull
-// that names each member that lacks something, the sizes and the remedy.
+// that lists each shortage and its remedy.
 func Check(restore Restore, members []Member) error {
 	var faults []string
 	for _, member := range members {
@@ -77,7 +77,8 @@ func Check(restore Restore, members []Member) error {
 		return nil
 	}
 	return apierrors.WithText(consent.ErrStorageFull,
-		"the restore doesn't fit, and has changed nothing. "+strings.Join(faults, ". "))
+		"not enough memory or disk space for the restore; nothing was "+
+			"changed. "+strings.Join(faults, ". "))
 }
 
 // Headroom returns the free memory that a member with a memory limit needs for the restore.
@@ -92,7 +93,7 @@ func (r Restore) disk() int64 {
 	return r.Ledger + pieces + min(r.Stream, maxWorkingDisk)
 }
 
-// memoryShortage returns a sentence about a member that lacks memory, or "".
+// memoryShortage describes a member's lack of memory, or returns "" if it has enough.
 func (r Restore) memoryShortage(m Member) string {
 	peak := m.MemoryUsed + r.memory()
 	if m.MemoryLimit <= 0 || peak <= usableMemory(m.MemoryLimit) {
@@ -120,7 +121,7 @@ func (r Restore) memoryShortage(m Member) string {
 // usableMemory returns the part of a limit that a member may use during a restore.
 func usableMemory(limit int64) int64 { return limit - memlimit.Reserve(limit)/reserveShare }
 
-// diskShortage returns a sentence about a member that lacks disk space, or "".
+// diskShortage describes a member's lack of disk space, or returns "" if it has enough.
 func (r Restore) diskShortage(m Member) string {
 	missing := r.disk() + m.DiskFloor - m.DiskFree
 	if !m.DiskKnown || missing <= 0 {
@@ -131,7 +132,7 @@ func (r Restore) diskShortage(m Member) string {
 		mebibytes(m.DiskFree), mebibytes(m.DiskFloor), mebibytes(missing))
 }
 
-// amount returns the text of an estimate.
+// amount formats an estimated size.
 func (r Restore) amount(bytes int64) string {
 	if r.IsLowerBound {
 		return "at least " + mebibytes(bytes)
@@ -139,5 +140,5 @@ func (r Restore) amount(bytes int64) string {
 	return "about " + mebibytes(bytes)
 }
 
-// mebibytes rounds up, so that a remedy suffices.
+// mebibytes formats a size, rounded up so that a recommended size is sufficient.
 func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", (bytes+1<<20-1)>>20) }

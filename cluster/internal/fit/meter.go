@@ -18,7 +18,7 @@ const (
 type Meter struct {
 	stream     int64 // the length so far
 	sampled    int64 // the length of the blocks that were compressed
-	compressed int64 // their length afterwards
+	compressed int64 // their length after compression
 
 	block   []byte // the incomplete sample
 	scratch []byte

@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// interval is the leader's work between two waits. It bounds the lag of a follower, and spares
-	// the leader a round trip for each entry.
+	// interval is how long the leader works between waits. It bounds follower lag without a round
+	// trip for each entry.
 	interval = 200 * time.Millisecond
 
-	// maxWait limits one wait. A follower that applies nothing in that time is ignored for the
-	// time of exemption, so it takes at most a sixth of the leader's time.
+	// maxWait limits one wait. A follower that applies nothing in that time is skipped for the
+	// duration exemption, so it costs at most a sixth of the leader's time.
 	maxWait   = 2 * time.Second
 	exemption = 10 * time.Second
 
@@ -44,8 +44,8 @@ func NewThrottle[F comparable](cluster Cluster[F]) *Throttle[F] {
 	return &Throttle[F]{cluster: cluster, waitedAt: time.Now(), exemptUntil: map[F]time.Time{}}
 }
 
-// Wait is called after each entry. Now and then it waits until the followers have applied the log
-// up to an index. It doesn't wait for a follower that can't be asked.
+// Wait is called after each entry. Once per interval, it waits until the followers have applied
+// index. It skips unreachable followers.
 func (t *Throttle[F]) Wait(ctx context.Context, index uint64) {
 	if time.Since(t.waitedAt) < interval {
 		return
@@ -71,7 +71,7 @@ func (t *Throttle[F]) Wait(ctx context.Context, index uint64) {
 	}
 }
 
-// waitFor waits for one follower, and reports whether the context has ended without its progress.
+// waitFor waits for one follower, and reports whether it timed out without any progress.
 func (t *Throttle[F]) waitFor(ctx context.Context, follower F, index uint64) (isStalled bool) {
 	first, err := t.cluster.Applied(ctx, follower)
 

@@ -47,8 +47,8 @@ func Create(path string) error {
 func Read(path string, log *slog.Logger) (key [16]byte, err error) {
 	text, err := os.ReadFile(path) //nolint:gosec // the operator names the file
 	if err != nil {
-		return key, fmt.Errorf("%w: %w: make it readable for the user of consentd, or copy it "+
-			"from another replica or from your safe copy", ErrUnusable, err)
+		return key, fmt.Errorf("%w: %w: make it readable by the consentd user, or copy it from "+
+			"another replica or from your key backup", ErrUnusable, err)
 	}
 
 	// A file that other users can read is no error, because orchestrators mount secrets like this.
@@ -75,7 +75,7 @@ func Parse(path, text string) (key [16]byte, err error) {
 		return [16]byte(raw), nil
 	}
 	return key, fmt.Errorf("%w: %s has no line of 32 hexadecimal digits: copy it from another "+
-		"replica or from your safe copy", ErrUnusable, path)
+		"replica or from your key backup", ErrUnusable, path)
 }
 
 // writeTo writes a key to a new file, or to a stream such as /dev/stdout.

@@ -5,8 +5,8 @@
 // [SpaceHandover] moves it away from a full disk. All three act on the leader only. The [RulesGate]
 // keeps commands out of the log that a member couldn't apply.
 //
-// The packages below this one know the members: health evaluates their reports, membernotes
-// remembers them while they are down, and bootstrap makes a new replica one of them.
+// Subpackages track the members: health evaluates their reports, membernotes persists their last
+// known state, and bootstrap adds a new replica to a cluster.
 package membership
 
 import (
@@ -54,7 +54,7 @@ type Replica interface {
 	Health(context.Context) health.Cluster
 	// StaysLearner reports whether a member isn't to be promoted.
 	StaysLearner(id string) bool
-	// SetMember executes a command about a member, as the leader.
+	// SetMember commits a member's settings. This replica must be the leader.
 	SetMember(context.Context, store.MemberCommand) error
 	// Unresponsive reports whether a member doesn't answer Raft.
 	Unresponsive(id string) bool
@@ -64,7 +64,7 @@ type Replica interface {
 	MovedAddress(raftconf.Peer) string
 	// TransferTo makes another voter the leader.
 	TransferTo(raftconf.Peer) error
-	// ProbeDisks has all disks store an entry.
+	// ProbeDisks proposes an empty entry, so that every member measures its sync time.
 	ProbeDisks()
 }
 
@@ -106,7 +106,7 @@ func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRe
 		id := request.GetNodeId()
 		target := all.Find(id)
 
-		// These changes need no member with the id.
+		// These changes don't require id to be a current member.
 		switch kind {
 		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD:
 			return c.add(ctx, all, request)
@@ -134,7 +134,7 @@ func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRe
 		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_DEMOTE:
 			return c.demote(ctx, all, target)
 		default:
-			return nodeerr.Refuse("%s, which leads, doesn't know the change %s: upgrade it first",
+			return nodeerr.Refuse("leader %s doesn't support the change %s: upgrade it first",
 				c.self,
 				kind)
 		}
@@ -148,7 +148,7 @@ func (c *Changer) remove(
 ) error {
 	id := request.GetNodeId()
 	if !request.GetGoneForGood() {
-		// The removal forgets a last copy, so the operator has to say that its data is lost.
+		// Removing the last copy of some writes loses them, so the operator must confirm it.
 		if err := c.notes.CheckLastCopy(id); err != nil {
 			return err
 		}
@@ -197,7 +197,7 @@ func (c *Changer) exclusively(ctx context.Context, change func(*health.Cluster) 
 	case c.changing <- struct{}{}:
 		defer func() { <-c.changing }()
 	case <-ctx.Done():
-		return nodeerr.Refuse("another change is still being made: try again when it is done")
+		return nodeerr.Refuse("another membership change is in progress: try again later")
 	}
 
 	all := c.waitHealthy(ctx)
@@ -229,7 +229,7 @@ func (c *Changer) add(
 		return err
 	}
 
-	// A retry, or a learner that returns empty at its address, changes nothing.
+	// Nothing changes for a retry, or for a learner that rejoins without data at the same address.
 	if existing != nil && existing.Address == address {
 		return nil
 	}
@@ -257,14 +257,14 @@ func (c *Changer) add(
 func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershipRequest) error {
 	id := request.GetNodeId()
 	if !peernet.ValidNodeID(id) || request.GetAddress() == "" {
-		return nodeerr.Refuse("a member needs an id of 1 to 64 letters, digits, dots, hyphens and "+
-			"underscores, and an address; not %q at %q", id, request.GetAddress())
+		return nodeerr.Refuse("invalid member %q at %q: expected an address and an id of 1 to 64 "+
+			"letters, digits, dots, hyphens or underscores", id, request.GetAddress())
 	}
 
 	hasNoData := !request.GetBound() // its data directory is new, or was emptied
 	if err := checkAdd(existing, request); err != nil {
-		// checkAdd refuses the id of a silent member only for an emptied voter. If the member
-		// answers, it hasn't stopped, and another replica has claimed its id.
+		// For an unreachable member, checkAdd rejects only a voter that has lost its data. If the
+		// member responds, it is still running, and another replica has claimed its id.
 		if existing != nil && existing.Report == nil && hasNoData {
 			c.notes.NoteEmptiedVoter(id)
 		}
@@ -297,8 +297,8 @@ func (c *Changer) freeAddress(
 	// A new replica can't be called before it is in the cluster, so nothing would show that the
 	// holder has left the address.
 	if all.Find(claimant.ID) == nil || !c.replica.AnswersAt(ctx, claimant) {
-		return nodeerr.Refuse("%s is the address of %s: give each replica its own --advertise, or "+
-			"remove %s if this one takes its place", address, holder.ID, holder.ID)
+		return nodeerr.Refuse("%s is the address of %s: give each replica its own --advertise, "+
+			"or remove %s if this replica replaces it", address, holder.ID, holder.ID)
 	}
 
 	moved := raftconf.Peer{ID: holder.ID, Address: c.replica.MovedAddress(holder)}
@@ -313,13 +313,13 @@ func (c *Changer) setAddress(ctx context.Context, description string, replica ra
 	return c.waitRaft(ctx, description, addition.Error)
 }
 
-// releaseVoter returns nil if the remaining voters can go on without a member. If the member is
-// this replica, releaseVoter transfers leadership first and returns ErrTransferred.
+// releaseVoter returns nil if the remaining voters keep a quorum without a member. If the member is
+// this replica, it transfers leadership first and returns ErrTransferred.
 func (c *Changer) releaseVoter(
 	ctx context.Context, all *health.Cluster, target *health.Member,
 ) error {
 	if !target.Voter {
-		return nil // a learner belongs to no majority, and never leads
+		return nil // a learner doesn't count toward the quorum, and never leads
 	}
 	if err := health.CheckVoters(all.Voters(target.ID)); err != nil {
 		return err
@@ -342,8 +342,8 @@ func (c *Changer) promote(ctx context.Context, all *health.Cluster, target *heal
 	}
 
 	if target.Unhealthy != "" {
-		return nodeerr.Refuse("%s %s: a voter has to be healthy and to have caught up; wait, and "+
-			"look at the cluster's status", target.ID, target.Unhealthy)
+		return nodeerr.Refuse("%s %s: wait until 'consentd cluster status' shows it as healthy "+
+			"and caught up", target.ID, target.Unhealthy)
 	}
 	if err := health.CheckVoters(append(all.Voters(), *target)); err != nil {
 		return err
@@ -392,10 +392,11 @@ func (c *Changer) Transfer(ctx context.Context, to *health.Member) error {
 		return nodeerr.Refuse("%s %s: only a healthy voter can lead", to.ID, to.Unhealthy)
 	case c.replica.Unresponsive(to.ID):
 		// Raft would refuse writes until the transfer times out.
-		return nodeerr.Refuse("%s doesn't answer Raft: only a healthy voter can lead", to.ID)
+		return nodeerr.Refuse("%s isn't responding to Raft requests: only a healthy voter can lead",
+			to.ID)
 	}
 
-	return c.waitRaft(ctx, "handing leadership over to "+to.ID, func() error {
+	return c.waitRaft(ctx, "transferring leadership to "+to.ID, func() error {
 		return c.replica.TransferTo(to.Peer)
 	})
 }
@@ -408,7 +409,7 @@ func (c *Changer) setLearnerPreference(ctx context.Context, id string, staysLear
 
 	command := store.MemberCommand{ID: id, StaysLearner: staysLearner}
 	if err := c.replica.SetMember(ctx, command); err != nil {
-		return nodeerr.Refuse("it couldn't be recorded whether %s stays a learner (%w): try again",
+		return nodeerr.Refuse("failed to record whether %s stays a learner (%w): try again",
 			id, err)
 	}
 	return nil
@@ -418,10 +419,10 @@ func (c *Changer) setLearnerPreference(ctx context.Context, id string, staysLear
 func (c *Changer) waitRaft(ctx context.Context, description string, wait func() error) error {
 	err := async.Wait(ctx, wait)
 	if err == nil {
-		c.log.Info("changed the members", "change", description)
+		c.log.Info("membership changed", "change", description)
 		return nil
 	}
-	c.log.Warn("failed to change the members", "change", description, "error", err)
+	c.log.Warn("membership change failed", "change", description, "error", err)
 
 	switch {
 	case nodeerr.IsAny(err, raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress):
@@ -429,11 +430,11 @@ func (c *Changer) waitRaft(ctx context.Context, description string, wait func() 
 		return fmt.Errorf("%w (%s: %w)", consent.ErrNoLeader, description, err)
 	case nodeerr.IsAny(err, raft.ErrLeadershipLost, raft.ErrRaftShutdown), ctx.Err() != nil:
 		// The change may be in the log, and may still be committed.
-		return nodeerr.Refuse("%s may or may not have happened (%w): look at the cluster's status",
+		return nodeerr.Refuse("%s may or may not have happened (%w): check 'consentd cluster "+
+			"status'",
 			description, err)
 	default:
-		return nodeerr.Refuse("%s failed (%w): try again, and look at the leader's log if it "+
-			"fails again",
+		return nodeerr.Refuse("%s failed (%w): try again, or check the leader's log",
 			description, err)
 	}
 }
@@ -466,13 +467,13 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 		// The request comes from the running member itself.
 		return nil
 	case existing.Report != nil:
-		return nodeerr.Refuse("two replicas call themselves %s: the one at %s belongs to the "+
-			"cluster, so give the one at %s another node id", existing.ID, existing.Address,
+		return nodeerr.Refuse("duplicate node id %s: the member at %s already uses it, so give "+
+			"the replica at %s another --node-id", existing.ID, existing.Address,
 			add.GetAddress())
 	case existing.Voter && !add.GetBound():
-		return nodeerr.Refuse("%s is a voter, and the replica at %s that calls itself so has an "+
-			"empty data directory. If the data of %s is lost, run 'consentd cluster remove %s' on "+
-			"another replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
+		return nodeerr.Refuse("%s is a voter, but was started at %s with an empty data "+
+			"directory. If the data of %s is lost, run 'consentd cluster remove %s' on another "+
+			"replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
 			existing.ID)
 	default:
 		// The member doesn't answer at its known address. It has moved, or is a learner.

@@ -349,12 +349,12 @@ func TestMembershipRefusals(t *testing.T) {
 		{"a learner that trails in company", 3, "PROMOTE", "l1", behind, consent.ErrMembership,
 			"l1 trails the leader by 5000 entries: a voter has"},
 		{"a dead learner", 1, "PROMOTE", "l1", dead, consent.ErrMembership,
-			"l1 can't be asked (connection refused)"},
+			"l1 failed to report its status (connection refused)"},
 		{"a stranger", 1, "REMOVE", "n9", nil, consent.ErrUnknownMember,
 			`the members are l1, n1, not "n9"`},
 		{"a strange learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `not "n9"`},
-		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "a member needs an id"},
-		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't know the change"},
+		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "invalid member"},
+		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't support the change"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -449,7 +449,7 @@ func TestOneChangeAtATime(t *testing.T) {
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: "n2", Address: "n2:7444",
 		}
 		if err := leader.Change(ctx, add); !errors.Is(err, consent.ErrMembership) ||
-			!strings.Contains(err.Error(), "another change") {
+			!strings.Contains(err.Error(), "another membership change") {
 			t.Errorf("got %v, want a refusal because of another change", err)
 		}
 		<-leader.changing

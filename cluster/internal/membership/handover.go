@@ -44,8 +44,8 @@ func NewSpaceHandover(c *Changer, space *diskwatch.Space) *SpaceHandover {
 	return &SpaceHandover{changer: c, space: space}
 }
 
-// passOnInterval is the minimum time between two attempts of a voter that can't take blocking
-// events to transfer its leadership to another one without space.
+// passOnInterval limits how often a leader with an exhausted disk tries to transfer leadership to a
+// voter whose disk is nearly full too.
 const passOnInterval = 5 * time.Minute
 
 // Check transfers leadership if this replica leads with a nearly full disk. It is called
@@ -68,12 +68,12 @@ func (h *SpaceHandover) handOver(ctx context.Context) {
 
 	h.fullSince = cmp.Or(h.fullSince, time.Now())
 	if !h.cooldown.over() {
-		h.keepLeading(errors.New("it transferred leadership a moment ago, and became leader again"))
+		h.keepLeading(errors.New("this replica was reelected right after transferring leadership"))
 		return
 	}
 
 	all := c.replica.Health(ctx)
-	next, _ := all.Successor() // its error has advice for membership changes, and doesn't fit
+	next, _ := all.Successor() // the error's advice applies only to membership changes
 	if next == nil && h.mayPassOn() {
 		h.passedOn = time.Now()
 		all = c.waitHealthy(ctx) // the next voter may need a moment after an election
@@ -130,13 +130,13 @@ type slowDiskHandover struct {
 	cooldown cooldown
 }
 
-// slowDiskChecks is how many consecutive checks have to find the leader's disk slow. The checks are
-// a second apart, and each has an entry stored. A disk is rated by the median of its last syncs,
-// which is low again after three fast syncs. So a short hiccup doesn't change the leader.
+// slowDiskChecks is how many consecutive checks must find the leader's disk slow. Checks are a
+// second apart, and each writes an entry. A disk is rated by the median of its recent syncs, which
+// recovers after three fast syncs, so a brief stall doesn't change the leader.
 const slowDiskChecks = 4
 
-// check is called on the leader with the health of all members. While any disk is slow, it has an
-// entry stored: without writes, the measurements would stay as they are.
+// check is called on the leader with the health of all members. While any disk is slow, it writes
+// an empty entry, because sync times are only measured on writes.
 func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
 	hasSlowDisk := func(m health.Member) bool { return all.SlowDisk(&m) != "" }
 	if slices.ContainsFunc(all.Members, hasSlowDisk) {
@@ -186,7 +186,7 @@ const minCooldown, maxCooldown = time.Second, time.Minute
 func (c *cooldown) over() bool {
 	since := time.Since(c.last)
 	if since > maxCooldown {
-		c.wait = 0 // a quiet period ends the doubling
+		c.wait = 0 // a quiet period resets the backoff
 	}
 	return since >= c.wait
 }

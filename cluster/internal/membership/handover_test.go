@@ -82,7 +82,8 @@ func TestSpaceHandoverCooldown(t *testing.T) {
 		if now := c.leader(); now != leader {
 			t.Fatalf("%s leads, and %s had handed over a moment before", now.self, leader.self)
 		}
-		if stuck := space.NoSuccessor(); stuck == nil || !strings.Contains(*stuck, "a moment ago") {
+		if stuck := space.NoSuccessor(); stuck == nil || !strings.Contains(*stuck, "was "+
+			"reelected") {
 			t.Errorf("writes are refused because %v", stuck)
 		}
 

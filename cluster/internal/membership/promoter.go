@@ -25,8 +25,8 @@ type Promoter struct {
 	failuresTolerated atomic.Int64
 	whyNoSpace        atomic.Pointer[string]
 
-	// unhealthy maps the ids of unhealthy members to the time since which they are so, in seconds
-	// since 1970. The map is nil while this replica doesn't lead.
+	// unhealthy maps member ids to the Unix time at which they became unhealthy. It is nil unless
+	// this replica leads.
 	unhealthy atomic.Pointer[map[string]int64]
 }
 
@@ -74,8 +74,8 @@ func (p *Promoter) FailuresTolerated() int { return int(p.failuresTolerated.Load
 // WhyNoSpace returns why no majority of the voters had disk space at the last check, or nil.
 func (p *Promoter) WhyNoSpace() *string { return p.whyNoSpace.Load() }
 
-// UnhealthySince returns since when each unhealthy member is so, in seconds since 1970. It is nil
-// if this replica doesn't lead. The caller must not change the map.
+// UnhealthySince returns the Unix time at which each member became unhealthy. It is nil unless this
+// replica leads. The caller must not modify the map.
 func (p *Promoter) UnhealthySince() map[string]int64 { return *p.unhealthy.Load() }
 
 // check returns the healthy learners that may vote. It promotes a learner that was healthy in the
@@ -109,7 +109,7 @@ func (p *Promoter) publish(all *health.Cluster) {
 	p.failuresTolerated.Store(int64(all.FailuresTolerated()))
 	p.whyNoSpace.Store(all.WhyNoSpace())
 
-	// A member keeps its time while it stays unhealthy, and loses it as soon as it is healthy.
+	// Keep the original timestamp for as long as a member stays unhealthy.
 	before := *p.unhealthy.Load()
 	since := map[string]int64{}
 	for _, m := range all.Members {
@@ -120,7 +120,7 @@ func (p *Promoter) publish(all *health.Cluster) {
 	p.unhealthy.Store(&since)
 }
 
-// clear stores the results of a replica that doesn't lead.
+// clear resets the published results when this replica isn't the leader.
 func (p *Promoter) clear() {
 	p.failuresTolerated.Store(-1)
 	p.whyNoSpace.Store(nil)

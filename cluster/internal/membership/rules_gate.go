@@ -18,7 +18,7 @@ import (
 // that. A member that holds the upgrade counts as an older member: see UpgradeHold.
 type RulesGate struct {
 	self    string
-	hold    *UpgradeHold // has the rules that this replica knows and accepts
+	hold    *UpgradeHold // provides the rules that this replica supports and accepts
 	members Configuration
 	notes   *membernotes.Notes // the last reports of the members
 }
@@ -40,7 +40,7 @@ func NewRulesGate(
 // Otherwise it returns consent.ErrUpgrade with the members that can't.
 func (g *RulesGate) Allow(rules consent.Rules) error {
 	if rules <= consent.OldestRules {
-		return nil // a replica doesn't start beside an older member
+		return nil // a replica refuses to start while an older member is running
 	}
 	if rules > g.hold.known {
 		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.self)
@@ -58,12 +58,12 @@ func (g *RulesGate) Allow(rules consent.Rules) error {
 	if len(older) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: %s: upgrade these replicas, or remove those that are gone for good",
+	return fmt.Errorf("%w: %s: upgrade these replicas, or remove any that are permanently lost",
 		consent.ErrUpgrade, strings.Join(older, "; "))
 }
 
-// Holders returns the members that hold upgrades by their last reports, sorted, and whether they
-// hold one at present.
+// Holders returns the sorted ids of the members that run with --hold-upgrade, and whether an
+// upgrade is currently held.
 func (g *RulesGate) Holders() (ids []string, isHeld bool) {
 	if g.hold.isSet {
 		ids = append(ids, g.self)

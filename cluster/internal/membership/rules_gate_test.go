@@ -53,7 +53,7 @@ func TestRulesGate(t *testing.T) {
 		{"the last release, and nothing is known", nil, consent.OldestRules, nil},
 		{
 			"nothing is known", nil, nextRules,
-			[]string{"n2 hasn't said", "n3 hasn't said", "remove"},
+			[]string{"n2 hasn't reported", "n3 hasn't reported", "remove"},
 		},
 		{"all are new", [][]health.Member{{newN2, newN3}}, nextRules, nil},
 		{

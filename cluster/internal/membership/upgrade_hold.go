@@ -29,7 +29,7 @@ const finalRulesFile = "final.rules"
 type UpgradeHold struct {
 	dir   *datadir.Dir
 	known consent.Rules // the newest rules that this replica knows
-	isSet bool          // whether this replica holds upgrades
+	isSet bool          // whether --hold-upgrade is set
 
 	final  atomic.Uint32 // the final rules, once they are on disk
 	saving sync.Mutex
@@ -57,10 +57,10 @@ func (h *UpgradeHold) Accepted() consent.Rules {
 	return h.known
 }
 
-// Advance makes rules final, unless newer ones are.
+// Advance raises the final rules version. It ignores older versions.
 func (h *UpgradeHold) Advance(rules consent.Rules) error {
 	if rules <= h.Final() {
-		return nil // each write gets here, and takes no lock
+		return nil // lock-free fast path, taken by every write
 	}
 
 	h.saving.Lock()
@@ -90,7 +90,7 @@ func (h *UpgradeHold) Observe(report *peerv1.ReportResponse) {
 }
 
 // Finalize makes the newest rules of any member final. It returns consent.ErrUpgrade if a member
-// doesn't know them, or may not.
+// doesn't support them, or is unreachable.
 func (h *UpgradeHold) Finalize(members []health.Member) error {
 	newest := h.known
 	for i := range members {
@@ -108,8 +108,8 @@ func (h *UpgradeHold) Finalize(members []health.Member) error {
 		}
 	}
 	if len(reasons) > 0 {
-		return fmt.Errorf("%w: %s: start these replicas with the new version, or remove those "+
-			"that are gone for good, and then finalize the upgrade",
+		return fmt.Errorf("%w: %s: start these replicas with the new version, or remove any that "+
+			"are permanently lost, and then finalize the upgrade",
 			consent.ErrUpgrade, strings.Join(reasons, "; "))
 	}
 

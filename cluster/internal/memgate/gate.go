@@ -44,23 +44,22 @@ const (
 	// floorShare is the fraction of the reserve that blocking events leave free.
 	floorShare = 3
 
-	// silentAfter is the age of a report after which its member no longer counts for a quorum.
+	// silentAfter is the report age after which a member no longer counts toward a quorum.
 	silentAfter = 5 * time.Second
 	// forgetAfter is the age after which a report is ignored. Until then its member may be
 	// restarting, and has to find room for the records added meanwhile. A dead member mustn't block
 	// writes for good.
 	forgetAfter = 5 * time.Minute
 
-	// bulkEvents is the size from which a write is charged while it is in flight.
+	// bulkEvents is the minimum number of events for which a write is charged while in flight.
 	bulkEvents = 16
 	// eventCharge is the estimated growth for one event: a new record with the permissions of a
 	// very large policy. Most records take a hundredth of it.
 	eventCharge = 16 << 10
 )
 
-// ErrBusy is returned for a bulk write that has to wait for the writes in flight. It is worth a
-// retry.
-var ErrBusy = errors.New("memory is nearly full, and other large writes came first")
+// ErrBusy is returned when a bulk write must wait for the writes in flight. It is retryable.
+var ErrBusy = errors.New("memory is nearly full, and other large writes are in progress")
 
 // Usage is the memory of a member, as it has reported it.
 type Usage struct {
@@ -77,7 +76,7 @@ type Records struct {
 // Write describes a write that asks for admission.
 type Write struct {
 	Events       int
-	OnlyBlocking bool // it has only blocking events and blocking attributes
+	OnlyBlocking bool // the write has only blocking events and attributes
 }
 
 // Gate admits writes. The zero value admits all writes until Update has named the members. Its
@@ -87,7 +86,7 @@ type Gate struct {
 	inflight atomic.Int64            // the charges of the bulk writes in flight
 
 	mu      sync.Mutex
-	voters  map[string]bool // has every member by id, with false for a learner
+	voters  map[string]bool // all members by id; false for learners
 	reports map[string]report
 	growth  growth
 	// exhaustedAt is the size of the records when the quorum reached its floor; nil above it.
@@ -98,7 +97,7 @@ type Gate struct {
 type report struct {
 	Usage
 	received time.Time
-	isFull   bool // the member has reached its reserve, and not yet the level to resume
+	isFull   bool // set when the reserve is reached, until usage falls to the resume level
 }
 
 // verdict is the result of an evaluation. It is valid while the records keep their size.
@@ -107,7 +106,7 @@ type verdict struct {
 	data, blocking allowance
 }
 
-// allowance says how much a kind of writes may add.
+// allowance is the memory available to one class of writes.
 type allowance struct {
 	room      int64  // in bytes
 	rejection string // the cause and the remedy; empty while the writes are admitted
@@ -189,7 +188,7 @@ type projection struct {
 	silence     time.Duration // the age of the report
 }
 
-// roomAbove returns how much the member may add before its headroom falls to some bytes.
+// roomAbove returns how many bytes the member can add while keeping headroom bytes free.
 func (p projection) roomAbove(headroom int64) int64 {
 	if p.limit <= 0 {
 		return math.MaxInt64
@@ -275,8 +274,8 @@ func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance 
 		return allowance{room: room}
 	}
 
-	// The cause may be a burst of requests, or another process. Rejecting opt-outs doesn't help
-	// then, so they go on as long as they fit into the memory that the records have already.
+	// The cause may be a burst of requests or another process, and rejecting opt-outs wouldn't
+	// help. So they are accepted as long as they fit into the memory already allocated for records.
 	if g.exhaustedAt == nil {
 		g.exhaustedAt = &recordBytes
 	}
@@ -284,14 +283,14 @@ func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance 
 		return allowance{room: room}
 	}
 
-	return allowance{room: room, rejection: fmt.Sprintf("no quorum of the voters has memory "+
-		"left, even for blocking events: replica %s needs %s of %s, and blocking events resume "+
-		"below %s. Raise the memory limit of the replicas", weakest.id, mebibytes(weakest.used),
+	return allowance{room: room, rejection: fmt.Sprintf("too few voters have memory left, even "+
+		"for blocking events: replica %s needs %s of %s, and blocking events resume below %s. "+
+		"Raise the memory limit of the replicas", weakest.id, mebibytes(weakest.used),
 		mebibytes(weakest.limit), mebibytes(weakest.used+room))}
 }
 
-// weakestOfQuorum returns the voter with the least room in the quorum that has the most. Silent
-// voters store nothing, and so are in no quorum. Without any report, the result has no limit.
+// weakestOfQuorum sorts the responding voters by free memory, and returns the last one needed for a
+// quorum. Without any report, the result has no limit.
 func (g *Gate) weakestOfQuorum(members []projection) projection {
 	answering := slices.DeleteFunc(slices.Clone(members), func(m projection) bool {
 		return !g.voters[m.id] || m.silence > silentAfter
@@ -328,7 +327,7 @@ func (g *growth) add(current Records) {
 
 	switch last := (*g)[len(*g)-1]; {
 	case current.At.Epoch == last.At.Epoch && current.At.Index < last.At.Index:
-		// A concurrent caller has read the records later, and got here first.
+		// A concurrent caller has already added a newer measurement.
 	case current.At.Epoch != last.At.Epoch, current.Bytes < last.Bytes:
 		// A restore or a snapshot has replaced the records. That is no growth: members build the
 		// new records beforehand, so their reports include them.

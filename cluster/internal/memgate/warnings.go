@@ -14,7 +14,7 @@ const clearShare = 8
 // streamPerRecordByte is the size of a typical backup's stream, relative to its records.
 const streamPerRecordByte = 4
 
-// Forecast warns of a replica's own memory before writes are rejected. The zero value has no
+// Forecast warns about low memory on this replica before writes are rejected. The zero value has no
 // warning. It isn't safe for concurrent use.
 type Forecast struct {
 	// NoRestore is set while the records don't fit twice, and Low while less than one and a half
@@ -41,9 +41,9 @@ func (f *Forecast) Update(usage Usage, recordBytes int64) {
 	var next Forecast
 	restore := fit.Restore{Stream: streamPerRecordByte * recordBytes, Records: recordBytes}
 	if needed := restore.Headroom(usage.Limit); lacks(needed, f.NoRestore) {
-		next.NoRestore = fmt.Sprintf("the records (%s) no longer fit into memory twice "+
-			"with the buffers of a restore, so a restore may be rejected: %s, and it needs about "+
-			"%s free. Raise the memory limit",
+		next.NoRestore = fmt.Sprintf("not enough memory for a second copy of the records (%s), "+
+			"so a restore may be rejected: %s, and a restore needs about %s free. Raise the "+
+			"memory limit",
 			mebibytes(recordBytes), inUse, mebibytes(needed))
 	}
 	if lacks(reserve+reserve/2, f.Low) {

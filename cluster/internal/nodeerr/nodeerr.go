@@ -1,4 +1,4 @@
-// Package nodeerr has the error helpers that the components of a replica share.
+// Package nodeerr provides error helpers for the components of a replica.
 package nodeerr
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// IsAny reports whether an error is one of several.
+// IsAny reports whether err matches any of the targets.
 func IsAny(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }

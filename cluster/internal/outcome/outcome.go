@@ -47,9 +47,8 @@ const (
 	outcomeError = 3
 )
 
-// peerErrors are the errors that only replicas send each other. consentv1.ErrorReason has the other
-// numbers, and reserves these. A number is never used again for another error: replicas of several
-// versions talk to each other.
+// peerErrors are the codes of errors that only replicas exchange. consentv1.ErrorReason defines the
+// other codes, and reserves these. Codes are never reused, because versions can be mixed.
 var peerErrors = map[uint64]error{
 	10: store.ErrTooManyTenants,
 	11: store.ErrRequestID,
@@ -174,8 +173,8 @@ func appendText(dst []byte, text string) []byte {
 func Decode(encoded []byte, command *store.Command) (store.Result, error) {
 	reader := outcomeReader{codec.Reader{Rest: encoded}}
 	if format := reader.Byte(); format != outcomeFormat {
-		return store.Result{}, Unknown(fmt.Errorf("the leader's answer has format %d, and "+
-			"this version knows %d", format, outcomeFormat))
+		return store.Result{}, Unknown(fmt.Errorf("unsupported format %d in the leader's "+
+			"response (expected %d)", format, outcomeFormat))
 	}
 
 	var result store.Result
@@ -188,8 +187,7 @@ func Decode(encoded []byte, command *store.Command) (store.Result, error) {
 	case outcomeError:
 		remoteErr = reader.error()
 	default:
-		return store.Result{}, Unknown(fmt.Errorf("the leader's answer is of kind %d, "+
-			"which this version doesn't know", kind))
+		return store.Result{}, Unknown(fmt.Errorf("unknown kind %d in the leader's response", kind))
 	}
 
 	isPolicy := command.Policy != nil
@@ -211,7 +209,7 @@ func Decode(encoded []byte, command *store.Command) (store.Result, error) {
 }
 
 // errWrongOutcome describes an outcome that is cut off, or belongs to another kind of command.
-var errWrongOutcome = errors.New("the leader's answer isn't one to what it was asked")
+var errWrongOutcome = errors.New("the leader's response is truncated or doesn't match the command")
 
 // outcomeReader reads an outcome. After the first missing field, all are zero and Short is true.
 type outcomeReader struct{ codec.Reader }
@@ -257,13 +255,13 @@ func (r *outcomeReader) error() error {
 
 		known = append(known, err)
 
-		// consent.ErrLongHistory is a final refusal, although its code is among the reasons.
+		// consent.ErrLongHistory is a final rejection, although its code is above firstReasonCode.
 		if code < firstReasonCode || errors.Is(err, consent.ErrLongHistory) {
 			isDecisive = true
 		}
 	}
 
-	// A policy with faults was certainly refused.
+	// An invalid policy was certainly rejected.
 	if faults := r.faults(); faults != nil {
 		known = append(known, &consent.PolicyError{Faults: faults})
 		isDecisive = true

@@ -27,7 +27,7 @@ const (
 // errNotReady is sent to replicas that connect before this replica belongs to a cluster.
 var errNotReady = errors.New("not ready: this replica doesn't belong to a cluster yet")
 
-// accept accepts connections until the mux is closed. Handshakes run in goroutines of their own.
+// accept accepts connections until the mux is closed. Each handshake runs in a new goroutine.
 func (m *Mux) accept() {
 	for m.ctx.Err() == nil {
 		conn, err := m.listener.Accept()
@@ -132,7 +132,7 @@ func (m *Mux) admit(conn, raw net.Conn, kind byte, deadline time.Time) error {
 	case <-listener.ctx.Done():
 	case <-time.After(time.Until(deadline)):
 	}
-	return errors.New("this replica doesn't take such connections now")
+	return errors.New("this replica isn't accepting connections of this type")
 }
 
 // checkPreface returns nil for a preface that is addressed to this replica, or why it is refused.
@@ -163,10 +163,10 @@ func (m *Mux) refuse(conn, raw net.Conn, reason error) {
 		// The connection was a port probe, or the mux is closing.
 		return
 	case errors.Is(reason, os.ErrDeadlineExceeded):
-		reason = fmt.Errorf("no handshake within %s", m.options.handshakeTimeout)
+		reason = fmt.Errorf("handshake timed out after %s", m.options.handshakeTimeout)
 	case errors.Is(reason, net.ErrClosed):
 		// addHandshake has closed the connection.
-		reason = errors.New("no handshake in time, and other connections are waiting")
+		reason = errors.New("handshake aborted: too many pending connections")
 	}
 
 	if errors.Is(reason, errNotReady) {

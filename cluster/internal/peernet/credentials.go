@@ -51,8 +51,8 @@ func tlsConfig(own *certs.Set, use x509.ExtKeyUsage) *tls.Config {
 	}
 }
 
-// ServerTLS returns the configuration for the server's side of another connection with a replica,
-// or nil without TLS. It accepts each certificate of the replicas' CA.
+// ServerTLS returns the server configuration for peer connections on another port, or nil without
+// TLS. It accepts any certificate from the replicas' CA.
 func (m *Mux) ServerTLS() *tls.Config { return m.newTLSConfig(x509.ExtKeyUsageClientAuth) }
 
 // ClientTLS is ServerTLS for the client's side.
@@ -99,8 +99,8 @@ func checkName(certificate *x509.Certificate, nodeID string) error {
 		}
 		names = append(names, uri.String())
 	}
-	return fmt.Errorf("the certificate has the names %q, but not that of node %s: add the node "+
-		"id as a DNS name, or as a URI ending in %s%s", names, nodeID, uriBeforeID, nodeID)
+	return fmt.Errorf("the certificate is valid for %q, not for node %s: add the node id as a "+
+		"DNS name, or as a URI ending in %s%s", names, nodeID, uriBeforeID, nodeID)
 }
 
 // secure performs the TLS handshake on the server's or the client's side of a connection. Without
@@ -156,9 +156,9 @@ type peerCerts struct {
 	ownUse, otherUse x509.ExtKeyUsage
 }
 
-// reverify reloads changed files, and closes the connections that couldn't be established any more.
-// TLS verifies certificates only during the handshake, and connections between replicas last as
-// long as both processes. Replicas with valid certificates reconnect at once.
+// reverify reloads changed files, and closes connections whose certificates are no longer valid.
+// TLS verifies certificates only during the handshake, and peer connections are long-lived.
+// Replicas with valid certificates reconnect immediately.
 func (m *Mux) reverify() {
 	m.certs.Refresh()
 	current := m.certs.Current()

@@ -95,7 +95,7 @@ func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn,
 	})
 	conn, err := m.exchangePreface(ctx, raw, p)
 	if inTime := stopWatching(); !inTime {
-		return nil, fmt.Errorf("no answer in time: %w", ctx.Err())
+		return nil, fmt.Errorf("handshake timed out: %w", ctx.Err())
 	}
 
 	// In TLS 1.3 the client receives the refusal of its certificate only after its handshake.

@@ -1,5 +1,4 @@
-// Package peernet has the port through which replicas reach each other: one TCP listener for Raft
-// and gRPC, with mutual TLS.
+// Package peernet implements the peer port: one TCP listener for Raft and gRPC, with mutual TLS.
 package peernet
 
 import (
@@ -80,7 +79,7 @@ type Mux struct {
 	raft     *muxListener
 	peers    *muxListener
 
-	ctx     context.Context // cancelled by Close
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 
@@ -191,7 +190,7 @@ func (m *Mux) advertisedAddress() (string, error) {
 	return address, nil
 }
 
-// mayConnect reports whether this mux's protection suffices for connections with an address.
+// mayConnect reports whether the TLS settings permit connections with an address.
 func (m *Mux) mayConnect(address net.Addr) bool {
 	tcp, isTCP := address.(*net.TCPAddr)
 	isLoopback := isTCP && tcp.IP.IsLoopback()
@@ -296,7 +295,7 @@ func (c *muxConn) Close() error { return c.mux.drop(c.raw) }
 type muxListener struct {
 	mux   *Mux
 	conns chan net.Conn
-	ctx   context.Context // cancelled when the listener or the mux is closed
+	ctx   context.Context // canceled when the listener or the mux is closed
 	close context.CancelFunc
 }
 

@@ -141,13 +141,13 @@ func TestMuxRefusals(t *testing.T) {
 		{name: "another node", wants: "c", told: "tried to reach node c, but this is b",
 			warned: "tried to reach node c, but this is b"},
 		{name: "another node under TLS", caller: secured("a"), called: secured("b"), wants: "c",
-			told: `names ["b"], but not that of node c`},
+			told: `valid for ["b"], not for node c`},
 		{name: "a caller of another name", caller: secured("x"), called: secured("b"),
-			told: "but not that of node a", warned: "but not that of node a"},
+			told: "not for node a", warned: "not for node a"},
 		{name: "a pattern for a name", caller: secured("*"), called: secured("b"),
-			told: "but not that of node a", warned: "but not that of node a"},
+			told: "not for node a", warned: "not for node a"},
 		{name: "one of another name called", caller: secured("a"), called: secured("x"),
-			told: "but not that of node b"},
+			told: "not for node b"},
 		{
 			name: "a caller of another CA", caller: Options{TLS: &TLSFiles{
 				Cert: otherCA.issue(t, "a").Cert, Key: "", CA: ca.issue(t, "a").CA,
@@ -216,8 +216,8 @@ func TestSetIdentityChecksCertificate(t *testing.T) {
 		files *TLSFiles
 		want  string
 	}{
-		{"another name", ca.issue(t, "b"), "but not that of node a"},
-		{"the name in a host", ca.issue(t, "a.example.org"), "but not that of node a"},
+		{"another name", ca.issue(t, "b"), "not for node a"},
+		{"the name in a host", ca.issue(t, "a.example.org"), "not for node a"},
 		{"expired", ca.issue(t, "a", expired), "expired"},
 		{"good for calling only", ca.issue(t, "a", onlyCalls), "usage"},
 	}

@@ -24,7 +24,7 @@ const (
 	maxReason      = 255 // the longest reason for a refusal, in bytes
 )
 
-var errNotReplica = errors.New("the connection isn't from a replica of consentd")
+var errNotReplica = errors.New("the connection isn't from a consentd replica")
 
 // preface is the first message of a connection.
 type preface struct {
@@ -60,8 +60,8 @@ func readPreface(r io.Reader) (preface, error) {
 	case string(head[:len(prefaceMagic)]) != prefaceMagic:
 		return preface{}, errNotReplica
 	case version != prefaceVersion:
-		return preface{}, fmt.Errorf("the other replica has protocol version %d, this one %d: "+
-			"run the same version of consentd on both", version, prefaceVersion)
+		return preface{}, fmt.Errorf("unsupported peer protocol version %d (expected %d): run "+
+			"the same version of consentd on both", version, prefaceVersion)
 	case kind != kindRaft && kind != kindGRPC:
 		return preface{}, fmt.Errorf("unknown connection type %q: run the same version of "+
 			"consentd on both replicas", kind)
@@ -136,7 +136,7 @@ func readResponse(r io.Reader) error {
 	reason, err := readText(r)
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return errors.New("the other replica closed the connection without an answer")
+		return errors.New("the other replica closed the connection without responding")
 	case err != nil:
 		return err
 	case reason != "":

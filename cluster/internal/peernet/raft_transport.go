@@ -137,7 +137,7 @@ func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net
 	name, isSnapshot := strings.CutPrefix(string(target), snapshotPrefix)
 	id, address, found := strings.Cut(name, "@")
 	if !found {
-		return nil, fmt.Errorf("%q isn't id@address", target)
+		return nil, fmt.Errorf("invalid target %q: expected id@address", target)
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -166,8 +166,8 @@ type snapshotConn struct {
 	installTimeout time.Duration
 }
 
-// SetDeadline keeps the time until Raft's deadline for Read. Small snapshots get more time, for the
-// remote disk.
+// SetDeadline saves the time until Raft's deadline as the timeout for Read. It adds a fixed margin,
+// so that the remote disk has enough time even for a small snapshot.
 func (c *snapshotConn) SetDeadline(t time.Time) error {
 	c.installTimeout = time.Until(t) + raftfix.SnapshotStall
 	return nil
@@ -181,7 +181,7 @@ func (c *snapshotConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// Write gives each part of the snapshot a deadline of its own.
+// Write renews the deadline for each part of the snapshot.
 func (c *snapshotConn) Write(b []byte) (int, error) {
 	if err := c.SetWriteDeadline(time.Now().Add(raftfix.SnapshotStall)); err != nil {
 		return 0, err

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// admission bounds the events that all commands in flight may read, and with that the time to apply
-// each entry. Commands about long histories wait only for each other. So they delay any other
-// command for no longer than one of them takes.
+// admission limits how many stored events the commands in flight may read, which bounds the time to
+// apply an entry. Commands that read long histories run one at a time, so other commands wait for
+// at most one of them.
 type admission struct {
-	// ordinary has a unit for each event that commands may read of histories that aren't long.
+	// ordinary counts the events that commands may read from histories of normal length.
 	ordinary *semaphore.Weighted
 	// long works like a read-write lock. A command that may read a long history holds all of it, so
 	// that its dry run stays true. Commands that only add blocking events to such a history share
@@ -28,7 +28,7 @@ const (
 	// admittedEvents is the size of each semaphore.
 	admittedEvents = store.MaxUntestedEvents
 
-	// admissionWait is how long a command waits for its turn before it is sent again.
+	// admissionWait is how long a command waits for admission before it is retried.
 	admissionWait = time.Second
 	// ForwardedAdmissionWait is that time for a command from another replica. It is shorter,
 	// because the command delays the rest of its batch.
@@ -39,7 +39,7 @@ const (
 	blockingWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
-var errBusy = errors.New("other calls about ids with many events came first")
+var errBusy = errors.New("busy with other requests for ids with long histories")
 
 func newAdmission() admission {
 	return admission{
@@ -48,7 +48,7 @@ func newAdmission() admission {
 	}
 }
 
-// permit has the weights that one command holds of the semaphores of an admission.
+// permit records the semaphore weights that one command holds.
 type permit struct {
 	admission      *admission
 	long, ordinary int64
@@ -59,9 +59,9 @@ func (p permit) release() {
 	p.admission.ordinary.Release(p.ordinary)
 }
 
-// Admit waits until a command may be in flight. It returns the command, whose write it may have
-// changed to fit the store's budget. until ends the wait for its turn at long histories. The caller
-// calls release once the command is applied or dropped.
+// Admit waits until a command may be proposed. It returns the command, whose write it may have
+// changed to fit the store's budget. until is the deadline for access to long histories. The caller
+// must call release once the command is applied or dropped.
 func (p *Pipeline) Admit(
 	ctx context.Context, command store.Command, until time.Time,
 ) (admitted store.Command, release func(), err error) {
@@ -85,13 +85,13 @@ func (p *Pipeline) Admit(
 
 	held := permit{admission: &p.admission}
 	defer func() {
-		// Each failure returns no release, and has to give back the units that it has taken.
+		// On failure the caller gets no release function, so release the permit here.
 		if release == nil {
 			held.release()
 		}
 	}()
 
-	// A refusal for a long history is final. After "not written", the command is sent again.
+	// ErrLongHistory is final, whereas ErrNotWritten causes a retry.
 	command.Write, err = p.admitLong(ctx, asApplied, cost, until, &held)
 	if errors.Is(err, consent.ErrLongHistory) {
 		return command, nil, err
@@ -107,8 +107,8 @@ func (p *Pipeline) Admit(
 	return command, held.release, nil
 }
 
-// admitLong waits for a command's turn at long histories, and sets held.long. It returns the write
-// to propose, which is nil if the command is an undo.
+// admitLong acquires admission.long for a command, and sets held.long. It returns the write to
+// propose, which is nil for an undo.
 func (p *Pipeline) admitLong(
 	ctx context.Context, command store.Command, cost store.Cost, until time.Time, held *permit,
 ) (write *store.WriteCommand, err error) {
@@ -125,7 +125,7 @@ func (p *Pipeline) admitLong(
 		// The command reads no long history, so it fits the budget as it is.
 		return command.Write, nil
 	case maySkipQueue(command.Write, cost, now):
-		// Without their dates, blocking events follow all other events, and need no history.
+		// Dated by their arrival, blocking events sort last, so no history has to be read.
 		return command.Write.WithArrivalTimes(cost), nil
 	default:
 		return nil, err
@@ -138,33 +138,33 @@ func longWeight(cost store.Cost) int {
 	case cost.ReadsLong:
 		return admittedEvents
 	case len(cost.Long) > 0:
-		// The command only adds to a long history, and shares the semaphore with its like.
+		// The command only appends to a long history, so it needs only shared access.
 		return 1
 	default:
 		return 0
 	}
 }
 
-// maySkipQueue reports whether a write that didn't get its turn at long histories is proposed all
-// the same. An opt-out mustn't wait without end behind other calls. write may be nil.
+// maySkipQueue reports whether a write that timed out on admission.long is proposed anyway.
+// Opt-outs must not starve behind other calls. write may be nil.
 func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) bool {
 	switch {
 	case !OnlyBlocks(write):
 		return false
 	case !cost.ReadsLong:
-		// The events have no dates to lose.
+		// The write reads no long history, so skipping the queue changes none of its timestamps.
 		return true
 	case write.Import:
-		// An import keeps the dates of its list, and is sent again.
+		// An import must keep its timestamps, so it is retried instead.
 		return false
 	default:
-		// The events would lose their dates, so the write first tries for a while to keep them.
+		// Skipping replaces the events' timestamps, so retry for blockingWait first.
 		return (now - requestid.Time(write.RequestID)).Abs() >= blockingWait
 	}
 }
 
-// acquire takes a unit of a semaphore for each of some events, but no more than its size. It
-// returns the weight that it has taken, or errBusy if the context ends first.
+// acquire takes one unit per event, up to the semaphore's size. It returns the acquired weight, or
+// errBusy if the context ends first.
 func acquire(ctx context.Context, units *semaphore.Weighted, events int) (int64, error) {
 	weight := int64(min(events, admittedEvents))
 

@@ -31,13 +31,11 @@ const (
 	maxQueuedBytes     = 64 << 20
 )
 
-// batcher sends commands in batches, where single commands would be expensive: in entries of the
-// log, and in calls to the leader.
+// batcher groups commands into log entries, or into calls to the leader.
 //
-// A batch costs about the same whatever its size, so all waiting commands share a batch. No command
-// is delayed to fill a batch: the first command is sent alone, and the commands that arrive
-// meanwhile form the next batch. With few batches in flight at a time, batches fill up by
-// themselves, the more the slower they are.
+// A batch costs about the same whatever its size, so all waiting commands share one. No command is
+// delayed to fill a batch: the first is sent alone, and those that arrive meanwhile form the next
+// batch. Few batches are in flight at a time, so batches grow with latency.
 //
 // Each command gets exactly one result, and an uncertain outcome is never reported as certain:
 // ErrNotWritten is only returned for a command that wasn't submitted.
@@ -50,13 +48,13 @@ type batcher struct {
 
 	queue       chan *Pending
 	queuedBytes atomic.Int64
-	slots       chan struct{}  // has an element for each batch in flight
+	slots       chan struct{}  // semaphore for the batches in flight
 	inflight    sync.WaitGroup // counts the same batches, so that run can wait for all
 
 	mu     sync.RWMutex // held for reading while adding to queue
 	closed bool
 
-	batches, commands atomic.Uint64 // the numbers submitted so far
+	batches, commands atomic.Uint64 // totals submitted so far
 }
 
 // Pending is a queued command, whose result the sender has yet to wait for.
@@ -66,7 +64,7 @@ type Pending struct {
 	command *store.Command    // nil unless the command is forwarded
 	release func()            // called once the command has its result, or is dropped
 	state   atomic.Int32      // commandQueued, commandSubmitted or commandAbandoned
-	done    chan store.Result // has room for the result
+	done    chan store.Result // buffered, so delivery never blocks
 
 	steps  *steps.Recorder // nil unless the command is traced
 	queued time.Time       // zero unless the command is traced
@@ -179,7 +177,7 @@ func (c *Pending) giveUp(cause error) (store.Result, error) {
 	}
 }
 
-// run submits batches until close and the end of the queue. It returns when all are complete.
+// run submits batches until the queue is closed and empty. It returns when all are complete.
 func (b *batcher) run() {
 	defer b.inflight.Wait()
 
@@ -293,7 +291,7 @@ func newProposer(
 	return p
 }
 
-// submitEntry passes a batch to Raft as one entry. Without a valid time there is no entry.
+// submitEntry passes a batch to Raft as one entry. It fails if the clock is invalid.
 func (p *proposer) submitEntry(batch []*Pending) (wait func() ([]store.Result, error)) {
 	times, err := p.entryClock.Next()
 	if err != nil {
@@ -322,7 +320,7 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 	switch response := future.Response().(type) {
 	case []store.Result:
 		if len(response) != commands {
-			err := fmt.Errorf("%d results for %d commands", len(response), commands)
+			err := fmt.Errorf("got %d results for %d commands", len(response), commands)
 			return nil, outcome.Unknown(err)
 		}
 		return response, nil
@@ -330,7 +328,8 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 		// The entry is in the log, but this replica has stopped before applying it.
 		return nil, outcome.Unknown(response)
 	default:
-		return nil, outcome.Unknown(fmt.Errorf("the state machine answered %T", response))
+		return nil, outcome.Unknown(fmt.Errorf("unexpected state machine response of type %T",
+			response))
 	}
 }
 

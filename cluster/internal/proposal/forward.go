@@ -52,9 +52,9 @@ func (p *Pipeline) proposeRemote(
 		return nil, outcome.NotWritten(err)
 	case err != nil:
 		//nolint:errorlint // as text, because the wrapped error is about the call, not the commands
-		return nil, outcome.Unknown(fmt.Errorf("asking %s: %v", leader.ID, err))
+		return nil, outcome.Unknown(fmt.Errorf("forwarding to %s: %v", leader.ID, err))
 	case len(outcomes) != len(batch):
-		return nil, outcome.Unknown(fmt.Errorf("%s answered %d of %d commands",
+		return nil, outcome.Unknown(fmt.Errorf("%s returned %d results for %d commands",
 			leader.ID, len(outcomes), len(batch)))
 	}
 
@@ -62,7 +62,7 @@ func (p *Pipeline) proposeRemote(
 	for i, pending := range batch {
 		results[i], err = outcome.Decode(outcomes[i], pending.command)
 		if err != nil {
-			results[i].Err = fmt.Errorf("%s answered: %w", leader.ID, err)
+			results[i].Err = fmt.Errorf("leader %s: %w", leader.ID, err)
 		}
 	}
 	return results, nil

@@ -1,4 +1,4 @@
-// Package proposal takes commands into the Raft log.
+// Package proposal implements the write path from a command to its Raft log entry.
 //
 // [Pipeline.Commit] sends a command to the leader, and retries until the outcome is certain. On the
 // leader, [Pipeline.Propose] admits the command, checks the members' rules, disk space and memory,
@@ -60,8 +60,8 @@ type Pipeline struct {
 	ruleSet      consent.RuleSet
 }
 
-// Replica is the replica of a Pipeline. It decides what concerns the other
-// members, the disks, the memory and a shutdown.
+// Replica is the interface that a Pipeline needs from the local replica: checks of member versions,
+// disk space, memory and shutdown.
 type Replica interface {
 	// NewestKnownRules returns the newest rules that every member knows.
 	NewestKnownRules() consent.Rules
@@ -69,9 +69,8 @@ type Replica interface {
 	AllowAfterReport(context.Context, consent.Rules) error
 	// CheckSpace returns nil if the disks have room for a command. The write may be nil.
 	CheckSpace(*store.WriteCommand) error
-	// AdmitMemory returns nil if the members have memory for a command. The write may be nil.
-	// release
-	// is nil, or has to be called once the command is applied or dropped.
+	// AdmitMemory returns nil if the members have memory for a command. The write may be nil. If
+	// release isn't nil, it must be called once the command is applied or dropped.
 	AdmitMemory(*store.WriteCommand) (release func(), err error)
 	// WaitRetry pauses after a failed attempt, and reports whether another attempt may follow.
 	WaitRetry(ctx context.Context, epoch *election.Epoch, backoff time.Duration) bool
@@ -82,7 +81,7 @@ const DefaultTimeout = 10 * time.Second
 
 // Clock is the time that the members' clocks agree on.
 type Clock interface {
-	// Time returns the time of most clocks.
+	// Time returns the quorum's time.
 	Time() time.Time
 	// Agreed reports whether a majority of the clocks agrees.
 	Agreed() bool
@@ -169,9 +168,9 @@ func (p *Pipeline) Stats() Stats {
 	}
 }
 
-// ProposeEntry passes encoded commands to Raft as an entry of their own, and waits until it is
-// applied. It bypasses the queue and all checks, so it also works before this replica's term has
-// started. Without commands, the entry only advances the time of the state.
+// ProposeEntry passes encoded commands to Raft as a separate entry, and waits until it is applied.
+// It bypasses the queue and all checks, so it also works before this replica's term has started.
+// Without commands, the entry only advances the state's clock.
 func (p *Pipeline) ProposeEntry(commands ...[]byte) ([]store.Result, error) {
 	times, err := p.proposer.entryClock.Next()
 	if err != nil {
@@ -247,15 +246,15 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 		// Only a retry can tell the outcome.
 		return true
 	case errors.Is(err, consent.ErrRestoring):
-		// A restore may take long, so most callers are told at once. Blocking events must not get
-		// lost, and wait. A command with an uncertain outcome has no certain answer to give yet.
+		// A restore may take long, so most commands fail immediately. Blocking events are retried
+		// because they must not be lost, and uncertain commands until their outcome is known.
 		return OnlyBlocks(write) || isUncertain
 	case errors.Is(err, clock.ErrWrong):
 		// A wrong clock stays wrong until somebody sets it.
 		return false
 	default:
-		// "Not written" may end by itself, or with another leader. All other errors are final, such
-		// as a refusal of the state machine, or an overload that a retry would add to.
+		// ErrNotWritten is transient. All other errors are final, such as a rejection by the state
+		// machine, or an overload that a retry would worsen.
 		return errors.Is(err, consent.ErrNotWritten)
 	}
 }
@@ -266,7 +265,7 @@ func OnlyBlocks(write *store.WriteCommand) bool { return write != nil && write.O
 // explainRestoring adds the progress of a restore to its refusal of a command, and what the caller
 // can do. write is nil unless the command is a write.
 func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) error {
-	// A restore refuses blocking events only if it has got too many of them.
+	// A restore rejects blocking events only after it has buffered too many of them.
 	if OnlyBlocks(write) {
 		return p.withRestoreProgress(refusal, "nothing more is written")
 	}
@@ -276,10 +275,11 @@ func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) er
 		return err
 	}
 	return apierrors.WithText(err, err.Error()+
-		". Meanwhile, send the blocking events of this write by themselves")
+		". Meanwhile, send the blocking events of this write separately")
 }
 
-// withRestoreProgress rewords a restore's refusal. accepted says what is written until its end.
+// withRestoreProgress adds the progress to ErrRestoring. accepted describes which writes are still
+// accepted.
 func (p *Pipeline) withRestoreProgress(refusal error, accepted string) error {
 	percent, pending := p.store.RestoreProgress()
 	if !pending {
@@ -289,11 +289,11 @@ func (p *Pipeline) withRestoreProgress(refusal error, accepted string) error {
 
 	cause := fmt.Sprintf("a backup is being restored (%d %%)", percent)
 	if p.store.Agreement() != store.Settled {
-		// Replicas settle by a restore too, which no operator has asked for.
+		// A state transfer uses the restore mechanism, although no operator started a restore.
 		cause = "a replica is sending its records to the others after an upgrade"
 	}
 	return apierrors.WithText(refusal,
-		fmt.Sprintf("%s: until it has ended, %s. Try again then", cause, accepted))
+		fmt.Sprintf("%s: until it finishes, %s. Try again later", cause, accepted))
 }
 
 // ProposeLocal executes a command on this replica, which leads, and returns its result.
@@ -378,8 +378,8 @@ func inSequence(first, second func()) func() {
 	}
 }
 
-// Preview returns the result that an admitted write would have now. It changes and refuses the
-// write for the other members as Commit would, and writes nothing.
+// Preview returns the result that an admitted write would have now, and writes nothing. It applies
+// the same name limit and version checks as Commit.
 func (p *Pipeline) Preview(ctx context.Context, write *store.WriteCommand) (store.Result, error) {
 	write, err := p.limitNames(ctx, write)
 	if err != nil {
@@ -463,11 +463,11 @@ func encodeWithCaller(command store.Command, caller string) []byte {
 	return store.EncodeCommand(command)
 }
 
-// maxRequestSkew is how far a request id may be from a clock that may be slow. Callers give up
-// sooner.
+// maxRequestSkew is how far a request id's time may differ from an unconfirmed clock. Callers time
+// out sooner than that.
 const maxRequestSkew = consent.Time(10 * time.Second / time.Millisecond)
 
-// checkReplay returns an error for a command that may have been executed and forgotten.
+// checkReplay rejects a command that may be a replay of a request whose id has expired.
 //
 // Stamps that are far ahead of the clock mean that the clock is slow, or that an earlier clock was
 // ahead. If no majority of clocks decides which, a slow clock may make old ids look new. The replay

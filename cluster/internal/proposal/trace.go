@@ -38,7 +38,7 @@ func (p *Progress) timesOf(index uint64) (stored, committed time.Time, ok bool) 
 	stored = time.Unix(0, slot.stored.Load())
 	committed = time.Unix(0, slot.committed.Load())
 
-	// noteStored sets the time before the index. Until then, only the order of the times shows it.
+	// noteStored sets the time before the index, so stored > committed also reveals a reused slot.
 	return stored, committed, slot.index.Load() == index && !committed.Before(stored)
 }
 

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// manyEvents is a number of events that no person causes in a day.
+	// manyEvents is the daily number of events per id that triggers a warning.
 	manyEvents = store.MaxUntestedEvents
-	// countedSubjects limits the memory for counting. With that many subjects, the subjects with
-	// less than fewEvents are forgotten.
+	// countedSubjects limits the size of the counter map. At this size, subjects with fewer than
+	// fewEvents events are evicted.
 	countedSubjects = 1 << 16
 	fewEvents       = manyEvents / 10
 )
@@ -36,8 +36,8 @@ func (p *Pipeline) ClearWarnings(context.Context) {
 	p.warnings.Clear()
 }
 
-// countEvents counts the events of a write on the leader. It warns each time that a subject has got
-// another manyEvents.
+// countEvents counts a write's events on the leader. It warns whenever a subject's count reaches a
+// multiple of manyEvents.
 func (p *Pipeline) countEvents(ctx context.Context, write *store.WriteCommand) {
 	p.busy.mu.Lock()
 	defer p.busy.mu.Unlock()
@@ -56,17 +56,17 @@ func (p *Pipeline) countEvents(ctx context.Context, write *store.WriteCommand) {
 	}
 }
 
-// warnOfEvents logs that one id has got very many events, and shows it in the cluster's status.
+// warnOfEvents reports an id with unusually many events in the log and the cluster status.
 func (p *Pipeline) warnOfEvents(
 	ctx context.Context, tenant string, newest *store.KeyedEvent, events int,
 ) {
 	caller := describeCaller(ctx)
-	text := fmt.Sprintf("%s has recorded %d events of one id within a day, the newest of the kind "+
-		"%q. Look for a program that repeats itself. The id has the pseudonym %s",
+	text := fmt.Sprintf("%s has recorded %d events for one id within a day (latest kind: %q). "+
+		"Check for a client that resends events. The id's pseudonym is %s",
 		caller, events, newest.Event.Kind, newest.Key)
 
 	p.warnings.Show(fmt.Sprintf("events of the pseudonym %s from %s", newest.Key, caller), text)
-	p.log.Warn("one id has very many events", "tenant", tenant, "hint", text)
+	p.log.Warn("unusually many events for one id", "tenant", tenant, "hint", text)
 }
 
 func describeCaller(ctx context.Context) string {
@@ -74,19 +74,19 @@ func describeCaller(ctx context.Context) string {
 }
 
 const (
-	// maxEventNames is the number of a tenant's names up to which events may add names. The rest of
-	// the 65,535 is reserved for policies. Writes in flight may take a little of the reserve.
+	// maxEventNames is the size of a tenant's name table beyond which events can't add names. The
+	// rest of the 65,535 is reserved for policies. Writes in flight may use a little of the
+	// reserve.
 	maxEventNames = 1 << 15
-	// manyNames is more than a large policy needs.
+	// manyNames is the warning threshold. Even a large policy needs fewer names.
 	manyNames = 10_000
 )
 
-// limitNames returns a write that leaves a reserve of names. Beyond maxEventNames, a blocking event
-// with a new name applies to everything, and other events with a new name are refused, as in a
-// tenant without any name left. Only the leader does this, before the write is in the log: replicas
-// of all versions get the same state from the same entry.
+// limitNames enforces maxEventNames. Beyond it, a blocking event with a new name applies to
+// everything, and other events with a new name are rejected, as if the name table were full. Only
+// the leader does this, before proposing, so that all versions apply the entry identically.
 //
-// The write may be nil. It is returned itself if nothing changes, and is never modified.
+// The write may be nil. It is never modified: changes are made to a copy.
 func (p *Pipeline) limitNames(
 	ctx context.Context, write *store.WriteCommand,
 ) (*store.WriteCommand, error) {
@@ -119,7 +119,7 @@ func (p *Pipeline) limitNames(
 		limited.Events[i].Event.Scope = consent.Scope{}
 	}
 
-	// Only a write that adds a name, or would have, points to the caller that uses the names up.
+	// Warn only for writes with new names, so that the warning names the responsible caller.
 	hasNewNames := names != known || limited != write
 	if names.Len() >= manyNames && hasNewNames {
 		p.warnOfNames(ctx, write.Tenant, names.Len())
@@ -140,11 +140,11 @@ func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent
 // warnOfNames shows in the cluster's status that events use up a tenant's names. It logs that only
 // if the status had no such warning.
 func (p *Pipeline) warnOfNames(ctx context.Context, tenant string, names int) {
-	text := fmt.Sprintf("tenant %s has %d names of permissions, purposes and channels, the newest "+
-		"from %s: have it send only names of the policy. From %d on, an opt-out with a new name "+
-		"applies to everything", tenant, names, describeCaller(ctx), maxEventNames)
+	text := fmt.Sprintf("tenant %s has %d permission, purpose and channel names, most recently "+
+		"from %s: send only names that the policy declares. Beyond %d names, an opt-out with a "+
+		"new name applies to everything", tenant, names, describeCaller(ctx), maxEventNames)
 
 	if isNew := p.warnings.Show("names of "+tenant, text); isNew {
-		p.log.Warn("events use up the names of a tenant", "tenant", tenant, "hint", text)
+		p.log.Warn("tenant is approaching its name limit", "tenant", tenant, "hint", text)
 	}
 }

@@ -21,9 +21,9 @@ import (
 // again and returns only real results, and a blocked call is no contact with the
 // follower.
 //
-// https://github.com/hashicorp/raft/pull/494 limits the wait for heartbeats alone, and
-// https://github.com/hashicorp/raft/issues/73 is about requests that the follower refuses. There is
-// no report yet that replication to a reachable follower goes on only after up to 10 s.
+// https://github.com/hashicorp/raft/pull/494 limits the backoff only for heartbeats, and
+// https://github.com/hashicorp/raft/issues/73 covers rejected requests. The delay of up to 10 s
+// before replication resumes isn't reported upstream yet.
 //
 // A call stops blocking when it is of no use any more: this replica doesn't lead in its term or is
 // being closed, or Raft has removed the follower or changed its address.
@@ -92,8 +92,8 @@ func (b *replicationBackoff) InstallSnapshot(
 	return err
 }
 
-// errNotReplicating ends the transfer of a snapshot that is of no use any more.
-var errNotReplicating = errors.New("this replica has stopped leading, or the follower has left")
+// errNotReplicating aborts a snapshot transfer that is no longer needed.
+var errNotReplicating = errors.New("this replica lost leadership, or the follower was removed")
 
 // sendSnapshot sends a snapshot and waits until it is installed, as long as Raft replicates to the
 // follower. Raft itself can't cancel a transfer, and its shutdown would wait for the follower.
@@ -101,7 +101,7 @@ func (b *replicationBackoff) sendSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	// The call may outlive this function, so it gets a response of its own.
+	// The call may outlive this function, so it writes to a separate response.
 	var answer raft.InstallSnapshotResponse
 	done := make(chan error, 1)
 	b.transfers.Go(func() {
@@ -136,7 +136,7 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 		r.LeaderCommitIndex == 0
 }
 
-// release ends the waiting of all failed calls to a follower.
+// release unblocks all failed calls to a follower.
 func (b *replicationBackoff) release(id raft.ServerID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -177,7 +177,7 @@ func (c *commitNotifier) recordRequest(
 }
 
 // abdicate stops all heartbeats and entries of a term, so that the followers elect another leader.
-// It reports whether they were sent until now.
+// It returns false if they were already stopped.
 func (c *commitNotifier) abdicate(term uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -206,7 +206,7 @@ func (c *commitNotifier) recordResponse(
 		return // the response belongs to an earlier term
 	}
 
-	// A heartbeat and a delayed response show less than is known already.
+	// Heartbeats and delayed responses carry a lower index, so match only moves forward.
 	follower.lastAck = time.Now()
 	if match > follower.match {
 		follower.match = match

@@ -89,10 +89,10 @@ func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntri
 		// resetLastEntry has stored this entry, without the real contents.
 		return nil
 	case own.Term != entry.Term:
-		// checkCommitted has let another term pass, so Raft refuses this former leader.
+		// checkCommitted accepted the mismatch, so this is a former leader, which Raft rejects.
 		return nil
 	case own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data):
-		return f.reportLost(request.Term, "entry %d of term %d isn't the one of %s",
+		return f.reportLost(request.Term, "entry %d of term %d differs from the entry on %s",
 			entry.Index, entry.Term, request.ID)
 	default:
 		return nil
@@ -129,7 +129,7 @@ func (f *requestFilter) checkCommitted(
 	case !errors.Is(err, raft.ErrLogNotFound):
 		return err
 	case index > snapshot.Index:
-		// A stream has covered more than its snapshot's index. The entry is still to come.
+		// The installed state is ahead of its snapshot's index, and the entry hasn't arrived yet.
 		return nil
 	case index == snapshot.Index:
 		ownTerm = snapshot.Term
@@ -141,8 +141,8 @@ func (f *requestFilter) checkCommitted(
 	if ownTerm == term {
 		return nil
 	}
-	return f.reportLost(leaderTerm, "entry %d was written in term %d, and %s has another one of "+
-		"term %d", index, ownTerm, leader.ID, term)
+	return f.reportLost(leaderTerm, "entry %d was written in term %d, but %s has a different "+
+		"entry from term %d", index, ownTerm, leader.ID, term)
 }
 
 // reportLost reports and returns an ErrCommittedLost, unless the request comes from a former

@@ -12,14 +12,13 @@ import (
 //
 // Raft's election timeout is fixed. A voter stores its vote before it sends it, and if that takes
 // longer than the timeout, the candidate has begun a new election by then. So two voters of which
-// one has a slow disk never elect a leader. There is no report yet: a candidate should increase its
+// one has a slow disk never elect a leader. Not reported upstream: a candidate should increase its
 // timeout after each election.
 //
-// The timeout doubles with each term, so that two candidates don't split the votes for ever either:
-// Raft adds a random time of up to the same length. It doesn't get longer than maxBlindGrowth
-// timeouts that way, because votes may also be lost for reasons that pass, and all wait until the
-// last candidate's timeout is over. Only voters that answer late make it longer, in proportion to
-// the time that they need.
+// The timeout doubles with each term, which also resolves split votes, because Raft adds a jitter
+// of up to the same length. Doubling stops at maxBlindGrowth timeouts: votes may also be lost to
+// transient faults, and the cluster must then wait out the whole timeout. Only slow responses raise
+// it further, in proportion to their latency.
 type electionBackoff struct {
 	Network
 	raft     *raftRef
@@ -29,7 +28,7 @@ type electionBackoff struct {
 
 	mu      sync.Mutex
 	term    uint64        // the newest term in which this replica has requested votes
-	growth  time.Duration // the timeout after the elections since the last leader
+	growth  time.Duration // the backed-off timeout; reset once there is a leader
 	slowest time.Duration // the longest time that a voter took to answer since then
 }
 

@@ -14,7 +14,7 @@ import (
 //
 // Raft's own transfer isn't used. It leaves a message behind for a voter that accepts no entries,
 // the next attempt waits until that message is read, and Raft refuses all entries during that wait:
-// for ever, if leadership was lost meanwhile (https://github.com/hashicorp/raft/issues/696). Here
+// forever, if leadership was lost meanwhile (https://github.com/hashicorp/raft/issues/696). Here
 // no attempt takes longer than two election timeouts, unless this replica's disk is slow.
 type LeaderTransfer struct {
 	raft     *raft.Raft
@@ -23,10 +23,10 @@ type LeaderTransfer struct {
 	// syncTime returns how long this replica's disk takes at present to store entries.
 	syncTime func() time.Duration
 	running  atomic.Bool  // a transfer is running
-	pending  atomic.Int64 // number of entries that Raft has got and hasn't answered
+	pending  atomic.Int64 // the number of entries in flight in Raft
 }
 
-// transferPoll is how often a transfer checks whether it can go on.
+// transferPoll is the polling interval during a transfer.
 const transferPoll = 2 * time.Millisecond
 
 // Apply passes an entry to Raft, unless leadership is being transferred. The caller has to wait for
@@ -48,7 +48,7 @@ type pendingEntry struct {
 	done             atomic.Bool
 }
 
-// Error waits for the entry's outcome. The first call ends the entry's time as a pending entry.
+// Error waits for the entry's outcome. The first call decrements the pending count.
 func (e *pendingEntry) Error() error {
 	err := raft.ErrLeadershipTransferInProgress
 	if e.ApplyFuture != nil {
@@ -60,8 +60,8 @@ func (e *pendingEntry) Error() error {
 	return err
 }
 
-// To makes another voter the leader. It returns nil as soon as this replica doesn't lead any more,
-// whichever replica does.
+// To transfers leadership to another voter. It returns nil as soon as this replica is no longer the
+// leader, whoever wins the election.
 //
 // It also works while this replica's disk is slow or hangs. An entry that isn't stored here within
 // the election timeout is in no other log, so the next leader doesn't need it. Its future returns
@@ -98,7 +98,7 @@ func (l *LeaderTransfer) To(target, address string) error {
 func (l *LeaderTransfer) handOver(target raft.ServerID, address raft.ServerAddress) error {
 	result := l.notifier.timeoutNow(target, address)
 
-	// A refusal ends the waiting early.
+	// Stop waiting if the TimeoutNow request fails.
 	var refused error
 	elected := l.wait(syncsBeforeVote, func() bool {
 		select {
@@ -110,7 +110,7 @@ func (l *LeaderTransfer) handOver(target raft.ServerID, address raft.ServerAddre
 
 	switch {
 	case refused != nil:
-		return fmt.Errorf("%s couldn't be told to start an election: %w", target, refused)
+		return fmt.Errorf("failed to start an election on %s: %w", target, refused)
 	case !elected:
 		return fmt.Errorf("%s wasn't elected within %s", target, l.timeout)
 	}
@@ -121,8 +121,8 @@ func (l *LeaderTransfer) handOver(target raft.ServerID, address raft.ServerAddre
 // for the write that is running, and once more for entries that wait already.
 const syncsBeforeVote = 2
 
-// wait waits until a condition holds or this replica doesn't lead any more, and reports whether
-// that happened within an election timeout and the time of some syncs.
+// wait blocks until condition holds or this replica loses leadership. It returns false after an
+// election timeout plus the time for the given number of syncs.
 func (l *LeaderTransfer) wait(syncs int, condition func() bool) bool {
 	began := time.Now()
 	poll := time.Tick(transferPoll)

@@ -16,7 +16,7 @@ import (
 //     compares new entries with it: https://github.com/hashicorp/raft/issues/697.
 //  3. Raft takes everything up to the leader's commit index for committed, as far as its own log
 //     goes. Raft's paper (figure 2) allows that only up to the last entry that was compared: later
-//     entries may have been replaced by another leader. There is no report yet: appendEntries
+//     entries may have been replaced by another leader. Not reported upstream: appendEntries
 //     should limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
 //  4. Raft compares a request that begins at entry 1 with nothing, and stores it in a log that a
 //     snapshot has emptied. The entries after the snapshot then leave a gap. There is no report
@@ -44,7 +44,7 @@ func (f *requestFilter) adjustAppend(
 		return &adjusted
 	}
 
-	// The last entry that both the request and the snapshot have is compared in Raft's place.
+	// Do Raft's consistency check here, on the last entry that request and snapshot share.
 	covered := min(snapshot.Index-request.PrevLogEntry, entries)
 	lastIndex := request.PrevLogEntry + covered
 	lastTerm := request.PrevLogTerm
@@ -52,7 +52,7 @@ func (f *requestFilter) adjustAppend(
 		lastTerm = request.Entries[covered-1].Term
 	}
 	if fitsSnapshot(lastIndex, lastTerm, &snapshot) {
-		adjusted.PrevLogEntry, adjusted.PrevLogTerm = 0, 0 // Raft compares these with nothing
+		adjusted.PrevLogEntry, adjusted.PrevLogTerm = 0, 0 // makes Raft skip its own check
 		adjusted.Entries = request.Entries[covered:]
 	}
 	return &adjusted
@@ -79,7 +79,8 @@ func (f *requestFilter) checkGap(adjusted *raft.AppendEntriesRequest) error {
 		return err
 	}
 	if first := adjusted.Entries[0].Index; first <= snapshot.Index {
-		return fmt.Errorf("entry %d comes after the snapshot at %d", first, snapshot.Index)
+		return fmt.Errorf("stale request: entry %d is already covered by the snapshot at index %d",
+			first, snapshot.Index)
 	}
 	return nil
 }

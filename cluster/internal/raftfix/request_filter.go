@@ -29,7 +29,7 @@ type requestFilter struct {
 	received chan *snapshotReceiver // the complete snapshots, which run installs
 
 	closed    chan struct{}
-	once      sync.Once      // closes closed
+	once      sync.Once      // guards the close of closed
 	running   sync.WaitGroup // the goroutine of run
 	receiving sync.WaitGroup // the goroutines that receive snapshots
 
@@ -100,7 +100,7 @@ func (f *requestFilter) handle(request raft.RPC) {
 	f.forward(request)
 }
 
-// filterAppend returns a request with entries as Raft shall see it.
+// filterAppend validates an AppendEntries request, and adjusts it for Raft.
 func (f *requestFilter) filterAppend(
 	request *raft.AppendEntriesRequest,
 ) (*raft.AppendEntriesRequest, error) {
@@ -153,8 +153,8 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 	}
 }
 
-// remembersLaterEntry reports whether the entry that Raft takes for its last entry may be at or
-// after an index. A snapshot up to that index then needs resetLastEntry.
+// remembersLaterEntry reports whether Raft's cached last entry may be at or after index. If so,
+// installing a snapshot at that index requires resetLastEntry.
 func (f *requestFilter) remembersLaterEntry(index uint64) bool {
 	// If the log can't be read, Raft fails too.
 	last, err := f.logs.LastIndex()
@@ -205,7 +205,7 @@ func (f *requestFilter) callRaft(request raft.RPC) (answer raft.RPCResponse, don
 // redundantResponse returns the response to a snapshot that isn't needed, and nil for a snapshot
 // that is. A success only means that this replica has the snapshot's contents durably, which is
 // true. An error, for example from SnapshotStore.Create, would make the leader send the snapshot
-// again for ever if the response to an earlier success was lost.
+// again forever if the response to an earlier success was lost.
 func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest) *raft.RPCResponse {
 	err := f.checkCommitted(
 		snapshot.LastLogIndex, snapshot.LastLogTerm, snapshot.RPCHeader, snapshot.Term,
@@ -217,12 +217,12 @@ func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest)
 	covered, coveredErr := f.covered(snapshot)
 	term, termErr := f.logs.GetUint64(raftlog.CurrentTermKey)
 	if err := errors.Join(coveredErr, termErr); err != nil {
-		err = fmt.Errorf("a snapshot at %d, of which it can't be told whether it is needed: %w",
+		err = fmt.Errorf("checking whether the snapshot at index %d is needed: %w",
 			snapshot.LastLogIndex, err)
 		return &raft.RPCResponse{Error: err}
 	}
 
-	// A former leader gets no success, and learns the newer term.
+	// Reject a former leader, and tell it the newer term.
 	fromFormerLeader := snapshot.Term < term
 	if !covered && !fromFormerLeader {
 		return nil

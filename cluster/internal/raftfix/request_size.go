@@ -13,8 +13,8 @@ const (
 	MaxAppendEntries = 64
 
 	maxExtendedBytes = 1 << 20   // the largest sendWindow
-	initialWindow    = 128 << 10 // at the start of a term
-	maxWindowGrowth  = 4         // the factor for one request
+	initialWindow    = 128 << 10 // the sendWindow at the start of a term
+	maxWindowGrowth  = 4         // the maximum growth factor per request
 
 	// targetDuration is how long an extended request may take: 3/4 of the transport's timeout.
 	targetDuration = 1500 * time.Millisecond
@@ -25,7 +25,7 @@ const (
 // a slow link would never catch up.
 type sendWindow int
 
-// after returns the window after a request that took some time.
+// after returns the new window, given a request's outcome and duration.
 func (w sendWindow) after(
 	request *raft.AppendEntriesRequest, accepted bool, took time.Duration,
 ) sendWindow {

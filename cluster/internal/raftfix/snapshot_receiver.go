@@ -15,7 +15,7 @@ import (
 // meanwhile: a replica that is receiving a snapshot from a frozen leader would vote for no other
 // leader. So the stream is received here, outside the main loop, into the sink that Raft would
 // fill. Raft gets the request once the stream is complete, with nothing left to read: it makes the
-// snapshot the newest and restores the state. There is no report yet: installSnapshot should copy
+// snapshot the newest and restores the state. Not reported upstream: installSnapshot should copy
 // the stream on another goroutine.
 
 // SnapshotStall is how long a snapshot may make no progress while it is sent.
@@ -24,7 +24,7 @@ const SnapshotStall = 20 * time.Second
 var (
 	errUnneeded   = errors.New("the snapshot isn't needed any more")
 	errSuperseded = errors.New("another snapshot is being sent")
-	errStalled    = fmt.Errorf("the snapshot's sender has been silent for %s", SnapshotStall)
+	errStalled    = fmt.Errorf("snapshot transfer stalled for %s", SnapshotStall)
 )
 
 // snapshotReceiver writes the stream of one snapshot to its sink.
@@ -68,7 +68,7 @@ func (f *requestFilter) receiveSnapshot(request raft.RPC, snapshot *raft.Install
 func (f *requestFilter) createSink(s *raft.InstallSnapshotRequest) (raft.SnapshotSink, error) {
 	members, ok := DecodeConfiguration(s.Configuration)
 	if !ok {
-		return nil, errors.New("its members can't be read")
+		return nil, errors.New("invalid membership configuration")
 	}
 	return f.snapshots.SnapshotStore.Create(
 		s.SnapshotVersion, s.LastLogIndex, s.LastLogTerm, members, s.ConfigurationIndex, f)
@@ -116,7 +116,7 @@ func (r *snapshotReceiver) copyStream() error {
 		return err
 	}
 	if r.size != r.snapshot.Size {
-		return fmt.Errorf("%d of %d bytes came", r.size, r.snapshot.Size)
+		return fmt.Errorf("incomplete snapshot: received %d of %d bytes", r.size, r.snapshot.Size)
 	}
 
 	if file, ok := r.sink.(interface{ Sync() error }); ok {
@@ -156,7 +156,7 @@ func (r *snapshotReceiver) cancel(why error) {
 }
 
 // ErrInstalling is the reason why a sink accepts no more data once Raft has it.
-var ErrInstalling = errors.New("Raft installs the snapshot") //nolint:staticcheck // a name
+var ErrInstalling = errors.New("the snapshot is being installed")
 
 // receivedSnapshots is a snapshot store that gives Raft the received snapshots.
 type receivedSnapshots struct {

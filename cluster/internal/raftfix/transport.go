@@ -1,6 +1,6 @@
-// Package raftfix works around bugs and omissions of hashicorp/raft. The comment of each
-// workaround says what Raft does wrong, and links the report. TestRaftStillNeeds has each bug
-// happen to a plain Raft: where it fails, Raft is fixed, and the workaround can go.
+// Package raftfix works around bugs and omissions in hashicorp/raft. Each workaround describes the
+// bug and links the upstream report. TestRaftStillNeeds reproduces each bug on unmodified Raft.
+// When one of its cases fails, the bug is fixed upstream, and the workaround can be removed.
 package raftfix
 
 import (
@@ -28,14 +28,14 @@ type Log interface {
 	SetPhantomEntry(index uint64)
 	// RunInTerm is raftlog.TermGuard.RunInTerm.
 	RunInTerm(term uint64, f func() bool) bool
-	// SyncTime returns how long the disk takes at present to store something.
+	// SyncTime returns the disk's current sync latency.
 	SyncTime() time.Duration
 	followerLog
 }
 
 // followerLog keeps the entries that followers need. Raft truncates its log without regard to them.
 type followerLog interface {
-	// NoteReplicated is called when a follower has stored more entries. It has those up to match.
+	// NoteReplicated is called when a follower has stored the entries up to match.
 	NoteReplicated(follower string, match, committed uint64)
 }
 
@@ -101,7 +101,8 @@ func (t *Transport) SetTrailingLogs(entries uint64) error {
 // https://github.com/hashicorp/raft/issues/503.
 func (t *Transport) Abdicate(term uint64) bool { return t.notifier.abdicate(term) }
 
-// Leader returns the leader that Raft knows, or will know once the disk lets it read heartbeats.
+// Leader returns the current leader, even if Raft is blocked on the disk and hasn't processed that
+// leader's heartbeat yet.
 func (t *Transport) Leader() (raft.ServerAddress, raft.ServerID) {
 	r := t.raft.Load()
 	if next := t.nextLeader.Load(); next != nil && next.term > r.CurrentTerm() {
@@ -122,7 +123,7 @@ func (t *Transport) Unresponsive(id string, limit time.Duration) bool {
 	return !progress.lastAck.IsZero() && time.Since(progress.lastAck) > limit
 }
 
-// LeaderTransfer returns the transfer of this replica's leadership. It is used after NewRaft.
+// LeaderTransfer returns a LeaderTransfer for this replica. NewRaft must be called first.
 func (t *Transport) LeaderTransfer(electionTimeout time.Duration) *LeaderTransfer {
 	return &LeaderTransfer{
 		raft: t.raft.Load(), notifier: t.notifier, timeout: electionTimeout,
@@ -165,7 +166,7 @@ func DecodeConfiguration(encoded []byte) (c raft.Configuration, ok bool) {
 //
 // Raft stops reading responses at the first refusal, as from a replica in a newer term, and then
 // signals its sender to stop. The sender may be in AppendEntries by then, which blocks until an
-// earlier response is read: for ever. That replica would get nothing more, and Raft couldn't shut
+// earlier response is read: forever. That replica would get nothing more, and Raft couldn't shut
 // down (https://github.com/hashicorp/raft/issues/612). So responses are buffered here, with room
 // for more than the sender sends before it gets the signal.
 type pipeline struct {

@@ -10,10 +10,10 @@ import (
 
 var errMayNotVote = errors.New("this replica doesn't take part in elections yet")
 
-// mayVote is MayVote with its default.
+// mayVote calls MayVote, or returns true if it is nil.
 func (l *Ledger) mayVote(with raft.ServerID) bool { return l.MayVote == nil || l.MayVote(with) }
 
-// filterPreVote returns a request for a pre-vote as Raft shall see it.
+// filterPreVote validates a pre-vote request, and adjusts it for Raft.
 func (f *requestFilter) filterPreVote(
 	request *raft.RequestPreVoteRequest,
 ) (*raft.RequestPreVoteRequest, error) {
@@ -26,7 +26,7 @@ func (f *requestFilter) filterPreVote(
 	return &filtered, nil
 }
 
-// filterVote returns a request for a vote as Raft shall see it. Requests on the wire don't change,
+// filterVote validates a vote request, and adjusts it for Raft. Requests on the wire don't change,
 // so replicas without these workarounds vote as before.
 func (f *requestFilter) filterVote(
 	request *raft.RequestVoteRequest,
@@ -58,14 +58,14 @@ func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 // Raft stores the candidate's address alone. It grants the vote again if term and address are
 // equal, and doesn't compare the logs then. That goes wrong in two ways:
 //
-//   - An address can move to another replica within a term. There is no report yet: requestVote
+//   - An address can move to another replica within a term. Not reported upstream: requestVote
 //     should store and compare the candidate's ID.
 //   - Raft writes the term of a vote first, and then the candidate. After a crash in between, the
 //     candidate of an earlier term seems to have the new vote, although its log may lack committed
 //     entries: https://github.com/hashicorp/raft/issues/661.
 //
-// With id and term in the stored name, a torn vote equals no request. Nor does a vote that an
-// earlier version has stored. No candidate gets such a vote, so the term may end without a leader.
+// With the id and term in the stored name, a torn vote matches no request. Neither does a vote
+// stored by an earlier version. No candidate gets such a vote, so the term may have no leader.
 func voteOf(request *raft.RequestVoteRequest) []byte {
 	return fmt.Appendf(nil, "%s#%d@%s", request.ID, request.Term, request.Addr)
 }

@@ -26,8 +26,8 @@ var ErrDamaged = errors.New("the log is damaged")
 //	extensions, data
 //	crc32c, little-endian, over the index (8 bytes, big-endian) and all the above
 //
-// Pebble checks its blocks. This checksum also detects damage in memory on the way there, and an
-// entry under the index of another entry.
+// Pebble checksums its blocks. This checksum also detects corruption in memory before the write,
+// and an entry stored under the wrong index.
 const entryVersion = 1
 
 // compressedVersion is the version of an entry whose data is a zstd frame.
@@ -55,7 +55,7 @@ func (e *entryEncoder) append(dst []byte, entry *raft.Log) ([]byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.zstd == nil {
-		// The entry has a checksum of its own.
+		// zstd's CRC is off, because the entry already has a checksum.
 		encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest),
 			zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20), zstd.WithEncoderCRC(false))
 		if err != nil {
@@ -96,7 +96,7 @@ func appendEntryHeader(dst []byte, version byte, entry *raft.Log) []byte {
 func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 	body, ok := codec.Verify(index, encoded)
 	if !ok {
-		return fmt.Errorf("entry %d fails its checksum: %w", index, ErrDamaged)
+		return fmt.Errorf("checksum mismatch in entry %d: %w", index, ErrDamaged)
 	}
 	// The version is checked first, because another version may have other fields.
 	if len(body) > 0 && body[0] != entryVersion && body[0] != compressedVersion {
@@ -111,7 +111,7 @@ func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 	appendedAt := r.Varint()
 	extensions := r.Take(r.Uvarint())
 	if r.Short {
-		return fmt.Errorf("entry %d ends too early: %w", index, ErrDamaged)
+		return fmt.Errorf("entry %d is truncated: %w", index, ErrDamaged)
 	}
 
 	data := r.Rest

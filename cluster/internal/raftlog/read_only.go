@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ReadConfiguration returns the data of the newest entry with members after an index, or nil. It is
-// for a log that isn't open, and changes no file. Of the options, it uses FS, Dir and Logger.
+// ReadConfiguration returns the data of the newest configuration entry after an index, or nil. It
+// opens a closed log read-only, and uses only the options FS, Dir and Logger.
 func ReadConfiguration(o Options, after uint64) (data []byte, err error) {
 	db, err := store.OpenDatabase(o.Dir, &pebble.Options{
 		FS: o.FS, Logger: o.Logger, ReadOnly: true,

@@ -23,7 +23,7 @@ const recentBytes = 4 * MaxAppendBytes
 // counts entries and not bytes, and hides the kind of a log's error.
 type recentEntries struct {
 	mu      sync.RWMutex
-	entries []*raft.Log // never changed once they are here
+	entries []*raft.Log // the entries are immutable
 	bytes   int
 }
 
@@ -84,7 +84,8 @@ func (r *recentEntries) remove(lowest, highest uint64) {
 	}
 }
 
-// firstWithin returns the lowest index from which on the entries fit into maxBytes, 0 if all do.
+// firstWithin returns the first index of the longest suffix that fits into maxBytes, or 0 if all
+// entries fit.
 func (r *recentEntries) firstWithin(maxBytes uint64) (first uint64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -19,7 +19,7 @@ type Retention struct {
 	MaxBytes uint64 // bytes on disk; 0 to keep no more than Raft does
 	// DiskLimit returns the part of MaxBytes that the disk has space for; nil for all.
 	DiskLimit func(maxBytes uint64) uint64
-	// DiskFull reports whether the disk is full. Then nothing is kept. It may be nil for never.
+	// DiskFull reports whether the disk is full, in which case nothing is retained. It may be nil.
 	DiskFull func() bool
 }
 
@@ -27,8 +27,8 @@ const (
 	// MinTrailing is how many entries Raft keeps when it truncates the log after a snapshot, even
 	// on a disk that is nearly full, unless they take too much of it.
 	MinTrailing = 256
-	// DefaultRetention holds minutes of work of a cluster under load, and is small beside
-	// MinFreeBytes and the ledger of a cluster that writes as much.
+	// DefaultRetention holds minutes of writes under load, and is small compared with the disk
+	// space that such a cluster needs anyway.
 	DefaultRetention = 256 << 20
 	// retentionAge is how long an entry is kept for an unreachable replica. Without it, a quiet
 	// cluster would keep erased data in its log for years.
@@ -142,7 +142,7 @@ type logHold struct {
 func (h *logHold) hasExpired() bool { return !h.expires.IsZero() && time.Now().After(h.expires) }
 
 const (
-	// holdGrace keeps the hold of a stream after its end, until NoteReplicated takes over.
+	// holdGrace is how long a hold outlives its snapshot stream, until NoteReplicated takes over.
 	holdGrace = 10 * time.Second
 	// backlogGrace is how long a follower may store no entries before it loses its hold.
 	backlogGrace = time.Minute

@@ -114,7 +114,7 @@ func databaseOptions(fs vfs.FS, logger pebble.Logger, onDamage func(error)) *peb
 
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(err error) {
-				onDamage(fmt.Errorf("the log's database: %w", store.WithCorruptFile(err)))
+				onDamage(fmt.Errorf("log database: %w", store.WithCorruptFile(err)))
 			},
 			// Without this listener, Pebble would call Fatalf for a damaged block. With it, the
 			// read returns the error.
@@ -237,8 +237,8 @@ func (s *Store) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// addEntries adds entries to a batch. It adds the applied index too, which so needs no sync of its
-// own: see Applied.
+// addEntries adds entries to a batch. It includes the applied index, which saves a separate sync:
+// see Applied.
 func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
 	var value []byte
 	for _, entry := range entries {
@@ -258,9 +258,9 @@ func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
 	return batch.Set(stableKey(appliedKey), applied, nil)
 }
 
-// SaveApplied stores the applied index, if the whole log is applied. StoreLogs stores only the
-// index from before its entries. So without SaveApplied, the last entry before a pause would after
-// a crash look like an entry that a majority may not have. Only one goroutine may call it.
+// SaveApplied stores the applied index if the whole log is applied. StoreLogs stores only the index
+// from before its entries, so after a crash, the last entry of an idle log would otherwise look
+// uncommitted. Only one goroutine may call it.
 func (s *Store) SaveApplied() error {
 	applied := s.options.Applied()
 
@@ -345,8 +345,8 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// SetUint64 writes a number of Raft's stable store. A term lower than the previous term is an
-// error, at which Raft ends the process.
+// SetUint64 writes a number to Raft's stable store. It rejects a decreasing term, which makes Raft
+// panic.
 func (s *Store) SetUint64(key []byte, value uint64) error {
 	if bytes.Equal(key, CurrentTermKey) {
 		onDisk, err := s.Advance(value)
@@ -382,7 +382,7 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != 8 {
-		return 0, fmt.Errorf("%s of Raft's stable store has %d bytes instead of 8: %w",
+		return 0, fmt.Errorf("invalid %s in Raft's stable store: got %d bytes, expected 8: %w",
 			key, len(value), ErrDamaged)
 	}
 	return binary.BigEndian.Uint64(value), nil
@@ -433,7 +433,7 @@ func (s *Store) loadBounds() error {
 		s.last = indexOf(it.Key())
 	}
 	if err := errors.Join(it.Error(), it.Close()); err != nil {
-		return fmt.Errorf("looking for the ends of the log: %w", store.WithCorruptFile(err))
+		return fmt.Errorf("reading the log's first and last index: %w", store.WithCorruptFile(err))
 	}
 	return nil
 }
@@ -503,8 +503,7 @@ func stableKey(key []byte) []byte { return append([]byte{stablePrefix}, key...) 
 // Flush moves all entries from the memtable to the tables on disk, as Pebble does at times.
 func (s *Store) Flush() error { return s.use(func() error { return s.db.Flush() }) }
 
-// measuredCommits is the number of commits from which SyncTime is computed. With five, two slow
-// commits in a row, as while the disk tidies up, change nothing.
+// measuredCommits is the sample size of SyncTime. The median of five ignores two slow commits.
 const measuredCommits = 5
 
 // syncTimes are the durations of the newest commits. One commit runs at a time.

@@ -41,8 +41,7 @@ func (g *TermGuard) Advance(term uint64) (known bool, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if now := g.current.Load(); term < now {
-		//nolint:staticcheck // Raft is a name
-		return false, fmt.Errorf("Raft's term mustn't go back from %d to %d", now, term)
+		return false, fmt.Errorf("refusing to lower the Raft term from %d to %d", now, term)
 	}
 	g.current.Store(term)
 	return false, nil

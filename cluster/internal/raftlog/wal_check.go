@@ -84,7 +84,7 @@ func checkWAL(fs vfs.FS, dir string) error {
 
 	// A database with tables always has a log file, unless that was lost.
 	if hasTables && !hasLogs {
-		return fmt.Errorf("%w: %s holds no .log file any more", errDamagedWAL, dir)
+		return fmt.Errorf("%w: the .log file is missing from %s", errDamagedWAL, dir)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func checkWALFile(fs vfs.FS, path string, number uint32) error {
 		return err
 	}
 	if at, damaged := walDamage(contents, number); damaged {
-		return fmt.Errorf("%w: %s at byte %d, and there are later ones", errDamagedWAL, path, at)
+		return fmt.Errorf("%w: %s at byte %d, followed by valid records", errDamagedWAL, path, at)
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func checkWALFile(fs vfs.FS, path string, number uint32) error {
 //
 // Pebble deletes its old files in the background while it opens a database, and may do so before it
 // creates the new file. A crash in between would leave tables without a .log file, as the loss of
-// acknowledged writes does, and checkWAL would refuse the log for ever.
+// acknowledged writes does, and checkWAL would refuse the log forever.
 type walKeepingFS struct {
 	vfs.FS
 	dir string

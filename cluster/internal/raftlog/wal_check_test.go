@@ -199,7 +199,7 @@ func TestMissingWALIsRefused(t *testing.T) {
 		}
 	}
 	if err := checkWAL(fs, "log"); !errors.Is(err, errDamagedWAL) ||
-		!strings.Contains(err.Error(), "no .log file") {
+		!strings.Contains(err.Error(), ".log file is missing") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -72,7 +72,7 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 			l.write(slog.LevelInfo, "starting an election: no leader known", args)
 		}
 	case msg == "failed to contact quorum of nodes, stepping down":
-		l.write(slog.LevelWarn, "stopped leading: no answer from most voters"+advice, args)
+		l.write(slog.LevelWarn, "stopped leading: no response from a quorum"+advice, args)
 	case l.isRoutineMessage(level, msg, args):
 		l.write(slog.LevelDebug, msg, args)
 	case slices.Contains(unreachableMessages, msg):
@@ -84,10 +84,9 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 			l.write(slog.LevelError, msg, args)
 		}
 	case level == hclog.Warn:
-		// A warning in this log asks for an operator. Raft's remaining warnings don't: a learner
-		// starts no election, a request for a vote came twice, or a request was refused and will be
-		// sent again. Their causes that need an operator, such as a failed disk, have messages of
-		// their own.
+		// Warnings are reserved for problems that need an operator. Raft's remaining warnings, such
+		// as a duplicate vote request, don't. Serious causes, such as a failed disk, are logged
+		// separately.
 		l.write(slog.LevelInfo, msg, args)
 	default:
 		// The lower levels are about single votes and heartbeats, and are dropped.
@@ -101,7 +100,7 @@ func namesLastLeader(args []any) bool {
 	return hasValue && fmt.Sprint(args[key+1]) != ""
 }
 
-// isRoutineMessage reports whether Raft logs a message while nothing needs an operator.
+// isRoutineMessage reports whether a Raft message is part of normal operation.
 func (l *logger) isRoutineMessage(level hclog.Level, msg string, args []any) bool {
 	switch {
 	case level == hclog.Info, slices.Contains(routineMessages, msg):
@@ -138,7 +137,7 @@ func (l *logger) write(level slog.Level, msg string, args []any) {
 			// Raft's decoder reports a lost connection as a decode error at some position.
 			var decoding interface{ Cause() error }
 			if errors.As(arg, &decoding) && decoding.Cause() != nil {
-				args[i] = fmt.Errorf("the message broke off: %w", decoding.Cause())
+				args[i] = fmt.Errorf("incomplete message: %w", decoding.Cause())
 			}
 		case raft.Server:
 			args[i] = fmt.Sprintf("%s at %s", arg.ID, arg.Address)

@@ -41,7 +41,7 @@ func TestDecodeErrorMessage(t *testing.T) {
 		codecError{net.ErrClosed})
 	if lines := book.Warnings(); len(lines) != 1 ||
 		!strings.Contains(lines[0],
-			`error="the message broke off: use of closed network connection"`) {
+			`error="incomplete message: use of closed network connection"`) {
 		t.Errorf("%q", lines)
 	}
 }

@@ -10,7 +10,8 @@ const (
 	buffers     = 4
 )
 
-// Reader returns the bytes and the error of another reader. It is for one goroutine.
+// Reader reads ahead from another reader in a background goroutine, so that an expensive reader and
+// an expensive consumer run in parallel. It isn't safe for concurrent use.
 type Reader struct {
 	filled chan []byte // closed after err is set
 	empty  chan []byte
@@ -18,7 +19,7 @@ type Reader struct {
 	err    error
 
 	current []byte // the buffer that is being consumed
-	unread  []byte // its rest
+	unread  []byte // the unread part of current
 }
 
 // New starts reading. The caller must call Close, and must not use from until then.
@@ -45,7 +46,7 @@ func (r *Reader) fill(from io.Reader) {
 			// One read for each buffer, so that the bytes of a slow upload aren't held back.
 			var n int
 			n, r.err = from.Read(buffer[:cap(buffer)])
-			r.filled <- buffer[:n] // it has room for all buffers
+			r.filled <- buffer[:n] // never blocks: the channel can hold all buffers
 		case <-r.stop:
 			r.err = io.ErrClosedPipe
 		}

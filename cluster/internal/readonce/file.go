@@ -15,8 +15,12 @@ import (
 // segmentBytes is the size of each segment but the last.
 const segmentBytes = 4 << 20
 
-// File is written to its end, and then read. It isn't safe for concurrent use. Its segments aren't
-// synced, and end with durable.TemporarySuffix, because they are useless after a crash.
+// File stores an uploaded backup on disk until it has been read once. It consists of segments, each
+// of which is removed as soon as it is read, so copying it into the log doesn't double its disk
+// usage.
+//
+// It must be written completely before it is read, and isn't safe for concurrent use. Segments are
+// useless after a crash, so they aren't synced, and end with durable.TemporarySuffix.
 type File struct {
 	fs           vfs.FS
 	prefix       string
@@ -24,9 +28,9 @@ type File struct {
 
 	size    int64 // the number of bytes written
 	created int   // the number of segments created
-	removed int   // the number of segments removed, from the first on
+	removed int   // the number of leading segments removed
 
-	writing durable.Writer // has the last segment while that is open
+	writing durable.Writer // the last segment, while it is open
 	reading vfs.File       // the first segment that isn't removed, or nil
 }
 

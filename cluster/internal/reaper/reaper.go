@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// maxInterval is the longest time between the starts of two passes. The clock of retention
-	// takes a gap of more than twice that for a jump.
+	// maxInterval is the longest time between the starts of two passes. The retention clock treats
+	// a gap of more than twice that as a clock jump.
 	maxInterval = 24 * time.Hour
 	// minInterval is the time before a retry, and the interval for the shortest forget_after.
 	minInterval = time.Minute
-	// restFactor keeps frequent changes of policies from making the passes continuous.
+	// restFactor limits passes to 1/restFactor of the time, even if policies change often.
 	restFactor = 10
 )
 
@@ -30,7 +30,8 @@ type Leader interface {
 	DeleteExpired(context.Context) (deleted int, err error)
 }
 
-// Reaper starts a pass after a change of the leader or of a policy, and at least daily.
+// Reaper schedules the passes that delete records after forget_after: when the leader or a policy
+// changes, and at least daily. It persists nothing, because a new leader starts a new pass.
 type Reaper struct {
 	leader Leader
 	log    *slog.Logger
@@ -104,7 +105,7 @@ func (r *Reaper) report(deleted int, took time.Duration) {
 			"subjects", deleted, "took", took.Round(time.Millisecond))
 	}
 	if lag := time.Duration(r.leader.Plan().Lag) * time.Millisecond; lag > maxInterval {
-		r.log.Warn("clock has jumped ahead, so expired records stay longer for 30 days",
+		r.log.Warn("clock jumped ahead, delaying the deletion of expired records for up to 30 days",
 			"jump", lag.Round(time.Hour),
 			"hint", "check the clock; this is expected after a long downtime or a restore")
 	}

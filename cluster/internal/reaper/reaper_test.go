@@ -138,7 +138,7 @@ func TestJumpOfClockIsLogged(t *testing.T) {
 		l.reaper.Check(t.Context())
 
 		log := l.log.String()
-		hasWarning := strings.Contains(log, "clock has jumped")
+		hasWarning := strings.Contains(log, "clock jumped")
 		if hasWarning != isLogged || !strings.Contains(log, "subjects=7") {
 			t.Errorf("with a lag of %v, the log has %q", lag, log)
 		}

@@ -59,8 +59,8 @@ func (d *Databases) bringLedgerTo(newest *snapshot.Info) error {
 		return nil
 	}
 	if !d.Snapshots.HasStream(newest) {
-		return fmt.Errorf("the ledger in %s is at index %d, but the log was cut because it was "+
-			"durable up to %d", d.Dir.Join(datadir.LedgerDir), applied, newest.Covers)
+		return fmt.Errorf("the ledger in %s is at index %d, but the last snapshot requires index "+
+			"%d", d.Dir.Join(datadir.LedgerDir), applied, newest.Covers)
 	}
 
 	_, stream, err := d.Snapshots.Open(newest.Meta.ID)
@@ -78,7 +78,7 @@ func (d *Databases) checkLogBounds(newest *snapshot.Info) error {
 	switch {
 	case last != 0 && first > newest.Meta.Index+1:
 		// An empty log has no gap. It is normal after a snapshot from another replica.
-		return fmt.Errorf("the Raft log in %s begins at %d, and the snapshot ends at %d",
+		return fmt.Errorf("the Raft log in %s begins at %d, but the snapshot ends at %d",
 			d.Dir.Join(datadir.LogDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
 		// The stream of a received snapshot may cover more than the snapshot's index, so the ledger
@@ -106,7 +106,7 @@ func (d *Databases) scanLog(newest *snapshot.Info) ([]raft.Server, error) {
 		}
 		members, ok := raftfix.DecodeConfiguration(entry.Data)
 		if !ok {
-			return fmt.Errorf("the members in entry %d are damaged: %w", entry.Index,
+			return fmt.Errorf("invalid membership configuration in entry %d: %w", entry.Index,
 				raftlog.ErrDamaged)
 		}
 		servers = members.Servers
@@ -142,22 +142,22 @@ func (d *Databases) checkLog(newest *snapshot.Info) error {
 	switch {
 	case term == 0:
 		// Every member has stored a term, so this log was created anew.
-		lost = "is gone"
+		lost = "is missing"
 	case term < seenTerm:
 		// Raft stores a term before any entry or snapshot of that term.
-		lost = fmt.Sprintf("is an older one: it knows of term %d, and this replica was in term %d",
+		lost = fmt.Sprintf("is outdated: it has term %d, but this replica was in term %d",
 			term, seenTerm)
 	case !newest.Streamed && last < newest.Meta.Index:
-		// Raft keeps the newest entries after a local snapshot. Only a snapshot from another
-		// replica may be ahead of the log.
-		lost = fmt.Sprintf("is an older one: it ends at %d, and this replica took a snapshot at %d",
+		// Raft keeps the newest entries after a local snapshot. Only a received snapshot may be
+		// ahead of the log.
+		lost = fmt.Sprintf("is outdated: it ends at %d, but this replica took a snapshot at %d",
 			last, newest.Meta.Index)
 	default:
 		return nil
 	}
-	return fmt.Errorf("the Raft log in %s %s. A replica without its log must not go on under its "+
-		"old name: it may vote twice, and lack what it has acknowledged. Put the log back if you "+
-		"have moved it; if it is lost, this directory is too", d.Dir.Join(datadir.LogDir), lost)
+	return fmt.Errorf("the Raft log in %s %s. Without its log, a replica could vote twice or "+
+		"lose acknowledged writes. If you moved the log, move it back. Otherwise this directory "+
+		"can't be used", d.Dir.Join(datadir.LogDir), lost)
 }
 
 // dropReplaced deletes the log if the newest snapshot was received from another replica and

@@ -1,17 +1,18 @@
 // Package requestid creates the ids that make writes idempotent, and replaces those with a wrong
 // time.
 //
-// A request id contains the time at which it was made, and is valid for ten minutes around that. A
-// caller with a wrong clock would be refused until the clock is set. That mustn't happen to a write
-// of blocking events, which only take permissions away. So such a write with an id outside this
-// time gets another id with a valid time. The new id is derived from the old id and from a time
-// step, so that a retry gets the same id, unless a step ends in between: then the events are
-// written twice, which does no harm. A consent could do harm, by being applied again after a later
-// blocking event, and an erasure removes everything recorded since.
+// A request id makes a write idempotent. It contains its creation time, and is valid within ten
+// minutes of it, so a caller with a wrong clock is rejected. That must not happen to a write of
+// blocking events, so such a write gets a substitute id with a valid time.
 //
-// A UUID without a time is replaced by a new id with each call. It may be made from a name, such as
-// that of a subject, and then stands for the subject's next blocking event too. Taking that for a
-// retry would lose it.
+// The substitute is derived from the original id and the current time step, so a retry gets the
+// same id. If the step ends in between, the events are written twice, which is harmless. Other
+// writes get no substitute: a replayed consent could override a later blocking event, and a
+// replayed erasure would remove everything recorded since.
+//
+// A UUID without a timestamp is replaced on every call. It may be derived from a name, such as the
+// subject's, and so be reused for the subject's next blocking event. Treating that event as a retry
+// would lose it.
 package requestid
 
 import (
@@ -30,11 +31,11 @@ import (
 // after the step.
 const step = consent.Time(5 * time.Minute / time.Millisecond)
 
-// New returns a random id with a time.
+// New returns a random request id with the given timestamp.
 func New(at consent.Time) (consent.RequestID, error) {
 	id, err := uuid.NewV7()
 	if err != nil {
-		return consent.RequestID{}, fmt.Errorf("no random numbers for a request id: %w", err)
+		return consent.RequestID{}, fmt.Errorf("generating a request id: %w", err)
 	}
 	return withTime(consent.RequestID(id), at), nil
 }
@@ -51,8 +52,8 @@ func withTime(id consent.RequestID, at consent.Time) consent.RequestID {
 	return id
 }
 
-// Derive derives a UUIDv7 from a request id. Its time is the next step after at, since an id
-// may be ahead of the clock, while an id behind the clock may be taken as forgotten.
+// Derive derives a UUIDv7 from a request id. Its timestamp is at, rounded up to the next step. The
+// store tolerates ids from the near future, but may reject old ids as expired.
 func Derive(id consent.RequestID, at consent.Time) consent.RequestID {
 	nextStep := at - at%step + step
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(id[:], uint64(nextStep)))
@@ -64,9 +65,8 @@ func Derive(id consent.RequestID, at consent.Time) consent.RequestID {
 	return derived
 }
 
-// IsSafeToReplay reports whether a write does no harm if it is executed again later. Only such a
-// write may get another request id. A write without events has no opt-out to save, and gets no
-// exception.
+// IsSafeToReplay reports whether executing a write again later is harmless. Only such a write may
+// get a substitute request id. It is false for an empty write, which has no opt-out to protect.
 func IsSafeToReplay(write *store.WriteCommand) bool {
 	harms := func(keyed store.KeyedEvent) bool { return !keyed.Event.IsSafeToRepeat() }
 	return len(write.Events) > 0 && !slices.ContainsFunc(write.Events, harms)

@@ -12,7 +12,7 @@ const (
 	progressStep = 64 << 10
 )
 
-// progress logs how far a stream has got. One goroutine uses it at a time.
+// progress logs the progress of a stream. It isn't safe for concurrent use.
 type progress struct {
 	log     *slog.Logger
 	message string
@@ -46,9 +46,9 @@ func (p *progress) add(bytes int64) {
 func (p *progress) report(message string) {
 	p.loggedAt = time.Now()
 
-	figures := []any{"bytes", p.bytes}
+	attrs := []any{"bytes", p.bytes}
 	if p.total > 0 {
-		figures = append(figures, "total_bytes", p.total, "percent", 100*p.bytes/p.total)
+		attrs = append(attrs, "total_bytes", p.total, "percent", 100*p.bytes/p.total)
 	}
-	p.log.Info(message, append(figures, "took", time.Since(p.began).Round(time.Millisecond))...)
+	p.log.Info(message, append(attrs, "took", time.Since(p.began).Round(time.Millisecond))...)
 }

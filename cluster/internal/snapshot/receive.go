@@ -101,8 +101,8 @@ func (s *sink) beginStream() error {
 	return err
 }
 
-// Sync makes everything written so far durable, so that Close takes no longer for a large stream.
-// It returns ErrNoSpace if the disk has no space for the ledger of that much.
+// Sync makes everything written so far durable, so that Close is fast even for a large stream. It
+// returns ErrNoSpace if the ledger for the data so far wouldn't fit on the disk.
 func (s *sink) Sync() error {
 	if s.file == nil {
 		return nil
@@ -146,12 +146,12 @@ func (s *sink) checkSpace() error {
 	received := s.info.Meta.Size
 	wholeFile := stored * float64(max(s.size, received)) / float64(max(received, 1))
 	needed := wholeFile*(100+ledgerPercent)/100 + reserve
-	return fmt.Errorf("%w: it needs about %.0f MiB in %s, and %.0f MiB are free: free up space or "+
-		"enlarge the disk. The leader retries by itself", ErrNoSpace, needed/(1<<20), s.store.dir,
-		(free+stored)/(1<<20))
+	return fmt.Errorf("%w: it needs about %.0f MiB in %s, and %.0f MiB are free: free up space "+
+		"or enlarge the disk. The leader retries automatically",
+		ErrNoSpace, needed/(1<<20), s.store.dir, (free+stored)/(1<<20))
 }
 
-// noteResult reports how the storing of a stream has ended, and returns err.
+// noteResult reports the result of receiving a stream, and returns err.
 func (s *sink) noteResult(err error) error {
 	if err != nil {
 		s.store.options.Logger.Error("failed to receive a snapshot", "error", err)

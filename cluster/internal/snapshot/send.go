@@ -47,7 +47,7 @@ func (ss *Store) openOutgoing(marker *Info, releaseLog func()) (*outgoingStream,
 	// The state is unpinned after the last byte, long before the follower has installed it.
 	stream.writer.Go(func() {
 		err := writeState(state, writer)
-		_ = writer.CloseWithError(errors.Join(err, state.Close())) // it never fails
+		_ = writer.CloseWithError(errors.Join(err, state.Close())) // always returns nil
 	})
 	return stream, nil
 }
@@ -55,7 +55,7 @@ func (ss *Store) openOutgoing(marker *Info, releaseLog func()) (*outgoingStream,
 // measure returns the size of the stream of a state that is sent for a marker.
 func (ss *Store) measure(state *store.Snapshot, marker *Info) (int64, error) {
 	if state.Index() < marker.Covers {
-		return 0, fmt.Errorf("the state is at index %d, but its snapshot at %d",
+		return 0, fmt.Errorf("the state is at index %d, behind its snapshot at index %d",
 			state.Index(), marker.Covers)
 	}
 

@@ -41,7 +41,7 @@ type Store struct {
 	dir     string
 	options Options
 
-	sendCtx   context.Context // ends the sending of streams
+	sendCtx   context.Context // cancels outgoing streams
 	interrupt context.CancelFunc
 
 	publishMu sync.Mutex           // held while a snapshot becomes the newest
@@ -63,11 +63,11 @@ type Info struct {
 type Options struct {
 	FS     vfs.FS
 	Dir    string
-	Source *store.Store // the state that is sent and replaced; nil in tests of markers alone
+	Source *store.Store // the state to send and replace; may be nil in tests
 	Logger *slog.Logger // receives the progress of transfers; nil for none
 	// ReserveBytes is the disk space that has to stay free when a snapshot is installed.
 	ReserveBytes uint64
-	// RetainLog keeps the log after an index for a receiver; nil in tests of snapshots alone.
+	// RetainLog keeps the log after an index for a receiver. It may be nil in tests.
 	RetainLog func(index uint64) (release func())
 	// OnBuild is called after a stream for another replica was measured; nil for none.
 	OnBuild func(took time.Duration, bytes int64)
@@ -113,7 +113,7 @@ func OpenStore(o Options) (*Store, error) {
 	return ss, nil
 }
 
-// Interrupt ends the sending and the installation of snapshots for good. It is for a shutdown.
+// Interrupt permanently cancels all snapshot transfers and installations, for a shutdown.
 func (ss *Store) Interrupt() {
 	ss.interrupt()
 	ss.options.Source.Interrupt()
@@ -138,7 +138,7 @@ func ReadLatest(fs vfs.FS, dir string) (newest *Info, err error) {
 		}
 		info, err := decodeSnapshot(contents)
 		if err != nil {
-			return nil, fmt.Errorf("the snapshot %s %w", path, err)
+			return nil, fmt.Errorf("reading snapshot %s: %w", path, err)
 		}
 
 		info.Meta.ID = id
@@ -214,7 +214,7 @@ func (ss *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	info := ss.Latest()
 	if info == nil || info.Meta.ID != id {
 		release()
-		return nil, nil, fmt.Errorf("snapshot %s is gone", id)
+		return nil, nil, fmt.Errorf("snapshot %s no longer exists", id)
 	}
 
 	stream, err := ss.openOutgoing(info, release)
@@ -267,7 +267,7 @@ func (ss *Store) removeInstalled(info *Info) error {
 // This loses nothing. Raft then understates its log, but only by entries that a majority of other
 // voters has committed, and no candidate wins without these. Requests are compared with the marker,
 // and the next entry or snapshot corrects the index.
-var ErrNewer = errors.New("a newer snapshot came from another replica meanwhile")
+var ErrNewer = errors.New("superseded by a newer snapshot from another replica")
 
 // Publish makes a snapshot the newest, durably, and removes the previous snapshot. A snapshot taken
 // by this replica is dropped if it has nothing new.
@@ -297,7 +297,7 @@ func (ss *Store) Publish(info *Info) error {
 func (ss *Store) writeMarker(info *Info) error {
 	err := durable.WriteFile(ss.fs, ss.dir, info.Meta.ID+markerSuffix, info.encode())
 	if err != nil {
-		return fmt.Errorf("keeping snapshot %s: %w", info.Meta.ID, err)
+		return fmt.Errorf("saving snapshot %s: %w", info.Meta.ID, err)
 	}
 	ss.newest.Store(info)
 	return ss.removeOld()
@@ -363,10 +363,10 @@ func decodeSnapshot(contents []byte) (*Info, error) {
 	body, intact := codec.Verify(0, contents)
 	r := codec.Reader{Rest: body}
 
-	// Only with a right checksum does another format show another version, and not damage.
+	// An unknown format indicates another version only if the checksum is valid.
 	format := r.Byte()
 	if len(body) > 0 && intact && format != snapshotFormat {
-		return nil, fmt.Errorf("can't be read: %w (it has form %d, and this version reads %d)",
+		return nil, fmt.Errorf("%w (got format %d, expected %d)",
 			store.ErrFormat, format, snapshotFormat)
 	}
 
@@ -377,7 +377,7 @@ func decodeSnapshot(contents []byte) (*Info, error) {
 	configurationIndex := r.Uvarint()
 	configuration, ok := raftfix.DecodeConfiguration(r.Rest)
 	if !intact || r.Short || !ok {
-		return nil, errors.New("is damaged")
+		return nil, errors.New("the file is damaged")
 	}
 
 	return &Info{

@@ -33,7 +33,7 @@ type marker struct {
 func (m *marker) Persist(s raft.SnapshotSink) error {
 	own, ok := s.(*sink)
 	if !ok {
-		return fmt.Errorf("a snapshot goes to our own snapshot store, not to %T", s)
+		return fmt.Errorf("unexpected snapshot sink type %T", s)
 	}
 
 	synced, err := m.store.Sync()
@@ -41,7 +41,7 @@ func (m *marker) Persist(s raft.SnapshotSink) error {
 		return fmt.Errorf("syncing the ledger: %w", err)
 	}
 	if synced < m.covers {
-		return fmt.Errorf("the ledger is durable up to %d only, and the snapshot covers %d",
+		return fmt.Errorf("the ledger is synced only up to index %d, but the snapshot covers %d",
 			synced, m.covers)
 	}
 
@@ -68,7 +68,7 @@ const (
 )
 
 // ErrStream is returned for data that isn't the stream of a snapshot, or is damaged.
-var ErrStream = errors.New("that is no snapshot of consentd, or a damaged one")
+var ErrStream = errors.New("invalid or damaged snapshot stream")
 
 func encodeStreamHeader(magic string, covers uint64) []byte {
 	head := binary.BigEndian.AppendUint64([]byte(magic), covers)

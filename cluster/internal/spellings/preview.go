@@ -42,7 +42,7 @@ func (m *Mapper) RecordChanges(
 		list = append(list, change)
 	}
 
-	// The other spellings get no entries of their own.
+	// Other spellings aren't listed separately.
 	for _, id := range ids {
 		for _, spelling := range subjectid.OtherForms(id, tenant.KeepsCase()) {
 			delete(unlisted, m.pseudonyms.Of(w.Tenant, spelling))

@@ -12,10 +12,10 @@
 // attributes are written to both. Nothing else is, since the text may name another person. Checks
 // refuse such an id, so no cache has to follow two records.
 //
-// An id that a tool has changed, such as 16.0, has its own record as well, and released versions
-// have written there. It is read together with the record of 16. Events are written to both,
-// because older sidecars and replicas read only the spelling of the request. Caches don't keep such
-// an id.
+// An id that a tool has mangled, such as 16.0 for 16, has its own record as well, which released
+// versions have written to. It is read together with the record of 16. Events are written to both,
+// because older sidecars and replicas read only the requested spelling. Caches don't store such
+// ids.
 package spellings
 
 import (
@@ -56,9 +56,9 @@ func Merge(
 ) consent.Record {
 	bothExist := len(record) > 0 && len(other) > 0
 	if bothExist && subjectid.RestoredForm(subject) != "" {
-		// A consent that is sent again under 16.0 mustn't undo an opt-out under 16, or the reverse.
-		// Only a changed id needs this: the spellings of the first release get no new consents, and
-		// checks refuse an id with text around its address.
+		// A consent that is replayed under 16.0 mustn't undo an opt-out under 16, or vice versa.
+		// Only mangled ids need this: the first release's spellings get no new consents, and checks
+		// reject an id with text around its address.
 		record, other = record.WithDenialsOf(other, tenant), other.WithDenialsOf(record, tenant)
 	}
 	return record.Merge(other, tenant.Names)

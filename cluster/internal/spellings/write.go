@@ -9,13 +9,13 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// copying says which consents of a changed id, such as 16.0, are copied to the original id, 16.
-type copying int
+// copyMode selects which consents of a mangled id, such as 16.0, are copied to the original, 16.
+type copyMode int
 
 const (
 	// copyNewConsents leaves out consents that may be older than an opt-out: see copyToOriginalID.
-	copyNewConsents copying = iota
-	// copyAllConsents is only for a request that was executed before, and isn't executed again.
+	copyNewConsents copyMode = iota
+	// copyAllConsents rebuilds an already executed request, so that its retry is recognized.
 	copyAllConsents
 )
 
@@ -32,7 +32,7 @@ func (m *Mapper) RetryCommand(w consent.Write) *store.WriteCommand {
 	return m.commandOf(w, copyAllConsents)
 }
 
-func (m *Mapper) commandOf(w consent.Write, copies copying) *store.WriteCommand {
+func (m *Mapper) commandOf(w consent.Write, copies copyMode) *store.WriteCommand {
 	write := m.pseudonymize(w)
 	tenant := m.store.Head().Tenants[w.Tenant] // nil before the first write
 	for i := range w.Events {
@@ -108,11 +108,11 @@ func (m *Mapper) pseudonymsOf(tenantName, subject string) []store.Key {
 
 func compareKeys(a, b store.Key) int { return slices.Compare(a[:], b[:]) }
 
-// copyToSpellings extends a write by the copies of an event that the other spellings of its subject
-// get. The package comment has the rules.
+// copyToSpellings appends copies of an event for the other spellings of its subject. The package
+// comment describes the rules.
 func (m *Mapper) copyToSpellings(
 	write *store.WriteCommand, tenant *consent.Tenant, subject string, event *consent.Event,
-	copies copying,
+	copies copyMode,
 ) {
 	if event.Kind == consent.Linked {
 		// The copies of a link come from pseudonymize.
@@ -142,19 +142,19 @@ func (m *Mapper) copyToSpellings(
 	}
 }
 
-// copyToOriginalID extends a write by an event of a changed id, under the id as it was before.
+// copyToOriginalID appends a copy of a mangled id's event for the original id.
 //
 // A shop sends Anna's consent under 16.0 each night, without its date. She has opted out under 16.
 // That record has never seen the consent, and would take it for a new consent. So it isn't copied.
 func (m *Mapper) copyToOriginalID(
-	write *store.WriteCommand, original string, event *consent.Event, copies copying,
+	write *store.WriteCommand, original string, event *consent.Event, copies copyMode,
 ) {
 	key := m.pseudonyms.Of(write.Tenant, original)
 
 	// An invalid consent, as from a pre-ticked box, is a blocking event, and is always copied. So
-	// is a consent with a date of its own, which the record can order before or after the opt-out.
-	// A stamped date is only the time of sending. A consent with the date of its list is copied
-	// too, because the record lets no undated consent override an opt-out.
+	// is a consent with an explicit date, which can be ordered against the opt-out. A stamped date
+	// is only the time of sending. A consent dated by its list is copied too, because an undated
+	// consent never overrides an opt-out.
 	isConsent := event.Kind == consent.Granted && !event.IsDenial()
 	lacksOwnDate := event.OccurredAt == 0 || event.Stamped
 	if isConsent && lacksOwnDate && copies == copyNewConsents {
@@ -166,7 +166,7 @@ func (m *Mapper) copyToOriginalID(
 	write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *event})
 }
 
-// copyToExisting extends a write by a copy of an event for each spelling that has a record.
+// copyToExisting appends a copy of an event for each spelling that has a record.
 func (m *Mapper) copyToExisting(
 	write *store.WriteCommand, spellings []string, event *consent.Event,
 ) {
@@ -208,7 +208,7 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 	}
 	attributes := &event.Attributes
 
-	// Each of these facts may allow something if it is true.
+	// These attributes may allow something when true, so only false is copied.
 	attributes.GuardianAuthorised = onlyIfFalse(attributes.GuardianAuthorised)
 	attributes.AddressFromSale = onlyIfFalse(attributes.AddressFromSale)
 	attributes.OptOutNoticeGiven = onlyIfFalse(attributes.OptOutNoticeGiven)
@@ -234,7 +234,7 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 	return event, *attributes != (consent.Attributes{})
 }
 
-// onlyIfFalse returns a fact that is stated as false, and otherwise nil.
+// onlyIfFalse returns fact if it points to false, and otherwise nil.
 func onlyIfFalse(fact *bool) *bool {
 	if fact != nil && *fact {
 		return nil
@@ -262,7 +262,7 @@ func mayMakeOlder(born, known consent.Date) bool {
 func relationshipRestricts(stated, known consent.Relationship) bool {
 	switch {
 	case stated == consent.RelationshipCustomer:
-		// A customer may get the most.
+		// Being a customer allows the most.
 		return false
 	case known == consent.RelationshipCustomer:
 		// Any other relationship takes away what only a customer may get.

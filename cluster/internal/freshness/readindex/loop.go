@@ -47,9 +47,10 @@ type Loop struct {
 	closed bool
 }
 
-// Proof proves that this replica's state has every write acknowledged before asOf. It is
-// valid for the staleness bound of its time, or for a higher bound since: a lower bound applies
-// from the next proof on, and is promised to nobody before the former bound has passed.
+// Proof shows that this replica's state includes every write acknowledged before asOf. It is valid
+// for the higher of the current staleness bound and the bound at its creation. So a lowered bound
+// takes effect with the next proof. Callers aren't promised the lower bound until the old one has
+// elapsed.
 type Proof struct {
 	asOf  time.Time
 	bound time.Duration
@@ -60,7 +61,7 @@ type Proof struct {
 	migrating bool
 }
 
-// AsOf returns the time before which the state has every acknowledged write.
+// AsOf returns the time of the proof. The state includes every write acknowledged before it.
 func (p *Proof) AsOf() time.Time { return p.asOf }
 
 // Bound returns the maximum age of the proof under the current staleness bound. It is zero for a
@@ -84,7 +85,7 @@ const (
 // retryDelay is the pause between a failed round and the next one.
 const retryDelay = 25 * time.Millisecond
 
-// Replica is the replica that a Loop proves fresh.
+// Replica is the interface that a Loop needs from the local replica.
 type Replica interface {
 	// Now reads this machine's clock.
 	Now() time.Time
@@ -119,7 +120,8 @@ func (l *Loop) Request() { l.rounds.Request() }
 func (l *Loop) Run(ctx context.Context) {
 	renew := time.NewTimer(l.replica.StalenessBound() / roundsPerBound)
 	defer renew.Stop()
-	staleLog := logs.NewStale(l.log, "no proof of fresh data, answering checks with STALE",
+	staleLog := logs.NewStale(l.log, "can't confirm that data is fresh, answering checks with "+
+		"STALE",
 		l.replica.Now)
 
 	var roundErr error // the error of the last round
@@ -222,8 +224,8 @@ func (l *Loop) publish(proof Proof) error {
 	return nil
 }
 
-// Close withdraws the proof for good, so that this replica makes no more decisions. It also ends
-// the wait for a round.
+// Close permanently revokes the proof, so that this replica answers no more checks. It also wakes
+// callers that are waiting for a round.
 func (l *Loop) Close() {
 	l.mu.Lock()
 	l.closed = true
@@ -238,11 +240,11 @@ func (l *Loop) WaitForProof(ctx context.Context) error {
 	return l.rounds.Wait(ctx, func() bool { return l.proof.Load() != nil })
 }
 
-// Ready returns nil while decisions may be given, and otherwise the reason against it.
+// Ready returns nil if the proof is fresh, and otherwise consent.ErrNotReady or consent.ErrStale.
 func (l *Loop) Ready() error {
 	proof := l.proof.Load()
 	if proof == nil {
-		return fmt.Errorf("%w: no proof of fresh data yet", consent.ErrNotReady)
+		return fmt.Errorf("%w: data freshness isn't confirmed yet", consent.ErrNotReady)
 	}
 
 	// A view computes the age, so that readiness and checks use the same rule.
@@ -250,8 +252,8 @@ func (l *Loop) Ready() error {
 	bound := max(proof.bound, l.replica.StalenessBound())
 	view := consent.View{Head: &consent.Head{}, FreshAsOf: proof.asOf, Bound: bound}
 	if age, fresh := view.Age(l.replica.Now()); !fresh {
-		return fmt.Errorf("%w: last proof of fresh data %s ago, allowed are %s", consent.ErrStale,
-			age.Round(time.Millisecond), bound)
+		return fmt.Errorf("%w: freshness was last confirmed %s ago, but the staleness bound is %s",
+			consent.ErrStale, age.Round(time.Millisecond), bound)
 	}
 	return nil
 }

@@ -274,7 +274,7 @@ func (s *staleLoggerTest) fail(err error) { s.failed.Store(&err) }
 
 // logged returns the number of lines of each kind in the log.
 func (s *staleLoggerTest) logged() (stale, again int) {
-	return len(s.book.Lines("level=WARN msg=\"no proof of fresh data")),
+	return len(s.book.Lines("level=WARN msg=\"can't confirm that data is fresh")),
 		len(s.book.Lines("level=INFO msg=\"answering checks again\""))
 }
 

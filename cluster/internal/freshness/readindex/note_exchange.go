@@ -28,13 +28,13 @@ func (q *Querier) ExchangeNotes(ctx context.Context) {
 		interval := q.member.StalenessBound() / exchangesPerBound
 		round, cancel := context.WithTimeout(ctx, interval)
 
-		// An epoch's first exchange belongs to its first proof. Only then is a new leader known to
-		// have the notes of a majority.
+		// The epoch's first proof makes the first exchange. Only then is a new leader known to have
+		// the notes of a quorum.
 		if epoch := q.leader.Current(); epoch.NotesAsOf() != nil {
-			_ = q.fetchNotes(round, epoch) // after an error, the next proof tries itself
+			_ = q.fetchNotes(round, epoch) // on error, the next proof retries
 		}
 
-		_ = pause.For(round, interval) // members beyond the majority may answer meanwhile
+		_ = pause.For(round, interval) // gives the slower members time to respond
 		cancel()
 	}
 }
@@ -43,7 +43,7 @@ func (q *Querier) ExchangeNotes(ctx context.Context) {
 // leader itself needs recent notes of a majority.
 func (q *Querier) requireRecentNotes(ctx context.Context, epoch *election.Epoch) error {
 	if asOf := epoch.NotesAsOf(); asOf != nil {
-		// A view measures the age, so that notes grow old in the same way as proofs.
+		// Use a View, so that the age of notes is computed like the age of proofs.
 		maxAge := 2 * q.member.StalenessBound() / exchangesPerBound
 		notes := consent.View{Head: &consent.Head{}, FreshAsOf: *asOf, Bound: maxAge}
 		if _, recent := notes.Age(q.member.Now()); recent {
@@ -56,14 +56,14 @@ func (q *Querier) requireRecentNotes(ctx context.Context, epoch *election.Epoch)
 	return q.fetchNotes(ctx, epoch)
 }
 
-// fetchNotes asks for the reports of the noteSources, which carry their notes. It returns once
-// enough voters have answered. The other calls go on until the context ends.
+// fetchNotes requests the reports of the noteSources, which carry their notes. It returns once
+// enough voters have responded. The remaining calls continue until the context ends.
 func (q *Querier) fetchNotes(ctx context.Context, epoch *election.Epoch) error {
 	began := q.member.Now()
 	sources, needed := q.noteSources(epoch)
 
-	// Each call sends whether it has got the report of a voter. A learner's notes are merged too,
-	// but a learner is no part of the majority that a proof rests on.
+	// Each call sends true if it received a voter's report. A learner's notes are merged too, but a
+	// learner doesn't count toward the quorum.
 	results := make(chan bool, len(sources))
 	for _, source := range sources {
 		go func() {
@@ -74,7 +74,8 @@ func (q *Querier) fetchNotes(ctx context.Context, epoch *election.Epoch) error {
 
 	for outstanding := len(sources); needed > 0; outstanding-- {
 		if outstanding == 0 {
-			return fmt.Errorf("%w: %d more replicas have to say whether writes are lost",
+			return fmt.Errorf("%w: checking for lost writes requires responses from %d more "+
+				"replicas",
 				consent.ErrUnreached, needed)
 		}
 		select {
@@ -83,7 +84,7 @@ func (q *Querier) fetchNotes(ctx context.Context, epoch *election.Epoch) error {
 				needed--
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("asking whether writes are lost: %w", ctx.Err())
+			return fmt.Errorf("checking for lost writes: %w", ctx.Err())
 		}
 	}
 
@@ -99,11 +100,11 @@ func (q *Querier) noteSources(epoch *election.Epoch) (sources []raft.Server, nee
 	}
 
 	_, others := raftconf.Split(q.member.Servers(), q.self)
-	voters := 1 // this replica, which leads
+	voters := 1 // counts this replica, the leader
 	for _, m := range others {
 		if m.Suffrage == raft.Voter {
 			voters++
 		}
 	}
-	return others, raftconf.QuorumSize(voters) - 1 // this replica is a part of the majority
+	return others, raftconf.QuorumSize(voters) - 1 // this replica counts toward the quorum
 }

@@ -26,7 +26,7 @@ type Querier struct {
 	pacer    *pacer.Pacer
 }
 
-// Member is the replica of a Querier.
+// Member is the interface that a Querier needs from the local replica.
 type Member interface {
 	// Now reads this machine's clock.
 	Now() time.Time
@@ -66,7 +66,7 @@ type QuerierOptions struct {
 	Leader   *election.Tracker
 	Peers    Peers
 	FailStop *failstop.Guard
-	Pacer    *pacer.Pacer // is told the round trip of each query
+	Pacer    *pacer.Pacer // receives the round-trip time of each query
 }
 
 // NewQuerier returns the Querier of a replica whose Raft is running.
@@ -93,8 +93,7 @@ func (q *Querier) Query(ctx context.Context) (uint64, error) {
 	}
 	q.pacer.NoteRoundTrip(time.Since(asked))
 
-	// Decisions follow the proof that rests on the index. They also need the notes about lost
-	// writes.
+	// The index enables checks, so this replica must first learn of any lost writes.
 	if err := q.requireRecentNotes(ctx, epoch); err != nil {
 		return 0, err
 	}
@@ -215,7 +214,7 @@ func confirmTerm(
 	lastErr := election.ErrNotLeading
 	for outstanding := voters - confirmed; confirmed < raftconf.QuorumSize(voters); outstanding-- {
 		if outstanding == 0 {
-			return fmt.Errorf("%d of %d voters are known to be at term %d: %w",
+			return fmt.Errorf("no quorum: only %d of %d voters confirmed term %d: %w",
 				confirmed, voters, term, lastErr)
 		}
 

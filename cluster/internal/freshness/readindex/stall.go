@@ -45,9 +45,9 @@ func (c *StallCanceller) WhilePossible(
 	defer cancel()
 	err := wait(waitCtx)
 
-	// If the caller hasn't canceled, the end of the period has.
+	// The caller's context is still live, so the stall caused the cancellation.
 	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
-		return fmt.Errorf("%w (the disk of this replica hangs)", consent.ErrStale)
+		return fmt.Errorf("%w (this replica's disk is stalled)", consent.ErrStale)
 	}
 	return err
 }

@@ -47,7 +47,7 @@ const (
 	maxUnknownAnswers = 2
 )
 
-// Member is the running replica of an AddressKeeper.
+// Member is the interface that an AddressKeeper needs from the running replica.
 type Member interface {
 	// Servers returns the members in Raft's latest configuration.
 	Servers() []raft.Server
@@ -103,13 +103,13 @@ func (k *AddressKeeper) Check(ctx context.Context) {
 func (k *AddressKeeper) needsRegistration() bool {
 	b := k.bootstrap
 	self, _ := raftconf.Split(k.member.Servers(), b.dir.NodeID())
-	// A replica that has just started has had no contact yet, so its silence begins at the start.
+	// A replica that has just started has had no contact yet, so measure from its start.
 	silence := min(time.Since(k.raft.LastContact()), time.Since(k.startedAt))
 
 	switch {
 	case self.ID != "" && self.Address != b.options.Address:
-		// The zero entry has no address to compare. A replica that the configuration lacks has yet
-		// to receive it, or was removed, and only the silence shows a removal.
+		// self is zero if this replica hasn't received the configuration yet, or was removed. There
+		// is no address to compare then, and only the leader's silence reveals a removal.
 		return true
 	case k.raft.State() == raft.Leader:
 		// A leader gets no heartbeats, so the silence means nothing.
@@ -142,9 +142,9 @@ func (k *AddressKeeper) logWait(cause error) {
 
 func (k *AddressKeeper) removedError() error {
 	b := k.bootstrap
-	return fmt.Errorf("%w: cluster %s has no replica %s, or removed it. To add it again, start "+
-		"it with an empty data directory", membership.ErrRemoved, b.dir.Binding().ClusterID,
-		b.dir.NodeID())
+	return fmt.Errorf("%w: cluster %s has no replica %s, which may have been removed. To add it "+
+		"again, start it with an empty data directory",
+		membership.ErrRemoved, b.dir.Binding().ClusterID, b.dir.NodeID())
 }
 
 // register makes the leader check that the configuration contains this replica with its address. It
@@ -192,7 +192,7 @@ func (k *AddressKeeper) registerAtJoinAddresses(ctx context.Context) error {
 	clusterID := b.dir.Binding().ClusterID
 	members := ofCluster(seen.inState(peerv1.NodeState_NODE_STATE_MEMBER), clusterID)
 	if len(members) == 0 {
-		return fmt.Errorf("no member of the cluster answers%s", seen.probeErrors())
+		return fmt.Errorf("no cluster member is reachable%s", seen.probeErrors())
 	}
 
 	// These members may have moved too. Raft needs their new addresses to elect a leader, and only

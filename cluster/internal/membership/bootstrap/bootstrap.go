@@ -33,7 +33,7 @@ import (
 var (
 	// ErrForming is returned when a replica can neither bootstrap a cluster with the replicas that
 	// it finds nor join theirs.
-	ErrForming = errors.New("no cluster can be formed")
+	ErrForming = errors.New("failed to create or join a cluster")
 	// ErrOutdatedPeer is returned when a running member is older than the last release.
 	ErrOutdatedPeer = errors.New("a running member is too old for this version")
 )
@@ -49,15 +49,15 @@ type Bootstrapper struct {
 	log      *slog.Logger
 
 	bindMu     sync.Mutex             // held while this replica is being bound to a cluster
-	wake       chan struct{}          // ends a pause of Run; has room for one
+	wake       chan struct{}          // interrupts Run's backoff; capacity 1
 	waitReason atomic.Pointer[string] // the reason why Run waits, or nil
 
 	// Only Run uses the following fields.
 	waitLog      waitLogger
-	refusedSince time.Time // time of the first refusal in a row; zero if there is none
+	refusedSince time.Time // the start of the current series of rejections, or zero
 }
 
-// Replica is the replica of a Bootstrapper.
+// Replica is the interface that a Bootstrapper needs from the local replica.
 type Replica interface {
 	// HasEntries reports whether the Raft log has an entry.
 	HasEntries() bool
@@ -93,12 +93,12 @@ type Options struct {
 	KeyCheck [16]byte // the check value of its pseudonym key
 	KeyFile  string   // the file of that key, for messages
 
-	// The following fields say how a new replica gets a cluster.
+	// The following fields control how a new replica creates or joins a cluster.
 	Join     []string // API addresses of replicas, which may include this replica's own
-	Expect   int      // the number of replicas that found the cluster; 0 if this one only joins
-	Alone    bool     // it founds a cluster of one
-	Learner  bool     // it is never promoted
-	Isolated bool     // it has no peer port
+	Expect   int      // the number of initial replicas; 0 if this one only joins
+	Alone    bool     // bootstrap a single-replica cluster
+	Learner  bool     // join as a permanent learner
+	Isolated bool     // the replica has no peer port
 
 	DiscoveryDelay time.Duration // the first pause between two discoveries; it doubles
 }
@@ -165,7 +165,7 @@ func (b *Bootstrapper) next(ctx context.Context) (done bool, err error) {
 		// The replica is a member, or has nothing left to do but to wait for its leader.
 		return true, nil
 	case isFounder && b.replica.HasEntries():
-		// A crash came after the first entry of the log, and before the state "member".
+		// The replica crashed after writing the first log entry, but before saving StateMember.
 		return true, b.bootstrapRaft(nil)
 	case b.options.Alone:
 		return true, b.bootstrapAlone()
@@ -194,7 +194,7 @@ func (b *Bootstrapper) discoverAndAct(ctx context.Context) (done bool, err error
 		wait, err = b.join(ctx, step.join)
 	case len(b.options.Join) == 0:
 		// Without addresses, no discovery can end the wait.
-		wait += ", or to be told by 'consentd cluster join' where one is"
+		wait += ", or for 'consentd cluster join'"
 	}
 	if err != nil {
 		return false, err
@@ -216,10 +216,10 @@ func (b *Bootstrapper) join(ctx context.Context, members []peerInfo) (wait strin
 	case err == nil:
 		return "", nil
 	case b.failStop.Err() != nil, errors.Is(err, ErrOutdatedPeer):
-		// Waiting doesn't help against a failed disk, or against a member that needs an upgrade.
+		// Retrying doesn't fix a failed disk or an outdated member.
 		return "", err
 	case !errors.Is(err, consent.ErrMembership):
-		// The cluster hasn't refused. It may have no leader, and that may last for any time.
+		// This isn't a rejection. The cluster may have no leader, so retry indefinitely.
 		b.refusedSince = time.Time{}
 	case b.refusedSince.IsZero():
 		// A first refusal may be temporary: see refusalTimeout.
@@ -229,14 +229,14 @@ func (b *Bootstrapper) join(ctx context.Context, members []peerInfo) (wait strin
 	}
 
 	clusterID := members[0].GetClusterId()
-	return fmt.Sprintf("waiting to be taken into cluster %s: %s", clusterID, err), nil
+	return fmt.Sprintf("waiting to join cluster %s: %s", clusterID, err), nil
 }
 
 // bind binds this replica to a cluster durably, and wakes Run. The caller holds
 // b.bindMu.
 func (b *Bootstrapper) bind(clusterID, founder string) error {
 	if err := b.dir.Bind(clusterID, founder); err != nil {
-		// Each error but a refusal is a failed write, after which the state on disk is unknown.
+		// Any error other than a rejection is a failed write, which leaves the disk state unknown.
 		if !errors.Is(err, consent.ErrMembership) {
 			b.failStop.Report(err)
 		}
@@ -307,8 +307,8 @@ func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
 		}
 	}
 
-	// A member without a start would be taken for an outdated release: see Dir.LacksStarts. Only a
-	// founder becomes a member before the start of Raft has recorded its start.
+	// A member without a recorded start would be mistaken for an outdated release: see
+	// Dir.LacksStarts. Only a founder becomes a member before startRaft records the start.
 	if b.dir.Start() == nil {
 		if err := b.dir.AddStart(b.options.Instance); err != nil {
 			return err
@@ -345,7 +345,7 @@ func (b *Bootstrapper) bootstrapWith(
 		}
 	}
 	if len(refusals) > 0 {
-		return "waiting for all expected replicas to promise that they take part: " +
+		return "waiting for all expected replicas to agree to the bootstrap: " +
 			strings.Join(refusals, "; "), nil
 	}
 
@@ -385,16 +385,16 @@ func (b *Bootstrapper) checkPromise(p *peerv1.PromiseRequest) error {
 
 	switch {
 	case uuid.Validate(p.GetClusterId()) != nil || !peernet.ValidNodeID(founder):
-		return nodeerr.Refuse("%q of %q is no cluster", p.GetClusterId(), founder)
+		return nodeerr.Refuse("invalid cluster id %q or founder id %q", p.GetClusterId(), founder)
 	case founder == self:
-		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
+		return nodeerr.Refuse("duplicate node id %s: give each replica a unique --node-id",
 			self)
 	case b.options.Expect < 2:
-		return nodeerr.Refuse("%s isn't to found a cluster with others: start it with the same "+
-			"--bootstrap-expect", self)
+		return nodeerr.Refuse("%s isn't configured to bootstrap with other replicas: start it "+
+			"with the same --bootstrap-expect", self)
 	case !bytes.Equal(p.GetKeyCheck(), b.options.KeyCheck[:]):
-		return nodeerr.Refuse("%s has another pseudonym key than %s: copy the key file of %s to "+
-			"%s on %s, and restart it", self, founder, founder, b.options.KeyFile, self)
+		return nodeerr.Refuse("pseudonym key mismatch between %s and %s: copy the key file from "+
+			"%s to %s on %s, and restart it", self, founder, founder, b.options.KeyFile, self)
 	}
 	return nil
 }

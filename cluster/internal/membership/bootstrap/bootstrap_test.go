@@ -50,7 +50,7 @@ func TestFounderWaitsForAllPromises(t *testing.T) {
 	if done, err := a.next(t.Context()); done || err != nil || all.HasEntries() {
 		t.Fatalf("without the promise of c: done %t, %v, members %v", done, err, all.firstEntry)
 	}
-	if reason := a.WaitReason(); !strings.Contains(reason, "c has another pseudonym key") {
+	if reason := a.WaitReason(); !strings.Contains(reason, "pseudonym key mismatch between c and") {
 		t.Errorf("a waits because %q", reason)
 	}
 

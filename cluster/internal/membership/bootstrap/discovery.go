@@ -20,7 +20,7 @@ const DiscoveryTimeout = 2 * time.Second
 type peerInfo struct {
 	api string // the probed address
 	*peerv1.IntroduceResponse
-	err error // why there is no answer
+	err error // the error of a failed probe
 }
 
 // String returns the replica's id and API address, for messages.
@@ -60,8 +60,8 @@ func (b *Bootstrapper) probe(
 	})
 }
 
-// newDiscovery sorts the answers of a probe by their senders. It tells processes apart by their
-// instances, because several addresses may lead to one process, and two processes may have one id.
+// newDiscovery groups probe responses by sender. It identifies processes by instance, because
+// several addresses may lead to one process, and two processes may share a node id.
 func newDiscovery(self *peerv1.IntroduceResponse, answers []peerInfo) (discovery, error) {
 	found := discovery{self: self}
 	for _, answer := range answers {
@@ -128,7 +128,7 @@ func (d *discovery) logFields() []any {
 	return fields
 }
 
-// probeErrors returns the errors of the unreachable addresses, if any, as the end of a sentence.
+// probeErrors returns the errors of the unreachable addresses, each preceded by "; ".
 func (d *discovery) probeErrors() (text string) {
 	for _, answer := range d.unreachable {
 		text += "; " + answer.err.Error()

@@ -33,7 +33,7 @@ func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID 
 	}
 	members := seen.inState(peerv1.NodeState_NODE_STATE_MEMBER)
 	if len(members) == 0 {
-		return "", fmt.Errorf("%w (no member of a cluster answers at %s%s)", consent.ErrNoLeader,
+		return "", fmt.Errorf("%w (no cluster member is reachable at %s%s)", consent.ErrNoLeader,
 			strings.Join(addresses, ", "), seen.probeErrors())
 	}
 
@@ -98,8 +98,8 @@ func (b *Bootstrapper) registerVia(ctx context.Context, members []peerInfo, boun
 		case err == nil && reply.GetClusterId() == m.GetClusterId():
 			return nil
 		case err == nil:
-			// The address has led to another replica than during the discovery.
-			err = fmt.Errorf("%s answered for cluster %s", m, reply.GetClusterId())
+			// The address now belongs to a different replica than during discovery.
+			err = fmt.Errorf("%s responded with unexpected cluster id %s", m, reply.GetClusterId())
 		case nodeerr.IsAny(err, consent.ErrMembership, consent.ErrUnknownMember):
 			return err // another member would answer the same
 		}
@@ -118,7 +118,7 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 		return nodeerr.Refuse(
 			"%s can't be reached by other replicas: restart it with --raft-listen", b.dir.NodeID())
 	case binding.State != datadir.StateMember:
-		// This is no refusal, so the caller tries another member, or tries again.
+		// This error is retryable, on this member or another.
 		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
 			b.dir.NodeID())
 	case e.GetClusterId() != "" && e.GetClusterId() != binding.ClusterID:
@@ -126,11 +126,11 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 		return nodeerr.Refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
 			e.GetNodeId(), e.GetClusterId(), b.dir.NodeID(), binding.ClusterID)
 	case e.GetNodeId() == b.dir.NodeID():
-		return nodeerr.Refuse("two replicas call themselves %s: give one of them another node id",
+		return nodeerr.Refuse("duplicate node id %s: give each replica a unique --node-id",
 			b.dir.NodeID())
 	case !bytes.Equal(e.GetKeyCheck(), b.options.KeyCheck[:]):
-		return nodeerr.Refuse("%s has another pseudonym key than the cluster: copy %s of %s to "+
-			"the file that its --pseudonym-key-file names, and restart it", e.GetNodeId(),
+		return nodeerr.Refuse("pseudonym key mismatch on %s: copy %s from %s to the joining "+
+			"replica's --pseudonym-key-file, and restart it", e.GetNodeId(),
 			b.options.KeyFile, b.dir.NodeID())
 	}
 	return nil
@@ -142,11 +142,11 @@ const clusterCheckTimeout = time.Second
 
 // WarnIgnoredOptions logs options that are ignored on a member and differ from its actual state,
 // for example because an option was missing at the first start. They aren't errors, so that the
-// same options can be used for every start.
+// same options can be used forevery start.
 func (b *Bootstrapper) WarnIgnoredOptions(ctx context.Context, members []raft.Server) {
 	self, _ := raftconf.Split(members, b.dir.NodeID())
 	if b.options.Learner && raftconf.IsVoter(self) {
-		b.log.Warn("ignoring --learner: this replica votes already", "hint",
+		b.log.Warn("ignoring --learner: this replica is already a voter", "hint",
 			"consentd cluster demote "+b.dir.NodeID())
 	}
 
@@ -195,9 +195,8 @@ func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 	}
 
 	foreign := answers[i]
-	return fmt.Errorf("%w: %s is that of a replica of cluster %s, and the one to join at %s "+
-		"belongs to cluster %s: move the directory away to join that cluster with an empty one, "+
-		"or name the addresses of this directory's own cluster. If that one was made by 'consentd "+
-		"cluster force-new', stop what still runs of the one before it", datadir.ErrUnusable,
+	return fmt.Errorf("%w: %s belongs to cluster %s, but --join address %s belongs to cluster "+
+		"%s: move the directory away to join that cluster, or correct --join. After 'consentd "+
+		"cluster force-new', stop all replicas of the old cluster", datadir.ErrUnusable,
 		b.dir.Path(), own, foreign.api, foreign.GetClusterId())
 }

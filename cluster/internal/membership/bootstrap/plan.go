@@ -32,9 +32,9 @@ func (d *discovery) next() (action, error) {
 		// An existing cluster is preferred to a new one, whatever --bootstrap-expect says.
 		return joinAction(members)
 	case isFounder && !expectsOthers:
-		// The founder has lost its --bootstrap-expect, so it can't tell when enough have promised.
-		return action{}, formingError("%s started to create cluster %s with other replicas: start "+
-			"it with the same flags as then, or with an empty data directory", self,
+		// The founder was restarted without --bootstrap-expect, so the cluster size is unknown.
+		return action{}, formingError("%s started to create cluster %s with other replicas: "+
+			"start it with its original flags, or with an empty data directory", self,
 			d.self.GetClusterId())
 	case !expectsOthers:
 		return action{wait: "waiting for a replica that belongs to a cluster"}, nil
@@ -78,9 +78,10 @@ func (d *discovery) foundingAction(isFounder bool) (action, error) {
 		wait := fmt.Sprintf("waiting for %d of %d expected replicas", missing, expected)
 		return action{wait: wait}, nil
 	case !isFounder && cofounders[0].GetNodeId() < self:
-		// The replica with the lowest id becomes the founder. A replica that is the founder already
-		// goes on, because it is bound to its own cluster.
-		return action{wait: fmt.Sprintf("waiting for %s to found the cluster", cofounders[0])}, nil
+		// The replica with the lowest id becomes the founder. An existing founder continues
+		// regardless, because it is bound to its own cluster.
+		return action{wait: fmt.Sprintf("waiting for %s to bootstrap the cluster",
+			cofounders[0])}, nil
 	default:
 		return bootstrapAction(d.self, cofounders)
 	}
@@ -116,7 +117,7 @@ func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 	}
 
 	founder = cmp.Or(founder, "another replica")
-	return action{wait: "waiting for the cluster that " + founder + " is founding"}, nil
+	return action{wait: "waiting for the cluster that " + founder + " is bootstrapping"}, nil
 }
 
 // bootstrapAction returns the action to bootstrap a cluster with other replicas, unless two of the
@@ -127,15 +128,15 @@ func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action,
 		// own bootstrap in the same way if they find each other, so this replica only waits.
 		hasID := func(other peerInfo) bool { return other.GetNodeId() == replica.GetNodeId() }
 		if first := slices.IndexFunc(others, hasID); first < i {
-			return action{wait: fmt.Sprintf("waiting until only one of %s and %s has its node id",
+			return action{wait: fmt.Sprintf("waiting for %s and %s to have distinct node ids",
 				others[first], replica)}, nil
 		}
 
 		address := replica.GetAddress()
 		hasAddress := func(other peerInfo) bool { return other.GetAddress() == address }
 		if address == self.GetAddress() || slices.ContainsFunc(others[:i], hasAddress) {
-			return action{}, formingError("%s has the address %s, and so has another replica: set "+
-				"a different --advertise on each", replica, address)
+			return action{}, formingError("%s shares the address %s with another replica: set a "+
+				"different --advertise on each", replica, address)
 		}
 	}
 	return action{bootstrap: others}, nil

@@ -1,5 +1,5 @@
-// Package copies detects a replica that runs on a copy of a data directory: a clone beside its
-// original, or an old copy in its place.
+// Package copies detects a replica that runs on a copy of a data directory: either a clone of a
+// running replica, or a rollback to an old copy.
 //
 // Raft assumes that a voter's disk never goes back in time, and never runs twice. An old copy or a
 // clone lacks entries that the voter has acknowledged. With its vote, a majority can elect a leader
@@ -12,8 +12,8 @@
 // remembered start or index is a copy, and is refused for good. The comparison goes on while
 // the replica runs, because the member that knows more may be down.
 //
-// The detection never costs a majority its leader. Two replicas take part in an election together
-// as soon as they remember each other's start, and that needs no third replica.
+// Detection never prevents a quorum from electing a leader. Two replicas can vote for each other as
+// soon as each remembers the other's start, which needs no third replica.
 package copies
 
 import (
@@ -51,8 +51,8 @@ var ErrOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes"
 // copyWarning is the topic of the warning about a clone that was refused.
 const copyWarning = "a copy of a replica"
 
-// Detector has both roles of one replica: Confirm checks its own data, and Witness remembers the
-// starts of the others. It is safe for concurrent use.
+// Detector implements both sides of the protocol: Confirm checks this replica's data, and Witness
+// records the starts of other replicas. It is safe for concurrent use.
 type Detector struct {
 	options Options
 	replica Replica
@@ -67,7 +67,7 @@ type Detector struct {
 	cloneAddress atomic.Pointer[string]
 }
 
-// Replica is the replica of a Detector.
+// Replica is the interface that a Detector needs from the local replica.
 type Replica interface {
 	// Now reads this machine's clock.
 	Now() time.Time
@@ -109,9 +109,9 @@ func NewDetector(o Options) *Detector {
 // IsConfirmed reports whether a majority of the voters remembers this start.
 func (d *Detector) IsConfirmed() bool { return d.confirmed.Load() }
 
-// MayVote reports whether this replica may vote for another replica, or ask for its vote. A replica
-// that is missing in the local configuration can't be asked to remember a start, and so needn't.
-// Confirm has to be called first.
+// MayVote reports whether this replica may vote for another replica, or request its vote. A replica
+// outside the local configuration can't be asked to remember a start, so it is exempt. Confirm must
+// be called first.
 func (d *Detector) MayVote(with raft.ServerID) bool {
 	return d.confirmed.Load() || !slices.Contains(*d.unaware.Load(), string(with))
 }
@@ -156,7 +156,7 @@ func (d *Detector) Confirm(ctx context.Context, members []raft.Server) error {
 		return nil
 	}
 
-	// Only the reports are needed, so the leader and its silence don't matter.
+	// Only the reports are needed, so the leader and maxSilence arguments are left empty.
 	reports := health.Collect(ctx, others, "", 0, d.replica.PeerReport)
 	if err := d.checkCopy(ctx, &reports); err != nil {
 		return err
@@ -191,24 +191,23 @@ func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error 
 		return nil
 	}
 
-	// A clone at another address gets an error of its own, with other advice.
+	// A clone at another address gets a separate error, with different advice.
 	if _, err := d.announceStart(ctx, others, nil); err != nil {
 		return err
 	}
 
 	why := fmt.Sprintf("%s remembers newer data of %s", witness, d.dir.NodeID())
 	if !d.confirmed.Load() {
-		// No majority has accepted the copy yet, so it is only replaced, and no backup of it is
-		// asked for.
+		// No quorum has accepted the copy yet, so it can be replaced without a backup.
 		return fmt.Errorf("%w: %s", ErrOldCopy, why)
 	}
 
-	// The copy has taken part, so it may have writes that the other members lack.
+	// The copy has participated in the cluster, so it may have writes that the others lack.
 	return fmt.Errorf("%w: %s", raftfix.ErrCommittedLost, why)
 }
 
-// lacksMemoryOf reports whether another member's report has a start or an entry of this replica
-// that its data lacks.
+// lacksMemoryOf reports whether a peer remembers a start or an applied index of this replica that
+// is missing from the local data.
 func (d *Detector) lacksMemoryOf(report *peerv1.ReportResponse) bool {
 	start := report.GetOthersStarted()[d.dir.NodeID()]
 	if d.dir.Lacks(start) {

@@ -65,8 +65,8 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 		return nil
 	}
 
-	// The report comes first, so that the index of a former directory isn't taken for an index of
-	// the directory with this start.
+	// Record the report first, so that the applied index of a previous data directory isn't
+	// attributed to this start.
 	d.options.Notes.Record(raftconf.PeerOf(listed), report)
 	return d.options.Notes.NoteStart(id, string(notice.GetStart()))
 }

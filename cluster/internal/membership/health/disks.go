@@ -46,16 +46,16 @@ func (c *Cluster) MajorityFaster(than *Member) bool {
 	return CountHealthy(c.fasterDisks(than)) >= raftconf.QuorumSize(len(c.Voters()))
 }
 
-// SlowDisk describes a member's slow disk as the end of a sentence about the member, or returns an
-// empty string if the disk isn't slow. It needs no leader.
+// SlowDisk describes a member's slow disk, worded to follow the member's id. It returns "" if the
+// disk isn't slow. It works without a leader.
 func (c *Cluster) SlowDisk(m *Member) string {
 	const precision = 100 * time.Microsecond
-	slow := fmt.Sprintf("has a slow disk: storing a log entry takes it %s",
+	slow := fmt.Sprintf("has a slow disk: a log sync takes %s",
 		m.LogSync().Round(precision))
 
 	switch faster := newestLog(c.fasterDisks(m)); {
 	case faster != nil:
-		return fmt.Sprintf("%s, and %s %s", slow, faster.ID, faster.LogSync().Round(precision))
+		return fmt.Sprintf("%s (%s: %s)", slow, faster.ID, faster.LogSync().Round(precision))
 	case m.LogSync() >= verySlowSync:
 		// No other disk is much faster, but this disk is slow by any measure.
 		return slow

@@ -34,8 +34,8 @@ type Member struct {
 	Report *peerv1.ReportResponse // nil if the member didn't answer
 	Lag    uint64                 // entries that the leader has applied and this member hasn't
 
-	// Unhealthy says why the member is unhealthy, as the end of a sentence that begins with its id.
-	// It is empty for a healthy member.
+	// Unhealthy is the reason why the member is unhealthy, worded to follow its id. It is empty for
+	// a healthy member.
 	Unhealthy string
 }
 
@@ -67,7 +67,7 @@ func Collect(
 		case ctx.Err() != nil:
 			m.Unhealthy = "doesn't answer"
 		default:
-			m.Unhealthy = fmt.Sprintf("can't be asked (%s)", err)
+			m.Unhealthy = fmt.Sprintf("failed to report its status (%s)", err)
 		}
 		return m
 	})
@@ -121,9 +121,9 @@ func (m *Member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
 		return fmt.Sprintf("is at term %d while the cluster is at %d", m.Report.GetTerm(), term)
 	case silence < 0:
 		// A report has -1 for no contact: see cluster.Node.Report.
-		return "has never heard of the leader"
+		return "has never heard from the leader"
 	case silence > maxSilence:
-		return fmt.Sprintf("last heard of the leader %s ago", silence)
+		return fmt.Sprintf("last heard from the leader %s ago", silence)
 	case m.Lag > maxLag:
 		return fmt.Sprintf("trails the leader by %d entries", m.Lag)
 	case !m.Report.GetReady():
@@ -136,7 +136,7 @@ func (m *Member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
 	}
 }
 
-// fullDisk is the reason given for an unhealthy member that lacks nothing but disk space.
+// fullDisk is the Unhealthy value of a member whose only problem is disk space.
 const fullDisk = "has a nearly full disk"
 
 // Find returns the member with an id, or nil.
@@ -187,11 +187,11 @@ func (c *Cluster) WhyNoSpace() *string {
 		}
 	}
 
-	// Without a full disk, a missing majority isn't a matter of space.
+	// If no disk is full, a missing quorum has another cause.
 	if !anyFull || withSpace >= raftconf.QuorumSize(len(others)+1) {
 		return nil
 	}
-	why := "no majority of the voters has space" + DescribeUnhealthy(others)
+	why := "too few voters have free disk space for a quorum" + DescribeUnhealthy(others)
 	return &why
 }
 
@@ -236,9 +236,9 @@ func CountHealthy(members []Member) (healthy int) {
 	return healthy
 }
 
-// CheckVoters returns nil if the cluster can go on with these voters alone. A majority of them has
-// to be healthy after a change, not before it. That refuses the removal of the last voter, and of a
-// healthy voter beside a dead one in a cluster of three, but nothing that repairs a cluster.
+// CheckVoters returns nil if a quorum of the given voters is healthy. Callers pass the voters that
+// would remain after a change. That rejects removing the last voter, or a healthy voter of three
+// while another is down, but allows every change that repairs a cluster.
 func CheckVoters(voters []Member) error {
 	if len(voters) == 0 {
 		return fmt.Errorf("%w: it is the last voter: add a replica or promote a learner first",
@@ -278,8 +278,8 @@ func JoinIDs(members []Member, separator string) string {
 	return strings.Join(ids, separator)
 }
 
-// NextWithFullDisk returns the next voter after an id that lacks nothing but disk space, or nil.
-// After the highest id comes the lowest.
+// NextWithFullDisk returns the next voter in id order whose only problem is disk space, or nil. The
+// order wraps around.
 func (c *Cluster) NextWithFullDisk(after string) *Member {
 	candidates := slices.DeleteFunc(c.Voters(after), func(m Member) bool {
 		return m.Unhealthy != fullDisk

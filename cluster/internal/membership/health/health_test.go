@@ -64,14 +64,14 @@ func TestMemberHealth(t *testing.T) {
 		{"a little behind", healthyReport(1000 - maxLag), ""},
 		{"ahead, because it reported later", healthyReport(1007), ""},
 		{"behind", healthyReport(999 - maxLag), "trails the leader by 257 entries"},
-		{"can't be asked", nil, "can't be reached"},
+		{"failed to report its status", nil, "can't be reached"},
 		{"other term", &peerv1.ReportResponse{Term: 5, Applied: 1000, Ready: true},
 			"is at term 5 while the cluster is at 4"},
 		{"silence", &peerv1.ReportResponse{Term: 4, Applied: 1000, Ready: true,
-			LastContactMs: 1001}, "last heard of the leader 1.001s ago"},
+			LastContactMs: 1001}, "last heard from the leader 1.001s ago"},
 		{"never heard",
 			&peerv1.ReportResponse{Term: 4, Applied: 1000, Ready: true, LastContactMs: -1},
-			"has never heard of the leader"},
+			"has never heard from the leader"},
 		{"not ready", &peerv1.ReportResponse{Term: 4, Applied: 1000}, "doesn't answer checks"},
 		{"full", &peerv1.ReportResponse{Term: 4, Applied: 1000, Ready: true, StorageFull: true},
 			"has a nearly full disk"},
@@ -315,9 +315,9 @@ func TestFasterDisk(t *testing.T) {
 	}{
 		{"all fast", []time.Duration{ms, ms, ms}, "", "n2", false, ""},
 		{"not slow yet", []time.Duration{99 * ms, ms, ms}, "", "n2", false, ""},
-		{"slow", []time.Duration{100 * ms, 20 * ms, 20 * ms}, "n2", "n2", true, "100ms, and n2 20ms"},
+		{"slow", []time.Duration{100 * ms, 20 * ms, 20 * ms}, "n2", "n2", true, "100ms (n2: 20ms)"},
 		{"another is as slow", []time.Duration{1500 * ms, 1500 * ms, ms}, "n3", "n3", false,
-			"1.5s, and n3 1ms"},
+			"1.5s (n3: 1ms)"},
 		{"all slow", []time.Duration{1500 * ms, 1500 * ms, 400 * ms}, "", "n2", false, "1.5s"},
 		{"all a little slow", []time.Duration{500 * ms, 500 * ms, 400 * ms}, "", "n2", false, ""},
 		{"only another is slow", []time.Duration{ms, 1500 * ms, ms}, "", "n3", false, ""},
@@ -346,7 +346,7 @@ func TestFasterDisk(t *testing.T) {
 				h.Members[i].Unhealthy = "doesn't answer checks"
 			}
 			named, _ := strings.CutPrefix(h.SlowDisk(h.Find("n1")),
-				"has a slow disk: storing a log entry takes it ")
+				"has a slow disk: a log sync takes ")
 			if named != test.named {
 				t.Errorf("the status says %q, want %q", named, test.named)
 			}
@@ -389,11 +389,11 @@ func TestDifferentStates(t *testing.T) {
 		}, ""},
 		{"one of three differs", []*peerv1.ReportResponse{
 			sumReport("1", 5, 6), sumReport("1", 5, 6), sumReport("1", 5, 7),
-		}, "n3 has other records than n1 and n2 after entry 20"},
+		}, "n3 has different records than n1 and n2 after entry 20"},
 		{"one of two that answer differs", []*peerv1.ReportResponse{
 			sumReport("1", 5, 6), nil, sumReport("1", 5, 7),
-		}, "n1 has other records than n3 after entry 20; " +
-			"n3 has other records than n1 after entry 20"},
+		}, "n1 has different records than n3 after entry 20; n3 has different records than n1 " +
+			"after entry 20"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

@@ -9,7 +9,7 @@ import (
 
 // StateComparison is the result of comparing a member's records with the records of the others.
 type StateComparison struct {
-	Differing []Member // the members with other records
+	Differing []Member // the members whose records differ
 	Index     uint64   // the newest entry after which a difference was found
 	Compared  uint64   // the newest entry after which any records were compared; 0 for none
 
@@ -34,7 +34,7 @@ func (c *Cluster) CompareStates(of *Member) StateComparison {
 func (c *Cluster) otherStates(than *Member) (differing []Member, index uint64) {
 	for _, m := range c.Members {
 		if m.Report.GetVersion() != than.Report.GetVersion() {
-			// Versions may rightly differ in their records.
+			// Different versions may legitimately store different records.
 			continue
 		}
 		if after, differs := m.differsFrom(than); differs {
@@ -74,7 +74,7 @@ func (c *Cluster) agreeingVoters(among []Member, index uint64) (largest []Member
 	for _, m := range among {
 		sum, ok := m.checksumAt(index)
 		if !ok || !m.Voter {
-			// A learner has no say in which state is right, as it has none in what is committed.
+			// As with commits, only voters count toward the quorum.
 			continue
 		}
 
@@ -96,9 +96,8 @@ func (m *Member) checksumAt(index uint64) (sum uint64, ok bool) {
 	return 0, false
 }
 
-// DifferentState describes a member whose state differs from the state of other members, as the end
-// of a sentence about the member. It returns an empty string for a member with the state of most
-// voters.
+// DifferentState describes how a member's state diverges from the others, worded to follow its id.
+// It returns "" if the member agrees with a quorum.
 func (c *Cluster) DifferentState(m *Member) string {
 	differing, index := c.otherStates(m)
 	if len(differing) == 0 {
@@ -115,6 +114,6 @@ func (c *Cluster) DifferentState(m *Member) string {
 			return ""
 		}
 	}
-	return fmt.Sprintf("has other records than %s after entry %d", JoinIDs(differing, " and "),
+	return fmt.Sprintf("has different records than %s after entry %d", JoinIDs(differing, " and "),
 		index)
 }

@@ -55,8 +55,8 @@ func (m *Member) Status(leader string, flaws ...string) *consentv1.Member {
 	return status
 }
 
-// Addressed returns the commands for a stopped member's machine. A command that calls the cluster
-// gets the addresses of the running members, unless it has --addr already.
+// Addressed appends --addr with the running members' addresses to a stopped member's recovery
+// commands. It skips offline commands and those that already have --addr.
 func (c *Cluster) Addressed(commands []string) []string {
 	var addresses []string
 	for i := range c.Members {
@@ -94,7 +94,7 @@ func (m *Member) apiAddress() string {
 
 func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
-// Timestamp converts seconds since 1970. It returns nil for 0, which stands for no time.
+// Timestamp converts Unix seconds to a timestamp. It returns nil for 0.
 func Timestamp(seconds int64) *timestamppb.Timestamp {
 	if seconds == 0 {
 		return nil

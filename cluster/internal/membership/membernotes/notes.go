@@ -1,6 +1,5 @@
-// Package membernotes holds what a replica remembers about the other members, also over a restart:
-// which rules they know, how far their data has come, and why they have stopped. A dead member
-// can't be asked.
+// Package membernotes persists the last known state of the other members, for use while they are
+// down: their rules version, their progress, and why they stopped. These records are called notes.
 //
 // The notes aren't in the Raft log, because they matter most when the log has failed or there is no
 // leader. They are in a file of the data directory, and travel with the members' reports. Of two
@@ -32,7 +31,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// Notes are the notes of one replica. They are safe for concurrent use.
+// Notes is one replica's record of the other members. It is safe for concurrent use.
 type Notes struct {
 	dir *datadir.Dir
 	log *slog.Logger
@@ -54,7 +53,7 @@ type memberFacts struct {
 	rules   consent.Rules
 	version string
 	address string // the address of its peer port; empty in a file of the releases up to d1179e6f
-	start   string // the first and the newest start of its data; empty if unknown
+	start   string // the member's datadir.Dir.Start; empty if unknown
 }
 
 // Open reads the notes in a data directory. A missing or damaged file gives empty notes.
@@ -143,7 +142,7 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 		// leader.
 		return false
 	case IsLoss(stop):
-		// The member may run with yet another copy of its disk. That brings no write back.
+		// The member may be running on another copy of its disk, which doesn't recover the writes.
 		return false
 	case stop.GetHasLastCopy():
 		// A replica with other entries than the leader may be ready until it receives the next
@@ -155,8 +154,8 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 	}
 }
 
-// NoteStart remembers the first and the newest start of a member's data. The start gets into memory
-// only after it is on disk: a member that finds its start in a report relies on being remembered.
+// NoteStart records a member's start ids. It writes them to disk before publishing them in memory,
+// because a member that finds its start in a report relies on it being durable.
 func (n *Notes) NoteStart(id, start string) error {
 	setStart := func(reported map[string]memberFacts) {
 		facts := reported[id]
@@ -212,8 +211,8 @@ func (n *Notes) merge(note *peerv1.StoppedMember) (changed bool) {
 	n.stopped[id] = note
 	n.publishLoss()
 
-	// A note about this replica's own id is kept too, because other data may have stopped under
-	// that id. But this replica's rules don't come from notes.
+	// Notes about this replica's own id are kept, because another data directory may have stopped
+	// under that id. But they don't determine this replica's rules.
 	if id == n.dir.NodeID() {
 		return true
 	}
@@ -234,7 +233,7 @@ func (n *Notes) publishLoss() {
 	loss := lossError(n.stopped)
 	if loss == nil {
 		if previous := n.loss.Swap(nil); previous != nil {
-			n.log.Info("lost writes were restored or given up, answering checks again")
+			n.log.Info("lost writes were restored or abandoned, answering checks again")
 		}
 		return
 	}
@@ -295,9 +294,9 @@ func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
 	change(note)
 	endLastCopyIfRestored(note)
 
-	// Data that was restored or given up may be started again, and send its notice again. Its start
-	// is remembered, so that the notice is refused. The notices of release 0.4.0 have no start, and
-	// an empty start would match all of them.
+	// A data directory whose writes were restored or abandoned may be restarted, and resend its
+	// notice. Remember its start id in order to reject that notice. Notices from 0.4.0 have no
+	// start id, and an empty one would match them all.
 	lastCopyEnded := hadLastCopy && !note.GetStop().GetHasLastCopy()
 	if lastCopyEnded && len(note.GetStart()) > 0 {
 		note.Retired = append(note.Retired, note.GetStart())
@@ -314,8 +313,7 @@ func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
 func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	stop := note.GetStop()
 
-	// Merged is 0 before any restore, and Applied is 0 if it is unknown. Together they mustn't pass
-	// for a restore.
+	// Merged is 0 before any restore, and Applied is 0 if unknown, so 0 <= 0 must not count.
 	isRestored := note.GetMerged() > 0 && note.GetApplied() <= note.GetMerged()
 	if !stop.GetHasLastCopy() || !isRestored {
 		return
@@ -324,11 +322,12 @@ func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	stop.HasLastCopy = false
 	stop.Error += ". Its writes were restored"
 
-	// Only the last command is left to do, which removes the member.
+	// Only the last command, which removes the member, remains to be run.
 	stop.Commands = stop.GetCommands()[max(0, len(stop.GetCommands())-1):]
 }
 
-// IsRetired reports whether a notice comes from data whose last copy was restored or given up.
+// IsRetired reports whether a notice comes from a data directory whose writes were already restored
+// or abandoned.
 func (n *Notes) IsRetired(notice *peerv1.StoppedMember) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -392,14 +391,15 @@ func (n *Notes) StopOf(id string) *consentv1.MemberStop {
 	return n.stopped[id].GetStop()
 }
 
-// CheckLastCopy returns consent.ErrMembership for a possible last copy of acknowledged writes.
+// CheckLastCopy returns consent.ErrMembership if a member may have the only copy of acknowledged
+// writes.
 func (n *Notes) CheckLastCopy(id string) error {
 	stop := n.StopOf(id)
 	if !stop.GetHasLastCopy() {
 		return nil
 	}
-	return nodeerr.Refuse("%s has stopped: %s. If its data is lost, 'consentd cluster remove %s "+
-		"--gone-for-good' removes it all the same", id, DescribeStop(stop), id)
+	return nodeerr.Refuse("%s has stopped: %s. If its data is lost, run 'consentd cluster remove "+
+		"%s --gone-for-good'", id, DescribeStop(stop), id)
 }
 
 // Peers returns the other members at their last reported addresses, or else at their addresses in
@@ -422,8 +422,7 @@ func (n *Notes) Peers(inLog []raft.Server) (peers []raftconf.Peer) {
 	return peers
 }
 
-// RulesOf returns the newest rules that a member knows by its last report or stop notice, and
-// whether this replica has a note of them.
+// RulesOf returns a member's rules version from its last report or stop notice, if there is one.
 func (n *Notes) RulesOf(id string) (consent.Rules, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -431,7 +430,8 @@ func (n *Notes) RulesOf(id string) (consent.Rules, bool) {
 	return facts.rules, found
 }
 
-// OlderThan returns why members may not know the rules, sorted. It is called for each write.
+// OlderThan returns a sorted description of each member that may not support rules. It is called
+// for each write.
 func (n *Notes) OlderThan(rules consent.Rules, members []raft.Server) (reasons []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -443,9 +443,9 @@ func (n *Notes) OlderThan(rules consent.Rules, members []raft.Server) (reasons [
 		case id == n.dir.NodeID():
 			// The notes are only about other members.
 		case !found:
-			reasons = append(reasons, id+" hasn't said which version it runs")
+			reasons = append(reasons, id+" hasn't reported its version")
 		case facts.rules < rules:
-			version := cmp.Or(facts.version, "of an older version")
+			version := cmp.Or(facts.version, "(older version)")
 			reasons = append(reasons, fmt.Sprintf("%s runs consentd %s", id, version))
 		}
 	}
@@ -473,7 +473,7 @@ func (n *Notes) write(
 ) error {
 	err := writeFile(n.dir, reported, stopped)
 	if err != nil {
-		n.log.Warn("failed to save the notes about other replicas", "error", err)
+		n.log.Warn("failed to save peer state", "error", err)
 	}
 	return err
 }

@@ -20,7 +20,8 @@ import (
 func DescribeStop(s *consentv1.MemberStop) string {
 	text := s.GetError()
 	if s.GetHasLastCopy() {
-		text += ". This replica may have the last copy of acknowledged writes, withdrawals too"
+		text += ". This replica may have the last copy of acknowledged writes, including " +
+			"withdrawals"
 		if since := s.GetMissingSince(); since != nil {
 			text += ", since " + since.AsTime().Format(time.RFC3339)
 		}
@@ -32,7 +33,7 @@ func DescribeStop(s *consentv1.MemberStop) string {
 		if s.GetHasLastCopy() {
 			text += ". Don't repeat the restore later: it would undo consents given since"
 		}
-		text += ". If nobody leads, first do what 'consentd cluster status' says about that"
+		text += ". If there is no leader, follow the advice in 'consentd cluster status' first"
 	}
 	return text
 }
@@ -45,15 +46,14 @@ func NeedsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()
 // back. A member that has stopped because its records differ has a last copy too, but in that case
 // the majority is probably right.
 //
-// The error's text tells the two cases apart. It is the same in the notes that version 0.4.0 sends.
+// Only the error text distinguishes the two cases. It has been the same since version 0.4.0.
 func IsLoss(stop *consentv1.MemberStop) bool {
 	return stop.GetHasLastCopy() &&
 		strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
 }
 
-// lossError returns the error of checks while a note reports a loss, or else nil. The error has the
-// steps for one member only, so that it fits into a status. After these steps, it has the steps for
-// the next member.
+// lossError returns the error for checks while writes are lost, or else nil. To fit into a gRPC
+// status, it lists the recovery steps for one member at a time.
 func lossError(stopped map[string]*peerv1.StoppedMember) error {
 	for _, id := range slices.Sorted(maps.Keys(stopped)) {
 		if stop := stopped[id].GetStop(); IsLoss(stop) {
@@ -77,9 +77,9 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 		since = " since " + stop.GetMissingSince().AsTime().Format(time.RFC3339)
 	}
 
-	return fmt.Sprintf("%s, and answers no check until they are restored or given up. Stop the "+
-		"service of %s, and run once on its machine '%s'. If its data is gone, first record the "+
-		"withdrawals%s again, and then run '%s --gone-for-good'. These commands need a leader",
+	return fmt.Sprintf("%s, and answers no checks until they are restored or abandoned. Stop %s, "+
+		"and on its machine run once: '%s'. If its data is gone, first record the withdrawals%s "+
+		"again, and then run '%s --gone-for-good'. These commands need a leader",
 		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
 }
 
@@ -92,7 +92,7 @@ func CarryLosses(from, to *datadir.Dir) error {
 		return !IsLoss(note.GetStop()) || id == from.NodeID()
 	})
 
-	// NoteRestore recognizes a member's backup by this id. So the oldest id stays.
+	// NoteRestore matches a member's backup by this cluster id, so keep the oldest one.
 	for _, note := range stopped {
 		note.FormerClusterId = cmp.Or(note.GetFormerClusterId(), from.Binding().ClusterID)
 	}

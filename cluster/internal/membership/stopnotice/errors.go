@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// Error is the error of a replica that stops and knows the commands that fix it.
+// Error is a fatal error that includes the recovery commands.
 type Error struct {
 	cause error
 	note  *peerv1.StoppedMember
@@ -45,10 +45,10 @@ func (n *Notifier) LostWrites(cause error) *Error {
 		n.command("restore lost.backup --replace"))
 }
 
-// DifferentRecords returns the error of a replica with other records than most voters. Its commands
-// restore the replica's data, and then the cluster's own data again. The cluster so keeps its
-// consents, and gets the blocking events of both, because a restore drops none of these. agreedAt
-// is when the records were last found equal, or zero if that is unknown.
+// DifferentRecords returns the error of a replica whose records differ from the quorum's. Its
+// commands restore the replica's data, and then the cluster's own data again. A restore never drops
+// blocking events, so the cluster keeps its consents and gets the blocking events of both. agreedAt
+// is when the records last matched, or zero if unknown.
 func (n *Notifier) DifferentRecords(cause error, agreedAt time.Time) *Error {
 	stop := n.lastCopyError(cause,
 		n.command("backup now.backup"),
@@ -69,8 +69,8 @@ func (n *Notifier) lastCopyError(cause error, commands ...string) *Error {
 	return stop
 }
 
-// positionLine follows the error of a last copy in datadir.LastCopyFile, for the notices of later
-// starts. Version 0.4.0 doesn't write it, and skips it.
+// positionLine follows the error text in datadir.LastCopyFile, so that later starts can include the
+// log position in their notices. Version 0.4.0 neither writes nor reads it.
 const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 
 // RefuseCopy returns the fatal error of a replica that is a clone (membership.ErrRemoved) or an old
@@ -94,7 +94,7 @@ func (n *Notifier) RefuseCopy(cause error) error {
 // a restored backup is complete. applied is the index of the store.
 func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64) error {
 	note := stop.note
-	appliedByLog, _ := log.Applied() // after an error, the ledger knows nearly the same index
+	appliedByLog, _ := log.Applied() // on error, the ledger's index is close enough
 	note.Applied = max(applied, appliedByLog)
 	var entry raft.Log
 	if log.GetLog(note.GetApplied(), &entry) == nil {

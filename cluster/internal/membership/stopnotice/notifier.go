@@ -1,11 +1,10 @@
 // Package stopnotice explains why a replica stops: to the operator, to the other members, and to
 // the replica's own next start.
 //
-// A replica that stops by itself tells the other members why, before its process ends. Otherwise
-// only its own log would have the reason, and a replica with the last copy of acknowledged writes
-// would look like any dead replica. The other members remember the reason , show
-// it in the cluster's status, and don't remove such a replica until a backup of its data was
-// restored.
+// A replica that stops itself notifies the other members before it exits. Otherwise only its own
+// log would have the reason, and a replica with the last copy of acknowledged writes would look
+// like any dead replica. The other members persist the reason, show it in the cluster status, and
+// refuse to remove such a replica until a backup of its data has been restored.
 package stopnotice
 
 import (
@@ -71,7 +70,7 @@ type Options struct {
 // New returns the Notifier of a replica whose data directory is open.
 func New(o Options) *Notifier { return &Notifier{options: o, dir: o.Dir, notes: o.Notes} }
 
-// noticeTimeout limits how long the other members may delay the end of a process.
+// noticeTimeout limits how long sending the notice may delay the exit.
 const noticeTimeout = 300 * time.Millisecond
 
 // lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
@@ -82,8 +81,7 @@ const lossNoticeTimeout = 5 * time.Second
 // lossNoticeTimeout. It reads no disk, because that may hang. members is the configuration that the
 // disk had at the start.
 func (n *Notifier) Announce(err error, members []raft.Server) {
-	// A replica that isn't a member yet has
-	// acknowledged nothing that the other members could miss.
+	// A replica that isn't a member yet has acknowledged nothing that the others could lose.
 	if n.dir.Binding().State != datadir.StateMember {
 		return
 	}
@@ -107,7 +105,7 @@ func (n *Notifier) Announce(err error, members []raft.Server) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), noticeTimeout)
 	defer cancel()
-	_ = async.Wait(ctx, func() error { return n.send(ctx, note, members) }) // all may be dead
+	_ = async.Wait(ctx, func() error { return n.send(ctx, note, members) }) // best effort
 }
 
 // stopNote returns the note that tells the other members about this replica's fatal error.
@@ -183,7 +181,7 @@ func (n *Notifier) Receive(
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
 	if n.notes.IsRetired(notice) {
-		return fmt.Errorf("%w: the writes of this data directory of %s were restored or given up",
+		return fmt.Errorf("%w: the writes in this data directory of %s were restored or abandoned",
 			consent.ErrUnknownMember, id)
 	}
 	n.options.Logger.Error("another replica has stopped", "replica", id, "error",
