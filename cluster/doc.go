@@ -133,26 +133,24 @@ replica detects most copies of a data directory, but that is no guarantee.
 
 # Components
 
-Node is the API, and wires these packages of the folder "internal" together:
+Node is the API, and wires these internal packages together:
 
-	freshness/readindex     proves how fresh the state is
+	readindex               proves how fresh the state is
 	election                knows the current leader, and starts this replica's terms
 	proposal                admits, batches, forwards and retries commands
-	outcome, requestid      say what became of a command, and make it idempotent
-	spellings               maps an id to the records of all its spellings
+	idvariants              maps an id to the records of all its spellings
 	membership              changes the members, and moves leadership away from a bad disk
 	membership/bootstrap    founds or joins a cluster
 	membership/health       evaluates the members' reports
-	membership/membernotes  remembers the members' versions and stops
+	membership/peerstate    remembers the members' versions and stops
 	membership/stopnotice   tells the members why this replica stops
-	membership/copies       detects clones and old copies of a data directory
-	datadir, keyfile        own the data directory and the pseudonym key
+	membership/clonecheck   detects clones and old copies of a data directory
+	datadir                 owns the data directory and the pseudonym key
 	recovery                checks the databases at a start
 	diskwatch, memgate      refuse writes before a disk or the memory is full
-	reaper                  schedules the passes of retention
 	failstop                stops the replica at its first fatal error
-	backups                 has the format and the schedule of backups
-	fit, barrier            admit a restore, and pace it by the slowest member
+	backups                 implements the backup format and schedule
+	restore                 admits a restore, and paces it by the slowest member
 	clock                   compares the members' clocks, and gives entries their times
 	raftlog, snapshot       store Raft's log and snapshots
 	peernet, raftfix        carry Raft's messages, and work around its bugs

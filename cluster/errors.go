@@ -4,7 +4,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/election"
-	"github.com/consentd/consentd/cluster/internal/keyfile"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
 	"github.com/consentd/consentd/cluster/internal/peernet"
@@ -16,7 +15,7 @@ var (
 	ErrDataDir = datadir.ErrUnusable
 	// ErrPseudonymKey is returned when the key file is missing, unreadable, or belongs to another
 	// cluster. The message contains advice.
-	ErrPseudonymKey = keyfile.ErrUnusable
+	ErrPseudonymKey = datadir.ErrKeyUnusable
 	// ErrNotLeading is the cause of failed writes and freshness proofs while this replica doesn't
 	// lead the cluster.
 	ErrNotLeading = election.ErrNotLeading

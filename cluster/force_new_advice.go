@@ -8,7 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -32,7 +32,7 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 		switch {
 		case m.Report != nil:
 			answering = append(answering, m)
-		case membernotes.NeedsReplacement(n.notes.StopOf(m.ID)):
+		case peerstate.NeedsReplacement(n.notes.StopOf(m.ID)):
 			stoppedForGood = append(stoppedForGood, m)
 		default:
 			silent = append(silent, m)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -44,7 +44,7 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 	reportsLoss := func(m health.Member) bool {
 		return slices.ContainsFunc(m.Report.GetStopped(), func(note *peerv1.StoppedMember) bool {
 			// This repair doesn't resolve the losses of other members.
-			return note.GetNodeId() == id && membernotes.IsLoss(note.GetStop())
+			return note.GetNodeId() == id && peerstate.IsLoss(note.GetStop())
 		})
 	}
 	for slices.ContainsFunc(n.clusterHealth(ctx).Members, reportsLoss) {

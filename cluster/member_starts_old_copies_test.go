@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
-	"github.com/consentd/consentd/cluster/internal/membership/copies"
+	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
@@ -283,7 +283,7 @@ func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 		}
 		c.stop("n1")
 		c.stop("n2")
-		if _, err := Open(t.Context(), o); !errors.Is(err, copies.ErrOldCopy) {
+		if _, err := Open(t.Context(), o); !errors.Is(err, clonecheck.ErrOldCopy) {
 			t.Errorf("its next start, without the others, returned %v", err)
 		}
 		c.start("n2")

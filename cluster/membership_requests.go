@@ -7,7 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
@@ -60,7 +60,7 @@ func (n *Node) remove(
 	})
 
 	// Members reject checks while writes are lost, so wait until they learn of the removal.
-	if err == nil && membernotes.IsLoss(lost) {
+	if err == nil && peerstate.IsLoss(lost) {
 		n.waitRepairKnown(ctx, id)
 	}
 	return lost, err

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/memgate"
-	"github.com/consentd/consentd/cluster/internal/outcome"
-	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/internal/memlimit"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
@@ -34,7 +34,7 @@ type memoryWatch struct {
 	self     string
 	measure  func() (used, limit int64) // Options.Memory; may be nil
 	store    *store.Store
-	warnings *warning.Set
+	warnings *health.Warnings
 	log      *slog.Logger
 
 	gate     memgate.Gate
@@ -61,7 +61,7 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 		OnlyBlocking: mayUseReserve(write),
 	}, w.records())
 	if errors.Is(err, memgate.ErrBusy) {
-		return nil, outcome.NotWritten(err) // makes Commit retry, also on a replica that forwards
+		return nil, proposal.NotWritten(err) // makes Commit retry, also on a replica that forwards
 	}
 	return release, err
 }

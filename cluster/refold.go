@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/followers"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
@@ -59,7 +58,7 @@ type refoldRun struct {
 // commitAll commits one command at a time, so that a withdrawal waits for at most one of them.
 func (r *refoldRun) commitAll(ctx context.Context) error {
 	n := r.node
-	throttle := followers.NewThrottle(followerLogs{n})
+	throttle := newLagThrottle(followerLogs{n})
 
 	var after *store.Key
 	var previous uint64 // the log index of the previous command
@@ -117,7 +116,7 @@ func (r *refoldRun) report() {
 	r.loggedAt = time.Now()
 }
 
-// followerLogs implements followers.Cluster with the reports of the other members.
+// followerLogs implements followerSet with the reports of the other members.
 type followerLogs struct{ node *Node }
 
 func (f followerLogs) Followers() (others []Peer) {

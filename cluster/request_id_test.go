@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/requestid"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
 	"github.com/google/uuid"
 )
@@ -21,7 +21,7 @@ func TestRequestIDsOfCallersWhoseClocksAreOff(t *testing.T) {
 	} {
 		made := consent.TimeOf(time.Now().Add(by))
 		timed := func(w consent.Write) consent.Write {
-			id := requestid.Derive(w.RequestID, made)
+			id := proposal.DeriveRequestID(w.RequestID, made)
 			w.RequestID = id
 			return w
 		}
@@ -98,7 +98,7 @@ func TestRepeatsWhileTheClockIsSlow(t *testing.T) {
 	}
 	checkLastEvent(t, n, "anna", consent.Withdrawn, false)
 	now := grant(t, "carl")
-	now.RequestID = requestid.Derive(now.RequestID, 0)
+	now.RequestID = proposal.DeriveRequestID(now.RequestID, 0)
 	binary.BigEndian.PutUint32(now.RequestID[:], uint32(n.options.Now().UnixMilli()>>16))
 	binary.BigEndian.PutUint16(now.RequestID[4:], uint16(n.options.Now().UnixMilli()))
 	first := mustWrite(t, n, now)
@@ -115,7 +115,7 @@ func TestOldErasureIsntRepeated(t *testing.T) {
 	mustWrite(t, n, grant(t, "anna"))
 	erasure := scopeWithdrawal(t, "anna")
 	erasure.Events[0].Event = consent.Event{Kind: consent.Erased}
-	erasure.RequestID = requestid.Derive(erasure.RequestID,
+	erasure.RequestID = proposal.DeriveRequestID(erasure.RequestID,
 		consent.TimeOf(time.Now().Add(-time.Hour)))
 	if _, err := n.Write(t.Context(), erasure); !errors.Is(err, consent.ErrRequestExpired) {
 		t.Errorf("an erasure of an hour ago: %v", err)

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/barrier"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -37,7 +37,7 @@ type restoreSender struct {
 	node    *Node
 	rules   consent.Rules        // the rules by which the restore is applied
 	command store.RestoreCommand // the template of the next command
-	members *barrier.Barrier
+	members *restore.Barrier
 
 	report store.RestoreReport // set once the new state is built
 }
@@ -50,7 +50,7 @@ func newRestoreSender(
 		node:    n,
 		rules:   rules,
 		command: command,
-		members: barrier.New(ctx, restoreMembers{n}),
+		members: restore.NewBarrier(ctx, restoreMembers{n}),
 	}
 }
 
@@ -125,7 +125,7 @@ func (s *restoreSender) finish(ctx context.Context) (consent.Revision, error) {
 // prepareFinish waits for the members, and sets s.report. index is the entry that completes the
 // stream.
 func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err error) {
-	build := barrier.Build{Epoch: s.command.Epoch, Index: index}
+	build := restore.Build{Epoch: s.command.Epoch, Index: index}
 	if _, err := s.waitBuilt(ctx, build); err != nil {
 		return err
 	}
@@ -145,8 +145,8 @@ func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err er
 // waitBuilt returns once the members have built the new state, and returns the members that are
 // down or stalled instead. It returns an error if the restore can't end without one of them.
 func (s *restoreSender) waitBuilt(
-	ctx context.Context, build barrier.Build,
-) ([]barrier.Straggler, error) {
+	ctx context.Context, build restore.Build,
+) ([]restore.Straggler, error) {
 	stragglers, err := s.members.WaitBuilt(ctx, build)
 	if err != nil {
 		return nil, err
@@ -214,7 +214,7 @@ func (s *restoreSender) step(
 	return result.Revision, err
 }
 
-// restoreMembers implements barrier.Cluster.
+// restoreMembers implements restore.Cluster.
 type restoreMembers struct{ node *Node }
 
 func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }

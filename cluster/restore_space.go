@@ -7,8 +7,8 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
-	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -27,15 +27,15 @@ const (
 //
 // A member that doesn't answer is only named in the log. Rejecting the restore would let one dead
 // machine block a disaster recovery. Trade-off: that member may run out of memory when it returns.
-func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int64) error {
-	unchecked, err := n.checkFit(ctx, restore, stored)
+func (n *Node) admitRestore(ctx context.Context, size restore.Size, stored int64) error {
+	unchecked, err := n.checkFit(ctx, size, stored)
 	if err != nil {
 		// A migration or an aborted restore may have just freed its space. The members measure
 		// their disks at intervals.
 		if err := pause.For(ctx, 2*diskwatch.CheckInterval); err != nil {
 			return err
 		}
-		unchecked, err = n.checkFit(ctx, restore, stored)
+		unchecked, err = n.checkFit(ctx, size, stored)
 	}
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int
 
 // checkFit is one attempt of admitRestore. It also returns the members that haven't answered.
 func (n *Node) checkFit(
-	ctx context.Context, restore fit.Restore, stored int64,
+	ctx context.Context, size restore.Size, stored int64,
 ) (unchecked []string, err error) {
 	servers := n.servers()
 	reports := n.reportsOf(ctx, servers, fitReportTimeout)
@@ -59,7 +59,7 @@ func (n *Node) checkFit(
 		return nil, err
 	}
 
-	var members []fit.Member
+	var members []restore.Resources
 	for i, report := range reports {
 		id := string(servers[i].ID)
 		if report == nil {
@@ -74,12 +74,12 @@ func (n *Node) checkFit(
 		members = append(members, member)
 	}
 
-	return unchecked, fit.Check(restore, members)
+	return unchecked, restore.CheckCapacity(size, members)
 }
 
 // resourcesOf returns the memory and the disk space in a member's report.
-func resourcesOf(id string, report *peerv1.ReportResponse) fit.Member {
-	return fit.Member{
+func resourcesOf(id string, report *peerv1.ReportResponse) restore.Resources {
+	return restore.Resources{
 		ID:          id,
 		MemoryUsed:  report.GetMemoryBytes(),
 		MemoryLimit: report.GetMemoryLimitBytes(),

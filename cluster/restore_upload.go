@@ -11,17 +11,16 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/backups"
 	"github.com/consentd/consentd/cluster/internal/datadir"
-	"github.com/consentd/consentd/cluster/internal/fit"
-	"github.com/consentd/consentd/cluster/internal/readonce"
+	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 )
 
 // storedBackup is a verified backup that waits on this replica's disk for its restore.
 type storedBackup struct {
-	file *readonce.File // compressed
+	file *restore.Spool // compressed
 	info *BackupInfo
-	size fit.Restore
+	size restore.Size
 	// sum is the SHA-256 of the stream that was verified. The members compare it with the pieces,
 	// because the disk may return other data.
 	sum [sha256.Size]byte
@@ -45,7 +44,7 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 
 	// Fail before the upload if even a lower bound doesn't fit. A ledger is larger than its
 	// compressed backup.
-	least := fit.Restore{Stream: announced, IsLowerBound: true}
+	least := restore.Size{Stream: announced, IsLowerBound: true}
 	if isCompressed {
 		least.Ledger = announced
 	}
@@ -101,7 +100,7 @@ func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
 func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
 	name := fmt.Sprintf("backup-%016x", randomEpoch())
 	prefix := n.dir.FS().PathJoin(n.dir.Join(datadir.SnapshotsDir), name)
-	backup := &storedBackup{file: readonce.New(n.dir.FS(), prefix)}
+	backup := &storedBackup{file: restore.NewSpool(n.dir.FS(), prefix)}
 	defer func() {
 		if err != nil {
 			backup.discard()
@@ -134,7 +133,7 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 	}
 
 	sum := sha256.New()
-	var meter fit.Meter
+	var meter restore.Meter
 	info, err := reader.Verify(io.MultiWriter(sum, &meter, &n.restoreActivity), n.pacer)
 	if err != nil {
 		return err
@@ -142,7 +141,7 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 
 	backup.info = backupInfoOf(info)
 	backup.sum = [sha256.Size]byte(sum.Sum(nil))
-	backup.size = fit.Restore{
+	backup.size = restore.Size{
 		Stream: meter.Stream(), Records: info.Contents.RecordBytes, Ledger: meter.Ledger(),
 	}
 	return nil

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/followers"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/pause"
@@ -52,7 +51,7 @@ func (d deleter) finishPurges(ctx context.Context) {
 // committer returns a function that commits one command at a time, so that a withdrawal waits for
 // at most one of them. It also waits for followers that fall behind.
 func (d deleter) committer(ctx context.Context) store.Committer {
-	throttle := followers.NewThrottle(followerLogs(d))
+	throttle := newLagThrottle(followerLogs(d))
 	var previous uint64 // the log index of the previous command
 
 	return func(command store.Command) error {

@@ -13,20 +13,20 @@ import (
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/failstop"
-	"github.com/consentd/consentd/cluster/internal/freshness/readindex"
+	"github.com/consentd/consentd/cluster/internal/idvariants"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
-	"github.com/consentd/consentd/cluster/internal/membership/copies"
+	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/membership/stopnotice"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/cluster/internal/raftlogger"
+	"github.com/consentd/consentd/cluster/internal/readindex"
 	"github.com/consentd/consentd/cluster/internal/recovery"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
-	"github.com/consentd/consentd/cluster/internal/spellings"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pacer"
@@ -80,7 +80,7 @@ func (n *Node) openDir() (err error) {
 	}
 	n.onClose(n.dir.Close)
 
-	n.notes = membernotes.Open(n.dir, o.Logger)
+	n.notes = peerstate.Open(n.dir, o.Logger)
 	n.hold = membership.OpenUpgradeHold(n.dir, o.tuning.rules.Newest, o.HoldUpgrade)
 	n.stops = stopnotice.New(stopnotice.Options{
 		Dir: n.dir, Notes: n.notes, Peers: n.peers, Mux: o.Wire, Logger: n.log, Now: o.Now,
@@ -118,7 +118,7 @@ func (n *Node) openDir() (err error) {
 // attachToDir creates the components that need the data directory and the key, but no database.
 func (n *Node) attachToDir() {
 	o := n.options
-	n.copies = copies.NewDetector(copies.Options{
+	n.copies = clonecheck.NewDetector(clonecheck.Options{
 		Replica: components{n}, Peers: n.peers, Mux: o.Wire, Dir: n.dir, Notes: n.notes,
 		Warnings: &n.warnings, Logger: n.log, Address: n.address(), Instance: n.instance[:],
 	})
@@ -254,7 +254,7 @@ func (n *Node) openDatabases(ctx context.Context) (err error) {
 		return err
 	}
 	n.onClose(n.store.Close)
-	n.spellings = spellings.NewMapper(n.store, n.pseudonyms)
+	n.spellings = idvariants.NewMapper(n.store, n.pseudonyms)
 
 	return n.openSnapshots()
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -65,7 +65,7 @@ func (n *Node) memberStatus(
 ) *consentv1.Member {
 	stop := n.shownStop(cluster, m, advice)
 	if stop != nil {
-		m.Unhealthy = "has stopped: " + membernotes.DescribeStop(stop)
+		m.Unhealthy = "has stopped: " + peerstate.DescribeStop(stop)
 	}
 
 	flaws := []string{

@@ -255,7 +255,7 @@ func (n components) WriteBackup(ctx context.Context, madeAt time.Time, w io.Writ
 
 func (n components) NoteBackup(madeAt time.Time) { n.backedUp.record(madeAt) }
 
-// The following methods are for package copies.
+// The following methods are for package clonecheck.
 
 func (n components) PeerReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
 	return n.memberReport(ctx, of)

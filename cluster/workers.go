@@ -10,7 +10,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/cluster/internal/reaper"
 	"github.com/consentd/consentd/internal/pause"
 )
 
@@ -67,7 +66,7 @@ func (n *Node) startWorkers() {
 	})
 
 	workers := workerGroup{ctx: ctx, began: time.Now(), running: &n.workers, log: n.log}
-	n.reaper = reaper.New(deleter{n}, n.log)
+	n.reaper = newReaper(deleter{n}, n.log)
 	checkMemory := func(context.Context) { n.memory.check(n.servers(), n.leads()) }
 	checkMemory(ctx) // before the first write
 	workers.every(memoryInterval, checkMemory)

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 )
@@ -27,7 +27,7 @@ func TestProposalsOfOthers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = outcome.Decode(outcomes[0], new(store.Command))
+			_, err = proposal.DecodeOutcome(outcomes[0], new(store.Command))
 			return err
 		}
 		if err := propose(n, write); !errors.Is(err, consent.ErrNotWritten) ||
@@ -70,7 +70,8 @@ func TestOneCommandOfACallCantBeRead(t *testing.T) {
 		t.Fatalf("%d outcomes, %v", len(outcomes), err)
 	}
 	for i, want := range []error{nil, consent.ErrNotWritten, nil} {
-		if _, err := outcome.Decode(outcomes[i], new(store.Command)); !errors.Is(err, want) {
+		_, err := proposal.DecodeOutcome(outcomes[i], new(store.Command))
+		if !errors.Is(err, want) {
 			t.Errorf("command %d: %v, want %v", i, err, want)
 		}
 	}

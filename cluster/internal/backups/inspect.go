@@ -7,7 +7,6 @@ import (
 	"io"
 	"strings"
 
-	"github.com/consentd/consentd/cluster/internal/readahead"
 	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/store"
 )
@@ -70,7 +69,7 @@ func (r *Reader) inspectStream(tap io.Writer, p *pacer.Pacer) (store.Contents, e
 	stream := r.plain
 	if tap != nil {
 		// Decompressing and hashing take about as long as decoding, so they run concurrently.
-		ahead := readahead.New(io.TeeReader(stream, tap))
+		ahead := NewReadAhead(io.TeeReader(stream, tap))
 		defer ahead.Close()
 		stream = ahead
 	}

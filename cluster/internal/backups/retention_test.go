@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/requestid"
-	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 )
@@ -44,7 +44,7 @@ func makeBackup(t *testing.T, subjects int) []byte {
 	defer s.Close()
 
 	now := consent.TimeOf(time.Now())
-	id, err := requestid.New(now)
+	id, err := proposal.NewRequestID(now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func newBackupDir(t *testing.T, count int) *backupDir {
 // scheduler returns the scheduler of a new process.
 func (d *backupDir) scheduler(keep int) *Scheduler {
 	return NewScheduler(SchedulerOptions{
-		Dir: d.path, Keep: keep, Replica: d, Warnings: new(warning.Set),
+		Dir: d.path, Keep: keep, Replica: d, Warnings: new(health.Warnings),
 		Logger: slog.New(slog.DiscardHandler),
 	})
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/election"
-	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/internal/pacer"
 )
 
@@ -45,7 +45,7 @@ type Scheduler struct {
 	replica  Replica
 	leader   *election.Tracker
 	pacer    *pacer.Pacer
-	warnings *warning.Set
+	warnings *health.Warnings
 	log      *slog.Logger
 
 	// checked caches the state of files without a verification mark, by name.
@@ -81,7 +81,7 @@ type SchedulerOptions struct {
 	Replica  Replica
 	Leader   *election.Tracker
 	Pacer    *pacer.Pacer
-	Warnings *warning.Set
+	Warnings *health.Warnings
 	Logger   *slog.Logger
 }
 

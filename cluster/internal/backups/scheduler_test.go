@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
 )
 
 // TestHangingBackup has a check in a system call that doesn't return. It is one failure, and a slow
@@ -23,7 +23,7 @@ func TestHangingBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		s := NewScheduler(SchedulerOptions{
-			Dir: "/backup", Warnings: new(warning.Set),
+			Dir: "/backup", Warnings: new(health.Warnings),
 			Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		hangTimer := time.AfterFunc(backupPoll, s.warnHang) // a check begins

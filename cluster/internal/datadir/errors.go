@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"syscall"
 
-	"github.com/consentd/consentd/cluster/internal/keyfile"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/store"
 )
@@ -59,7 +58,7 @@ func repairHint(err error) (failure, advice string) {
 func Explain(err error) error {
 	_, isFromSystem := errors.AsType[syscall.Errno](err)
 	switch {
-	case err == nil, errors.Is(err, ErrUnusable), errors.Is(err, keyfile.ErrUnusable):
+	case err == nil, errors.Is(err, ErrUnusable), errors.Is(err, ErrKeyUnusable):
 		// These errors already include advice.
 		return err
 	case errors.Is(err, store.ErrFormat):

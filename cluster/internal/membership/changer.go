@@ -20,7 +20,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
@@ -42,7 +42,7 @@ type Changer struct {
 	self          string
 	replica       Replica
 	raft          *raft.Raft
-	notes         *membernotes.Notes
+	notes         *peerstate.Notes
 	log           *slog.Logger
 	settleTimeout time.Duration
 	changing      chan struct{} // semaphore, held during a change
@@ -73,7 +73,7 @@ type Options struct {
 	Self    string // the id of this replica
 	Replica Replica
 	Raft    *raft.Raft
-	Notes   *membernotes.Notes
+	Notes   *peerstate.Notes
 	Logger  *slog.Logger
 
 	// SettleTimeout is how long after an election members may be reported unhealthy.

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -538,13 +538,13 @@ func TestAutoPromoteChecksAgain(t *testing.T) {
 }
 
 // newTestNotes returns the notes of a replica that hasn't heard of others.
-func newTestNotes(tb testing.TB, nodeID string) *membernotes.Notes {
+func newTestNotes(tb testing.TB, nodeID string) *peerstate.Notes {
 	tb.Helper()
 	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return membernotes.Open(d, slog.New(slog.DiscardHandler))
+	return peerstate.Open(d, slog.New(slog.DiscardHandler))
 }
 
 // serversOf returns a configuration of voters, and of learners with a trailing question mark.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/consent"
 	"github.com/hashicorp/raft"
 )
@@ -20,7 +20,7 @@ type RulesGate struct {
 	self    string
 	hold    *UpgradeHold // provides the rules that this replica supports and accepts
 	members Configuration
-	notes   *membernotes.Notes // the last reports of the members
+	notes   *peerstate.Notes // the last reports of the members
 }
 
 // Configuration is the source of a cluster's members.
@@ -31,7 +31,7 @@ type Configuration interface {
 
 // NewRulesGate returns the gate of the replica self.
 func NewRulesGate(
-	self string, hold *UpgradeHold, members Configuration, notes *membernotes.Notes,
+	self string, hold *UpgradeHold, members Configuration, notes *peerstate.Notes,
 ) *RulesGate {
 	return &RulesGate{self: self, hold: hold, members: members, notes: notes}
 }

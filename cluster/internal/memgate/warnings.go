@@ -3,7 +3,7 @@ package memgate
 import (
 	"fmt"
 
-	"github.com/consentd/consentd/cluster/internal/fit"
+	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/internal/memlimit"
 )
 
@@ -39,8 +39,8 @@ func (f *Forecast) Update(usage Usage, recordBytes int64) {
 	inUse := fmt.Sprintf("%s of %s are in use", mebibytes(usage.Used), mebibytes(usage.Limit))
 
 	var next Forecast
-	restore := fit.Restore{Stream: streamPerRecordByte * recordBytes, Records: recordBytes}
-	if needed := restore.Headroom(usage.Limit); lacks(needed, f.NoRestore) {
+	size := restore.Size{Stream: streamPerRecordByte * recordBytes, Records: recordBytes}
+	if needed := size.Headroom(usage.Limit); lacks(needed, f.NoRestore) {
 		next.NoRestore = fmt.Sprintf("not enough memory for a second copy of the records (%s), "+
 			"so a restore may be rejected: %s, and a restore needs about %s free. Raise the "+
 			"memory limit",

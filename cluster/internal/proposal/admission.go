@@ -5,8 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/outcome"
-	"github.com/consentd/consentd/cluster/internal/requestid"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 	"golang.org/x/sync/semaphore"
@@ -71,7 +69,7 @@ func (p *Pipeline) Admit(
 
 	cost, err := p.store.EstimateCost(&asApplied)
 	if err != nil {
-		return command, nil, outcome.NotWritten(err)
+		return command, nil, NotWritten(err)
 	}
 	if cost.Events == 0 && len(cost.Long) == 0 {
 		// Most commands read no history.
@@ -97,12 +95,12 @@ func (p *Pipeline) Admit(
 		return command, nil, err
 	}
 	if err != nil {
-		return command, nil, outcome.NotWritten(err)
+		return command, nil, NotWritten(err)
 	}
 
 	held.ordinary, err = acquire(ctx, p.admission.ordinary, cost.Events)
 	if err != nil {
-		return command, nil, outcome.NotWritten(err)
+		return command, nil, NotWritten(err)
 	}
 	return command, held.release, nil
 }
@@ -159,7 +157,7 @@ func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) 
 		return false
 	default:
 		// Skipping replaces the events' timestamps, so retry for blockingWait first.
-		return (now - requestid.Time(write.RequestID)).Abs() >= blockingWait
+		return (now - RequestTime(write.RequestID)).Abs() >= blockingWait
 	}
 }
 

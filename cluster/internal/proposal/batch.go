@@ -11,7 +11,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
-	"github.com/consentd/consentd/cluster/internal/outcome"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/consentd/consentd/store"
@@ -103,13 +102,13 @@ func (b *batcher) enqueue(
 	ctx context.Context, encoded []byte, command *store.Command, release func(),
 ) (*Pending, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, outcome.NotWritten(err)
+		return nil, NotWritten(err)
 	}
 
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	if b.closed {
-		return nil, outcome.NotWritten(consent.ErrNotReady)
+		return nil, NotWritten(consent.ErrNotReady)
 	}
 
 	pending := &Pending{
@@ -165,7 +164,7 @@ func (c *Pending) Wait(leadershipEnded <-chan struct{}) (store.Result, error) {
 // and ErrOutcomeUnknown for a command that was submitted.
 func (c *Pending) giveUp(cause error) (store.Result, error) {
 	if c.state.CompareAndSwap(commandQueued, commandAbandoned) {
-		return store.Result{}, outcome.NotWritten(cause)
+		return store.Result{}, NotWritten(cause)
 	}
 
 	select {
@@ -173,7 +172,7 @@ func (c *Pending) giveUp(cause error) (store.Result, error) {
 		// The result has arrived at the same moment.
 		return result, result.Err
 	default:
-		return store.Result{}, outcome.Unknown(cause)
+		return store.Result{}, OutcomeUnknown(cause)
 	}
 }
 
@@ -295,7 +294,7 @@ func newProposer(
 func (p *proposer) submitEntry(batch []*Pending) (wait func() ([]store.Result, error)) {
 	times, err := p.entryClock.Next()
 	if err != nil {
-		return func() ([]store.Result, error) { return nil, outcome.NotWritten(err) }
+		return func() ([]store.Result, error) { return nil, NotWritten(err) }
 	}
 
 	trace := traceBatch(batch)
@@ -321,14 +320,14 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 	case []store.Result:
 		if len(response) != commands {
 			err := fmt.Errorf("got %d results for %d commands", len(response), commands)
-			return nil, outcome.Unknown(err)
+			return nil, OutcomeUnknown(err)
 		}
 		return response, nil
 	case error:
 		// The entry is in the log, but this replica has stopped before applying it.
-		return nil, outcome.Unknown(response)
+		return nil, OutcomeUnknown(response)
 	default:
-		return nil, outcome.Unknown(fmt.Errorf("unexpected state machine response of type %T",
+		return nil, OutcomeUnknown(fmt.Errorf("unexpected state machine response of type %T",
 			response))
 	}
 }
@@ -337,14 +336,14 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 func classifyRaftError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
-		return outcome.NotWritten(election.ErrNotLeading)
+		return NotWritten(election.ErrNotLeading)
 	case nodeerr.IsAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
 		// Raft returns these errors before it appends the entry.
-		return outcome.NotWritten(err)
+		return NotWritten(err)
 	default:
 		// The error is mostly ErrLeadershipLost or ErrRaftShutdown: another leader may have the
 		// entry or not. Raft returns ErrRaftShutdown both for entries that it never queued and for
 		// committed entries.
-		return outcome.Unknown(err)
+		return OutcomeUnknown(err)
 	}
 }

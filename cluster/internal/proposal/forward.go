@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/election"
-	"github.com/consentd/consentd/cluster/internal/outcome"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/consentd/consentd/store"
@@ -20,7 +19,7 @@ func (p *Pipeline) submitRemote(batch []*Pending) (wait func() ([]store.Result, 
 		// The leader has changed while the commands were queued.
 		return func() ([]store.Result, error) {
 			return nil,
-				outcome.NotWritten(consent.ErrNoLeader)
+				NotWritten(consent.ErrNoLeader)
 		}
 	}
 
@@ -49,18 +48,18 @@ func (p *Pipeline) proposeRemote(
 	outcomes, err := p.peers.Propose(ctx, leader, commandsOf(batch))
 	switch {
 	case errors.Is(err, consent.ErrUnreached):
-		return nil, outcome.NotWritten(err)
+		return nil, NotWritten(err)
 	case err != nil:
 		//nolint:errorlint // as text, because the wrapped error is about the call, not the commands
-		return nil, outcome.Unknown(fmt.Errorf("forwarding to %s: %v", leader.ID, err))
+		return nil, OutcomeUnknown(fmt.Errorf("forwarding to %s: %v", leader.ID, err))
 	case len(outcomes) != len(batch):
-		return nil, outcome.Unknown(fmt.Errorf("%s returned %d results for %d commands",
+		return nil, OutcomeUnknown(fmt.Errorf("%s returned %d results for %d commands",
 			leader.ID, len(outcomes), len(batch)))
 	}
 
 	results := make([]store.Result, len(batch))
 	for i, pending := range batch {
-		results[i], err = outcome.Decode(outcomes[i], pending.command)
+		results[i], err = DecodeOutcome(outcomes[i], pending.command)
 		if err != nil {
 			results[i].Err = fmt.Errorf("leader %s: %w", leader.ID, err)
 		}

@@ -18,10 +18,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/failstop"
-	"github.com/consentd/consentd/cluster/internal/outcome"
+	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/cluster/internal/requestid"
-	"github.com/consentd/consentd/cluster/internal/warning"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/freshness"
@@ -54,7 +52,7 @@ type Pipeline struct {
 	clockMonitor Clock
 	failStop     *failstop.Guard
 	peers        Peers
-	warnings     *warning.Set
+	warnings     *health.Warnings
 	log          *slog.Logger
 	version      string
 	ruleSet      consent.RuleSet
@@ -101,7 +99,7 @@ type Options struct {
 	Leader   *election.Tracker
 	Peers    Peers
 	FailStop *failstop.Guard
-	Warnings *warning.Set
+	Warnings *health.Warnings
 	Logger   *slog.Logger
 
 	Apply      func(entry []byte) raft.ApplyFuture // passes an entry to Raft
@@ -234,7 +232,7 @@ func (p *Pipeline) sendToLeader(
 		}
 		return p.forwarder.do(ctx, encoded, new(command))
 	default:
-		return store.Result{}, outcome.NotWritten(consent.ErrNoLeader)
+		return store.Result{}, NotWritten(consent.ErrNoLeader)
 	}
 }
 
@@ -313,10 +311,10 @@ func (p *Pipeline) Propose(
 ) (*Pending, error) {
 	if p.failStop.Err() != nil {
 		// The cause is in this replica's log, and is of no use to the caller.
-		return nil, outcome.NotWritten(consent.ErrNotReady)
+		return nil, NotWritten(consent.ErrNotReady)
 	}
 	if p.leader.Current().Local() == nil {
-		return nil, outcome.NotWritten(election.ErrNotLeading)
+		return nil, NotWritten(election.ErrNotLeading)
 	}
 
 	original := command.Write
@@ -476,7 +474,7 @@ const maxRequestSkew = consent.Time(10 * time.Second / time.Millisecond)
 func (p *Pipeline) checkReplay(command *store.Command) error {
 	var id consent.RequestID
 	switch {
-	case command.Write != nil && !requestid.IsSafeToReplay(command.Write):
+	case command.Write != nil && !IsSafeToReplay(command.Write):
 		id = command.Write.RequestID
 	case command.Policy != nil:
 		id = command.Policy.RequestID
@@ -492,7 +490,7 @@ func (p *Pipeline) checkReplay(command *store.Command) error {
 	}
 
 	// Only an id that was made within moments of the present time is accepted as a new request.
-	ahead := requestid.Time(id) - consent.TimeOf(p.clockMonitor.Time())
+	ahead := RequestTime(id) - consent.TimeOf(p.clockMonitor.Time())
 	switch {
 	case ahead > maxRequestSkew:
 		return consent.ErrRequestFuture

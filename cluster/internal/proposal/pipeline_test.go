@@ -14,9 +14,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
-	"github.com/consentd/consentd/cluster/internal/outcome"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/cluster/internal/requestid"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/pause"
@@ -111,7 +109,7 @@ func (*testFollower) WaitRetry(ctx context.Context, _ *election.Epoch, backoff t
 // newWrite returns a write with a request id of its own.
 func newWrite(t *testing.T) store.Command {
 	t.Helper()
-	id, err := requestid.New(consent.TimeOf(time.Now()))
+	id, err := NewRequestID(consent.TimeOf(time.Now()))
 	if err != nil {
 		t.Error(err)
 	}
@@ -122,7 +120,7 @@ func newWrite(t *testing.T) store.Command {
 }
 
 func respond(result store.Result, err error) func(context.Context) ([]byte, error) {
-	return func(context.Context) ([]byte, error) { return outcome.Encode(result, err), nil }
+	return func(context.Context) ([]byte, error) { return EncodeOutcome(result, err), nil }
 }
 
 func failWith(err error) func(context.Context) ([]byte, error) {
@@ -134,7 +132,7 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 	at := consent.Revision{Epoch: 1, Index: 7}
 	done, lost := respond(store.Result{Revision: at}, nil), failWith(errors.New("connection reset"))
 	refused, unreached := respond(store.Result{}, consent.ErrETag), failWith(consent.ErrUnreached)
-	notLeading := respond(store.Result{}, outcome.NotWritten(election.ErrNotLeading))
+	notLeading := respond(store.Result{}, NotWritten(election.ErrNotLeading))
 	tests := []struct {
 		name    string
 		answers []func(context.Context) ([]byte, error)
@@ -176,7 +174,7 @@ func TestOutcomesOfForwardedCommands(t *testing.T) {
 		{
 			"the leader's clock is wrong",
 			[]func(context.Context) ([]byte, error){respond(store.Result{},
-				outcome.NotWritten(clock.ErrWrong))},
+				NotWritten(clock.ErrWrong))},
 			clock.ErrWrong, 1,
 		},
 		{
@@ -383,7 +381,7 @@ func (p *heldPeers) Propose(
 			return nil, err
 		}
 		outcomes = append(outcomes,
-			outcome.Encode(store.Result{Stamp: derivedStamp(c.Write.RequestID)}, nil))
+			EncodeOutcome(store.Result{Stamp: derivedStamp(c.Write.RequestID)}, nil))
 	}
 	return outcomes, nil
 }

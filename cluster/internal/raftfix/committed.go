@@ -19,7 +19,7 @@ import (
 // entries.
 //
 // The text must not change. It is stored on disk and sent to other versions in stop notices, and
-// membernotes.IsLoss matches it to decide whether checks fail closed.
+// peerstate.IsLoss matches it to decide whether checks fail closed.
 var ErrCommittedLost = errors.New("the cluster has lost acknowledged writes")
 
 // Ledger is the state that Raft's log is applied to.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/cluster/internal/membership/copies"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -26,7 +26,7 @@ type Error struct {
 	note  *peerv1.StoppedMember
 }
 
-func (e *Error) Error() string { return membernotes.DescribeStop(e.note.GetStop()) }
+func (e *Error) Error() string { return peerstate.DescribeStop(e.note.GetStop()) }
 
 func (e *Error) Unwrap() error { return e.cause }
 
@@ -74,7 +74,7 @@ func (n *Notifier) lastCopyError(cause error, commands ...string) *Error {
 const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 
 // RefuseCopy returns the fatal error of a replica that is a clone (membership.ErrRemoved) or an old
-// copy (copies.ErrOldCopy), with advice. All later starts return that error too.
+// copy (clonecheck.ErrOldCopy), with advice. All later starts return that error too.
 func (n *Notifier) RefuseCopy(cause error) error {
 	var err error
 	if errors.Is(cause, membership.ErrRemoved) {
@@ -124,8 +124,8 @@ func (n *Notifier) CheckLastCopy() error {
 	if why, isClone := strings.CutPrefix(text, membership.ErrRemoved.Error()); isClone {
 		return fmt.Errorf("%w%s", membership.ErrRemoved, why)
 	}
-	if why, isOldCopy := strings.CutPrefix(reason, copies.ErrOldCopy.Error()); isOldCopy {
-		return n.replaceError(fmt.Errorf("%w%s", copies.ErrOldCopy, why))
+	if why, isOldCopy := strings.CutPrefix(reason, clonecheck.ErrOldCopy.Error()); isOldCopy {
+		return n.replaceError(fmt.Errorf("%w%s", clonecheck.ErrOldCopy, why))
 	}
 
 	// The remaining texts are from MarkLastCopy, which stops a replica for lost writes or for

@@ -21,7 +21,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
@@ -40,7 +40,7 @@ import (
 type Notifier struct {
 	options Options
 	dir     *datadir.Dir
-	notes   *membernotes.Notes
+	notes   *peerstate.Notes
 }
 
 // Peers calls the other replicas.
@@ -51,7 +51,7 @@ type Peers interface {
 // Options configure a Notifier.
 type Options struct {
 	Dir    *datadir.Dir
-	Notes  *membernotes.Notes
+	Notes  *peerstate.Notes
 	Peers  Peers
 	Mux    *peernet.Mux // nil without a peer port
 	Logger *slog.Logger
@@ -99,7 +99,7 @@ func (n *Notifier) Announce(err error, members []raft.Server) {
 		}
 	}
 
-	if membernotes.IsLoss(note.GetStop()) {
+	if peerstate.IsLoss(note.GetStop()) {
 		n.announceLoss(note, members)
 		return
 	}
@@ -185,7 +185,7 @@ func (n *Notifier) Receive(
 			consent.ErrUnknownMember, id)
 	}
 	n.options.Logger.Error("another replica has stopped", "replica", id, "error",
-		membernotes.DescribeStop(stop))
+		peerstate.DescribeStop(stop))
 
 	// A service manager may start the replica again, which then sends its notice again. The first
 	// note stays, with its time: a newer note would replace the note about a restore that this
@@ -197,7 +197,7 @@ func (n *Notifier) Receive(
 	// The operator needs to know since when writes are missing. After a loss, this replica's log
 	// may show that. A replica with different records has the same log, so only its own comparison
 	// of the records can know the time.
-	if membernotes.IsLoss(stop) && stop.GetMissingSince() == nil {
+	if peerstate.IsLoss(stop) && stop.GetMissingSince() == nil {
 		stop = proto.CloneOf(stop)
 		stop.MissingSince = lastCommonTime(log, notice)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/cluster/internal/membership/copies"
+	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/internal/logs"
@@ -54,8 +54,8 @@ func TestNextStartRebuildsTheStop(t *testing.T) {
 			return n.MarkLastCopy(n.LostWrites(raftfix.ErrCommittedLost), log, 7)
 		}, datadir.ErrUnusable, 7},
 		"an old copy": {func(n *Notifier, _ *raftlog.Store) error {
-			return n.RefuseCopy(copies.ErrOldCopy)
-		}, copies.ErrOldCopy, 0},
+			return n.RefuseCopy(clonecheck.ErrOldCopy)
+		}, clonecheck.ErrOldCopy, 0},
 		"a clone": {func(n *Notifier, _ *raftlog.Store) error {
 			return n.RefuseCopy(membership.ErrRemoved)
 		}, membership.ErrRemoved, 0},

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/election"
-	"github.com/consentd/consentd/cluster/internal/outcome"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -44,14 +43,14 @@ func (p *Pipeline) deliberateEarlyReply(
 	times, err := p.proposer.entryClock.Next()
 	if err != nil {
 		<-stamping
-		return store.Result{}, outcome.NotWritten(err)
+		return store.Result{}, NotWritten(err)
 	}
 	future := p.proposer.apply(times.Encode([][]byte{store.EncodeCommand(command)}))
 	<-stamping
 
 	for future.Index() == 0 {
 		if ctx.Err() != nil {
-			return store.Result{}, outcome.Unknown(ctx.Err())
+			return store.Result{}, OutcomeUnknown(ctx.Err())
 		}
 		<-time.After(time.Millisecond)
 	}
@@ -65,7 +64,7 @@ func (p *Pipeline) deliberateEarlyReply(
 
 func classifyRaftError(err error) error {
 	if deliberate("call lost leadership not written") && !errors.Is(err, raft.ErrNotLeader) {
-		return outcome.NotWritten(err)
+		return NotWritten(err)
 	}
 	return soundClassifyRaftError(err)
 }

@@ -1,0 +1,84 @@
+package idvariants
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/store"
+)
+
+// RecordChanges returns the records of a preview: see consent.WriteResult. changed has the records
+// that the write concerns, by pseudonym.
+func (m *Mapper) RecordChanges(
+	w consent.Write, changed map[store.Key]consent.RecordChange,
+) ([]consent.RecordChange, error) {
+	tenant := cmp.Or(m.store.Head().Tenants[w.Tenant], &consent.Tenant{Name: w.Tenant})
+
+	var ids []string
+	for i := range w.Events {
+		ids = append(ids, w.Events[i].Subject)
+		ids = append(ids, w.Events[i].Linked...)
+	}
+	ids = append(ids, w.Compared...)
+
+	// The ids that the request names come first, each merged with its other spellings.
+	var list []consent.RecordChange
+	unlisted := maps.Clone(changed)
+	for _, id := range ids {
+		key := m.pseudonyms.Of(w.Tenant, id)
+		if _, found := unlisted[key]; !found {
+			// The id is listed already, or the write doesn't concern it.
+			continue
+		}
+		delete(unlisted, key)
+
+		change, err := m.changeOfAllSpellings(tenant, id, changed)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, change)
+	}
+
+	// Other spellings aren't listed separately.
+	for _, id := range ids {
+		for _, spelling := range subjectid.OtherForms(id, tenant.KeepsCase()) {
+			delete(unlisted, m.pseudonyms.Of(w.Tenant, spelling))
+		}
+	}
+
+	// The remaining records, such as those of linked ids, are only known by their pseudonyms.
+	for _, key := range slices.SortedFunc(maps.Keys(unlisted), compareKeys) {
+		list = append(list, changed[key])
+	}
+	return list, nil
+}
+
+// changeOfAllSpellings returns what a previewed write does to the merged records of a subject and
+// its other spellings. changed has the records that the write concerns.
+func (m *Mapper) changeOfAllSpellings(
+	tenant *consent.Tenant, subject string, changed map[store.Key]consent.RecordChange,
+) (consent.RecordChange, error) {
+	change := changed[m.pseudonyms.Of(tenant.Name, subject)]
+	change.Subject = subject
+
+	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
+		key := m.pseudonyms.Of(tenant.Name, spelling)
+		other, isChanged := changed[key]
+		if !isChanged {
+			// A check reads this record too, although the write leaves it as it is.
+			var buffer consent.Buffer
+			record, err := m.store.RecordOf(tenant, key, &buffer)
+			if err != nil {
+				return consent.RecordChange{}, err
+			}
+			other.Before, other.After = record, record
+		}
+
+		change.Before = Merge(tenant, subject, change.Before, other.Before)
+		change.After = Merge(tenant, subject, change.After, other.After)
+	}
+	return change, nil
+}

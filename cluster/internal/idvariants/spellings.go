@@ -1,0 +1,70 @@
+// Package idvariants maps an id to the records of all its spellings, for reads and for writes.
+//
+// One id may have records under several spellings, for three reasons.
+//
+// The first release kept one record for each spelling of an international address. New events go to
+// the record of the normalized spelling. The records and histories of the other spellings are
+// merged on reading. Blocking events, and the events that revoke them, are also written to the
+// other records, so that an erasure applies to all of them and a suppression can be lifted.
+//
+// An id with text around an address, such as "Bo Li <bo@example.com>", has its own record too. It
+// is read together with the record of the address. Blocking events, links and restricting
+// attributes are written to both. Nothing else is, since the text may name another person. Checks
+// refuse such an id, so no cache has to follow two records.
+//
+// An id that a tool has mangled, such as 16.0 for 16, has its own record as well, which released
+// versions have written to. It is read together with the record of 16. Events are written to both,
+// because older sidecars and replicas read only the requested spelling. Caches don't store such
+// ids.
+package idvariants
+
+import (
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/store"
+)
+
+// Mapper reads and writes the records of all spellings of an id. It is safe for concurrent use.
+type Mapper struct {
+	store      *store.Store
+	pseudonyms store.Pseudonymizer
+}
+
+// NewMapper returns the Mapper of a store and its pseudonym key.
+func NewMapper(s *store.Store, pseudonyms store.Pseudonymizer) *Mapper {
+	return &Mapper{store: s, pseudonyms: pseudonyms}
+}
+
+// MergeOthers merges a subject's record with the records of its other spellings.
+func (m *Mapper) MergeOthers(
+	tenant *consent.Tenant, subject string, record consent.Record,
+) (consent.Record, error) {
+	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
+		var buffer consent.Buffer
+		other, err := m.store.RecordOf(tenant, m.pseudonyms.Of(tenant.Name, spelling), &buffer)
+		if err != nil {
+			return nil, err
+		}
+		record = Merge(tenant, subject, record, other)
+	}
+	return record, nil
+}
+
+// Merge merges a subject's record with the record of one other spelling.
+func Merge(
+	tenant *consent.Tenant, subject string, record, other consent.Record,
+) consent.Record {
+	bothExist := len(record) > 0 && len(other) > 0
+	if bothExist && subjectid.RestoredForm(subject) != "" {
+		// A consent that is replayed under 16.0 mustn't undo an opt-out under 16, or vice versa.
+		// Only mangled ids need this: the first release's spellings get no new consents, and checks
+		// reject an id with text around its address.
+		record, other = record.WithDenialsOf(other, tenant), other.WithDenialsOf(record, tenant)
+	}
+	return record.Merge(other, tenant.Names)
+}
+
+// All returns a subject's id, followed by its other spellings.
+func All(tenant *consent.Tenant, subject string) []string {
+	return append([]string{subject}, subjectid.OtherForms(subject, tenant.KeepsCase())...)
+}

@@ -1,0 +1,113 @@
+package clonecheck
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+// Witness remembers the start of another member, if the calling process answers at the address
+// that it names. It returns consent.ErrUnknownMember if the caller is a copy of a member that runs,
+// or that has another address.
+func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipRequest) error {
+	id := notice.GetNodeId()
+	listed, _ := raftconf.Split(d.replica.Servers(), id)
+	if listed.ID == "" {
+		return nil // this replica knows no such member, and has nothing to compare
+	}
+
+	knownAddress := string(listed.Address)
+	if d.options.Mux != nil {
+		knownAddress = d.options.Mux.AddressOf(id, knownAddress)
+	}
+	moved := knownAddress != notice.GetAddress()
+
+	// A caller without a start has found out that it is a copy. It only asks whether it is a clone
+	// at another address, or an old copy in the original's place.
+	if len(notice.GetStart()) == 0 {
+		if moved {
+			return d.refuseClone(notice, knownAddress)
+		}
+		return nil
+	}
+
+	// The known address comes first, because the original may run there, or be starting. An
+	// original that is starting answers consent.ErrNotReady. Only without an original is a caller
+	// at another address taken for a member that has moved.
+	report, err := d.callBack(ctx, raftconf.PeerOf(listed))
+	originalIsDown := err != nil && !errors.Is(err, consent.ErrNotReady)
+	if moved && originalIsDown {
+		report, err = d.callBack(ctx, raftconf.Peer{ID: id, Address: notice.GetAddress()})
+	}
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(report.GetInstance(), notice.GetInstance()) {
+		return d.refuseClone(notice, knownAddress)
+	}
+
+	// There may be no leader that could update the address in the configuration.
+	if moved && d.options.Mux != nil {
+		d.options.Mux.Redirect(id, string(listed.Address), notice.GetAddress())
+	}
+	d.endCloneWarning(notice.GetAddress())
+
+	// A learner may return without its data, so its starts aren't remembered.
+	if listed.Suffrage != raft.Voter {
+		return nil
+	}
+
+	// Record the report first, so that the applied index of a previous data directory isn't
+	// attributed to this start.
+	d.options.Notes.Record(raftconf.PeerOf(listed), report)
+	return d.options.Notes.NoteStart(id, string(notice.GetStart()))
+}
+
+// callBack returns the report of the process that answers for a member at an address.
+func (d *Detector) callBack(
+	ctx context.Context, peer raftconf.Peer,
+) (*peerv1.ReportResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, health.ReportTimeout)
+	defer cancel()
+
+	report, err := d.peers.Report(ctx, peer)
+
+	// Only a failed connection is tried again, and only while there is time left.
+	if ctx.Err() != nil || !errors.Is(err, consent.ErrUnreached) {
+		return report, err
+	}
+
+	// A connection fails at once during its backoff, although the member may have started since.
+	// Only a new connection shows that the member is down, so the old connection is closed.
+	_, others := raftconf.Split(d.replica.Servers(), peer.ID)
+	d.peers.Keep(raftconf.Peers(others))
+	return d.peers.Report(ctx, peer)
+}
+
+// refuseClone returns the refusal of a clone's start, and shows it in the cluster's status.
+func (d *Detector) refuseClone(
+	notice *peerv1.ChangeMembershipRequest, originalAddress string,
+) error {
+	text := fmt.Sprintf("%s is at %s, and a replica that advertises %s has a copy of its data",
+		notice.GetNodeId(), originalAddress, notice.GetAddress())
+	d.cloneAddress.Store(new(notice.GetAddress()))
+	d.options.Warnings.Show(copyWarning,
+		"refused at "+d.replica.Now().UTC().Format(time.RFC3339)+": "+text)
+	d.options.Logger.Error("refused a replica", "error", text)
+	return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
+}
+
+// endCloneWarning removes the warning about a clone once a member is accepted at its address.
+func (d *Detector) endCloneWarning(address string) {
+	if clone := d.cloneAddress.Load(); clone != nil && *clone == address {
+		d.options.Warnings.End(copyWarning)
+	}
+}

@@ -1,0 +1,87 @@
+package peerstate
+
+import (
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"google.golang.org/protobuf/proto"
+)
+
+// stoppedLine begins a note in datadir.NotesFile. That file holds the notes as lines of the forms
+// "id rules version address start" and "stopped note", and a checksum. A note is a StoppedMember in
+// base64.
+const stoppedLine = "stopped "
+
+// writeFile replaces datadir.NotesFile.
+func writeFile(
+	d *datadir.Dir, reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
+) error {
+	var text strings.Builder
+	for _, id := range slices.Sorted(maps.Keys(reported)) {
+		facts := reported[id]
+		fmt.Fprintf(&text, "%s %d %q %q %q\n",
+			id, facts.rules, facts.version, facts.address, facts.start)
+	}
+	for _, id := range slices.Sorted(maps.Keys(stopped)) {
+		raw, err := proto.Marshal(stopped[id])
+		if err != nil {
+			return err
+		}
+		text.WriteString(stoppedLine + base64.StdEncoding.EncodeToString(raw) + "\n")
+	}
+	return d.WriteChecked(datadir.NotesFile, text.String())
+}
+
+// readFile returns the content of the file. A missing or damaged file is like an empty file,
+// because the members are asked again anyway.
+func readFile(d *datadir.Dir) (
+	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
+) {
+	reported = map[string]memberFacts{}
+	stopped = map[string]*peerv1.StoppedMember{}
+	lines, isIntact := d.ReadChecked(datadir.NotesFile)
+	if !isIntact {
+		return reported, stopped
+	}
+
+	for line := range strings.Lines(lines) {
+		if note := parseStoppedLine(line); note != nil {
+			stopped[note.GetNodeId()] = note
+			continue
+		}
+
+		// Files of older releases have only the first three fields.
+		var id string
+		var facts memberFacts
+		fields, _ := fmt.Sscanf(line, "%s %d %q %q %q",
+			&id, &facts.rules, &facts.version, &facts.address, &facts.start)
+		if fields >= 3 {
+			reported[id] = facts
+		}
+	}
+	return reported, stopped
+}
+
+// parseStoppedLine returns the note in a line of datadir.NotesFile, or nil for another line. The
+// prefix alone doesn't tell, because a member may have the id "stopped".
+func parseStoppedLine(line string) *peerv1.StoppedMember {
+	encoded, ok := strings.CutPrefix(line, stoppedLine)
+	if !ok {
+		return nil
+	}
+	raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
+	if err != nil {
+		return nil
+	}
+
+	note := new(peerv1.StoppedMember)
+	if err := proto.Unmarshal(raw, note); err != nil {
+		return nil
+	}
+	return note
+}

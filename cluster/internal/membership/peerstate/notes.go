@@ -1,0 +1,479 @@
+// Package peerstate persists the last known state of the other members, for use while they are
+// down: their rules version, their progress, and why they stopped. These records are called notes.
+//
+// The notes aren't in the Raft log, because they matter most when the log has failed or there is no
+// leader. They are in a file of the data directory, and travel with the members' reports. Of two
+// notes about a stop, the newer one wins, so all replicas converge.
+//
+// A note about lost writes ([IsLoss]) ends only by a restore of these writes ([Notes.NoteRestore]),
+// or when an operator gives them up ([Notes.Forget]).
+package peerstate
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/nodeerr"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// Notes is one replica's record of the other members. It is safe for concurrent use.
+type Notes struct {
+	dir *datadir.Dir
+	log *slog.Logger
+
+	// mu guards the maps, whose keys are member ids. Only reported and stopped are saved.
+	mu       sync.Mutex
+	reported map[string]memberFacts
+	stopped  map[string]*peerv1.StoppedMember  // a note is replaced, never changed
+	reports  map[string]*peerv1.ReportResponse // each member's last report since the start
+	applied  map[string]uint64                 // the highest index in each member's reports
+
+	loss   atomic.Pointer[error] // the lossError of stopped; nil for none
+	saving sync.Mutex            // held while the notes are written
+}
+
+// memberFacts holds the facts about a member that are saved. They come from its last report, or
+// from its stop notice.
+type memberFacts struct {
+	rules   consent.Rules
+	version string
+	address string // the address of its peer port; empty in a file of the releases up to d1179e6f
+	start   string // the member's datadir.Dir.Start; empty if unknown
+}
+
+// Open reads the notes in a data directory. A missing or damaged file gives empty notes.
+func Open(dir *datadir.Dir, log *slog.Logger) *Notes {
+	notes := &Notes{
+		dir: dir, log: log,
+		reports: map[string]*peerv1.ReportResponse{}, applied: map[string]uint64{},
+	}
+	notes.reported, notes.stopped = readFile(dir)
+	notes.publishLoss()
+	return notes
+}
+
+// Record records another member's report, and the notes in it.
+func (n *Notes) Record(of raftconf.Peer, report *peerv1.ReportResponse) {
+	n.mu.Lock()
+	factsChanged := n.recordFacts(of, report)
+	n.recordProgress(of.ID, report)
+	stopsChanged := n.recordStops(of.ID, report)
+	n.mu.Unlock()
+
+	if factsChanged || stopsChanged {
+		_ = n.save() // save logs its error
+	}
+}
+
+// recordFacts records a member's rules, version and address. The caller holds n.mu.
+func (n *Notes) recordFacts(of raftconf.Peer, report *peerv1.ReportResponse) (changed bool) {
+	before := n.reported[of.ID]
+	now := memberFacts{
+		rules:   consent.Rules(report.GetRules()),
+		version: report.GetVersion(),
+		address: of.Address,
+		start:   before.start, // only NoteStart changes it
+	}
+	n.reported[of.ID] = now
+	return now != before
+}
+
+// recordProgress records a member's report and its applied index. The caller holds n.mu.
+//
+// After a crash, a member reports a lower index until it has applied its log again. The log still
+// has the entries, so the highest index stays. But another data directory begins anew.
+func (n *Notes) recordProgress(id string, report *peerv1.ReportResponse) {
+	// An outdated member reports no first start. Its directory may have been replaced unnoticed, so
+	// only its newest index is kept.
+	firstStart := report.GetFirstStart()
+	isSameDir := len(firstStart) > 0 && bytes.Equal(firstStart, n.reports[id].GetFirstStart())
+	if !isSameDir {
+		delete(n.applied, id)
+	}
+
+	n.applied[id] = max(n.applied[id], report.GetApplied())
+	n.reports[id] = report
+}
+
+// recordStops merges the notes in a member's report, and ends the note about that member if it has
+// recovered. The caller holds n.mu.
+func (n *Notes) recordStops(id string, report *peerv1.ReportResponse) (changed bool) {
+	for _, note := range report.GetStopped() {
+		if n.merge(note) {
+			changed = true
+		}
+	}
+
+	note := n.stopped[id]
+	if !hasRecovered(note, report) {
+		return changed
+	}
+
+	// A newer note without a stop replaces the old note, also on the other replicas. Merged and
+	// Retired stay, because they are about restored data, and not about this stop.
+	return n.merge(&peerv1.StoppedMember{
+		NodeId:  id,
+		NotedUs: note.GetNotedUs() + 1,
+		Merged:  note.GetMerged(),
+		Retired: note.GetRetired(),
+	})
+}
+
+// hasRecovered reports whether a member's report shows that the reason for its stop is gone.
+func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) bool {
+	switch stop := note.GetStop(); {
+	case stop == nil, !report.GetReady():
+		// There is no stop to end, or the member runs but has yet to prove that it follows the
+		// leader.
+		return false
+	case IsLoss(stop):
+		// The member may be running on another copy of its disk, which doesn't recover the writes.
+		return false
+	case stop.GetHasLastCopy():
+		// A replica with other entries than the leader may be ready until it receives the next
+		// entry.
+		return report.GetApplied() > note.GetApplied()
+	default:
+		// Other reasons, such as a disk that hung, are gone once the member is ready.
+		return true
+	}
+}
+
+// NoteStart records a member's start ids. It writes them to disk before publishing them in memory,
+// because a member that finds its start in a report relies on it being durable.
+func (n *Notes) NoteStart(id, start string) error {
+	setStart := func(reported map[string]memberFacts) {
+		facts := reported[id]
+		facts.start = start
+		reported[id] = facts
+	}
+
+	n.saving.Lock()
+	defer n.saving.Unlock()
+	reported, stopped := n.clone()
+	setStart(reported)
+	if err := n.write(reported, stopped); err != nil {
+		return err
+	}
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	setStart(n.reported)
+	return nil
+}
+
+// LastReport returns the last report of another member since the start, or nil.
+func (n *Notes) LastReport(id string) *peerv1.ReportResponse {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.reports[id]
+}
+
+// FillReport adds to a report why members have stopped, and what this replica remembers of the
+// other voters' data. Learners are left out, because they may return without their data.
+func (n *Notes) FillReport(report *peerv1.ReportResponse, members []raft.Server) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	report.Stopped = slices.Collect(maps.Values(n.stopped))
+	report.OthersApplied = map[string]uint64{}
+	report.OthersStarted = map[string][]byte{}
+	for _, server := range members {
+		id := string(server.ID)
+		if server.Suffrage == raft.Voter && id != n.dir.NodeID() {
+			report.OthersApplied[id] = n.applied[id]
+			report.OthersStarted[id] = []byte(n.reported[id].start)
+		}
+	}
+}
+
+// merge keeps a note about a member, if it is newer than the known note. The caller holds n.mu.
+func (n *Notes) merge(note *peerv1.StoppedMember) (changed bool) {
+	id := note.GetNodeId()
+	if note.GetNotedUs() <= n.stopped[id].GetNotedUs() {
+		return false
+	}
+	n.stopped[id] = note
+	n.publishLoss()
+
+	// Notes about this replica's own id are kept, because another data directory may have stopped
+	// under that id. But they don't determine this replica's rules.
+	if id == n.dir.NodeID() {
+		return true
+	}
+
+	// A stopped member may never have reported, so its rules are taken from the note. A note never
+	// lowers the rules, because it may be older than a report from after an upgrade.
+	facts := n.reported[id]
+	if rules := consent.Rules(note.GetRules()); rules > facts.rules {
+		facts.rules = rules
+		facts.version = note.GetVersion()
+		n.reported[id] = facts
+	}
+	return true
+}
+
+// publishLoss sets n.loss after a change of the notes. The caller holds n.mu.
+func (n *Notes) publishLoss() {
+	loss := lossError(n.stopped)
+	if loss == nil {
+		if previous := n.loss.Swap(nil); previous != nil {
+			n.log.Info("lost writes were restored or abandoned, answering checks again")
+		}
+		return
+	}
+
+	if previous := n.loss.Swap(&loss); previous == nil {
+		n.log.Error("lost acknowledged writes, answering checks with STALE", "error", loss)
+	}
+}
+
+// Loss returns a consent.ErrLostWrites while a note reports lost writes, and otherwise nil. It
+// takes no lock.
+func (n *Notes) Loss() error {
+	if loss := n.loss.Load(); loss != nil {
+		return *loss
+	}
+	return nil
+}
+
+// NoteStop records a member's stop notice. stop takes the place of the notice's own stop, so that
+// the caller can add what it knows.
+func (n *Notes) NoteStop(notice *peerv1.StoppedMember, stop *consentv1.MemberStop) {
+	n.update(notice.GetNodeId(), func(note *peerv1.StoppedMember) {
+		note.Stop = stop
+		note.Rules = notice.GetRules()
+		note.Version = notice.GetVersion()
+		note.Applied = max(notice.GetApplied(), note.GetApplied())
+		note.Start = notice.GetStart()
+	})
+}
+
+// NoteEmptiedVoter records that a voter was started without its data, so that the status shows the
+// remedy. The replica can't send that notice itself: it no longer knows its cluster. An earlier
+// reason for the stop stays.
+func (n *Notes) NoteEmptiedVoter(id string) {
+	if n.StopOf(id) != nil {
+		return
+	}
+	n.update(id, func(note *peerv1.StoppedMember) {
+		note.Stop = &consentv1.MemberStop{
+			Time: timestamppb.Now(), Error: "it was started with an empty data directory",
+			Commands: []string{"consentd cluster remove " + id},
+		}
+	})
+}
+
+// update replaces the note about a member by a newer note, and saves it. change is called with a
+// copy of the old note.
+func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
+	n.mu.Lock()
+	note := &peerv1.StoppedMember{NodeId: id}
+	if old := n.stopped[id]; old != nil {
+		note = proto.CloneOf(old)
+	}
+	// The note has to be newer than the old note, whatever the clocks say.
+	note.NotedUs = max(time.Now().UnixMicro(), note.GetNotedUs()+1)
+
+	hadLastCopy := note.GetStop().GetHasLastCopy()
+	change(note)
+	endLastCopyIfRestored(note)
+
+	// A data directory whose writes were restored or abandoned may be restarted, and resend its
+	// notice. Remember its start id in order to reject that notice. Notices from 0.4.0 have no
+	// start id, and an empty one would match them all.
+	lastCopyEnded := hadLastCopy && !note.GetStop().GetHasLastCopy()
+	if lastCopyEnded && len(note.GetStart()) > 0 {
+		note.Retired = append(note.Retired, note.GetStart())
+	}
+
+	n.merge(note)
+	n.mu.Unlock()
+
+	_ = n.save() // save logs its error
+}
+
+// endLastCopyIfRestored changes the note about a last copy if a restored backup has all entries
+// that the member had applied. The member then only has to be replaced.
+func endLastCopyIfRestored(note *peerv1.StoppedMember) {
+	stop := note.GetStop()
+
+	// Merged is 0 before any restore, and Applied is 0 if unknown, so 0 <= 0 must not count.
+	isRestored := note.GetMerged() > 0 && note.GetApplied() <= note.GetMerged()
+	if !stop.GetHasLastCopy() || !isRestored {
+		return
+	}
+
+	stop.HasLastCopy = false
+	stop.Error += ". Its writes were restored"
+
+	// Only the last command, which removes the member, remains to be run.
+	stop.Commands = stop.GetCommands()[max(0, len(stop.GetCommands())-1):]
+}
+
+// IsRetired reports whether a notice comes from a data directory whose writes were already restored
+// or abandoned.
+func (n *Notes) IsRetired(notice *peerv1.StoppedMember) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	retired := n.stopped[notice.GetNodeId()].GetRetired()
+	return slices.ContainsFunc(retired, func(start []byte) bool {
+		return bytes.Equal(start, notice.GetStart())
+	})
+}
+
+// NoteRestore records that a backup of a stopped member's data was restored into this cluster. A
+// backup of another cluster's member changes nothing, whatever its id. The arguments describe the
+// backup.
+func (n *Notes) NoteRestore(nodeID, clusterID string, index uint64) {
+	n.mu.Lock()
+	stoppedIn := cmp.Or(n.stopped[nodeID].GetFormerClusterId(), n.dir.Binding().ClusterID)
+	n.mu.Unlock()
+
+	// A backup without a node id is from a running cluster, and so lacks the stopped member's
+	// writes. After force-new, the member's backup still names the former cluster.
+	if nodeID != "" && clusterID == stoppedIn {
+		n.update(nodeID, func(note *peerv1.StoppedMember) {
+			note.Merged = max(note.GetMerged(), index)
+		})
+	}
+}
+
+// Forget empties the note about a former member. The empty note spreads like any other, and
+// replaces the old note on the other replicas. The retired starts stay in it, so that their notices
+// are still refused once a new member has the id.
+func (n *Notes) Forget(id string) {
+	n.update(id, func(note *peerv1.StoppedMember) {
+		note.Stop = nil
+		note.Applied = 0
+		note.Merged = 0
+		note.Rules = 0
+		note.Version = ""
+		note.FormerClusterId = ""
+	})
+}
+
+// LastCopies returns the ids of the members and former members that may have the last copy of
+// acknowledged writes, sorted.
+func (n *Notes) LastCopies() (ids []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	for id, note := range n.stopped {
+		if note.GetStop().GetHasLastCopy() {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// StopOf returns why a member has stopped, or nil.
+func (n *Notes) StopOf(id string) *consentv1.MemberStop {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.stopped[id].GetStop()
+}
+
+// CheckLastCopy returns consent.ErrMembership if a member may have the only copy of acknowledged
+// writes.
+func (n *Notes) CheckLastCopy(id string) error {
+	stop := n.StopOf(id)
+	if !stop.GetHasLastCopy() {
+		return nil
+	}
+	return nodeerr.Refuse("%s has stopped: %s. If its data is lost, run 'consentd cluster remove "+
+		"%s --gone-for-good'", id, DescribeStop(stop), id)
+}
+
+// Peers returns the other members at their last reported addresses, or else at their addresses in
+// the log.
+func (n *Notes) Peers(inLog []raft.Server) (peers []raftconf.Peer) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	for id, facts := range n.reported {
+		if facts.address != "" {
+			peers = append(peers, raftconf.Peer{ID: id, Address: facts.address})
+		}
+	}
+	for _, server := range inLog {
+		id := string(server.ID)
+		if id != n.dir.NodeID() && n.reported[id].address == "" {
+			peers = append(peers, raftconf.PeerOf(server))
+		}
+	}
+	return peers
+}
+
+// RulesOf returns a member's rules version from its last report or stop notice, if there is one.
+func (n *Notes) RulesOf(id string) (consent.Rules, bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	facts, found := n.reported[id]
+	return facts.rules, found
+}
+
+// OlderThan returns a sorted description of each member that may not support rules. It is called
+// for each write.
+func (n *Notes) OlderThan(rules consent.Rules, members []raft.Server) (reasons []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	for _, server := range members {
+		id := string(server.ID)
+		facts, found := n.reported[id]
+		switch {
+		case id == n.dir.NodeID():
+			// The notes are only about other members.
+		case !found:
+			reasons = append(reasons, id+" hasn't reported its version")
+		case facts.rules < rules:
+			version := cmp.Or(facts.version, "(older version)")
+			reasons = append(reasons, fmt.Sprintf("%s runs consentd %s", id, version))
+		}
+	}
+	slices.Sort(reasons)
+	return reasons
+}
+
+// save writes the current notes to the disk, and logs its error.
+func (n *Notes) save() error {
+	n.saving.Lock()
+	defer n.saving.Unlock()
+	return n.write(n.clone())
+}
+
+// clone returns copies of the maps that are saved, so that n.mu needn't wait for the disk.
+func (n *Notes) clone() (map[string]memberFacts, map[string]*peerv1.StoppedMember) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return maps.Clone(n.reported), maps.Clone(n.stopped)
+}
+
+// write writes notes to the disk, and logs its error. The caller holds n.saving.
+func (n *Notes) write(
+	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
+) error {
+	err := writeFile(n.dir, reported, stopped)
+	if err != nil {
+		n.log.Warn("failed to save peer state", "error", err)
+	}
+	return err
+}

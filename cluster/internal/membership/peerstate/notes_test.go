@@ -1,0 +1,155 @@
+package peerstate
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/durable"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/testing/protocmp"
+)
+
+// newTestNotes returns the notes of a replica that hasn't heard of others.
+func newTestNotes(tb testing.TB, nodeID string) *Notes {
+	tb.Helper()
+	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return Open(d, slog.New(slog.DiscardHandler))
+}
+
+// readByRelease reads the notes as the releases up to d1179e6f do.
+func readByRelease(lines string) (read string) {
+	for line := range strings.Lines(lines) {
+		var id, version string
+		var rules consent.Rules
+		if n, _ := fmt.Sscanf(line, "%s %d %q", &id, &rules, &version); n == 3 {
+			read += fmt.Sprintf("%s %d %q;", id, rules, version)
+		}
+	}
+	return read
+}
+
+func TestMemberNotes(t *testing.T) {
+	notes := newTestNotes(t, "n9")
+	if len(notes.reported) != 0 || len(notes.stopped) != 0 {
+		t.Errorf("without a file, %v and %v are noted", notes.reported, notes.stopped)
+	}
+	for id, version := range map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""} {
+		notes.Record(raftconf.Peer{ID: id, Address: id + ":7435"}, &peerv1.ReportResponse{
+			Rules: uint32(consent.SecondRules), Version: version,
+		})
+	}
+	notes.update("n1", func(note *peerv1.StoppedMember) {
+		note.Stop = &consentv1.MemberStop{Error: "the disk\nis full"}
+	})
+	d := notes.dir
+	again := Open(d, notes.log)
+	if diff := cmp.Diff(notes.reported, again.reported, cmp.AllowUnexported(memberFacts{})); diff != "" {
+		t.Errorf("reports before and after a restart: %s", diff)
+	}
+	if diff := cmp.Diff(notes.stopped, again.stopped, protocmp.Transform()); diff != "" {
+		t.Errorf("stops before and after a restart: %s", diff)
+	}
+	if again.StopOf("n1") == nil {
+		t.Error("the stop of n1 is forgotten")
+	}
+
+	text, err := durable.ReadFile(d.FS(), d.Join(datadir.NotesFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines, _ := d.ReadChecked(datadir.NotesFile)
+	if got := readByRelease(lines); got != `n-2 1 "devel \"x\" (a b)";n1 1 "v0.2.0";stopped 1 "";` {
+		t.Errorf("released versions read %s", got)
+	}
+	text[3] ^= 1
+	if err := durable.WriteFile(d.FS(), d.Path(), datadir.NotesFile, text); err != nil {
+		t.Fatal(err)
+	}
+	if again := Open(d, notes.log); len(again.reported)+len(again.stopped) != 0 {
+		t.Errorf("of a damaged file, %v and %v are taken", again.reported, again.stopped)
+	}
+}
+
+// remembered returns what a replica's reports say about the data of the voter n1.
+func remembered(notes *Notes) (applied uint64, start string) {
+	report := new(peerv1.ReportResponse)
+	notes.FillReport(report, []raft.Server{raftconf.Voter("n1", "n1")})
+	return report.GetOthersApplied()["n1"], string(report.GetOthersStarted()["n1"])
+}
+
+// TestWitnessKeepsTheHighestIndex: a voter reports 0 after a crash. Only another data directory
+// lowers the index.
+func TestWitnessKeepsTheHighestIndex(t *testing.T) {
+	notes := newTestNotes(t, "n9")
+	for _, step := range []struct {
+		dir           string
+		applied, want uint64
+	}{{"a", 50, 50}, {"a", 0, 50}, {"a", 60, 60}, {"b", 5, 5}, {"", 9, 9}, {"", 3, 3}} {
+		notes.Record(raftconf.Peer{ID: "n1"}, &peerv1.ReportResponse{
+			FirstStart: []byte(step.dir), Applied: step.applied,
+		})
+		if got, _ := remembered(notes); got != step.want {
+			t.Errorf("after %+v, the index is %d", step, got)
+		}
+	}
+}
+
+// TestStartIsRememberedOnDiskFirst: a voter takes its start in a report for a durable one.
+func TestStartIsRememberedOnDiskFirst(t *testing.T) {
+	notes := newTestNotes(t, "n9")
+	if err := notes.NoteStart("n1", "first"); err != nil {
+		t.Fatal(err)
+	}
+	if err := notes.dir.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := notes.NoteStart("n1", "second"); err == nil {
+		t.Fatal("a closed directory is written")
+	}
+	if _, start := remembered(notes); start != "first" {
+		t.Errorf("reports have the start %q", start)
+	}
+}
+
+// TestLossesOfTheFifthRelease has the errors that 0.4.0 sends at its stop, and at later starts. A
+// ready replica with the same id doesn't end the loss.
+func TestLossesOfTheFifthRelease(t *testing.T) {
+	for _, text := range []string{
+		"the cluster has lost acknowledged writes: n2 remembers newer data of n1",
+		"the data directory can't be used: the cluster has lost acknowledged writes: entry 9",
+	} {
+		notes := newTestNotes(t, "n2")
+		notes.update("n1", func(note *peerv1.StoppedMember) {
+			note.Stop = &consentv1.MemberStop{Error: text, HasLastCopy: true}
+		})
+		notes.Record(raftconf.Peer{ID: "n1"}, &peerv1.ReportResponse{Ready: true, Applied: 100})
+		if Open(notes.dir, notes.log).Loss() == nil {
+			t.Errorf("%q isn't taken for a loss", text)
+		}
+	}
+}
+
+// TestLossUnderOwnID: other data with this replica's id has stopped with the lost writes.
+func TestLossUnderOwnID(t *testing.T) {
+	notes := newTestNotes(t, "n1")
+	notes.Record(raftconf.Peer{ID: "n2"}, &peerv1.ReportResponse{Stopped: []*peerv1.StoppedMember{{
+		NodeId: "n1", NotedUs: 1,
+		Stop: &consentv1.MemberStop{Error: raftfix.ErrCommittedLost.Error(), HasLastCopy: true},
+	}}})
+	if notes.Loss() == nil {
+		t.Error("the loss is ignored")
+	}
+}

@@ -1,0 +1,107 @@
+package peerstate
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+)
+
+// DescribeStop returns the cause of a stop and the remedy.
+func DescribeStop(s *consentv1.MemberStop) string {
+	text := s.GetError()
+	if s.GetHasLastCopy() {
+		text += ". This replica may have the last copy of acknowledged writes, including " +
+			"withdrawals"
+		if since := s.GetMissingSince(); since != nil {
+			text += ", since " + since.AsTime().Format(time.RFC3339)
+		}
+	}
+
+	if commands := s.GetCommands(); len(commands) > 0 {
+		text += ". Run '" + strings.Join(commands, "', then '") + "' on its machine, and " +
+			"start it with an empty data directory and the same pseudonym key"
+		if s.GetHasLastCopy() {
+			text += ". Don't repeat the restore later: it would undo consents given since"
+		}
+		text += ". If there is no leader, follow the advice in 'consentd cluster status' first"
+	}
+	return text
+}
+
+// NeedsReplacement reports whether a member has stopped for good: it can only return with an empty
+// data directory. The last of its commands removes it.
+func NeedsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()) > 0 }
+
+// IsLoss reports whether a member has stopped with writes that the cluster has lost and hasn't got
+// back. A member that has stopped because its records differ has a last copy too, but in that case
+// the majority is probably right.
+//
+// Only the error text distinguishes the two cases. It has been the same since version 0.4.0.
+func IsLoss(stop *consentv1.MemberStop) bool {
+	return stop.GetHasLastCopy() &&
+		strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
+}
+
+// lossError returns the error for checks while writes are lost, or else nil. To fit into a gRPC
+// status, it lists the recovery steps for one member at a time.
+func lossError(stopped map[string]*peerv1.StoppedMember) error {
+	for _, id := range slices.Sorted(maps.Keys(stopped)) {
+		if stop := stopped[id].GetStop(); IsLoss(stop) {
+			return apierrors.WithText(consent.ErrLostWrites, describeLoss(id, stop))
+		}
+	}
+	return nil
+}
+
+// describeLoss returns the text of lossError for a stopped member.
+func describeLoss(id string, stop *consentv1.MemberStop) string {
+	commands := stop.GetCommands()
+	removal := "consentd cluster remove " + id
+	if len(commands) > 0 {
+		// The member's own command for its removal has the addresses of the other replicas.
+		removal = commands[len(commands)-1]
+	}
+
+	since := ""
+	if stop.GetMissingSince() != nil {
+		since = " since " + stop.GetMissingSince().AsTime().Format(time.RFC3339)
+	}
+
+	return fmt.Sprintf("%s, and answers no checks until they are restored or abandoned. Stop %s, "+
+		"and on its machine run once: '%s'. If its data is gone, first record the withdrawals%s "+
+		"again, and then run '%s --gone-for-good'. These commands need a leader",
+		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
+}
+
+// CarryLosses writes the notes that a cluster made by force-new inherits from the former cluster.
+// The new cluster lacks the same writes, except for the writes of the survivor, whose data it is
+// made of. from is the survivor's directory, and to is its copy.
+func CarryLosses(from, to *datadir.Dir) error {
+	_, stopped := readFile(from)
+	maps.DeleteFunc(stopped, func(id string, note *peerv1.StoppedMember) bool {
+		return !IsLoss(note.GetStop()) || id == from.NodeID()
+	})
+
+	// NoteRestore matches a member's backup by this cluster id, so keep the oldest one.
+	for _, note := range stopped {
+		note.FormerClusterId = cmp.Or(note.GetFormerClusterId(), from.Binding().ClusterID)
+	}
+	return writeFile(to, nil, stopped)
+}
+
+// ReadStops returns the notes about stopped members in the directory of a stopped replica, by id.
+// Unlike Open, it logs no loss.
+func ReadStops(dir *datadir.Dir) map[string]*peerv1.StoppedMember {
+	_, stopped := readFile(dir)
+	return stopped
+}

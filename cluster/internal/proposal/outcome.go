@@ -1,0 +1,288 @@
+package proposal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/cluster/internal/clock"
+	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// A command has a result, was refused, is certainly not written ([NotWritten]), or has an unknown
+// outcome ([OutcomeUnknown]). An uncertain outcome is never reported as certain: a response that
+// can't be decoded is unknown.
+
+// NotWritten returns the error of a command that can't be in any log.
+func NotWritten(cause error) error { return fmt.Errorf("%w (%w)", consent.ErrNotWritten, cause) }
+
+// OutcomeUnknown returns the error of a command that may have been executed, or may still be.
+func OutcomeUnknown(cause error) error {
+	return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, cause)
+}
+
+// The encoding in which a leader returns the outcome of a command to another replica:
+//
+//	format byte | kind byte | fields in order
+//
+// Integers and lengths are varints. A policy's document is left out: the other replica has it.
+const (
+	outcomeFormat = 1
+
+	// outcomeWrite has the revision, the stamp, and an effect in each remaining byte.
+	outcomeWrite = 1
+	// outcomePolicy has the revision, the stamp, and whether the policy has changed. The policy's
+	// version, the time and the revision of its put, and its ETag follow.
+	outcomePolicy = 2
+	// outcomeError has the count and the codes of the known errors that the error wraps, the count
+	// and the fields of a policy's faults, and the error's message.
+	outcomeError = 3
+)
+
+// peerErrors are the codes of errors that only replicas exchange. consentv1.ErrorReason defines the
+// other codes, and reserves these. Codes are never reused, because versions can be mixed.
+var peerErrors = map[uint64]error{
+	10: store.ErrTooManyTenants,
+	11: store.ErrRequestID,
+	13: store.ErrSnapshot,
+	14: store.ErrPseudonymKey,
+
+	32: election.ErrNotLeading,
+	33: clock.ErrWrong,
+	35: raft.ErrLeadershipLost,
+	36: raft.ErrLeadershipTransferInProgress,
+}
+
+// firstReasonCode is the first code of the errors that only give a reason. The errors with lower
+// codes say whether the command was executed, and so does consent.ErrLongHistory.
+const firstReasonCode = 32
+
+// errorByCode returns the error with a code, or nil for a code of a later version.
+func errorByCode(code uint64) error {
+	if err := peerErrors[code]; err != nil {
+		return err
+	}
+
+	// The enum has 32 bits, so the conversion may turn an unknown code into a known code.
+	known := apierrors.For(consentv1.ErrorReason(code))
+	if known == nil || uint64(known.Reason) != code {
+		return nil
+	}
+	return known.Err
+}
+
+// errorCodes returns the codes of all known errors that an error wraps, in ascending order.
+func errorCodes(err error) []uint64 {
+	var codes []uint64
+	for _, known := range apierrors.Table {
+		if known.Err != nil && errors.Is(err, known.Err) {
+			codes = append(codes, uint64(known.Reason))
+		}
+	}
+	for code, sentinel := range peerErrors {
+		if errors.Is(err, sentinel) {
+			codes = append(codes, code)
+		}
+	}
+
+	slices.Sort(codes)
+	return slices.Compact(codes)
+}
+
+// EncodeOutcome encodes the error of a command, or its result if err is nil.
+func EncodeOutcome(result store.Result, err error) []byte {
+	dst := []byte{outcomeFormat}
+	switch {
+	case err != nil:
+		return appendErrorOutcome(append(dst, outcomeError), err)
+	case result.Policy != nil:
+		return appendPolicyOutcome(append(dst, outcomePolicy), &result)
+	default:
+		return appendWriteOutcome(append(dst, outcomeWrite), &result)
+	}
+}
+
+func appendWriteOutcome(dst []byte, result *store.Result) []byte {
+	dst = appendRevision(dst, result.Revision)
+	dst = binary.AppendUvarint(dst, uint64(result.Stamp))
+	for _, effect := range result.Effects {
+		dst = append(dst, byte(effect))
+	}
+	return dst
+}
+
+func appendPolicyOutcome(dst []byte, result *store.Result) []byte {
+	dst = appendRevision(dst, result.Revision)
+	dst = binary.AppendUvarint(dst, uint64(result.Stamp))
+
+	changed := byte(0)
+	if result.PolicyChanged {
+		changed = 1
+	}
+	dst = append(dst, changed)
+
+	policy := result.Policy
+	dst = binary.AppendUvarint(dst, uint64(policy.Version))
+	dst = binary.AppendUvarint(dst, uint64(policy.PutAt))
+	dst = appendRevision(dst, policy.Revision)
+	return append(dst, policy.ETag...)
+}
+
+func appendErrorOutcome(dst []byte, err error) []byte {
+	codes := errorCodes(err)
+	dst = binary.AppendUvarint(dst, uint64(len(codes)))
+	for _, code := range codes {
+		dst = binary.AppendUvarint(dst, code)
+	}
+
+	var faults []consent.Fault
+	var policyErr *consent.PolicyError
+	if errors.As(err, &policyErr) {
+		faults = policyErr.Faults
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(faults)))
+	for _, fault := range faults {
+		dst = binary.AppendUvarint(dst, uint64(fault.Line))
+		dst = binary.AppendUvarint(dst, uint64(fault.Column))
+		dst = appendText(dst, fault.Path)
+		dst = appendText(dst, fault.Message)
+	}
+
+	return append(dst, err.Error()...)
+}
+
+func appendRevision(dst []byte, r consent.Revision) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(dst, r.Epoch), r.Index)
+}
+
+func appendText(dst []byte, text string) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(text))), text...)
+}
+
+// DecodeOutcome decodes the leader's response to a command. A response that can't be decoded, or an
+// error that this version doesn't know, becomes consent.ErrOutcomeUnknown: the command did reach
+// the leader.
+func DecodeOutcome(encoded []byte, command *store.Command) (store.Result, error) {
+	reader := outcomeReader{codec.Reader{Rest: encoded}}
+	if format := reader.Byte(); format != outcomeFormat {
+		return store.Result{}, OutcomeUnknown(fmt.Errorf("unsupported format %d in the leader's "+
+			"response (expected %d)", format, outcomeFormat))
+	}
+
+	var result store.Result
+	var remoteErr error
+	switch kind := reader.Byte(); kind {
+	case outcomeWrite:
+		result = reader.writeResult()
+	case outcomePolicy:
+		result = reader.policyResult()
+	case outcomeError:
+		remoteErr = reader.error()
+	default:
+		return store.Result{}, OutcomeUnknown(
+			fmt.Errorf("unknown kind %d in the leader's response", kind))
+	}
+
+	isPolicy := command.Policy != nil
+	switch {
+	case reader.Short:
+		return store.Result{}, OutcomeUnknown(errWrongOutcome)
+	case remoteErr != nil:
+		return store.Result{}, remoteErr
+	case isPolicy != (result.Policy != nil):
+		// A result has to be of its command's kind: PutPolicy relies on result.Policy. An error
+		// fits any command.
+		return store.Result{}, OutcomeUnknown(errWrongOutcome)
+	}
+
+	if isPolicy {
+		result.Policy.Document = command.Policy.Document
+	}
+	return result, nil
+}
+
+// errWrongOutcome describes an outcome that is cut off, or belongs to another kind of command.
+var errWrongOutcome = errors.New("the leader's response is truncated or doesn't match the command")
+
+// outcomeReader reads an outcome. After the first missing field, all are zero and Short is true.
+type outcomeReader struct{ codec.Reader }
+
+func (r *outcomeReader) revision() consent.Revision {
+	return consent.Revision{Epoch: r.Uvarint(), Index: r.Uvarint()}
+}
+
+func (r *outcomeReader) writeResult() (result store.Result) {
+	result.Revision = r.revision()
+	result.Stamp = consent.Time(r.Uvarint())
+	for _, effect := range r.Rest {
+		result.Effects = append(result.Effects, consent.Effect(effect))
+	}
+	return result
+}
+
+// policyResult reads the result of a policy command, which lacks the policy's document.
+func (r *outcomeReader) policyResult() (result store.Result) {
+	result.Revision = r.revision()
+	result.Stamp = consent.Time(r.Uvarint())
+	result.PolicyChanged = r.Uvarint() != 0
+
+	result.Policy = new(consent.PolicyVersion)
+	result.Policy.Version = int64(r.Uvarint())
+	result.Policy.PutAt = consent.Time(r.Uvarint())
+	result.Policy.Revision = r.revision()
+	result.Policy.ETag = string(r.Rest)
+	return result
+}
+
+// error reads the error of a command. If no known error in it determines whether the command was
+// executed, the outcome is unknown.
+func (r *outcomeReader) error() error {
+	var known []error
+	isDecisive := false
+	for count := r.Uvarint(); count > 0 && !r.Short; count-- {
+		code := r.Uvarint()
+		err := errorByCode(code)
+		if err == nil {
+			continue // the code is from a later version
+		}
+
+		known = append(known, err)
+
+		// consent.ErrLongHistory is a final rejection, although its code is above firstReasonCode.
+		if code < firstReasonCode || errors.Is(err, consent.ErrLongHistory) {
+			isDecisive = true
+		}
+	}
+
+	// An invalid policy was certainly rejected.
+	if faults := r.faults(); faults != nil {
+		known = append(known, &consent.PolicyError{Faults: faults})
+		isDecisive = true
+	}
+
+	err := apierrors.WithText(errors.Join(known...), string(r.Rest))
+	if !isDecisive {
+		return OutcomeUnknown(err)
+	}
+	return err
+}
+
+func (r *outcomeReader) faults() []consent.Fault {
+	var faults []consent.Fault
+	for count := r.Uvarint(); count > 0 && !r.Short; count-- {
+		var fault consent.Fault
+		fault.Line = int(r.Uvarint())
+		fault.Column = int(r.Uvarint())
+		fault.Path = r.Text()
+		fault.Message = r.Text()
+		faults = append(faults, fault)
+	}
+	return faults
+}

@@ -1,0 +1,71 @@
+package proposal
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/store"
+	"github.com/google/uuid"
+)
+
+// A request id makes a write idempotent. It contains its creation time, and is valid within ten
+// minutes of it, so a caller with a wrong clock is rejected. That must not happen to a write of
+// blocking events, so such a write gets a substitute id with a valid time.
+//
+// The substitute is derived from the original id and the current time step, so a retry gets the
+// same id. If the step ends in between, the events are written twice, which is harmless. Other
+// writes get no substitute: a replayed consent could override a later blocking event, and a
+// replayed erasure would remove everything recorded since.
+//
+// A UUID without a timestamp is replaced on every call. It may be derived from a name, such as the
+// subject's, and so be reused for the subject's next blocking event. Treating that event as a retry
+// would lose it.
+
+// derivedIDStep is how long a retry gets the same derived id. The id is valid for at least as long
+// after the step.
+const derivedIDStep = consent.Time(5 * time.Minute / time.Millisecond)
+
+// NewRequestID returns a random request id with the given timestamp.
+func NewRequestID(at consent.Time) (consent.RequestID, error) {
+	id, err := uuid.NewV7()
+	if err != nil {
+		return consent.RequestID{}, fmt.Errorf("generating a request id: %w", err)
+	}
+	return withTime(consent.RequestID(id), at), nil
+}
+
+// RequestTime returns the time of a request id, which is in the first 48 bits of a UUIDv7.
+func RequestTime(id consent.RequestID) consent.Time {
+	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
+}
+
+// withTime returns a request id with another time in its first 48 bits.
+func withTime(id consent.RequestID, at consent.Time) consent.RequestID {
+	following := binary.BigEndian.Uint16(id[6:])
+	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|uint64(following))
+	return id
+}
+
+// DeriveRequestID derives a UUIDv7 from a request id. Its timestamp is at, rounded up to the next
+// step. The store tolerates ids from the near future, but may reject old ids as expired.
+func DeriveRequestID(id consent.RequestID, at consent.Time) consent.RequestID {
+	nextStep := at - at%derivedIDStep + derivedIDStep
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(id[:], uint64(nextStep)))
+	derived := withTime(consent.RequestID(sum[:]), nextStep)
+
+	const version, variant = 7, 2 // RFC 9562
+	derived[6] = version<<4 | derived[6]&0x0f
+	derived[8] = variant<<6 | derived[8]&0x3f
+	return derived
+}
+
+// IsSafeToReplay reports whether executing a write again later is harmless. Only such a write may
+// get a substitute request id. It is false for an empty write, which has no opt-out to protect.
+func IsSafeToReplay(write *store.WriteCommand) bool {
+	harms := func(keyed store.KeyedEvent) bool { return !keyed.Event.IsSafeToRepeat() }
+	return len(write.Events) > 0 && !slices.ContainsFunc(write.Events, harms)
+}

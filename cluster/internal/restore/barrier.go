@@ -1,0 +1,300 @@
+package restore
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/hashicorp/raft"
+)
+
+// A restore could propose each step as soon as the previous one is committed. But a commit only
+// says that a quorum has stored the step. A slower member's unapplied pieces pile up until its
+// checks are stale. At the last step its apply loop then waits until the state is built, and if
+// that member leads, all opt-outs wait too.
+//
+// A restore is also used for disaster recovery, so no member may block it forever. The barrier
+// doesn't wait for a member that is unreachable or makes no progress. Such a member applies the
+// same steps later, and answers no check until it has caught up.
+
+const (
+	// reportTimeout limits one request for a report.
+	reportTimeout = 2 * time.Second
+	// silenceLimit is how long the requests to a member may fail before it is considered down. It
+	// is longer than reportTimeout, so that one lost request doesn't leave a member behind.
+	silenceLimit = 3 * time.Second
+
+	// applyPatience is how long a member may take to apply its next entry.
+	applyPatience = 10 * time.Second
+	// minBuildPatience is the minimum time allowed for building each percent of the restored state.
+	minBuildPatience = time.Minute
+
+	// The pause between two requests is a tenth of the wait so far, within these limits.
+	minPause = 2 * time.Millisecond
+	maxPause = 200 * time.Millisecond
+)
+
+// Cluster is the cluster as the sender of a restore sees it.
+type Cluster interface {
+	// Servers returns all members, including the sender.
+	Servers() []raft.Server
+	// MemberReport requests a member's report.
+	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
+	// Awaiting receives the ids of the members that the barrier is waiting for.
+	Awaiting(ids []string)
+}
+
+// Barrier tracks the members' progress during one restore. It isn't safe for concurrent use.
+type Barrier struct {
+	cluster Cluster
+	began   time.Time
+	members map[raft.ServerID]*member
+	waits   int // the number of waits so far, including the current one
+
+	// Requests outlive a wait, so that a member that is down delays only the first wait.
+	requests sync.WaitGroup
+	answers  chan answer
+	ctx      context.Context // cancels the requests
+	cancel   context.CancelFunc
+}
+
+// member is what the barrier knows about a member.
+type member struct {
+	report       *peerv1.ReportResponse // the newest report; nil before the first
+	reportWait   int                    // the value of Barrier.waits when report was requested
+	isAsked      bool                   // a request is in flight
+	failingSince time.Time              // the start of the current series of failures, or zero
+	isDown       bool
+	progressAt   time.Time
+	isStalled    bool
+}
+
+// answer is the result of a request. The report is nil after an error.
+type answer struct {
+	of      *member
+	wait    int // the value of Barrier.waits when the request was sent
+	askedAt time.Time
+	report  *peerv1.ReportResponse
+}
+
+// NewBarrier returns a barrier for a restore that begins now. The caller must close it.
+func NewBarrier(ctx context.Context, cluster Cluster) *Barrier {
+	ctx, cancel := context.WithCancel(ctx)
+	return &Barrier{
+		cluster: cluster,
+		began:   time.Now(),
+		members: map[raft.ServerID]*member{},
+		answers: make(chan answer),
+		ctx:     ctx,
+		cancel:  cancel,
+	}
+}
+
+// Close ends the requests in flight.
+func (b *Barrier) Close() {
+	b.cancel()
+	b.requests.Wait()
+}
+
+// WaitApplied returns once each member has applied an index, is down, or is stalled. Its error is
+// that of the context.
+func (b *Barrier) WaitApplied(ctx context.Context, index uint64) error {
+	return b.wait(ctx, goal{index: index, since: time.Now()})
+}
+
+// Build describes the state that the members build.
+type Build struct {
+	Epoch uint64 // identifies the restore
+	Index uint64 // the entry that completes the stream
+}
+
+// Straggler is a member that hasn't built the state.
+type Straggler struct {
+	ID     string
+	IsDown bool // true if unreachable, false if stalled
+	Leads  bool // whether it was the leader in its last report
+}
+
+// WaitBuilt returns once each member has built the state, is down, or is stalled. It returns the
+// members that haven't built the state, or the error of the context. It ignores earlier reports,
+// because a member loses the built state when it restarts.
+func (b *Barrier) WaitBuilt(ctx context.Context, build Build) ([]Straggler, error) {
+	built := goal{index: build.Index, build: &build, since: time.Now()}
+	if err := b.wait(ctx, built); err != nil {
+		return nil, err
+	}
+
+	var stragglers []Straggler
+	for _, server := range b.cluster.Servers() {
+		if m := b.member(server.ID); !b.hasReached(m, built) {
+			stragglers = append(stragglers, Straggler{
+				ID: string(server.ID), IsDown: m.isDown, Leads: m.report.GetLeadsSinceS() != 0,
+			})
+		}
+	}
+	return stragglers, nil
+}
+
+// goal is the condition of one wait.
+type goal struct {
+	index uint64 // the index to apply
+	build *Build // nil if the index suffices
+	since time.Time
+}
+
+// isReached reports whether a report meets the goal. The report may be nil.
+func (g goal) isReached(report *peerv1.ReportResponse) bool {
+	switch {
+	case report == nil || report.GetApplied() < g.index:
+		return false
+	case g.build == nil:
+		return true
+	default:
+		return report.GetRestore().GetBuiltEpoch() == g.build.Epoch
+	}
+}
+
+// hasProgressed reports whether a member has worked towards the goal between two reports. Entries
+// after the goal's index don't count, because a member whose build hangs goes on applying them. A
+// restart counts, although the counters decrease.
+func (g goal) hasProgressed(before, after *peerv1.ReportResponse) bool {
+	return before == nil ||
+		min(before.GetApplied(), g.index) != min(after.GetApplied(), g.index) ||
+		before.GetRestore().GetPercent() != after.GetRestore().GetPercent()
+}
+
+// wait polls the members until each has reached the goal, is down, or is stalled.
+func (b *Barrier) wait(ctx context.Context, g goal) error {
+	defer b.cluster.Awaiting(nil)
+	b.waits++
+
+	// Even a wait that returns at once requests reports, so that the next wait finds recent ones.
+	b.collect(g)
+	b.askAll()
+
+	nextRound := time.NewTimer(minPause)
+	defer nextRound.Stop()
+	for {
+		awaited := b.awaited(g)
+		if len(awaited) == 0 {
+			return nil
+		}
+
+		select {
+		case answer := <-b.answers:
+			b.record(answer, g)
+		case <-nextRound.C:
+			b.cluster.Awaiting(awaited)
+			b.askAll()
+			nextRound.Reset(min(max(time.Since(g.since)/10, minPause), maxPause))
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// collect records the answers that have arrived since the last wait.
+func (b *Barrier) collect(g goal) {
+	for {
+		select {
+		case answer := <-b.answers:
+			b.record(answer, g)
+		default:
+			return
+		}
+	}
+}
+
+// askAll requests a report of each member that has no request in flight.
+func (b *Barrier) askAll() {
+	for _, server := range b.cluster.Servers() {
+		m := b.member(server.ID)
+		if m.isAsked {
+			continue
+		}
+
+		m.isAsked = true
+		result := answer{of: m, wait: b.waits, askedAt: time.Now()}
+		b.requests.Go(func() {
+			ctx, cancel := context.WithTimeout(b.ctx, reportTimeout)
+			defer cancel()
+			if report, err := b.cluster.MemberReport(ctx, server); err == nil {
+				result.report = report
+			}
+
+			select {
+			case b.answers <- result:
+			case <-b.ctx.Done():
+			}
+		})
+	}
+}
+
+// record updates a member's state from a response.
+func (b *Barrier) record(a answer, g goal) {
+	m := a.of
+	m.isAsked = false
+
+	if a.report == nil {
+		if m.failingSince.IsZero() {
+			m.failingSince = a.askedAt
+		}
+		m.isDown = m.report == nil || time.Since(m.failingSince) > silenceLimit
+		return
+	}
+	m.failingSince = time.Time{}
+	m.isDown = false
+
+	isFine := g.hasProgressed(m.report, a.report) || g.isReached(a.report)
+	m.report = a.report
+	m.reportWait = a.wait
+	if isFine {
+		m.progressAt = time.Now()
+		m.isStalled = false
+		return
+	}
+
+	// Before the wait, the member may have had nothing to do.
+	idle := min(time.Since(m.progressAt), time.Since(g.since))
+	if idle > b.patience(m, g) {
+		m.isStalled = true
+	}
+}
+
+// patience returns how long a member may make no progress towards a goal.
+func (b *Barrier) patience(m *member, g goal) time.Duration {
+	if m.report.GetApplied() < g.index {
+		return applyPatience
+	}
+
+	// Each percent takes longer with more data, so a fixed timeout would limit the backup size.
+	return max(minBuildPatience, 2*m.progressAt.Sub(b.began))
+}
+
+// awaited returns the sorted ids of the members that are still progressing toward a goal.
+func (b *Barrier) awaited(g goal) (ids []string) {
+	for _, server := range b.cluster.Servers() {
+		m := b.member(server.ID)
+		if !m.isDown && !m.isStalled && !b.hasReached(m, g) {
+			ids = append(ids, string(server.ID))
+		}
+	}
+
+	slices.Sort(ids)
+	return ids
+}
+
+// hasReached reports whether a member is known to meet the goal of the current wait.
+func (b *Barrier) hasReached(m *member, g goal) bool {
+	isOutdated := g.build != nil && m.reportWait != b.waits
+	return !isOutdated && g.isReached(m.report)
+}
+
+func (b *Barrier) member(id raft.ServerID) *member {
+	if b.members[id] == nil {
+		b.members[id] = &member{}
+	}
+	return b.members[id]
+}

@@ -1,0 +1,141 @@
+package restore
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/memlimit"
+)
+
+// Until the last step, a member holds both the restored and the current state. It needs memory for
+// the restored records and a second ledger's buffers, and disk space for that ledger and the pieces
+// in the log.
+
+const (
+	// A restore needs working memory for the memtables and the cache of the second ledger, for the
+	// newest pieces, and for garbage. A small stream doesn't fill these buffers.
+	minWorkingMemory = 16 << 20
+	maxWorkingMemory = 192 << 20
+
+	// remedyMargin, plus 10 %, is added to a recommended memory limit. Usage varies between
+	// attempts, and the heap grows larger under a higher limit.
+	remedyMargin = 128 << 20
+
+	// maxWorkingDisk is for write-ahead logs, and for the input of running compactions.
+	maxWorkingDisk = 96 << 20
+
+	// reserveShare is the fraction of the memory's reserve that a restore leaves free. Only
+	// blocking events are written meanwhile, and the working memory is freed afterwards. With the
+	// whole reserve, a nearly full cluster's backup wouldn't fit into replicas of the same size.
+	reserveShare = 2
+
+	// compressedPercent is the size of the compressed pieces in the log, relative to the ledger.
+	compressedPercent = 70
+)
+
+// Size has the estimated sizes of a restore, in bytes.
+type Size struct {
+	Stream  int64 // the uncompressed stream
+	Records int64 // its records in memory
+	Ledger  int64 // its ledger on disk
+
+	// IsLowerBound says that the backup hasn't been read yet, and may need much more.
+	IsLowerBound bool
+}
+
+// Resources has the resources of a member, in bytes.
+type Resources struct {
+	ID string
+
+	MemoryUsed  int64
+	MemoryLimit int64 // 0 if unknown
+
+	DiskKnown bool
+	DiskFree  int64 // includes the space of an upload, which is freed as its pieces are sent
+	DiskFloor int64 // the free space below which the member rejects writes
+}
+
+// CheckCapacity returns nil if a restore fits every member. Otherwise it returns a
+// consent.ErrStorageFull that lists each shortage and its remedy.
+func CheckCapacity(size Size, members []Resources) error {
+	var shortages []string
+	for _, member := range members {
+		if shortage := size.memoryShortage(member); shortage != "" {
+			shortages = append(shortages, shortage)
+		}
+		if shortage := size.diskShortage(member); shortage != "" {
+			shortages = append(shortages, shortage)
+		}
+	}
+
+	if len(shortages) == 0 {
+		return nil
+	}
+	return apierrors.WithText(consent.ErrStorageFull,
+		"not enough memory or disk space for the restore; nothing was "+
+			"changed. "+strings.Join(shortages, ". "))
+}
+
+// Headroom returns the free memory that a member with a memory limit needs for the restore.
+func (s Size) Headroom(limit int64) int64 { return s.memory() + limit - usableMemory(limit) }
+
+func (s Size) memory() int64 {
+	return s.Records + min(minWorkingMemory+2*s.Stream, maxWorkingMemory)
+}
+
+func (s Size) disk() int64 {
+	pieces := s.Ledger * compressedPercent / 100
+	return s.Ledger + pieces + min(s.Stream, maxWorkingDisk)
+}
+
+// memoryShortage describes a member's lack of memory, or returns "" if it has enough.
+func (s Size) memoryShortage(m Resources) string {
+	peak := m.MemoryUsed + s.memory()
+	if m.MemoryLimit <= 0 || peak <= usableMemory(m.MemoryLimit) {
+		return ""
+	}
+
+	// The reserve grows with the limit, so the limit that suffices is found by iteration.
+	enough := m.MemoryLimit
+	for usableMemory(enough) < peak {
+		enough += peak - usableMemory(enough)
+	}
+	enough += enough/10 + remedyMargin
+
+	remedy := mebibytes(enough)
+	if s.IsLowerBound {
+		remedy += " or more, depending on the backup's contents"
+	}
+
+	return fmt.Sprintf("Replica %s needs %s more memory, but uses %s of %s, and keeps %s free "+
+		"for opt-outs: raise its memory limit to %s", m.ID, s.amount(s.memory()),
+		mebibytes(m.MemoryUsed), mebibytes(m.MemoryLimit),
+		mebibytes(m.MemoryLimit-usableMemory(m.MemoryLimit)), remedy)
+}
+
+// usableMemory returns the part of a limit that a member may use during a restore.
+func usableMemory(limit int64) int64 { return limit - memlimit.Reserve(limit)/reserveShare }
+
+// diskShortage describes a member's lack of disk space, or returns "" if it has enough.
+func (s Size) diskShortage(m Resources) string {
+	missing := s.disk() + m.DiskFloor - m.DiskFree
+	if !m.DiskKnown || missing <= 0 {
+		return ""
+	}
+	return fmt.Sprintf("Replica %s needs %s of disk space, but has %s free, and keeps %s free "+
+		"for opt-outs: free %s or more there, or enlarge its disk", m.ID, s.amount(s.disk()),
+		mebibytes(m.DiskFree), mebibytes(m.DiskFloor), mebibytes(missing))
+}
+
+// amount formats an estimated size.
+func (s Size) amount(bytes int64) string {
+	if s.IsLowerBound {
+		return "at least " + mebibytes(bytes)
+	}
+	return "about " + mebibytes(bytes)
+}
+
+// mebibytes formats a size, rounded up so that a recommended size is sufficient.
+func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", (bytes+1<<20-1)>>20) }

@@ -1,0 +1,66 @@
+package restore
+
+import "github.com/klauspost/compress/s2"
+
+const (
+	// A ledger compresses blocks of blockBytes with Snappy. The meter does the same with one block
+	// in each sampleBytes of a stream.
+	blockBytes  = 16 << 10
+	sampleBytes = 8 * blockBytes
+
+	// ledgerPercent adds the ledger's indexes and filters, and a margin.
+	ledgerPercent = 115
+)
+
+// Meter estimates the size of the ledger that is built from the stream written to it. The stream's
+// length alone says little: large records of linked ids compress to a few percent, and proofs with
+// random references hardly at all. The zero value is ready for use.
+type Meter struct {
+	stream     int64 // the length so far
+	sampled    int64 // the length of the blocks that were compressed
+	compressed int64 // their length after compression
+
+	block   []byte // the incomplete sample
+	scratch []byte
+}
+
+// Write implements io.Writer. It never fails.
+func (m *Meter) Write(p []byte) (int, error) {
+	for rest := p; len(rest) > 0; {
+		offset := int(m.stream % sampleBytes)
+		n := min(len(rest), sampleBytes-offset)
+		if offset < blockBytes {
+			n = min(n, blockBytes-offset)
+			m.sample(rest[:n])
+		}
+
+		m.stream += int64(n)
+		rest = rest[n:]
+	}
+	return len(p), nil
+}
+
+// sample adds bytes to the block, and compresses the block once it is complete.
+func (m *Meter) sample(p []byte) {
+	m.block = append(m.block, p...)
+	if len(m.block) < blockBytes {
+		return
+	}
+
+	m.scratch = s2.EncodeSnappy(m.scratch[:cap(m.scratch)], m.block)
+	m.sampled += blockBytes
+	m.compressed += int64(len(m.scratch))
+	m.block = m.block[:0]
+}
+
+// Stream returns the number of bytes written.
+func (m *Meter) Stream() int64 { return m.stream }
+
+// Ledger returns the estimated size of the ledger in bytes.
+func (m *Meter) Ledger() int64 {
+	ratio := 1.0
+	if m.sampled > 0 {
+		ratio = float64(m.compressed) / float64(m.sampled)
+	}
+	return int64(float64(m.stream) * ratio * ledgerPercent / 100)
+}

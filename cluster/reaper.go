@@ -1,0 +1,113 @@
+package cluster
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"sync/atomic"
+	"time"
+
+	"github.com/consentd/consentd/store"
+)
+
+const (
+	// maxPassInterval is the longest time between the starts of two passes. The retention clock
+	// treats a gap of more than twice that as a clock jump.
+	maxPassInterval = 24 * time.Hour
+	// minPassInterval is the time before a retry, and the interval for the shortest forget_after.
+	minPassInterval = time.Minute
+	// restFactor limits passes to 1/restFactor of the time, even if policies change often.
+	restFactor = 10
+)
+
+// reaperLeader is the replica that a reaper works on.
+type reaperLeader interface {
+	Leads() bool
+	Plan() store.RetentionPlan
+	// DeleteExpired makes one pass, and returns the number of deleted ids.
+	DeleteExpired(context.Context) (deleted int, err error)
+}
+
+// reaper schedules the passes that delete records after forget_after: when the leader or a policy
+// changes, and at least daily. It persists nothing, because a new leader starts a new pass.
+type reaper struct {
+	leader reaperLeader
+	log    *slog.Logger
+
+	lastPlan store.RetentionPlan // the plan of the last complete pass of this term
+	earliest time.Time           // no pass starts before this time
+	due      time.Time           // a pass starts at this time, even if nothing has changed
+
+	lastPass atomic.Pointer[time.Time]
+}
+
+// newReaper returns a reaper. The caller calls Check every second or so, from one goroutine.
+func newReaper(leader reaperLeader, log *slog.Logger) *reaper {
+	return &reaper{leader: leader, log: log}
+}
+
+// LastPass returns when this replica last completed a pass, or zero if it doesn't lead, or hasn't
+// completed any. It is safe for concurrent use.
+func (r *reaper) LastPass() time.Time {
+	if at := r.lastPass.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
+// Check makes a pass if one is due.
+func (r *reaper) Check(ctx context.Context) {
+	var plan store.RetentionPlan
+	if r.leader.Leads() {
+		plan = r.leader.Plan()
+	}
+	if len(plan.Policies) == 0 {
+		r.earliest, r.due = time.Time{}, time.Time{}
+		r.lastPass.Store(nil)
+		return
+	}
+
+	began := time.Now()
+	hasChanged := plan.Epoch != r.lastPlan.Epoch || !maps.Equal(plan.Policies, r.lastPlan.Policies)
+	if began.Before(r.earliest) || (!hasChanged && began.Before(r.due)) {
+		return
+	}
+
+	deleted, err := r.leader.DeleteExpired(ctx)
+	ended := time.Now()
+	if err != nil {
+		r.earliest, r.due = ended.Add(minPassInterval), time.Time{}
+		if ctx.Err() == nil && r.leader.Leads() {
+			r.log.Warn("failed to delete expired records, retrying", "error", err)
+		}
+		return
+	}
+
+	took := ended.Sub(began)
+	r.lastPlan = plan
+	r.due = began.Add(passInterval(plan))
+	r.earliest = began.Add(min(restFactor*took, maxPassInterval))
+	r.lastPass.Store(&ended)
+	r.report(deleted, took)
+}
+
+// passInterval returns the time between two passes, by which a record may outlive forget_after.
+func passInterval(plan store.RetentionPlan) time.Duration {
+	if plan.Shortest == 0 {
+		return maxPassInterval
+	}
+	shortest := time.Duration(plan.Shortest) * time.Millisecond
+	return min(max(shortest/4, minPassInterval), maxPassInterval)
+}
+
+func (r *reaper) report(deleted int, took time.Duration) {
+	if deleted > 0 {
+		r.log.Info("deleted expired records",
+			"subjects", deleted, "took", took.Round(time.Millisecond))
+	}
+	if lag := time.Duration(r.leader.Plan().Lag) * time.Millisecond; lag > maxPassInterval {
+		r.log.Warn("clock jumped ahead, delaying the deletion of expired records for up to 30 days",
+			"jump", lag.Round(time.Hour),
+			"hint", "check the clock; this is expected after a long downtime or a restore")
+	}
+}

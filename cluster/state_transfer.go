@@ -1,0 +1,282 @@
+package cluster
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/consentd/consentd/cluster/internal/restore"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/store"
+	"github.com/hashicorp/raft"
+)
+
+// Replicas that have applied entries under outdated rules may diverge: see store.Agreement. They
+// converge by a state transfer: one replica sends its state through the log, like a backup. All
+// replicas then switch at the same index, including those that are down or run the previous
+// release. Blocking events are still accepted meanwhile.
+//
+// After an upgrade from an outdated release, any record may differ, so replicas answer no check
+// until the switch. During an upgrade from the previous release, only its writes under outdated
+// rules differ, and checks continue.
+
+const (
+	// agreementInterval is how often a replica checks whether a state transfer is needed.
+	agreementInterval = 100 * time.Millisecond
+	// settleDelay is the pause before a follower sends its state, and after a failure. The leader
+	// goes first, because its old version has most likely applied the whole log.
+	settleDelay = 3 * time.Second
+	// minSenderPatience is the initial timeout for a stalled transfer while checks are unavailable.
+	minSenderPatience = 5 * restoreKeepAlive
+	// settleTopic is the topic of the warning about a state that doesn't fit.
+	settleTopic = "settle"
+)
+
+var errMigrating = apierrors.WithText(consent.ErrStale, "the replicas were upgraded from an "+
+	"older release, and checks are unavailable until their records are synchronized: try again "+
+	"later")
+
+// Migrating returns a consent.ErrStale while this replica answers no check, because it might allow
+// what another replica denies. That happens once, after an upgrade from a release before the last.
+// The replica is Ready meanwhile, so that opt-outs reach it.
+func (n *Node) Migrating() error {
+	// isMigrating needs the store and Raft, which exist only after the start.
+	if n.started.Load() && n.isMigrating() {
+		return errMigrating
+	}
+	return nil
+}
+
+// isMigrating is false in a cluster of one, which has no other replica to differ from.
+func (n *Node) isMigrating() bool {
+	return n.store.Agreement() == store.Migrated && len(n.servers()) > 1
+}
+
+// noteMigration marks the state as migrated if the cluster last ran an outdated release. It runs
+// before the start is recorded, so that it is repeated after a crash in between.
+func (n *Node) noteMigration() error {
+	if n.isFromOutdatedRelease() {
+		return n.store.SetAgreement(store.Migrated)
+	}
+	return nil
+}
+
+// stateSettler makes all replicas agree on one state if this replica's state may differ.
+type stateSettler struct {
+	node      *Node
+	dueSince  time.Time // when a transfer became due, or zero
+	hasFailed bool      // whether the last attempt has failed
+}
+
+// check sends this replica's state if that is due, and if it is this replica's turn.
+func (s *stateSettler) check(ctx context.Context) {
+	n := s.node
+	if n.store.Agreement() == store.Settled {
+		n.warnings.End(settleTopic)
+	}
+
+	// A pending restore replaces the state anyway. A replica that isn't ready may be behind.
+	_, isRestoring := n.store.RestoreProgress()
+	if n.store.Agreement() == store.Settled || isRestoring || n.Ready() != nil {
+		s.dueSince = time.Time{}
+		return
+	}
+
+	if s.dueSince.IsZero() {
+		s.dueSince = time.Now()
+	}
+	// After a failure the leader waits too, which gives the followers their turn.
+	goesFirst := n.leads() && !s.hasFailed
+	if !goesFirst && time.Since(s.dueSince) < settleDelay {
+		return
+	}
+
+	err := n.settleState(ctx)
+	s.dueSince = time.Time{}
+	s.hasFailed = err != nil
+	if err != nil && ctx.Err() == nil {
+		n.log.Warn("failed to send the records to the other replicas, retrying", "error", err)
+	}
+
+	// Retrying doesn't free space, so alert the operator.
+	if errors.Is(err, consent.ErrStorageFull) {
+		n.warnings.Show(settleTopic, "can't send its records to the other replicas: "+err.Error())
+	} else {
+		n.warnings.End(settleTopic)
+	}
+}
+
+// senderWatch makes the leader abort a stalled state transfer while checks are unavailable. The
+// transfer would otherwise block the next attempt until it expires. Aborting loses nothing, because
+// the current state has all blocking events that were written meanwhile.
+type senderWatch struct {
+	node *Node
+	// patience doubles with each abort, so that a sender that is only slow succeeds in the end.
+	patience time.Duration
+
+	step   store.RestoreActivity // the newest step that this leader has seen
+	seenAt time.Time
+}
+
+func (w *senderWatch) check(ctx context.Context) {
+	n := w.node
+	if !n.leads() || !n.isMigrating() {
+		w.step = store.RestoreActivity{} // restarts the timeout after an election
+		return
+	}
+	if w.hasNewStep() || time.Since(w.seenAt) < w.patience {
+		return
+	}
+
+	// The log may have further steps that this replica has yet to apply.
+	if err := n.proposeEmpty(); err != nil || w.hasNewStep() {
+		return
+	}
+
+	n.log.Warn("aborting a stalled state transfer",
+		"silent_for", time.Since(w.seenAt).Round(time.Second))
+	command := store.RestoreCommand{Epoch: w.step.Epoch}
+	sender := newRestoreSender(ctx, n, n.rules.NewestKnown(), command)
+	defer sender.close()
+
+	sender.abort(ctx)
+	w.patience = min(2*w.patience, restoreStepTimeout)
+}
+
+// hasNewStep reports whether the restore has had a step since the last call, or none is pending.
+func (w *senderWatch) hasNewStep() bool {
+	step, isPending := w.node.store.RestoreActivity()
+	if isPending && step == w.step {
+		return false
+	}
+
+	w.step = step
+	w.seenAt = time.Now()
+	return true
+}
+
+// settleState gives all replicas the state of this replica, unless another replica is faster.
+func (n *Node) settleState(ctx context.Context) error {
+	// The rest of the log may have further outdated commands, or the state of another replica.
+	if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
+		return err
+	}
+	if n.store.Agreement() == store.Settled {
+		return nil
+	}
+	if len(n.servers()) == 1 {
+		// A later member gets a snapshot of this state: see withholdOutdatedLog.
+		return n.store.SetAgreement(store.Settled)
+	}
+
+	// Without the memory for both states, every replica would crash at each start.
+	stats := n.store.Stats()
+	ledgerBytes := int64(stats.DiskBytes) //nolint:gosec // a size
+	size := restore.Size{
+		Stream: ledgerBytes, Records: int64(stats.RecordBytes), Ledger: ledgerBytes,
+	}
+	if err := n.admitRestore(ctx, size, 0); err != nil {
+		return err
+	}
+
+	// The members report their progress only if the stream has a size. It isn't known before its
+	// end, so this is a generous estimate.
+	began := time.Now()
+	command := store.RestoreCommand{Epoch: randomEpoch(), Replace: true}
+	command.Size = uint64(2*size.Ledger + size.Records) //nolint:gosec // a size
+	sender := newRestoreSender(ctx, n, n.rules.NewestKnown(), command)
+	defer sender.close()
+
+	revision, err := sender.sendOwnState(ctx)
+	if err != nil {
+		sender.abort(ctx)
+		if errors.Is(err, consent.ErrRestoring) {
+			return nil // another replica was faster
+		}
+		return err
+	}
+
+	n.log.Info("sent the records to the other replicas", "index", revision.Index,
+		"took", time.Since(began).Round(time.Millisecond))
+	return nil
+}
+
+// sendOwnState begins a restore, and then sends the state that the restore replaces. So no write
+// falls between the two. It returns consent.ErrRestoring if another replica was faster.
+func (s *restoreSender) sendOwnState(ctx context.Context) (consent.Revision, error) {
+	n := s.node
+	first, err := s.step(ctx, store.RestorePiece, nil)
+	if err != nil {
+		return consent.Revision{}, err
+	}
+
+	// Another replica's restore may have ended just before this restore began.
+	if err := n.store.WaitApplied(ctx, first.Index); err != nil {
+		return consent.Revision{}, err
+	}
+	if n.store.Agreement() == store.Settled {
+		return consent.Revision{}, consent.ErrRestoring
+	}
+
+	n.log.Info("sending the records to the other replicas")
+	snapshot, err := n.store.ReplacedSnapshot(s.command.Epoch)
+	if err != nil {
+		return consent.Revision{}, err
+	}
+	if err := errors.Join(s.sendSnapshot(ctx, snapshot), snapshot.Close()); err != nil {
+		return consent.Revision{}, err
+	}
+	return s.finish(ctx)
+}
+
+// sendSnapshot sends the pieces of a snapshot, and sets the command's checksum.
+func (s *restoreSender) sendSnapshot(ctx context.Context, snapshot *store.Snapshot) error {
+	stream, pipe := io.Pipe()
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		_, err := snapshot.WriteTo(pipe)
+		_ = pipe.CloseWithError(err) // always returns nil
+	})
+	defer writing.Wait()
+	defer stream.Close() //nolint:errcheck // always returns nil; unblocks the writer
+
+	sum := sha256.New()
+	if err := s.sendPieces(ctx, io.TeeReader(stream, sum)); err != nil {
+		return err
+	}
+	s.command.Sum = [sha256.Size]byte(sum.Sum(nil))
+	return nil
+}
+
+// withholdOutdatedLog ensures that a new member gets a snapshot if the log has outdated commands.
+// Replaying them would produce a different state, which it would then send to all others. Raft
+// sends a snapshot if the first entry is gone.
+func (n *Node) withholdOutdatedLog(ctx context.Context) error {
+	if first, _ := n.logs.Bounds(); first != 1 {
+		return nil // a new member gets a snapshot anyway
+	}
+
+	// A long log isn't searched to its end, because a snapshot is the faster way then anyway.
+	giveUp := time.Now().Add(time.Second)
+	errFound := errors.New("the log may have an outdated entry")
+	err := n.logs.Verify(1, func(entry *raft.Log) error {
+		// Other entries, such as changes of the membership, have no commands.
+		isOutdated := entry.Type == raft.LogCommand && store.IsOutdatedEntry(entry.Data)
+		if isOutdated || time.Now().After(giveUp) {
+			return errFound
+		}
+		return nil
+	})
+	if !errors.Is(err, errFound) {
+		return err
+	}
+
+	if _, err := n.TakeSnapshot(ctx); err != nil {
+		return err
+	}
+	return n.logs.Discard(1, 1)
+}
