@@ -182,6 +182,9 @@ func TestBackupDirectoryAppears(t *testing.T) {
 			t.Errorf("an hour later there are %q", names)
 		}
 		wantWarning(t, n)
+		if got := strings.Count(log.String(), "scheduled backups recovered"); got != 1 {
+			t.Errorf("logged the recovery %d times, want 1", got)
+		}
 	})
 }
 

@@ -211,6 +211,7 @@ func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportRespons
 		return nil, err
 	}
 
+	n.raftLogger.NoteResponse(of.ID, of.Address)
 	n.hold.Observe(report)
 	n.notes.Record(of, report)
 	n.memory.gate.Observe(of.ID, usageOf(report))

@@ -45,10 +45,11 @@ func New(o Options) (*Node, error) {
 	o = o.withDefaults()
 
 	n := &Node{
-		options: o,
-		log:     o.Logger,
-		peers:   o.Peers,
-		pacer:   pacer.New(),
+		options:    o,
+		log:        o.Logger,
+		peers:      o.Peers,
+		raftLogger: raftlogger.New(o.Logger, errRestoring),
+		pacer:      pacer.New(),
 	}
 	n.lastMembers.Store(new([]raft.Server))
 	n.freshness = readindex.NewLoop(components{n}, o.Logger)
@@ -362,7 +363,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 	machine := &fsm{
 		store: n.store, failStop: n.failStop, progress: progress, timer: &n.applyTimer, dir: n.dir,
 	}
-	n.raft, err = n.transport.NewRaft(raftConfig(n.options, n.dir.NodeID(), notifications), machine)
+	config := raftConfig(n.options, n.dir.NodeID(), notifications)
+	config.Logger = n.raftLogger
+	n.raft, err = n.transport.NewRaft(config, machine)
 	if err != nil {
 		return err
 	}
@@ -443,7 +446,7 @@ func (n *Node) openTransport() (raftfix.Network, error) {
 		if err := mux.SetIdentity(n.dir.Binding().ClusterID, n.dir.NodeID()); err != nil {
 			return nil, err
 		}
-		return mux.RaftTransport(raftlogger.New(n.log, errRestoring)), nil
+		return mux.RaftTransport(n.raftLogger), nil
 	}
 }
 

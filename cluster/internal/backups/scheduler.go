@@ -149,7 +149,9 @@ func (s *Scheduler) Run(ctx context.Context) {
 				s.warnIfSameDisk()
 				diskCompared = true
 			}
-			s.warnings.End("backup")
+			if hadFailed := s.warnings.End("backup"); hadFailed {
+				s.log.Info("scheduled backups recovered", "directory", s.dir)
+			}
 		} else {
 			pause = min(backupPoll<<failures, maxBackupPause, s.every)
 			failures = min(failures+1, maxBackupDoublings)

@@ -36,7 +36,14 @@ type Tracker struct {
 	current      atomic.Pointer[Epoch] // never nil after NewTracker
 	starts       sync.WaitGroup        // the running term starts
 	changes      atomic.Uint64         // the number of epochs with a leader
+
+	// Only Run uses the following fields.
+	overdue <-chan time.Time // fires electionGrace after the leader was lost; otherwise nil
+	warned  bool             // the current lack of a leader was logged as a warning
 }
+
+// electionGrace is how long a replica may be without a leader before it logs a warning.
+const electionGrace = 5 * time.Second
 
 // Replica is the interface that a Tracker needs from the local replica.
 type Replica interface {
@@ -151,6 +158,11 @@ func (t *Tracker) Run(ctx context.Context) {
 		case <-t.observations:
 			// The next iteration asks for the new leader.
 
+		case <-t.overdue:
+			t.warned = true
+			t.log.Warn("no leader elected, writes are unavailable",
+				"hint", "the cluster may have lost its quorum: run 'consentd cluster status'")
+
 		case start := <-started:
 			// A term start is void if Raft has sent another notification since.
 			if start.err == nil && start.notification == notification {
@@ -176,6 +188,12 @@ func (t *Tracker) setLeader(next *Epoch) {
 	if !next.NoLeader() {
 		t.changes.Add(1)
 		t.proofs.Request() // the last proof has aged while there was no leader
+
+		t.overdue = nil
+		if t.warned {
+			t.warned = false
+			t.log.Info("leader elected, accepting writes again")
+		}
 	}
 
 	switch {
@@ -184,8 +202,9 @@ func (t *Tracker) setLeader(next *Epoch) {
 	case next.IsRemote():
 		t.log.Info("following a new leader", "replica", next.remote.ID)
 	case !next.closing:
-		// The last epoch has no leader either, but a shutdown is no reason for a warning.
-		t.log.Warn("no leader known, writes fail")
+		// Every failover has a short gap without a leader, so only a long one is a warning.
+		t.log.Info("no leader known, waiting for an election")
+		t.overdue = time.After(electionGrace)
 	}
 }
 

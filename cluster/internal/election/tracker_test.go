@@ -197,7 +197,7 @@ func TestLeaderChangesAreLogged(t *testing.T) {
 	}
 	lines := book.Lines("level=")
 	for i, want := range []string{
-		`level=INFO msg="became leader"`, `level=WARN msg="no leader known`,
+		`level=INFO msg="became leader"`, `level=INFO msg="no leader known`,
 		`level=INFO msg="following a new leader"`,
 	} {
 		if len(lines) != 3 || !strings.Contains(lines[i], want) {

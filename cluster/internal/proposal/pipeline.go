@@ -211,10 +211,19 @@ func (p *Pipeline) Commit(ctx context.Context, command store.Command) (store.Res
 
 		retryable := isRetryable(err, command.Write, uncertain != nil)
 		if !retryable || !p.replica.WaitRetry(ctx, epoch, backoff) {
-			// A refusal doesn't show that an earlier, lost attempt won't be applied.
-			return store.Result{}, cmp.Or(uncertain, err)
+			return store.Result{}, finalError(uncertain, err)
 		}
 	}
+}
+
+// finalError returns the error of a command that is no longer retried. An uncertain attempt takes
+// precedence over the last one, because it may still be applied.
+func finalError(uncertain, last error) error {
+	if uncertain != nil && errors.Is(last, consent.ErrNoLeader) {
+		// last isn't wrapped, because it claims that the command wasn't written.
+		return fmt.Errorf("%w: %w", uncertain, consent.ErrNoLeader)
+	}
+	return cmp.Or(uncertain, last)
 }
 
 // sendToLeader makes one attempt to have an epoch's leader execute a command. encoded is the

@@ -1,9 +1,10 @@
 // Package raftlogger passes Raft's messages on to slog, at levels that suit an operator.
 //
 // Raft warns at every election and leadership transfer. The replica logs leader changes itself,
-// this package explains elections, and the other messages of this kind have level debug. For an
-// unreachable replica Raft logs several errors a second, which become one warning per replica and
-// 10 s. Other errors stay errors, with the same limit.
+// this package explains elections, and other such messages have level debug. For an unreachable
+// replica, Raft logs several errors a second. They become one line per replica every 10 s, at level
+// info until restartGrace has passed, and then as a warning. Other errors stay errors, with the
+// same rate limit.
 package raftlogger
 
 import (
@@ -20,20 +21,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logger implements hclog.Logger.
-type logger struct {
+// Logger implements hclog.Logger.
+type Logger struct {
 	hclog.Logger // a null logger, which supplies the remaining methods
 	log          *slog.Logger
 	limiter      *logs.Limiter
+	outages      *outages
 	refusal      error // see New
 }
 
 // New returns a logger for Raft. snapshotRefusal is the error with which the state machine refuses
 // a snapshot on purpose, which is no reason for an error in the log.
-func New(log *slog.Logger, snapshotRefusal error) hclog.Logger {
-	return &logger{
+func New(log *slog.Logger, snapshotRefusal error) *Logger {
+	return &Logger{
 		Logger: hclog.NewNullLogger(), log: log.With("component", "raft"),
 		limiter: logs.NewLimiter(logs.ErrorInterval, time.Now), refusal: snapshotRefusal,
+		outages: &outages{byAddress: map[raft.ServerAddress]outage{}},
+	}
+}
+
+// NoteResponse logs the end of a replica's outage, which Raft doesn't report. It must be called
+// regularly for each replica that responds.
+func (l *Logger) NoteResponse(id, address string) {
+	if l.outages.end(raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}) {
+		l.log.Info("replica is reachable again", "replica", id)
 	}
 }
 
@@ -58,7 +69,7 @@ var (
 )
 
 // Log implements hclog.Logger.
-func (l *logger) Log(level hclog.Level, msg string, args ...any) {
+func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 	const advice = " within the election timeout; if this happens often on busy machines, raise " +
 		"--election-timeout"
 
@@ -76,11 +87,13 @@ func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	case l.isRoutineMessage(level, msg, args):
 		l.write(slog.LevelDebug, msg, args)
 	case slices.Contains(unreachableMessages, msg):
-		if l.limiter.Allow(peerAddress(args)) {
-			l.write(slog.LevelWarn, "failed to reach a replica", append(args, "doing", msg))
+		peer := peerOf(args)
+		severity := l.outages.noteFailure(peer)
+		if l.limiter.Allow(string(peer.Address)) {
+			l.write(severity, "failed to reach a replica", append(args, "doing", msg))
 		}
 	case level == hclog.Error:
-		if l.limiter.Allow(msg + peerAddress(args)) {
+		if l.limiter.Allow(msg + string(peerOf(args).Address)) {
 			l.write(slog.LevelError, msg, args)
 		}
 	case level == hclog.Warn:
@@ -101,7 +114,7 @@ func namesLastLeader(args []any) bool {
 }
 
 // isRoutineMessage reports whether a Raft message is part of normal operation.
-func (l *logger) isRoutineMessage(level hclog.Level, msg string, args []any) bool {
+func (l *Logger) isRoutineMessage(level hclog.Level, msg string, args []any) bool {
 	switch {
 	case level == hclog.Info, slices.Contains(routineMessages, msg):
 		return true
@@ -120,7 +133,7 @@ func (l *logger) isRoutineMessage(level hclog.Level, msg string, args []any) boo
 }
 
 // write logs a message. It gives Raft's keys and values the form that other messages use.
-func (l *logger) write(level slog.Level, msg string, args []any) {
+func (l *Logger) write(level slog.Level, msg string, args []any) {
 	if !l.log.Enabled(context.Background(), level) {
 		return
 	}
@@ -146,27 +159,31 @@ func (l *logger) write(level slog.Level, msg string, args []any) {
 	l.log.Log(context.Background(), level, msg, args...)
 }
 
-func (l *logger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
+// Error implements hclog.Logger.
+func (l *Logger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
 
-func (l *logger) Warn(msg string, args ...any) { l.Log(hclog.Warn, msg, args...) }
+// Warn implements hclog.Logger.
+func (l *Logger) Warn(msg string, args ...any) { l.Log(hclog.Warn, msg, args...) }
 
-func (l *logger) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...) }
+// Info implements hclog.Logger.
+func (l *Logger) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...) }
 
-func (l *logger) With(args ...any) hclog.Logger {
-	return &logger{Logger: l.Logger, log: l.log.With(args...), limiter: l.limiter,
-		refusal: l.refusal}
+// With implements hclog.Logger.
+func (l *Logger) With(args ...any) hclog.Logger {
+	return &Logger{Logger: l.Logger, log: l.log.With(args...), limiter: l.limiter,
+		outages: l.outages, refusal: l.refusal}
 }
 
-// peerAddress returns the address of the replica that one of Raft's messages is about.
-func peerAddress(args []any) string {
+// peerOf returns the replica that a Raft message is about. Some messages have only its address.
+func peerOf(args []any) raft.Server {
 	for i := 0; i+1 < len(args); i += 2 {
 		if args[i] != "peer" && args[i] != "target" {
 			continue
 		}
 		if s, ok := args[i+1].(raft.Server); ok {
-			return string(s.Address)
+			return s
 		}
-		return fmt.Sprint(args[i+1])
+		return raft.Server{Address: raft.ServerAddress(fmt.Sprint(args[i+1]))}
 	}
-	return ""
+	return raft.Server{}
 }

@@ -23,7 +23,7 @@ func TestRaftErrorsAreLimited(t *testing.T) {
 	}
 	log.Error("failed to make requestVote RPC", "target", raft.Server{ID: "n1", Address: "a"},
 		"error", "no route")
-	if lines := book.Lines("level=WARN msg=\"failed to reach a replica\""); len(lines) != 2 {
+	if lines := book.Lines("level=INFO msg=\"failed to reach a replica\""); len(lines) != 2 {
 		t.Errorf("%d complaints about two members, want 2: %q", len(lines), lines)
 	}
 }
@@ -39,7 +39,7 @@ func TestDecodeErrorMessage(t *testing.T) {
 	var book logtest.Recorder
 	New(book.Logger(), errRefused).Error("failed to appendEntries to", "peer", "a", "error",
 		codecError{net.ErrClosed})
-	if lines := book.Warnings(); len(lines) != 1 ||
+	if lines := book.Lines("level="); len(lines) != 1 ||
 		!strings.Contains(lines[0],
 			`error="incomplete message: use of closed network connection"`) {
 		t.Errorf("%q", lines)

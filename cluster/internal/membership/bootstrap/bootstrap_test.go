@@ -123,7 +123,11 @@ func TestWaitLogger(t *testing.T) {
 		if l.waiting("waiting"); !strings.Contains(log.String(), "level=WARN msg=waiting waited=50s") {
 			t.Errorf("after long:\n%s", log.String())
 		}
-		l.since = time.Time{}
+		l.endWait()
+		l.endWait()
+		if got := strings.Count(log.String(), "in contact with the leader"); got != 1 {
+			t.Errorf("logged the end of the wait %d times, want 1", got)
+		}
 		log.Reset()
 		time.Sleep(waitLogInterval)
 		if l.waiting("waiting"); !strings.Contains(log.String(), "level=INFO msg=waiting\n") {

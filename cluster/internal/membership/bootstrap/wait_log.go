@@ -39,5 +39,11 @@ func (l *waitLogger) waiting(reason string, fields ...any) {
 	l.log.Log(context.Background(), level, reason, fields...)
 }
 
-// endWait makes the next call of waiting begin a new wait.
-func (l *waitLogger) endWait() { l.since = time.Time{} }
+// endWait logs the end of the current wait for the leader, if there is one.
+func (l *waitLogger) endWait() {
+	if l.since.IsZero() {
+		return
+	}
+	l.log.Info("in contact with the leader", "waited", time.Since(l.since).Round(time.Second))
+	l.since = time.Time{}
+}

@@ -1,0 +1,62 @@
+package raftlogger
+
+import (
+	"cmp"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// restartGrace is how long a replica may be unreachable before that is a warning. A shorter
+	// outage is normal during a rolling restart.
+	restartGrace = 30 * time.Second
+	// recoveryDelay is how long Raft must log no failure before an outage can end. A replica may
+	// respond to health checks while Raft's requests to it keep timing out.
+	recoveryDelay = 5 * time.Second
+)
+
+// outages tracks the replicas that Raft has failed to reach. It is safe for concurrent use.
+type outages struct {
+	mu        sync.Mutex
+	byAddress map[raft.ServerAddress]outage
+}
+
+type outage struct {
+	id          raft.ServerID // empty until one of Raft's messages names it
+	first, last time.Time     // the times of the first and the latest failure
+}
+
+// noteFailure records a failed request, and returns the level to log it at.
+func (o *outages) noteFailure(peer raft.Server) slog.Level {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	now := time.Now()
+	known := o.byAddress[peer.Address]
+	current := outage{id: cmp.Or(peer.ID, known.id), first: cmp.Or(known.first, now), last: now}
+	o.byAddress[peer.Address] = current
+
+	if now.Sub(current.first) < restartGrace {
+		return slog.LevelInfo
+	}
+	return slog.LevelWarn
+}
+
+// end ends the outage of a replica that has responded, possibly at a new address. It reports
+// whether there was one.
+func (o *outages) end(peer raft.Server) (ended bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	for address, known := range o.byAddress {
+		isSameReplica := address == peer.Address || known.id == peer.ID
+		if isSameReplica && time.Since(known.last) >= recoveryDelay {
+			delete(o.byAddress, address)
+			ended = true
+		}
+	}
+	return ended
+}
