@@ -9,9 +9,9 @@ import (
 // scrape interval, and is short enough for an alert to resolve.
 const applyWindowMinutes = 5
 
-// applyTimer finds the longest time that an entry has recently taken to be applied, including its
-// wait for the apply lock. Every later entry, and so every opt-out, has waited as long. The zero
-// value is ready for use, and a nil applyTimer records nothing.
+// applyTimer tracks the longest recent apply time of an entry, including its wait for the apply
+// lock. All later entries, including opt-outs, were delayed by that time. The zero value is ready
+// for use, and a nil applyTimer records nothing.
 type applyTimer struct {
 	mu    sync.Mutex
 	began time.Time // zero between entries

@@ -21,7 +21,7 @@ type backupTime struct {
 
 	// at is read without the lock, because freshness proofs need reports and can't wait for a disk.
 	at     atomic.Pointer[time.Time]
-	saving sync.Mutex // held while at is raised and written
+	saving sync.Mutex // serializes updates of at and its file
 }
 
 // loadBackupTime reads when a replica made its last backup. An invalid file is like a missing file,
@@ -48,7 +48,7 @@ func (b *backupTime) record(madeAt time.Time) {
 
 	b.at.Store(&madeAt)
 	if err := b.dir.Write(backupTimeFile, madeAt.UTC().Format(time.RFC3339)+"\n"); err != nil {
-		// The backup itself is valid, so this is no error for the caller.
+		// The backup itself is valid, so the caller gets no error.
 		b.log.Warn("failed to save the time of the last backup", "error", err)
 	}
 }

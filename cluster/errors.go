@@ -32,6 +32,6 @@ var (
 	// is older than the last release. The message contains advice.
 	ErrOutdatedPeer = bootstrap.ErrOutdatedPeer
 	// ErrRemoved is the fatal error of a replica that was removed from its cluster, or that the
-	// cluster was founded without.
+	// cluster was bootstrapped without.
 	ErrRemoved = membership.ErrRemoved
 )

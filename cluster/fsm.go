@@ -51,8 +51,8 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	}
 	f.progress.NoteCommitted(entry.Index)
 
-	// A change of the membership has no commands. But a read index may name it, so the store's
-	// applied index has to reach it.
+	// A membership change has no commands, but it can be a read index, so the store's applied index
+	// must advance past it.
 	if entry.Type != raft.LogCommand {
 		f.store.Advance(entry.Index)
 		return nil
@@ -119,7 +119,7 @@ func (f *fsm) Restore(stream io.ReadCloser) error {
 	err := snapshot.Restore(f.store, stream)
 	switch {
 	case errors.Is(err, context.Canceled):
-		// A shutdown is no failure. The next start installs the snapshot.
+		// A shutdown isn't a failure. The next start installs the snapshot.
 		f.stopped = true
 		return err
 	case err != nil:

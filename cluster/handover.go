@@ -12,10 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// HandOver transfers leadership to another voter, if this replica has it, and returns once the
-// other one leads. So no request has to wait for an election when this replica stops: requests to
-// it are forwarded to the new leader. HandOver returns at once if this replica doesn't lead, or if
-// no other voter answers. It returns an error if no voter takes over within 3 s.
+// HandOver transfers leadership to another voter, and returns once that voter leads. Requests are
+// then forwarded to the new leader, so none waits for an election when this replica stops. HandOver
+// returns immediately if this replica isn't the leader, or no other voter is reachable. It returns
+// an error if no voter takes over within 3 s.
 func (n *Node) HandOver(ctx context.Context) error {
 	// A replica that hasn't started doesn't lead.
 	if n.checkRunning() != nil {

@@ -16,7 +16,7 @@ import (
 // explicit time, and report them as superseded. This file returns an error to the caller instead.
 
 // commitWrite commits a write. It returns consent.ErrUpgrade if the cluster's rules drop one of its
-// consents. The blocking events of such a write are recorded all the same.
+// consents. The blocking events of such a write are recorded anyway.
 func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (store.Result, error) {
 	permission := n.needsOwnTime(write)
 	if permission == "" {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// cacheInterval is the time between two adjustments of the ledger's cache.
+// cacheInterval is the interval between adjustments of the ledger's cache.
 const cacheInterval = time.Second
 
 // resizeLedgerCache lets the ledger's cache grow with the records, as far as the memory allows.

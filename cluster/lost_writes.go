@@ -31,9 +31,9 @@ func (n *Node) LostWrites() error { return n.notes.Loss() }
 // repairNoticeTimeout limits how long the response to a repair waits for the other members.
 const repairNoticeTimeout = 3 * time.Second
 
-// waitRepairKnown returns once no member that answers reports the writes of a member as lost.
-// Otherwise the operator's next check might advise a second restore, which would drop the consents
-// that were given since the first restore.
+// waitRepairKnown waits until no reachable member reports the writes of id as lost. Otherwise the
+// operator's next check might advise a second restore, which would drop the consents given since
+// the first.
 func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 	// The wait ends in time for the caller's deadline, and is limited even if that is far away.
 	ctx, cancelMargin := freshness.WithReplyMargin(ctx, repairNoticeTimeout)

@@ -92,7 +92,7 @@ func (n *Node) lastLogPosition() (index, term uint64, err error) {
 	return last.Index, last.Term, nil
 }
 
-// reportedWarnings returns this replica's warnings for the cluster's status, sorted.
+// reportedWarnings returns this replica's warnings for the cluster status, sorted.
 func (n *Node) reportedWarnings() []string {
 	var warnings []string
 	for _, text := range n.warnings.All() {
@@ -106,7 +106,7 @@ func (n *Node) reportedWarnings() []string {
 	return warnings
 }
 
-// addOptionalStats adds the statistics to a report that not every replica has.
+// addOptionalStats adds the API load, certificate expiry and leadership time, where available.
 func (n *Node) addOptionalStats(report *peerv1.ReportResponse) {
 	if load := n.load.Load(); load != nil {
 		report.Load = (*load)()
@@ -122,7 +122,7 @@ func (n *Node) addOptionalStats(report *peerv1.ReportResponse) {
 	}
 }
 
-// unixSeconds returns the seconds since 1970, or 0 for the zero time.
+// unixSeconds returns the seconds since the Unix epoch, or 0 for the zero time.
 func unixSeconds(t time.Time) int64 {
 	if t.IsZero() {
 		return 0

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memoryInterval is the time between two measurements of this replica's memory.
+// memoryInterval is the interval between measurements of this replica's memory.
 const memoryInterval = 500 * time.Millisecond
 
 // The topics of the warnings about memory. The alert ConsentdWarning skips topics that begin with
@@ -42,10 +42,10 @@ type memoryWatch struct {
 
 	// The following fields are for metrics.
 	isRejecting atomic.Bool  // this replica leads, and rejects writes that add data
-	noRestore   atomic.Bool  // this replica's records don't fit twice
+	noRestore   atomic.Bool  // a second copy of the records wouldn't fit into memory
 	reserve     atomic.Int64 // this replica's reserve in bytes; 0 without a known limit
 
-	forecast memgate.Forecast // only check uses it
+	forecast memgate.Forecast // used only by check
 }
 
 // admit returns nil if the members have memory for a write. If release isn't nil, it must be called
@@ -71,7 +71,7 @@ func (w *memoryWatch) records() memgate.Records {
 	return memgate.Records{Bytes: bytes, At: at}
 }
 
-// usageOf returns the memory in another member's report.
+// usageOf extracts the memory usage from a member's report.
 func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 	return memgate.Usage{
 		Applied: report.GetApplied(),
@@ -80,8 +80,8 @@ func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 	}
 }
 
-// usage returns this replica's memory. A measurement reads a dozen files of the kernel, so the last
-// one is reused until an entry is applied, or until check measures again.
+// usage returns this replica's memory usage. Measuring reads a dozen kernel files, so the result is
+// cached until an entry is applied or check runs.
 func (w *memoryWatch) usage() memgate.Usage {
 	if last := w.measured.Load(); last != nil && last.Applied == w.store.Applied() {
 		return *last
@@ -134,7 +134,7 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	w.show(slog.LevelError, topicMemoryExhausted, exhausted)
 }
 
-// show keeps a warning in the cluster's status current, and logs its start and its end. An empty
+// show keeps a warning in the cluster status current, and logs its start and its end. An empty
 // text ends it.
 func (w *memoryWatch) show(level slog.Level, topic, text string) {
 	if text == "" {

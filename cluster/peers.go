@@ -43,7 +43,7 @@ type Peers interface {
 type Discovery interface {
 	// Introduce asks a replica who it is, and which cluster it belongs to.
 	Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error)
-	// Promise asks a new replica to bind itself to the cluster that is being founded.
+	// Promise asks a new replica to bind itself to the cluster that is being bootstrapped.
 	Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error
 	// Enrol asks a member to add this replica to its cluster.
 	Enrol(

@@ -91,7 +91,7 @@ func (r *reaper) Check(ctx context.Context) {
 	r.report(deleted, took)
 }
 
-// passInterval returns the time between two passes, by which a record may outlive forget_after.
+// passInterval returns the interval between passes, by which a record may outlive forget_after.
 func passInterval(plan store.RetentionPlan) time.Duration {
 	if plan.Shortest == 0 {
 		return maxPassInterval

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	refoldInterval    = 5 * time.Second  // the time between two attempts
-	refoldLogInterval = 10 * time.Second // the time between two log lines about the progress
+	refoldInterval    = 5 * time.Second  // the interval between attempts
+	refoldLogInterval = 10 * time.Second // the interval between log lines about the progress
 
 	// refoldWarning is the topic of the progress in Node.warnings.
 	refoldWarning = "upgrade of records"
@@ -93,9 +93,9 @@ func (r *refoldRun) commitAll(ctx context.Context) error {
 	return nil
 }
 
-// report shows the progress in the cluster's status, and now and then in the log.
+// report shows the progress in the cluster status, and logs it periodically.
 func (r *refoldRun) report() {
-	// A write folds the record of its id too, so done may stay below total.
+	// Writes also refold their records, so done may stay below total.
 	done := min(r.done, r.total)
 	percent := 100 * done / r.total
 	r.node.warnings.Show(refoldWarning, fmt.Sprintf(

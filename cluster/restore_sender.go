@@ -153,8 +153,8 @@ func (s *restoreSender) waitBuilt(
 	}
 
 	for _, member := range stragglers {
-		// All opt-outs would wait for the leader, and the report needs this replica's state. A
-		// leader that is down has a successor, or else the last step fails.
+		// A stalled leader would block all opt-outs, and the report needs this replica's state. A
+		// leader that is down will be replaced, or else the last step fails.
 		isEssential := member.ID == s.node.dir.NodeID() || member.Leads && !member.IsDown
 		if isEssential {
 			return nil, apierrors.WithText(consent.ErrNotWritten, fmt.Sprintf("the restore was "+

@@ -22,10 +22,10 @@ const (
 	reclaimInterval = 500 * time.Millisecond
 )
 
-// admitRestore returns consent.ErrStorageFull unless a restore fits every member that answers.
+// admitRestore returns consent.ErrStorageFull unless a restore fits every member that responds.
 // stored is the size of the upload on this replica's disk.
 //
-// A member that doesn't answer is only named in the log. Rejecting the restore would let one dead
+// A member that doesn't respond is only named in the log. Rejecting the restore would let one dead
 // machine block a disaster recovery. Trade-off: that member may run out of memory when it returns.
 func (n *Node) admitRestore(ctx context.Context, size restore.Size, stored int64) error {
 	unchecked, err := n.checkFit(ctx, size, stored)
@@ -89,7 +89,7 @@ func resourcesOf(id string, report *peerv1.ReportResponse) restore.Resources {
 	}
 }
 
-// reportsOf returns the report of each server, or nil for a server that doesn't answer in time.
+// reportsOf returns the report of each server, or nil for a server that doesn't respond in time.
 func (n *Node) reportsOf(
 	ctx context.Context, servers []raft.Server, timeout time.Duration,
 ) []*peerv1.ReportResponse {
@@ -149,7 +149,7 @@ func (r *logReclaimer) reclaim(ctx context.Context, before uint64) error {
 	return nil
 }
 
-// storedByAll returns the index up to which every member has the log, or 0 if one doesn't answer.
+// storedByAll returns the index up to which every member has the log, or 0 if one doesn't respond.
 func (r *logReclaimer) storedByAll(ctx context.Context) uint64 {
 	stored := uint64(math.MaxUint64)
 	for _, report := range r.node.reportsOf(ctx, r.node.servers(), fitReportTimeout) {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// diskCheckInterval is the time between two checks for a hanging or a full disk.
+// diskCheckInterval is the interval between checks for a hanging or a full disk.
 const diskCheckInterval = 100 * time.Millisecond
 
 // checkLeaderDisk has the other voters elect another leader when this replica leads and its disk

@@ -305,7 +305,7 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c.NotifyCh = notices
 	c.NoLegacyTelemetry = true
 
-	// A leader that loses its vote may stay in the cluster as a learner, and has to go on
+	// A leader that loses its vote may stay in the cluster as a learner, and has to continue
 	// following: with ShutdownOnRemove, Raft would shut down without an error. A removed replica is
 	// stopped by its bootstrap.AddressKeeper instead.
 	c.ShutdownOnRemove = false
@@ -439,7 +439,7 @@ func (n *Node) openTransport() (raftfix.Network, error) {
 	case n.options.tuning.transport != nil:
 		return n.options.tuning.transport(n.dir.NodeID()), nil
 	case mux == nil:
-		// Raft needs a transport even in a cluster of one.
+		// Raft needs a transport even in a single-replica cluster.
 		_, transport := raft.NewInmemTransport(n.address())
 		return transport, nil
 	default:

@@ -51,7 +51,7 @@ func (n *Node) Migrating() error {
 	return nil
 }
 
-// isMigrating is false in a cluster of one, which has no other replica to differ from.
+// isMigrating is false in a single-replica cluster, which has no other replica to differ from.
 func (n *Node) isMigrating() bool {
 	return n.store.Agreement() == store.Migrated && len(n.servers()) > 1
 }

@@ -44,16 +44,16 @@ type Stats struct {
 	RecordBytes int    // memory of records and their index
 	LedgerBytes uint64 // disk space of the ledger
 
-	// DeletedSubjects counts the ids that retention and purges have deleted since the start, or
+	// DeletedSubjects counts the ids that retention and purges have deleted since startup, or
 	// since the last snapshot or restore that replaced the state.
 	DeletedSubjects uint64
 	// LastRetentionPass is when this leader last completed a pass of retention, or zero.
 	LastRetentionPass time.Time
 
 	Waiting     int    // commands waiting to be proposed or forwarded to the leader
-	Entries     uint64 // log entries proposed since the start
+	Entries     uint64 // log entries proposed since startup
 	Commands    uint64 // commands in those entries
-	Forwarded   uint64 // commands forwarded to the leader since the start, with retries
+	Forwarded   uint64 // commands forwarded to the leader since startup, with retries
 	StorageFull bool   // only blocking events are accepted, because the disk is nearly full
 
 	// MemoryFull means that this replica leads, and accepts at most blocking events, because the
@@ -69,8 +69,8 @@ type Stats struct {
 
 	FreeBytes   int64     // free disk space at the last check, up to 1 s ago; -1 without a limit
 	LogBytes    uint64    // disk space of the log
-	LogSyncs    Durations // durations of the log's syncs since the start
-	Streams     Durations // durations of the state transfers to other replicas since the start
+	LogSyncs    Durations // durations of the log's syncs since startup
+	Streams     Durations // durations of the state transfers to other replicas since startup
 	StreamBytes uint64    // bytes of all state transfers
 
 	// StateDifferences counts the comparisons since startup that found diverging replicas.
@@ -90,7 +90,7 @@ type Stats struct {
 	// whether it may have the last copy of acknowledged writes.
 	Stopped, LastCopy map[string]bool
 
-	Warnings []string // topics of this replica's warnings in the cluster's status, up to 20
+	Warnings []string // topics of this replica's warnings in the cluster status, up to 20
 }
 
 // maxWarningTopics limits Stats.Warnings, because each topic is a series of a metric.
@@ -109,7 +109,7 @@ func (n *Node) Stats() Stats {
 	stats.setMemory(n.memory)
 
 	for topic := range n.warnings.All() {
-		isAlert := topic != refoldWarning // an upgrade is no reason for an alert
+		isAlert := topic != refoldWarning // an upgrade shouldn't trigger an alert
 		if isAlert && len(stats.Warnings) < maxWarningTopics {
 			stats.Warnings = append(stats.Warnings, topic)
 		}
@@ -123,7 +123,7 @@ func (n *Node) Stats() Stats {
 	return stats
 }
 
-// setMemory sets the results of the last check.
+// setMemory copies the results of the last memory check.
 func (s *Stats) setMemory(w *memoryWatch) {
 	s.MemoryFull = w.isRejecting.Load()
 	s.MemoryTooSmallForRestore = w.noRestore.Load()

@@ -35,7 +35,7 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 		status.Warnings = append(status.Warnings, loss.Error())
 	}
 
-	var lastBackup int64 // the newest backup of any member, in seconds since 1970
+	var lastBackup int64 // the newest backup of any member, in seconds since the Unix epoch
 	advice := n.adviseForceNew(&cluster)
 	for i := range cluster.Members {
 		m := &cluster.Members[i]

@@ -115,7 +115,7 @@ func (n components) StartTerm(ctx context.Context) (uint64, error) {
 }
 
 // Resign makes another voter the leader, because this replica can't start its term. No member is
-// healthy then, since none can prove to be fresh. So Resign tries all voters that answer, and
+// healthy then, since none can prove to be fresh. So Resign tries all voters that respond, and
 // begins with the newest state.
 func (n components) Resign() error {
 	ctx, cancel := context.WithTimeout(context.Background(), membership.HandOverTimeout)

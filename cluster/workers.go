@@ -26,7 +26,7 @@ func (g workerGroup) run(work func(context.Context)) {
 	g.running.Go(func() { work(g.ctx) })
 }
 
-// every calls work at the multiples of an interval, with a pause of at least half of it in between.
+// every calls work at each multiple of interval, pausing at least half an interval between calls.
 func (g workerGroup) every(interval time.Duration, work func(context.Context)) {
 	g.running.Go(func() {
 		for pause.For(g.ctx, g.untilNext(interval)) == nil {
@@ -149,8 +149,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 
 	states := &stateChecker{node: n}
 	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {
-		// The entry gives all members a checksum to compare. A cluster of one has nobody to compare
-		// with, and is spared the write.
+		// The entry gives all members a checksum to compare. A single replica doesn't need it.
 		if len(n.servers()) > 1 {
 			n.probeDisks()
 		}

@@ -60,7 +60,7 @@ type Load struct {
 	Subjects  []string
 	Writers   int
 	Checkers  int
-	Pause     time.Duration // mean time between two calls of a caller
+	Pause     time.Duration // mean interval between calls of a caller
 	WriteWait time.Duration // timeout of a write
 	CheckWait time.Duration
 	Seed      uint64

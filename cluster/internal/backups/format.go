@@ -21,7 +21,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// A backup is a header and the store's snapshot stream, which has a checksum of its own:
+// A backup is a header and the store's snapshot stream, which has its own checksum:
 //
 //	magic, which ends with the version
 //	made at, milliseconds since 1970; epoch; index: 8 bytes each, big-endian

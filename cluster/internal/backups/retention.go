@@ -33,7 +33,7 @@ const (
 	readsPerBackup = 2
 	// headerReadBytes limits each read of a header, to avoid reading much of the data after it.
 	headerReadBytes = 1 << 10
-	// shortageTopic is the topic of the warning about a volume that holds too few backups.
+	// shortageTopic is the warning topic for a backup volume that is too small.
 	shortageTopic = "backup space"
 )
 
@@ -60,7 +60,7 @@ func (s *Scheduler) deleteOld(ctx context.Context, justMade string) (kept int, e
 		return len(names), err
 	}
 
-	// The backup that was just made stays, even if a wrong clock has given others later dates.
+	// Always keep the new backup, even if a wrong clock gave older ones later dates.
 	names = slices.DeleteFunc(names, func(name string) bool { return name == justMade })
 	intact, err := s.intactBackups(ctx, names)
 	if err != nil {
@@ -246,7 +246,7 @@ func (s *Scheduler) writeWithRoom(
 		}
 	}
 
-	// The number doubles, because many small old backups may have to go for a large new one.
+	// Double the count, because one large backup may need the space of many small ones.
 	for count := 1; ; count *= 2 {
 		writeErr := write()
 		if !isVolumeFull(writeErr) {
@@ -359,7 +359,7 @@ func (s *Scheduler) beforeNewestVerified(
 	return nil, nil
 }
 
-// reportShortage shows in the cluster's status whether the volume holds fewer backups than it
+// reportShortage shows in the cluster status whether the volume holds fewer backups than it
 // should. size is the size of the newest backup.
 func (s *Scheduler) reportShortage(kept int, size int64) {
 	if kept >= s.keep {

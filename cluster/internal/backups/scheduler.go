@@ -33,9 +33,8 @@ const (
 	maxBackupDoublings = 8
 )
 
-// Scheduler makes backups at an interval. At most one replica leads, so the leader makes the
-// backups, and stops when it loses its leadership. The next leader finds out from the names of the
-// files whether its directory lacks a backup.
+// Scheduler creates periodic backups on the leader, and aborts them when leadership is lost. A new
+// leader determines from the file names whether a backup is due.
 type Scheduler struct {
 	dir     string
 	every   time.Duration
@@ -74,7 +73,7 @@ type Replica interface {
 // SchedulerOptions configure a Scheduler.
 type SchedulerOptions struct {
 	Dir     string        // the directory of the backups
-	Every   time.Duration // the time between two backups
+	Every   time.Duration // the interval between backups
 	Keep    int           // the number of backups to keep
 	DataDir string        // the replica's data directory, which should be on another disk
 

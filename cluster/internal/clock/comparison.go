@@ -153,8 +153,8 @@ func sortedBounds(readings []reading) (lower, upper []time.Duration) {
 	return lower, upper
 }
 
-// plausibleClocks returns the range of the voters' clocks that may be right. If a majority of the
-// clocks is close together, the remaining clocks are wrong. Otherwise any clock may be right.
+// plausibleClocks returns the range of the voters' clocks, without outliers if a quorum agrees. If
+// no quorum agrees, any clock may be correct, so all are included.
 func (c *comparison) plausibleClocks(ofVoters []reading, quorum int) *consent.Clocks {
 	clocks := &consent.Clocks{At: c.at}
 	mayBeRight := ofVoters
@@ -219,8 +219,8 @@ func (c *comparison) distance(r reading) time.Duration {
 	}
 }
 
-// majorityTime returns the time of most voters' clocks when this replica's clock reads now. This is
-// now itself, unless it is known to be wrong.
+// majorityTime converts the local time now to the quorum's time. It returns now unchanged unless
+// the local clock is known to be wrong.
 func (c *comparison) majorityTime(now time.Time) time.Time {
 	// The correction is the offset within the bounds that is closest to zero.
 	majority := c.majority.extrapolate(now)

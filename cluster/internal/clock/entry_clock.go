@@ -110,7 +110,7 @@ func (c *EntryClock) Next() (EntryTimes, error) {
 	return times, nil
 }
 
-// noteRefusal logs when Next begins or ceases to fail. err is nil for a success.
+// noteRefusal logs when Next starts failing, and when it recovers.
 func (c *EntryClock) noteRefusal(err error) {
 	refused := err != nil
 	switch {
@@ -201,7 +201,7 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	}, nil
 }
 
-// steadyTime returns the time that the clock would show if nobody had set it since the start.
+// steadyTime returns the time that the clock would show if nobody had set it since startup.
 func (c *EntryClock) steadyTime() consent.Time {
 	return consent.TimeOf(c.startTime.Add(time.Since(c.startMonotonic)))
 }
@@ -216,9 +216,9 @@ func firstValidTime(times ...consent.Time) (first consent.Time, found bool) {
 	return 0, false
 }
 
-// advancePast returns a time after an earlier entry's time, if now is only a little behind it.
-// That happens if another leader's clock was a little ahead, or if less than a millisecond has
-// passed. A time that is further ahead came from a wrong clock, and is ignored.
+// advancePast returns earlier+1 if now is slightly behind an earlier entry's time, and otherwise
+// now. That happens with small clock skew between leaders, or within one millisecond. A time that
+// is further ahead came from a wrong clock, and is ignored.
 func advancePast(now, earlier consent.Time) consent.Time {
 	if earlier >= now && earlier < now+maxAhead {
 		return earlier + 1

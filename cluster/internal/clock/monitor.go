@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// compareInterval is the time between two comparisons.
+	// compareInterval is the interval between comparisons.
 	compareInterval = time.Second
 	// startInterval replaces compareInterval while a starting replica waits for other clocks.
 	startInterval = 50 * time.Millisecond
@@ -38,9 +38,8 @@ type Replica interface {
 	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
 }
 
-// Monitor compares the clocks of the members, so that nothing is dated or decided by a clock that
-// is known to be wrong, even if it is this replica's own. Each replica compares for itself, about
-// every second.
+// Monitor compares the members' clocks, so that a clock that is known to be wrong, including the
+// local one, never affects timestamps or checks. Each replica compares about once a second.
 //
 // Between two comparisons the monotonic clock is used, which can't be set. So a clock that jumps
 // has no effect until the next comparison, which then finds it wrong.
@@ -257,9 +256,8 @@ func (m *Monitor) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Time returns the latest time that the clocks of a majority of the voters have reached. This is
-// the time of this replica's clock, unless that is known to be wrong, and also if too few other
-// clocks are known.
+// Time returns the latest time that a quorum of the voters' clocks has reached. That is the local
+// time, unless a comparison has shown the local clock to be wrong.
 func (m *Monitor) Time() time.Time {
 	now := m.replica.Now()
 	if newest := m.newest.Load(); newest.plausible != nil {

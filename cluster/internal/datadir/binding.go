@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 )
 
-// State is the progress of a replica towards membership. It only moves forward.
+// State is a replica's progress toward membership. It only moves forward.
 type State string
 
 // The states of a replica, in their order.
@@ -51,7 +51,7 @@ func (b Binding) encode() string {
 	return text
 }
 
-// parseBinding is the inverse of encode. ok is false unless encode can have written the lines.
+// parseBinding is the inverse of encode. ok is false for invalid input.
 func parseBinding(lines string) (b Binding, ok bool) {
 	values := map[string]string{}
 	for line := range strings.Lines(lines) {

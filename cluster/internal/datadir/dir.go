@@ -51,8 +51,8 @@ const (
 )
 
 const (
-	startBytes = 16      // the size of the random number that identifies a start
-	maxStarts  = 1 << 12 // how many starts a data directory remembers
+	startBytes = 16      // the size of a random start id
+	maxStarts  = 1 << 12 // the maximum number of stored start ids
 )
 
 // checksumName begins the last line of FORMAT, and of each file of WriteChecked.
@@ -71,8 +71,8 @@ type Dir struct {
 	lock   io.Closer
 	nodeID string
 
-	// starts holds the random numbers of the first start and of the newest starts, in that order.
-	// startsMu is needed because a stop notice may read them while AddStart runs.
+	// starts holds the id of the first start, followed by those of the most recent starts. startsMu
+	// is needed because a stop notice may read them while AddStart runs.
 	starts   []byte
 	startsMu sync.Mutex
 
@@ -283,7 +283,7 @@ func checksumLine(lines string) string {
 	return fmt.Sprintf("%s%08x\n", checksumName, crc32.Checksum([]byte(lines), codec.Castagnoli))
 }
 
-// cutChecksum returns a text without its last line, and whether that is its checksumLine.
+// cutChecksum removes the checksum line from text, and reports whether it is valid.
 func cutChecksum(text string) (lines string, isIntact bool) {
 	end := max(strings.LastIndex(text, checksumName), 0)
 	return text[:end], text[end:] == checksumLine(text[:end])

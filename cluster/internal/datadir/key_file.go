@@ -52,8 +52,8 @@ func ReadKey(path string, log *slog.Logger) (key [16]byte, err error) {
 			"another replica or from your key backup", ErrKeyUnusable, err)
 	}
 
-	// A file that other users can read is no error, because orchestrators mount secrets like this.
-	// A group gets no warning: Kubernetes gives a container its secrets through the group.
+	// A file that other users can read isn't an error, because orchestrators mount secrets like
+	// this. A group gets no warning: Kubernetes gives a container its secrets through the group.
 	if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o007 != 0 {
 		log.Warn("pseudonym key is readable by other users", "hint", "chmod 600",
 			"file", path, "mode", info.Mode().Perm().String())

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// OfflineDir is the place for temporary databases. Open removes it.
+// OfflineDir is the directory for temporary databases. Open removes it.
 //
 // Offline operations never open a replica's own databases, because opening one writes to it, and a
 // change of the state can't be undone. They copy the databases into OfflineDir. The result either
@@ -30,7 +30,7 @@ import (
 // Before the switch the directory is unchanged.
 const OfflineDir = "offline"
 
-// exchangeFormat is a number that no regular format has.
+// exchangeFormat is a reserved format number that marks an exchange in progress.
 const exchangeFormat = "65535"
 
 // databases are the directories of a replica's state.
@@ -65,7 +65,7 @@ func copyDatabases(fs vfs.FS, from, to string, link func(source, target string) 
 	return nil
 }
 
-// immutable are the extensions of the files of a database that are never written again.
+// immutable lists the extensions of database files that are never modified.
 var immutable = []string{".sst", ".blob", snapshot.StreamSuffix}
 
 // copyTree copies a directory durably, without lock files. It links the immutable files.

@@ -20,9 +20,9 @@ import (
 // Space refuses writes before the disk is full. Pebble can't compact on a full disk. With some
 // free space the replica can still be read, and accepts writes again once there is enough.
 //
-// If Anna's opt-out is refused, she goes on getting the newsletter. So the space below the floor is
-// reserved for blocking events, and only below blockingFloor are they refused too. The rest is for
-// compactions.
+// If Anna's opt-out is refused, she continues getting the newsletter. So the space below the floor
+// is reserved for blocking events, and only below blockingFloor are they refused too. The rest is
+// for compactions.
 //
 // The ballast is a file that only reserves space. If the disk fills up anyway, it is deleted, so
 // that blocking events, compactions or the next start have room. It is created again when there is
@@ -45,7 +45,7 @@ type Space struct {
 	noSuccessor atomic.Pointer[string] // why no other replica can lead; nil if unknown
 }
 
-// CheckInterval is the time between two calls of Space.Check.
+// CheckInterval is the interval between calls of Space.Check.
 const CheckInterval = time.Second
 
 const (
@@ -132,7 +132,7 @@ func (s *Space) Err() error {
 // IsFull reports whether less than the floor is free, so that only blocking events are accepted.
 func (s *Space) IsFull() bool { return s.full.Load() }
 
-// IsExhausted reports whether too little is free even for blocking events.
+// IsExhausted reports whether the disk is too full even for blocking events.
 func (s *Space) IsExhausted() bool { return s.exhausted.Load() }
 
 // Free returns the free bytes at the last check, or -1 if they aren't monitored.
@@ -176,7 +176,7 @@ func (s *Space) adjustBallast(free uint64) (adjusted bool, err error) {
 		return true, nil
 
 	case !s.hasBallast && free >= s.floor+s.ballast:
-		// The floor stays free, so the ballast itself makes no write fail.
+		// The floor stays free, so the ballast never causes a write to fail.
 		if err := s.createBallast(); err != nil {
 			return false, fmt.Errorf("creating the ballast file: %w", err)
 		}

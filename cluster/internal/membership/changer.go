@@ -56,7 +56,7 @@ type Replica interface {
 	StaysLearner(id string) bool
 	// SetMember commits a member's settings. This replica must be the leader.
 	SetMember(context.Context, store.MemberCommand) error
-	// Unresponsive reports whether a member doesn't answer Raft.
+	// Unresponsive reports whether a member doesn't respond to Raft.
 	Unresponsive(id string) bool
 	// AnswersAt reports whether a member can be reached at an address.
 	AnswersAt(context.Context, raftconf.Peer) bool
@@ -94,8 +94,8 @@ func NewChanger(o Options) *Changer {
 // may have written.
 var ErrRemoved = errors.New("this replica doesn't belong to its cluster")
 
-// ErrTransferred is returned by Change when this replica has transferred its leadership, so that
-// the next leader can make the change.
+// ErrTransferred is returned by Change after a leadership transfer. The caller must send the change
+// to the new leader.
 var ErrTransferred = errors.New("leadership was transferred")
 
 // Change makes a membership change, or returns the reason why it can't. Before the leader removes
@@ -242,7 +242,7 @@ func (c *Changer) add(
 			Address: address})
 	}
 
-	// A note under this id is about a former member.
+	// An existing note with this id belongs to a former member.
 	if c.notes.StopOf(id) != nil {
 		c.notes.Forget(id)
 	}
@@ -271,7 +271,7 @@ func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershi
 		return err
 	}
 
-	// An empty replica must not take the place of a last copy of acknowledged writes.
+	// An empty replica must not replace one that has the last copy of acknowledged writes.
 	if hasNoData {
 		return c.notes.CheckLastCopy(id)
 	}
@@ -476,7 +476,7 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 			"replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
 			existing.ID)
 	default:
-		// The member doesn't answer at its known address. It has moved, or is a learner.
+		// The member doesn't respond at its known address. It has moved, or is a learner.
 		return nil
 	}
 }

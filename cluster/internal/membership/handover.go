@@ -174,7 +174,7 @@ func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
 
 // cooldown limits how often a replica transfers its leadership for the same reason. Two voters with
 // free space close to the floor, or with disks that are slow in turn, would pass leadership back
-// and forth. So the time between two transfers doubles, up to maxCooldown.
+// and forth. So the interval between transfers doubles, up to maxCooldown.
 type cooldown struct {
 	last time.Time     // last transfer
 	wait time.Duration // minimum time between the last transfer and the next one

@@ -17,7 +17,7 @@ import (
 // that health, and looks for a slow disk.
 type Promoter struct {
 	changer  *Changer
-	interval time.Duration // the time between two checks of the members' health
+	interval time.Duration // the interval between checks of the members' health
 	slowDisk slowDiskHandover
 
 	// These are the results of FailuresTolerated and WhyNoSpace of health.Cluster at the last
@@ -79,7 +79,7 @@ func (p *Promoter) WhyNoSpace() *string { return p.whyNoSpace.Load() }
 func (p *Promoter) UnhealthySince() map[string]int64 { return *p.unhealthy.Load() }
 
 // check returns the healthy learners that may vote. It promotes a learner that was healthy in the
-// previous check too: a learner that is healthy only now and then would be a poor voter.
+// previous check too: a learner that is healthy only intermittently would be a poor voter.
 // autoPromote checks again, because meanwhile a learner may have been removed or demoted.
 func (p *Promoter) check(ctx context.Context, wereHealthy []string) []string {
 	all := p.changer.replica.Health(ctx)

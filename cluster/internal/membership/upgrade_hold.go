@@ -23,9 +23,9 @@ const finalRulesFile = "final.rules"
 // version. So the RulesGate of every other member stays closed, also after a leader failover and
 // while that replica is down.
 //
-// The final rules are the newest rules that the cluster has begun to use, or that an operator has
-// released. They never decrease. Each replica saves them, and adopts newer ones from the other
-// members' reports. They never open a gate for a member that doesn't know them.
+// The final rules are the newest rules version that the cluster has used or an operator has
+// finalized. They never decrease. Each replica persists them, and adopts newer ones from peer
+// reports. The RulesGate still requires every member to support them.
 type UpgradeHold struct {
 	dir   *datadir.Dir
 	known consent.Rules // the newest rules that this replica knows

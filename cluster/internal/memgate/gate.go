@@ -38,8 +38,8 @@ import (
 )
 
 const (
-	// resumeShare is the fraction of the reserve that has to be free in addition before writes
-	// resume. Without it, the noise of the measurements would switch them on and off.
+	// Writes resume only once an extra 1/resumeShare of the reserve is free. This hysteresis keeps
+	// measurement noise from toggling them.
 	resumeShare = 4
 	// floorShare is the fraction of the reserve that blocking events leave free.
 	floorShare = 3
@@ -48,7 +48,7 @@ const (
 	silentAfter = 5 * time.Second
 	// forgetAfter is the age after which a report is ignored. Until then its member may be
 	// restarting, and has to find room for the records added meanwhile. A dead member mustn't block
-	// writes for good.
+	// writes permanently.
 	forgetAfter = 5 * time.Minute
 
 	// bulkEvents is the minimum number of events for which a write is charged while in flight.
@@ -61,13 +61,13 @@ const (
 // ErrBusy is returned when a bulk write must wait for the writes in flight. It is retryable.
 var ErrBusy = errors.New("memory is nearly full, and other large writes are in progress")
 
-// Usage is the memory of a member, as it has reported it.
+// Usage is a member's reported memory usage.
 type Usage struct {
 	Used, Limit int64  // in bytes; a Limit of 0 is unknown
 	Applied     uint64 // the index up to which the member had applied the log
 }
 
-// Records is the memory of this replica's records at a revision.
+// Records is the in-memory size of this replica's records at a revision.
 type Records struct {
 	Bytes int64
 	At    consent.Revision
@@ -141,8 +141,8 @@ func (g *Gate) Update(voters map[string]bool, records Records) (data, blocking s
 	return current.data.rejection, current.blocking.rejection
 }
 
-// Admit returns ErrBusy, or a consent.ErrStorageFull with a message about memory, unless a write
-// may be proposed. release is nil, or has to be called once the write is applied or dropped.
+// Admit decides whether a write may be proposed, and returns ErrBusy or consent.ErrStorageFull if
+// not. If release isn't nil, it must be called once the write is applied or dropped.
 func (g *Gate) Admit(write Write, records Records) (release func(), err error) {
 	current := g.verdict.Load()
 	if current == nil || current.recordBytes != records.Bytes {
@@ -314,8 +314,8 @@ func (g *Gate) weakestOfQuorum(members []projection) projection {
 
 func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 
-// growth has the size of the records at each index at which it was seen to grow. Records grow by
-// chunks of megabytes, so the list stays short.
+// growth records the size of the records at each index where it increased. Records grow in chunks
+// of megabytes, so the list stays short.
 type growth []Records
 
 // add notes the current size of the records.

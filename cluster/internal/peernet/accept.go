@@ -51,9 +51,8 @@ func (m *Mux) accept() {
 	}
 }
 
-// addHandshake lists a connection whose handshake begins. Beyond maxHandshakes it closes the oldest
-// connection: replicas need milliseconds for a handshake, so the slowest connections belong to
-// other programs.
+// addHandshake registers a pending handshake. Beyond maxHandshakes it closes the oldest connection:
+// replicas finish within milliseconds, so slow connections come from other programs.
 func (m *Mux) addHandshake(conn net.Conn) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -88,8 +87,8 @@ func (m *Mux) receive(raw net.Conn) {
 	}
 }
 
-// identifyPeer performs the TLS handshake, and reads and checks the preface. Also after an error,
-// it returns the connection on which the peer can be answered.
+// identifyPeer performs the TLS handshake, and validates the preface. Even on error, it returns the
+// connection to respond on.
 func (m *Mux) identifyPeer(raw net.Conn, deadline time.Time) (net.Conn, preface, error) {
 	if err := raw.SetDeadline(deadline); err != nil {
 		return raw, preface{}, err

@@ -18,7 +18,7 @@ import (
 const (
 	// rpcTimeout limits one Raft request, except snapshots, including the remote disk. It is longer
 	// than an election timeout, because after a timeout Raft sends the same entries to the slow
-	// disk again. It doesn't delay elections: heartbeats have a connection of their own, and Raft
+	// disk again. It doesn't delay elections: heartbeats have a dedicated connection, and Raft
 	// calls each replica from a separate goroutine.
 	rpcTimeout = 2 * time.Second
 	// pooledConns is the number of connections to each replica: for heartbeats, entries and votes.

@@ -204,7 +204,7 @@ func (b *batcher) run() {
 	}
 }
 
-// deliverResults gives each command of a batch its result, or else the error of the whole batch.
+// deliverResults sends each command its result, or the batch's error.
 func deliverResults(batch []*Pending, results []store.Result, err error) {
 	for i, pending := range batch {
 		pending.release()

@@ -137,7 +137,7 @@ func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent
 	return extended, extended == names || extended.Len() <= maxEventNames
 }
 
-// warnOfNames shows in the cluster's status that events use up a tenant's names. It logs that only
+// warnOfNames shows in the cluster status that events use up a tenant's names. It logs that only
 // if the status had no such warning.
 func (p *Pipeline) warnOfNames(ctx context.Context, tenant string, names int) {
 	text := fmt.Sprintf("tenant %s has %d permission, purpose and channel names, most recently "+

@@ -25,7 +25,7 @@ import (
 // https://github.com/hashicorp/raft/issues/73 covers rejected requests. The delay of up to 10 s
 // before replication resumes isn't reported upstream yet.
 //
-// A call stops blocking when it is of no use any more: this replica doesn't lead in its term or is
+// A call stops blocking when it is no longer needed: this replica doesn't lead in its term or is
 // being closed, or Raft has removed the follower or changed its address.
 type replicationBackoff struct {
 	Network

@@ -254,8 +254,8 @@ func (c *commitNotifier) timeoutNow(id raft.ServerID, address raft.ServerAddress
 	return result
 }
 
-// notify starts sending commit indexes to a follower, unless it needs none, or the sending runs
-// already. It is called with the lock held.
+// notify starts a goroutine that sends commit indexes to a follower, if one is needed and none is
+// running. The caller holds c.mu.
 func (c *commitNotifier) notify(id raft.ServerID, follower *followerProgress) {
 	term := c.header.Term
 	if follower.notifying || !c.needsNotify(term, follower) {

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft makes four mistakes at the boundary of log and snapshot. They affect followers with
-// unexpected entries, such as a former leader that was cut off. The first two keep such a follower
-// out, while the leader sends it the whole state again and again.
+// Raft makes four mistakes at the boundary between log and snapshot. They affect followers with
+// conflicting entries, such as a partitioned former leader. The first two keep such a follower from
+// catching up, while the leader sends it snapshots endlessly.
 //
 //  1. Raft compares entries only with its log. Entries up to the snapshot's own index may have been
 //     removed from the log: https://github.com/hashicorp/raft/issues/205.
@@ -94,10 +94,10 @@ func (f *requestFilter) snapshot() (raft.SnapshotMeta, error) {
 	return *all[0], err
 }
 
-// resetLastEntry makes Raft take the last entry of the snapshot f.installed for the last entry of
-// its log, instead of an entry that the log had before: see mistake 2. It sends Raft the snapshot's
-// entry. Because of SetPhantomEntry, Raft finds a different entry at that index and replaces it.
-// The entry is never sent to another replica: a follower that lacks it also lacks earlier entries.
+// resetLastEntry replaces Raft's stale cached last entry with the last entry of the snapshot
+// f.installed: see mistake 2. It sends Raft that entry. Because of SetPhantomEntry, Raft finds a
+// conflict at that index and overwrites it. The entry is never replicated: a follower that lacks it
+// also lacks earlier entries.
 //
 // Raft accepts this only from the leader of its term, which may have changed by the time the
 // snapshot is installed: so it is tried for each leader that sends entries, until it succeeds.

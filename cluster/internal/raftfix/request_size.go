@@ -38,7 +38,7 @@ func (w sendWindow) after(
 		return 0
 	}
 
-	// A part of the duration is latency, so the duration grows less than the size.
+	// Part of the duration is latency, so the duration grows more slowly than the size.
 	growth := min(float64(targetDuration)/float64(max(took, 1)), maxWindowGrowth)
 	fitting := sendWindow(min(float64(requestBytes(request))*growth, maxExtendedBytes))
 	if growth < 1 {

@@ -16,16 +16,16 @@ import (
 // are a second of one writer's work or a gigabyte. So Raft is configured to keep few, and the log
 // keeps more of them as long as they are young and fit in a number of bytes.
 type Retention struct {
-	MaxBytes uint64 // bytes on disk; 0 to keep no more than Raft does
-	// DiskLimit returns the part of MaxBytes that the disk has space for; nil for all.
+	MaxBytes uint64 // the limit on disk; 0 disables the extra retention
+	// DiskLimit lowers maxBytes to what the disk has space for. It may be nil.
 	DiskLimit func(maxBytes uint64) uint64
 	// DiskFull reports whether the disk is full, in which case nothing is retained. It may be nil.
 	DiskFull func() bool
 }
 
 const (
-	// MinTrailing is how many entries Raft keeps when it truncates the log after a snapshot, even
-	// on a disk that is nearly full, unless they take too much of it.
+	// MinTrailing is how many entries Raft keeps after a snapshot. On a nearly full disk, their
+	// total size is limited too.
 	MinTrailing = 256
 	// DefaultRetention holds minutes of writes under load, and is small compared with the disk
 	// space that such a cluster needs anyway.
@@ -83,7 +83,7 @@ func (s *Store) spareHeld(lowest, highest uint64) uint64 {
 	return unneeded
 }
 
-// mayBeYoung reports whether an entry is younger than retentionAge, or its age is unknown.
+// mayBeYoung reports whether an entry is newer than retentionAge, or has an unknown age.
 func (s *Store) mayBeYoung(index uint64) bool {
 	var entry raft.Log
 	if err := s.GetLog(index, &entry); err != nil {
@@ -102,8 +102,8 @@ func (s *Store) NewestWithin(maxBytes uint64) (entries uint64) {
 	return s.last - s.firstWithin(s.first, s.last-1, maxBytes) + 1
 }
 
-// firstWithin returns the first index from lowest to highest after which the log takes no more than
-// a number of bytes, or highest+1. The caller holds s.mu, and has made sure that s.db is open.
+// firstWithin returns the first index in [lowest, highest] from which the rest of the log fits into
+// maxBytes, or highest+1. The caller holds s.mu, and s.db must be open.
 //
 // Each probe adds up the sizes of tables, and reads at most an index block. Entries in the memtable
 // are in no table yet, so the recent entries have to fit by their size in memory too.
@@ -146,8 +146,8 @@ const (
 	holdGrace = 10 * time.Second
 	// backlogGrace is how long a follower may store no entries before it loses its hold.
 	backlogGrace = time.Minute
-	// minBacklog is the lag in entries from which a follower gets a hold. Raft keeps enough entries
-	// for a smaller lag, and so a healthy follower that fails leaves no hold behind.
+	// minBacklog is the minimum lag, in entries, for which a follower gets a hold. Raft keeps
+	// enough entries for a smaller lag, so a healthy follower that fails leaves no hold behind.
 	minBacklog = MinTrailing / 2
 )
 

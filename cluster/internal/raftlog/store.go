@@ -54,7 +54,7 @@ type Store struct {
 
 	phantomIndex atomic.Uint64 // see SetPhantomEntry
 
-	commitMu sync.Mutex // lets one commit at a time wait for the disk: see checkWAL
+	commitMu sync.Mutex // serializes commits: see checkWAL
 	syncs    syncTimes
 
 	// mu is held for reading while db is in use, and for writing to close it and to change first
@@ -296,7 +296,7 @@ func (s *Store) DeleteRange(lowest, highest uint64) error {
 	return s.Discard(lowest, highest)
 }
 
-// Discard removes entries at either end of the log, whatever Retention would keep.
+// Discard removes entries at either end of the log, ignoring Retention.
 func (s *Store) Discard(lowest, highest uint64) error {
 	s.recent.remove(lowest, highest)
 

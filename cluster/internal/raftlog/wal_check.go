@@ -55,7 +55,7 @@ const (
 // the disk, so a crash can only tear the last record. A damaged chunk with the beginning of a
 // record after it is therefore no torn end. Two cases can't be distinguished from a torn end:
 // damage to the very last record, and a file that was cut off. Both lose the last writes that this
-// replica has acknowledged. Other replicas have them, but a cluster of one has lost them.
+// replica has acknowledged. Other replicas have them, but a single-replica cluster has lost them.
 func checkWAL(fs vfs.FS, dir string) error {
 	// A newer database may have other chunks.
 	if err := store.CheckDatabaseFormat(fs, dir); err != nil {

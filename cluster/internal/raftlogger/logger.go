@@ -60,7 +60,7 @@ var (
 		"clearing log suffix", "no known peers, aborting election",
 		"failed to decode incoming command", "failed to flush response",
 	}
-	// unreachableMessages are errors that Raft logs while a replica doesn't answer.
+	// unreachableMessages are errors that Raft logs while a replica doesn't respond.
 	unreachableMessages = []string{
 		"failed to heartbeat to", "failed to appendEntries to", "failed to pipeline appendEntries",
 		"failed to start pipeline replication to",

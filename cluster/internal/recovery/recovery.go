@@ -1,8 +1,8 @@
 // Package recovery prepares a replica's databases for Raft, after any kind of stop.
 //
-// Raft assumes that its log, the state and the newest snapshot fit together, and panics or votes
-// twice if they don't. [Run] completes what a crash has interrupted, and refuses databases that
-// have lost data.
+// Raft assumes that its log, the state and the newest snapshot are consistent, and panics or votes
+// twice if they aren't. [Run] completes operations that a crash interrupted, and rejects databases
+// that have lost data.
 package recovery
 
 import (

@@ -157,7 +157,7 @@ func (g goal) isReached(report *peerv1.ReportResponse) bool {
 }
 
 // hasProgressed reports whether a member has worked towards the goal between two reports. Entries
-// after the goal's index don't count, because a member whose build hangs goes on applying them. A
+// after the goal's index don't count, because a member whose build hangs continues applying them. A
 // restart counts, although the counters decrease.
 func (g goal) hasProgressed(before, after *peerv1.ReportResponse) bool {
 	return before == nil ||

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// progressInterval is the time between two log lines about a transfer.
+	// progressInterval is the interval between log lines about a transfer.
 	progressInterval = 10 * time.Second
 	// progressStep is the number of bytes after which the clock is read.
 	progressStep = 64 << 10

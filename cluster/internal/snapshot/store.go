@@ -278,7 +278,7 @@ func (ss *Store) Publish(info *Info) error {
 
 	switch newest := cmp.Or(ss.Latest(), &Info{}); {
 	case info.Streamed:
-		// The ledger doesn't go back, even if the stream covers less.
+		// The ledger is never rolled back, even if the stream is older.
 		info.Covers = max(info.Covers, newest.Covers)
 		if err := ss.keepStream(info.Meta.ID); err != nil {
 			return err
@@ -286,7 +286,7 @@ func (ss *Store) Publish(info *Info) error {
 	case newest.Streamed && newest.Meta.Index > info.Meta.Index:
 		return ErrNewer
 	case newest.Streamed && newest.Meta.Index == info.Meta.Index:
-		// The received snapshot stands for the same entry, and may cover more.
+		// The received snapshot has the same index, and may contain newer state.
 		return nil
 	}
 

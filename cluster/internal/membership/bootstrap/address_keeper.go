@@ -149,7 +149,7 @@ func (k *AddressKeeper) removedError() error {
 
 // register makes the leader check that the configuration contains this replica with its address. It
 // tries the other members in this replica's configuration, one of which may lead. Then it tries the
-// members that answer at the addresses in Options.Join.
+// members that respond at the addresses in Options.Join.
 func (k *AddressKeeper) register(ctx context.Context) error {
 	b := k.bootstrap
 	const isBound = true // the replica has its data, and isn't asking to be added as a new member
@@ -181,7 +181,7 @@ func (k *AddressKeeper) register(ctx context.Context) error {
 	return k.registerAtJoinAddresses(ctx)
 }
 
-// registerAtJoinAddresses registers this replica through the members of its cluster that answer at
+// registerAtJoinAddresses registers this replica through the members of its cluster that respond at
 // the addresses in Options.Join.
 func (k *AddressKeeper) registerAtJoinAddresses(ctx context.Context) error {
 	b := k.bootstrap

@@ -1,7 +1,7 @@
 // Package bootstrap makes a replica a member of a cluster, and keeps its address there current.
 //
 // A new replica probes the addresses that it was given. From the answers it decides to join an
-// existing cluster, to found one, or to wait. That decision is a pure function of the answers.
+// existing cluster, to bootstrap one, or to wait. That decision is a pure function of the answers.
 //
 // A founder first gets a durable promise from each expected replica, and only then writes the first
 // log entry. A replica promises once, so two clusters never form from the same replicas.
@@ -271,9 +271,9 @@ var protoStates = map[datadir.State]peerv1.NodeState{
 	datadir.StateMember:  peerv1.NodeState_NODE_STATE_MEMBER,
 }
 
-// becomeFounder records that this replica founds a cluster, unless that is recorded already. It
+// becomeFounder records that this replica bootstraps a cluster, unless that is recorded already. It
 // returns false if Join or Promise has bound the replica since the bootstrap's step began. The
-// bootstrap is done then: it must not found a second cluster with the id of the first.
+// bootstrap is done then: it must not bootstrap a second cluster with the id of the first.
 func (b *Bootstrapper) becomeFounder() (isFounder bool, err error) {
 	// A Join in progress ends first, because its cluster may have added this replica already.
 	b.bindMu.Lock()
@@ -288,7 +288,8 @@ func (b *Bootstrapper) becomeFounder() (isFounder bool, err error) {
 	return true, nil
 }
 
-// bootstrapAlone bootstraps a cluster of one, unless this replica is bound to another cluster.
+// bootstrapAlone bootstraps a single-replica cluster, unless this replica is bound to another
+// cluster.
 func (b *Bootstrapper) bootstrapAlone() error {
 	if isFounder, err := b.becomeFounder(); err != nil || !isFounder {
 		return err
@@ -356,8 +357,8 @@ func (b *Bootstrapper) bootstrapWith(
 	return "", b.bootstrapRaft(voters)
 }
 
-// Promise binds this replica to a cluster that another replica is founding, and returns once that
-// is durable. It returns consent.ErrMembership with the reason if it refuses.
+// Promise binds this replica to a cluster that another replica is bootstrapping, and returns once
+// that is durable. It returns consent.ErrMembership with the reason if it refuses.
 func (b *Bootstrapper) Promise(p *peerv1.PromiseRequest) error {
 	if err := b.checkPromise(p); err != nil {
 		b.log.Warn("refused to create a cluster with another replica",

@@ -15,7 +15,7 @@ type action struct {
 	wait      string     // wait, for this reason
 }
 
-// next returns the next action of a replica that is new, or has begun to found a cluster.
+// next returns the next action of a replica that is new, or has begun to bootstrap a cluster.
 func (d *discovery) next() (action, error) {
 	self := d.self.GetNodeId()
 	isFounder := d.self.GetFounderId() == self
@@ -106,7 +106,7 @@ func (d *discovery) newCofounders() ([]peerInfo, error) {
 }
 
 // waitForFounder returns the action of a new replica that finds others bound to a cluster already.
-// It waits for that cluster, and founds no second one.
+// It waits for that cluster, and bootstraps no second one.
 func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 	founder := bound[0].GetFounderId()
 	if founder == d.self.GetNodeId() {

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	waitLogInterval = 3 * time.Second // the time between two messages about a wait
+	waitLogInterval = 3 * time.Second // the interval between messages about a wait
 	// waitWarnAfter is when a wait is logged as a warning, because it may need an operator.
 	waitWarnAfter = 30 * time.Second
 )

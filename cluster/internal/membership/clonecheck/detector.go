@@ -9,7 +9,7 @@
 // Each start adds a random number to the data directory, and the replica asks the other members to
 // remember it. Each of them first calls the replica back, which reveals a clone beside its running
 // original. They also remember the highest index that each voter has applied. Data that lacks a
-// remembered start or index is a copy, and is refused for good. The comparison goes on while
+// remembered start or index is a copy, and is refused permanently. The comparison continues while
 // the replica runs, because the member that knows more may be down.
 //
 // Detection never prevents a quorum from electing a leader. Two replicas can vote for each other as
@@ -149,8 +149,8 @@ func (d *Detector) Confirm(ctx context.Context, members []raft.Server) error {
 	self, others := raftconf.Split(members, d.dir.NodeID())
 
 	// Every replica announces its start, because a learner may be a clone too. But only a voter
-	// goes on comparing afterwards: the other members remember nothing of a learner, except perhaps
-	// the data of a removed voter with the same id.
+	// continues comparing afterwards: the other members remember nothing of a learner, except
+	// perhaps the data of a removed voter with the same id.
 	if d.confirmed.Load() && !raftconf.IsVoter(self) {
 		return nil
 	}

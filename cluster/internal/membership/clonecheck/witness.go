@@ -15,7 +15,7 @@ import (
 )
 
 // Witness remembers the start of another member, if the calling process answers at the address
-// that it names. It returns consent.ErrUnknownMember if the caller is a copy of a member that runs,
+// that it names. It returns consent.ErrUnknownMember if the caller is a copy of a running member,
 // or that has another address.
 func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipRequest) error {
 	id := notice.GetNodeId()
@@ -71,7 +71,7 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 	return d.options.Notes.NoteStart(id, string(notice.GetStart()))
 }
 
-// callBack returns the report of the process that answers for a member at an address.
+// callBack returns the report of the process that responds for a member at an address.
 func (d *Detector) callBack(
 	ctx context.Context, peer raftconf.Peer,
 ) (*peerv1.ReportResponse, error) {
@@ -92,7 +92,7 @@ func (d *Detector) callBack(
 	return d.peers.Report(ctx, peer)
 }
 
-// refuseClone returns the refusal of a clone's start, and shows it in the cluster's status.
+// refuseClone returns the refusal of a clone's start, and shows it in the cluster status.
 func (d *Detector) refuseClone(
 	notice *peerv1.ChangeMembershipRequest, originalAddress string,
 ) error {

@@ -43,8 +43,8 @@ type Member struct {
 // at least a millisecond, so that such a member catches up within moments.
 const maxLag = 256
 
-// ReportTimeout is how long a member may take to report. Reports are requested in parallel, so that
-// unreachable members delay the whole collection by this time once.
+// ReportTimeout limits a report request. Requests run in parallel, so it also limits the whole
+// collection.
 const ReportTimeout = 500 * time.Millisecond
 
 // Collect requests the reports of all members in parallel. A member that hasn't heard from
@@ -90,7 +90,7 @@ func certificateProblem(err error) string {
 
 // evaluate sets the term, and the lag and health of each member.
 func (c *Cluster) evaluate(maxSilence time.Duration) {
-	// Members are compared with the leader. Without its report, the highest values take its place.
+	// Members are compared with the leader, or with the highest values if it hasn't reported.
 	var applied uint64
 	for _, m := range c.Members {
 		c.Term = max(c.Term, m.Report.GetTerm())
@@ -171,7 +171,7 @@ func (c *Cluster) FailuresTolerated() int {
 }
 
 // WhyNoSpace returns why no majority of the voters has disk space, or nil if a majority has. A
-// voter that doesn't answer stores nothing, and so is counted as without space. The leader's disk
+// voter that doesn't respond stores nothing, and so is counted as without space. The leader's disk
 // is ignored: each write checks it.
 func (c *Cluster) WhyNoSpace() *string {
 	others := c.Voters(c.Leader)

@@ -29,8 +29,8 @@ func (c *Cluster) CompareStates(of *Member) StateComparison {
 	return result
 }
 
-// otherStates returns the members whose state differs from a member's state, and the index of the
-// newest entry after which it has found a difference.
+// otherStates returns the members whose state differs from than's, and the highest index at which a
+// difference was found.
 func (c *Cluster) otherStates(than *Member) (differing []Member, index uint64) {
 	for _, m := range c.Members {
 		if m.Report.GetVersion() != than.Report.GetVersion() {
@@ -45,8 +45,8 @@ func (c *Cluster) otherStates(than *Member) (differing []Member, index uint64) {
 	return differing, index
 }
 
-// newestCompared returns the index of the newest entry after which otherStates compares a member's
-// state with the state of another member, or 0 if it compares nothing.
+// newestCompared returns the highest index at which a member's checksum can be compared with
+// another member's, or 0.
 func (c *Cluster) newestCompared(than *Member) (index uint64) {
 	for _, m := range c.Members {
 		if m.ID != than.ID && m.Report.GetVersion() == than.Report.GetVersion() {

@@ -40,7 +40,7 @@ type Notes struct {
 	mu       sync.Mutex
 	reported map[string]memberFacts
 	stopped  map[string]*peerv1.StoppedMember  // a note is replaced, never changed
-	reports  map[string]*peerv1.ReportResponse // each member's last report since the start
+	reports  map[string]*peerv1.ReportResponse // each member's last report since startup
 	applied  map[string]uint64                 // the highest index in each member's reports
 
 	loss   atomic.Pointer[error] // the lossError of stopped; nil for none
@@ -177,7 +177,7 @@ func (n *Notes) NoteStart(id, start string) error {
 	return nil
 }
 
-// LastReport returns the last report of another member since the start, or nil.
+// LastReport returns the last report of another member since startup, or nil.
 func (n *Notes) LastReport(id string) *peerv1.ReportResponse {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -38,8 +38,8 @@ func DescribeStop(s *consentv1.MemberStop) string {
 	return text
 }
 
-// NeedsReplacement reports whether a member has stopped for good: it can only return with an empty
-// data directory. The last of its commands removes it.
+// NeedsReplacement reports whether a member has stopped permanently: it can only return with an
+// empty data directory. The last of its commands removes it.
 func NeedsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()) > 0 }
 
 // IsLoss reports whether a member has stopped with writes that the cluster has lost and hasn't got

@@ -107,8 +107,8 @@ func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64)
 }
 
 // CheckLastCopy returns datadir.ErrUnusable or membership.ErrRemoved if this replica has stopped
-// for good. It rebuilds the error from the text of datadir.LastCopyFile, with commands that fit the
-// current options.
+// permanently. It rebuilds the error from the text of datadir.LastCopyFile, with commands that fit
+// the current options.
 //
 // That file marks a data directory that may have the last copy of acknowledged writes, or that is
 // itself a copy. A start has to refuse the directory: the newest entry may not be known as applied

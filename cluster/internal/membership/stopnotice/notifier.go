@@ -74,7 +74,7 @@ func New(o Options) *Notifier { return &Notifier{options: o, dir: o.Dir, notes: 
 const noticeTimeout = 300 * time.Millisecond
 
 // lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
-// are lost. The cluster goes on answering ALLOW without that notice, so it is worth a wait.
+// are lost. The cluster continues answering ALLOW without that notice, so it is worth a wait.
 const lossNoticeTimeout = 5 * time.Second
 
 // Announce tells the other members why this replica stops, within noticeTimeout or
