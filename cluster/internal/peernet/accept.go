@@ -81,8 +81,11 @@ func (m *Mux) receive(raw net.Conn) {
 	}
 
 	if err := m.admit(conn, raw, received.kind, deadline); err != nil {
-		m.warnings.Warn(raw.RemoteAddr(), "replica's connection ended during the handshake",
-			"replica", received.from, "error", err)
+		// Peers keep connecting while this replica shuts down, which is normal.
+		if !errors.Is(err, net.ErrClosed) {
+			m.warnings.Warn(raw.RemoteAddr(), "replica's connection ended during the handshake",
+				"replica", received.from, "error", err)
+		}
 		_ = m.drop(raw)
 	}
 }
@@ -129,9 +132,10 @@ func (m *Mux) admit(conn, raw net.Conn, kind byte, deadline time.Time) error {
 	case listener.conns <- &muxConn{Conn: conn, mux: m, raw: raw}:
 		return nil
 	case <-listener.ctx.Done():
+		return net.ErrClosed
 	case <-time.After(time.Until(deadline)):
+		return errors.New("this replica isn't accepting connections of this type")
 	}
-	return errors.New("this replica isn't accepting connections of this type")
 }
 
 // checkPreface returns nil for a preface that is addressed to this replica, or why it is refused.

@@ -334,6 +334,26 @@ func TestMuxWithoutCluster(t *testing.T) {
 	}
 }
 
+// A stopping replica closes its listeners before its mux, and peers reconnect in between.
+func TestConnectionDuringShutdownLogsNoWarning(t *testing.T) {
+	book := &logtest.Recorder{}
+	a, b := openMuxAs(t, "a", Options{}), openMuxAs(t, "b", Options{Logger: book.Logger()})
+	if err := b.PeerListener().Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	conn, err := a.DialPeer(t.Context(), "b", b.Address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := conn.Read(make([]byte, 1)); err == nil {
+		t.Error("Read succeeded, want a closed connection")
+	}
+	if lines := book.Warnings(); len(lines) > 0 {
+		t.Errorf("logged %q, want no warning", lines)
+	}
+}
+
 // TestMuxInvalidInput sends invalid data, while a valid replica still connects.
 func TestMuxInvalidInput(t *testing.T) {
 	t.Parallel()
