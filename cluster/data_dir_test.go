@@ -272,7 +272,7 @@ func TestLogLostAfterPowerLoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.FS = after
-	wantLostLog(t, o, "log is gone")
+	wantLostLog(t, o, "log is missing")
 }
 
 // The log was replaced by an older copy, or a part of it is lost.
@@ -284,7 +284,7 @@ func TestOlderLog(t *testing.T) {
 	}{
 		{"no term", func(s *raftlog.Store) error {
 			return s.Set(raftlog.CurrentTermKey, nil)
-		}, "log is gone"},
+		}, "log is missing"},
 		{"a term before the last entry's", func(s *raftlog.Store) error {
 			return putTerm(s, 1)
 		}, "has term 1"},

@@ -168,7 +168,7 @@ func TestStalenessBoundWithoutAVoter(t *testing.T) {
 			c.start(id)
 			c.waitReady("n1", "n3")
 		}
-		set(19*time.Second, "n2 doesn't answer")
+		set(19*time.Second, "n2 is unreachable")
 		set(30*time.Second, "")
 	})
 }

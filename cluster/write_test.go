@@ -102,7 +102,8 @@ func TestPoliciesHaveAReserveOfNames(t *testing.T) {
 				wantWarning(t, leader)
 			}
 		}
-		wantWarning(t, follower, leader.dir.NodeID(), "tenant shop has 32768 names", "shop-web")
+		wantWarning(t, follower, leader.dir.NodeID(), "tenant shop has 32768 permission",
+			"shop-web")
 		if err := errors.Join(write(consent.Withdrawn, "ben", "campaign-0-0"),
 			write(consent.Withdrawn, "ben", "campaign-0-0", "new")); err != nil {
 			t.Fatal(err)

@@ -77,7 +77,7 @@ func TestNextAction(t *testing.T) {
 			"set --join to addresses of one cluster"},
 		{"some that have promised", b,
 			[]peerInfo{peer("a", isJoining, 3, "C", "a"), peer("c", isJoining, 3, "C", "a")},
-			"wait waiting for the cluster that a is founding"},
+			"wait waiting for the cluster that a is bootstrapping"},
 		{"some that wait for what it was", b, []peerInfo{peer("c", isJoining, 3, "C", "b")},
 			"before its data directory was emptied"},
 
