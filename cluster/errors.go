@@ -4,7 +4,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/election"
-	"github.com/consentd/consentd/cluster/internal/keyfile"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
 	"github.com/consentd/consentd/cluster/internal/peernet"
@@ -16,12 +15,12 @@ var (
 	ErrDataDir = datadir.ErrUnusable
 	// ErrPseudonymKey is returned when the key file is missing, unreadable, or belongs to another
 	// cluster. The message contains advice.
-	ErrPseudonymKey = keyfile.ErrUnusable
+	ErrPseudonymKey = datadir.ErrKeyUnusable
 	// ErrNotLeading is the cause of failed writes and freshness proofs while this replica doesn't
 	// lead the cluster.
 	ErrNotLeading = election.ErrNotLeading
 	// ErrClock is the cause of failed writes while this machine's clock is certainly wrong. Writes
-	// go on once the clock is corrected.
+	// resume once the clock is corrected.
 	ErrClock = clock.ErrWrong
 	// ErrPlaintext is returned for connections to other machines without TLS, unless plaintext is
 	// allowed explicitly.
@@ -33,6 +32,6 @@ var (
 	// is older than the last release. The message contains advice.
 	ErrOutdatedPeer = bootstrap.ErrOutdatedPeer
 	// ErrRemoved is the fatal error of a replica that was removed from its cluster, or that the
-	// cluster was founded without.
+	// cluster was bootstrapped without.
 	ErrRemoved = membership.ErrRemoved
 )

@@ -15,13 +15,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// errStopped answers the entries after an entry that couldn't be applied. Applying them would make
-// this replica differ from the other replicas.
+// errStopped is returned for all entries after one that couldn't be applied. Applying them would
+// make this replica diverge.
 var errStopped = errors.New("this replica has stopped applying the log")
 
 // errRestoring refuses a snapshot while a backup is being restored through the log: after a crash,
 // the restore is replayed from there.
-var errRestoring = errors.New("a backup is being restored: take the snapshot after it")
+var errRestoring = errors.New("a backup is being restored: take the snapshot when the restore " +
+	"has finished")
 
 // fsm applies the log to the store. Raft calls it from one goroutine.
 type fsm struct {
@@ -50,8 +51,8 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	}
 	f.progress.NoteCommitted(entry.Index)
 
-	// A change of the membership has no commands. But a read index may name it, so the store's
-	// applied index has to reach it.
+	// A membership change has no commands, but it can be a read index, so the store's applied index
+	// must advance past it.
 	if entry.Type != raft.LogCommand {
 		f.store.Advance(entry.Index)
 		return nil
@@ -93,7 +94,7 @@ func (f *fsm) noteSlow(index uint64) (applied func()) {
 	}
 }
 
-// halt stops applying entries for good. The log isn't truncated any more.
+// halt permanently stops applying entries and truncating the log.
 func (f *fsm) halt(err error) error {
 	f.stopped = true
 	f.failStop.Report(err)
@@ -118,7 +119,7 @@ func (f *fsm) Restore(stream io.ReadCloser) error {
 	err := snapshot.Restore(f.store, stream)
 	switch {
 	case errors.Is(err, context.Canceled):
-		// A shutdown is no failure. The next start installs the snapshot.
+		// A shutdown isn't a failure. The next start installs the snapshot.
 		f.stopped = true
 		return err
 	case err != nil:

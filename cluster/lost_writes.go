@@ -7,7 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -17,12 +17,11 @@ import (
 // Any of these writes may be a withdrawal, so from then on every ALLOW may be wrong. The cluster
 // answers no check until an operator has restored the writes, or has given them up.
 //
-// The knowledge is the note about the stopped member: see package membernotes. It outlives
-// force-new.
+// The loss is recorded in the note about the stopped member, which survives force-new: see package
+// membernotes.
 //
-// A replica with such a note returns views with a bound of zero, which are never fresh. So each
-// decision fails as it does on stale data. The proofs of freshness and the readiness go on, because
-// opt-outs, backups and the repair need them.
+// A replica with such a note returns views with a bound of zero, so every check fails as stale.
+// Freshness proofs and readiness are unaffected, because opt-outs, backups and recovery need them.
 
 // LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
 // returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh. It
@@ -32,9 +31,9 @@ func (n *Node) LostWrites() error { return n.notes.Loss() }
 // repairNoticeTimeout limits how long the response to a repair waits for the other members.
 const repairNoticeTimeout = 3 * time.Second
 
-// waitRepairKnown returns once no member that answers reports the writes of a member as lost.
-// Otherwise the operator's next check might advise a second restore, which would drop the consents
-// that were given since the first restore.
+// waitRepairKnown waits until no reachable member reports the writes of id as lost. Otherwise the
+// operator's next check might advise a second restore, which would drop the consents given since
+// the first.
 func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 	// The wait ends in time for the caller's deadline, and is limited even if that is far away.
 	ctx, cancelMargin := freshness.WithReplyMargin(ctx, repairNoticeTimeout)
@@ -44,8 +43,8 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 
 	reportsLoss := func(m health.Member) bool {
 		return slices.ContainsFunc(m.Report.GetStopped(), func(note *peerv1.StoppedMember) bool {
-			// The losses of other members aren't ended by this repair.
-			return note.GetNodeId() == id && membernotes.IsLoss(note.GetStop())
+			// This repair doesn't resolve the losses of other members.
+			return note.GetNodeId() == id && peerstate.IsLoss(note.GetStop())
 		})
 	}
 	for slices.ContainsFunc(n.clusterHealth(ctx).Members, reportsLoss) {

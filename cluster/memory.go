@@ -7,16 +7,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/memgate"
-	"github.com/consentd/consentd/cluster/internal/outcome"
-	"github.com/consentd/consentd/cluster/internal/warning"
+	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/internal/memlimit"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 
-// memoryInterval is the time between two measurements of this replica's memory.
+// memoryInterval is the interval between measurements of this replica's memory.
 const memoryInterval = 500 * time.Millisecond
 
 // The topics of the warnings about memory. The alert ConsentdWarning skips topics that begin with
@@ -34,7 +34,7 @@ type memoryWatch struct {
 	self     string
 	measure  func() (used, limit int64) // Options.Memory; may be nil
 	store    *store.Store
-	warnings *warning.Set
+	warnings *health.Warnings
 	log      *slog.Logger
 
 	gate     memgate.Gate
@@ -42,15 +42,15 @@ type memoryWatch struct {
 
 	// The following fields are for metrics.
 	isRejecting atomic.Bool  // this replica leads, and rejects writes that add data
-	noRestore   atomic.Bool  // this replica's records don't fit twice
+	noRestore   atomic.Bool  // a second copy of the records wouldn't fit into memory
 	reserve     atomic.Int64 // this replica's reserve in bytes; 0 without a known limit
 
-	forecast memgate.Forecast // only check uses it
+	forecast memgate.Forecast // used only by check
 }
 
-// admit returns nil if the members have memory for a write. release is nil, or has to be called
-// once the write is applied or dropped. Other commands are always admitted, with write nil: they
-// add next to nothing, an operator needs them, and a restore has a check of its own.
+// admit returns nil if the members have memory for a write. If release isn't nil, it must be called
+// once the write is applied or dropped. Other commands pass a nil write, and are always admitted:
+// they are tiny, operators need them, and a restore is checked separately.
 func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err error) {
 	if write == nil {
 		return nil, nil
@@ -61,7 +61,7 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 		OnlyBlocking: mayUseReserve(write),
 	}, w.records())
 	if errors.Is(err, memgate.ErrBusy) {
-		return nil, outcome.NotWritten(err) // makes Commit retry, also on a replica that forwards
+		return nil, proposal.NotWritten(err) // makes Commit retry, also on a replica that forwards
 	}
 	return release, err
 }
@@ -71,7 +71,7 @@ func (w *memoryWatch) records() memgate.Records {
 	return memgate.Records{Bytes: bytes, At: at}
 }
 
-// usageOf returns the memory in another member's report.
+// usageOf extracts the memory usage from a member's report.
 func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 	return memgate.Usage{
 		Applied: report.GetApplied(),
@@ -80,8 +80,8 @@ func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 	}
 }
 
-// usage returns this replica's memory. A measurement reads a dozen files of the kernel, so the last
-// one is reused until an entry is applied, or until check measures again.
+// usage returns this replica's memory usage. Measuring reads a dozen kernel files, so the result is
+// cached until an entry is applied or check runs.
 func (w *memoryWatch) usage() memgate.Usage {
 	if last := w.measured.Load(); last != nil && last.Applied == w.store.Applied() {
 		return *last
@@ -114,7 +114,7 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	records := w.records()
 	full, exhausted := w.gate.Update(voters, records)
 
-	// During a restore, the usage includes the second copy that the forecast is about.
+	// During a restore, the usage already includes the second copy, so skip the forecast.
 	if _, isRestoring := w.store.RestoreProgress(); !isRestoring {
 		w.forecast.Update(own, records.Bytes)
 	}
@@ -134,7 +134,7 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	w.show(slog.LevelError, topicMemoryExhausted, exhausted)
 }
 
-// show keeps a warning in the cluster's status current, and logs its start and its end. An empty
+// show keeps a warning in the cluster status current, and logs its start and its end. An empty
 // text ends it.
 func (w *memoryWatch) show(level slog.Level, topic, text string) {
 	if text == "" {

@@ -16,7 +16,7 @@ type Peer = struct {
 	Address string // the host:port of its peer port
 }
 
-// Peers calls the other replicas, for everything but Raft itself. The package server implements it
+// Peers calls the other replicas, foreverything but Raft itself. The package server implements it
 // over gRPC, on connections of Options.Wire. On the other side the methods of Node with the same
 // names answer. A refusal is returned as an error with the remote message.
 type Peers interface {
@@ -43,7 +43,7 @@ type Peers interface {
 type Discovery interface {
 	// Introduce asks a replica who it is, and which cluster it belongs to.
 	Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error)
-	// Promise asks a new replica to bind itself to the cluster that is being founded.
+	// Promise asks a new replica to bind itself to the cluster that is being bootstrapped.
 	Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error
 	// Enrol asks a member to add this replica to its cluster.
 	Enrol(
@@ -55,7 +55,7 @@ type Discovery interface {
 type noPeers struct{}
 
 func unreached(id string) error {
-	return fmt.Errorf("%w: %s, for this replica knows no others", consent.ErrUnreached, id)
+	return fmt.Errorf("%w: %s (this replica has no peers configured)", consent.ErrUnreached, id)
 }
 
 func (noPeers) Term(_ context.Context, of Peer) (uint64, error) { return 0, unreached(of.ID) }

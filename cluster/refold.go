@@ -5,23 +5,22 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/followers"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 )
 
 const (
-	refoldInterval    = 5 * time.Second  // the time between two attempts
-	refoldLogInterval = 10 * time.Second // the time between two log lines about the progress
+	refoldInterval    = 5 * time.Second  // the interval between attempts
+	refoldLogInterval = 10 * time.Second // the interval between log lines about the progress
 
 	// refoldWarning is the topic of the progress in Node.warnings.
 	refoldWarning = "upgrade of records"
 )
 
-// refold rebuilds the records that older rules folded. It does nothing until every member knows the
-// newest rules, because an older member couldn't apply the command. Only the leader does this. An
-// error ends it. The next call, or the next leader, goes on with the records that are left.
+// refold rebuilds the records that were folded under older rules. It runs only on the leader, and
+// only once every member supports the newest rules. After an error, the next call or the next
+// leader continues with the remaining records.
 func (n *Node) refold(ctx context.Context) {
 	// The count reads all records, so it is skipped once the store knows that none is left.
 	if !n.leads() || !n.store.MayNeedRefold() || n.rules.Allow(consent.NewestRules) != nil {
@@ -40,6 +39,7 @@ func (n *Node) refold(ctx context.Context) {
 
 	switch err := run.commitAll(ctx); {
 	case err == nil:
+		// This message must not change: operators and upgrade scripts wait for it.
 		n.log.Info("upgraded records of an older version",
 			"subjects", run.done, "took", time.Since(run.began).Round(time.Millisecond))
 	case ctx.Err() == nil:
@@ -58,7 +58,7 @@ type refoldRun struct {
 // commitAll commits one command at a time, so that a withdrawal waits for at most one of them.
 func (r *refoldRun) commitAll(ctx context.Context) error {
 	n := r.node
-	throttle := followers.NewThrottle(followerLogs{n})
+	throttle := newLagThrottle(followerLogs{n})
 
 	var after *store.Key
 	var previous uint64 // the log index of the previous command
@@ -93,13 +93,13 @@ func (r *refoldRun) commitAll(ctx context.Context) error {
 	return nil
 }
 
-// report shows the progress in the cluster's status, and now and then in the log.
+// report shows the progress in the cluster status, and logs it periodically.
 func (r *refoldRun) report() {
-	// A write folds the record of its id too, so done may stay below total.
+	// Writes also refold their records, so done may stay below total.
 	done := min(r.done, r.total)
 	percent := 100 * done / r.total
 	r.node.warnings.Show(refoldWarning, fmt.Sprintf(
-		"is upgrading %d records of an older version (%d %%): wait for the end before the next "+
+		"is upgrading %d records of an older version (%d %%): let it finish before the next "+
 			"upgrade", r.total, percent))
 
 	if time.Since(r.loggedAt) < refoldLogInterval {
@@ -107,7 +107,7 @@ func (r *refoldRun) report() {
 	}
 	facts := []any{"done", done, "records", r.total, "percent", percent}
 
-	// One command says too little about the rate.
+	// One command isn't enough to estimate the remaining time.
 	if isFirst := r.loggedAt.IsZero(); !isFirst {
 		left := float64(time.Since(r.began)) * float64(r.total-done) / float64(done)
 		facts = append(facts, "left", time.Duration(left).Round(time.Second))
@@ -116,7 +116,7 @@ func (r *refoldRun) report() {
 	r.loggedAt = time.Now()
 }
 
-// followerLogs implements followers.Cluster with the reports of the other members.
+// followerLogs implements followerSet with the reports of the other members.
 type followerLogs struct{ node *Node }
 
 func (f followerLogs) Followers() (others []Peer) {

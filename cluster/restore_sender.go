@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/cluster/internal/barrier"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -22,10 +22,10 @@ const (
 	// restoreChunk is the size of the log entries that carry a backup: well below the maximum of an
 	// entry, and large enough that the cost per entry doesn't matter.
 	restoreChunk = 512 << 10
-	// restoreWindow is the number of committed pieces that a member may have yet to apply. Its
-	// checks lag by the time that it needs for them.
+	// restoreWindow is how many committed pieces a member may have left to apply. It bounds how far
+	// that member's checks lag.
 	restoreWindow = 4
-	// restoreKeepAlive is how often the sender of a restore confirms it while there is no data.
+	// restoreKeepAlive is the interval of keep-alive entries while the sender has no data to send.
 	restoreKeepAlive = time.Second
 	// restoreStepTimeout limits one step. It is longer than an election.
 	restoreStepTimeout = 30 * time.Second
@@ -37,7 +37,7 @@ type restoreSender struct {
 	node    *Node
 	rules   consent.Rules        // the rules by which the restore is applied
 	command store.RestoreCommand // the template of the next command
-	members *barrier.Barrier
+	members *restore.Barrier
 
 	report store.RestoreReport // set once the new state is built
 }
@@ -50,7 +50,7 @@ func newRestoreSender(
 		node:    n,
 		rules:   rules,
 		command: command,
-		members: barrier.New(ctx, restoreMembers{n}),
+		members: restore.NewBarrier(ctx, restoreMembers{n}),
 	}
 }
 
@@ -94,7 +94,7 @@ func (s *restoreSender) sendPieces(ctx context.Context, stream io.Reader) error 
 
 // readPiece returns the next piece of a stream, or an empty piece at its end.
 func readPiece(stream io.Reader) ([]byte, error) {
-	piece := make([]byte, restoreChunk) // Raft keeps each piece, so none is used again
+	piece := make([]byte, restoreChunk) // Raft retains the buffer, so it can't be reused
 	n, err := io.ReadFull(stream, piece)
 
 	// The error for a truncated backup wraps io.ErrUnexpectedEOF too.
@@ -125,7 +125,7 @@ func (s *restoreSender) finish(ctx context.Context) (consent.Revision, error) {
 // prepareFinish waits for the members, and sets s.report. index is the entry that completes the
 // stream.
 func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err error) {
-	build := barrier.Build{Epoch: s.command.Epoch, Index: index}
+	build := restore.Build{Epoch: s.command.Epoch, Index: index}
 	if _, err := s.waitBuilt(ctx, build); err != nil {
 		return err
 	}
@@ -145,16 +145,16 @@ func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err er
 // waitBuilt returns once the members have built the new state, and returns the members that are
 // down or stalled instead. It returns an error if the restore can't end without one of them.
 func (s *restoreSender) waitBuilt(
-	ctx context.Context, build barrier.Build,
-) ([]barrier.Straggler, error) {
+	ctx context.Context, build restore.Build,
+) ([]restore.Straggler, error) {
 	stragglers, err := s.members.WaitBuilt(ctx, build)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, member := range stragglers {
-		// All opt-outs would wait for the leader, and the report needs this replica's state. A
-		// leader that is down has a successor, or else the last step fails.
+		// A stalled leader would block all opt-outs, and the report needs this replica's state. A
+		// leader that is down will be replaced, or else the last step fails.
 		isEssential := member.ID == s.node.dir.NodeID() || member.Leads && !member.IsDown
 		if isEssential {
 			return nil, apierrors.WithText(consent.ErrNotWritten, fmt.Sprintf("the restore was "+
@@ -185,7 +185,7 @@ func (s *restoreSender) keepAlive(ctx context.Context, wait func(context.Context
 		case <-due:
 			if _, err := s.step(ctx, store.RestorePiece, nil); err != nil {
 				cancel()
-				<-done // its error is only the cancellation
+				<-done // waitErr only reports the cancellation
 				return err
 			}
 		}
@@ -214,7 +214,7 @@ func (s *restoreSender) step(
 	return result.Revision, err
 }
 
-// restoreMembers implements barrier.Cluster.
+// restoreMembers implements restore.Cluster.
 type restoreMembers struct{ node *Node }
 
 func (m restoreMembers) Servers() []raft.Server { return m.node.servers() }

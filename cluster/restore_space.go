@@ -7,35 +7,35 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
-	"github.com/consentd/consentd/cluster/internal/fit"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
+	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
 
 const (
-	// fitReportTimeout is how long a member may take to report its resources. It is longer than
-	// health.ReportTimeout, because a busy member is the most likely to lack some.
+	// fitReportTimeout is how long a member may take to report its resources. It exceeds
+	// health.ReportTimeout, because a busy member is the most likely to be short of them.
 	fitReportTimeout = 2 * time.Second
-	// reclaimInterval is the time after which a replica looks whether a restore has ended.
+	// reclaimInterval is how often a replica checks whether a restore has ended.
 	reclaimInterval = 500 * time.Millisecond
 )
 
-// admitRestore returns consent.ErrStorageFull unless a restore fits every member that answers.
+// admitRestore returns consent.ErrStorageFull unless a restore fits every member that responds.
 // stored is the size of the upload on this replica's disk.
 //
-// A member that doesn't answer is only named in the log. Rejecting the restore would let one dead
+// A member that doesn't respond is only named in the log. Rejecting the restore would let one dead
 // machine block a disaster recovery. Trade-off: that member may run out of memory when it returns.
-func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int64) error {
-	unchecked, err := n.checkFit(ctx, restore, stored)
+func (n *Node) admitRestore(ctx context.Context, size restore.Size, stored int64) error {
+	unchecked, err := n.checkFit(ctx, size, stored)
 	if err != nil {
 		// A migration or an aborted restore may have just freed its space. The members measure
 		// their disks at intervals.
 		if err := pause.For(ctx, 2*diskwatch.CheckInterval); err != nil {
 			return err
 		}
-		unchecked, err = n.checkFit(ctx, restore, stored)
+		unchecked, err = n.checkFit(ctx, size, stored)
 	}
 	if err != nil {
 		return err
@@ -43,14 +43,15 @@ func (n *Node) admitRestore(ctx context.Context, restore fit.Restore, stored int
 
 	for _, id := range unchecked {
 		n.log.Warn("restoring without checking the memory and disk of a member", "member", id,
-			"hint", "it doesn't answer: give it as much as the other replicas before it starts")
+			"hint", "it is unreachable: before starting it, give it as much memory and disk as "+
+				"the others")
 	}
 	return nil
 }
 
 // checkFit is one attempt of admitRestore. It also returns the members that haven't answered.
 func (n *Node) checkFit(
-	ctx context.Context, restore fit.Restore, stored int64,
+	ctx context.Context, size restore.Size, stored int64,
 ) (unchecked []string, err error) {
 	servers := n.servers()
 	reports := n.reportsOf(ctx, servers, fitReportTimeout)
@@ -58,7 +59,7 @@ func (n *Node) checkFit(
 		return nil, err
 	}
 
-	var members []fit.Member
+	var members []restore.Resources
 	for i, report := range reports {
 		id := string(servers[i].ID)
 		if report == nil {
@@ -73,12 +74,12 @@ func (n *Node) checkFit(
 		members = append(members, member)
 	}
 
-	return unchecked, fit.Check(restore, members)
+	return unchecked, restore.CheckCapacity(size, members)
 }
 
 // resourcesOf returns the memory and the disk space in a member's report.
-func resourcesOf(id string, report *peerv1.ReportResponse) fit.Member {
-	return fit.Member{
+func resourcesOf(id string, report *peerv1.ReportResponse) restore.Resources {
+	return restore.Resources{
 		ID:          id,
 		MemoryUsed:  report.GetMemoryBytes(),
 		MemoryLimit: report.GetMemoryLimitBytes(),
@@ -88,7 +89,7 @@ func resourcesOf(id string, report *peerv1.ReportResponse) fit.Member {
 	}
 }
 
-// reportsOf returns the report of each server, or nil for a server that doesn't answer in time.
+// reportsOf returns the report of each server, or nil for a server that doesn't respond in time.
 func (n *Node) reportsOf(
 	ctx context.Context, servers []raft.Server, timeout time.Duration,
 ) []*peerv1.ReportResponse {
@@ -148,7 +149,7 @@ func (r *logReclaimer) reclaim(ctx context.Context, before uint64) error {
 	return nil
 }
 
-// storedByAll returns the index up to which every member has the log, or 0 if one doesn't answer.
+// storedByAll returns the index up to which every member has the log, or 0 if one doesn't respond.
 func (r *logReclaimer) storedByAll(ctx context.Context) uint64 {
 	stored := uint64(math.MaxUint64)
 	for _, report := range r.node.reportsOf(ctx, r.node.servers(), fitReportTimeout) {

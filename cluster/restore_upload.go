@@ -11,23 +11,22 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/backups"
 	"github.com/consentd/consentd/cluster/internal/datadir"
-	"github.com/consentd/consentd/cluster/internal/fit"
-	"github.com/consentd/consentd/cluster/internal/readonce"
+	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/store"
 )
 
 // storedBackup is a verified backup that waits on this replica's disk for its restore.
 type storedBackup struct {
-	file *readonce.File // compressed
+	file *restore.Spool // compressed
 	info *BackupInfo
-	size fit.Restore
+	size restore.Size
 	// sum is the SHA-256 of the stream that was verified. The members compare it with the pieces,
 	// because the disk may return other data.
 	sum [sha256.Size]byte
 }
 
-// discard removes what is left of the file. After an error, the next start does.
+// discard removes the rest of the file. If that fails, the next start removes it.
 func (b *storedBackup) discard() { _ = b.file.Close() }
 
 // prepareBackup stores and verifies an upload, and checks that it fits every member. It migrates a
@@ -43,9 +42,9 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 		return nil, err
 	}
 
-	// This check spares the upload if the restore can't fit, whatever the backup contains. A ledger
-	// is compressed less than a backup.
-	least := fit.Restore{Stream: announced, IsLowerBound: true}
+	// Fail before the upload if even a lower bound doesn't fit. A ledger is larger than its
+	// compressed backup.
+	least := restore.Size{Stream: announced, IsLowerBound: true}
 	if isCompressed {
 		least.Ledger = announced
 	}
@@ -101,7 +100,7 @@ func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
 func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
 	name := fmt.Sprintf("backup-%016x", randomEpoch())
 	prefix := n.dir.FS().PathJoin(n.dir.Join(datadir.SnapshotsDir), name)
-	backup := &storedBackup{file: readonce.New(n.dir.FS(), prefix)}
+	backup := &storedBackup{file: restore.NewSpool(n.dir.FS(), prefix)}
 	defer func() {
 		if err != nil {
 			backup.discard()
@@ -134,7 +133,7 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 	}
 
 	sum := sha256.New()
-	var meter fit.Meter
+	var meter restore.Meter
 	info, err := reader.Verify(io.MultiWriter(sum, &meter, &n.restoreActivity), n.pacer)
 	if err != nil {
 		return err
@@ -142,7 +141,7 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 
 	backup.info = backupInfoOf(info)
 	backup.sum = [sha256.Size]byte(sum.Sum(nil))
-	backup.size = fit.Restore{
+	backup.size = restore.Size{
 		Stream: meter.Stream(), Records: info.Contents.RecordBytes, Ledger: meter.Ledger(),
 	}
 	return nil
@@ -155,7 +154,8 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	scratch := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
 	defer func() { _ = n.dir.FS().RemoveAll(scratch) }()
 
-	// Between its input and its output, only the store's disk access shows the progress.
+	// While the migration is neither reading input nor writing output, only disk I/O shows
+	// progress.
 	options := n.storeOptions(scratch)
 	options.FS = activeFS{options.FS, &n.restoreActivity}
 
@@ -165,13 +165,13 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 		// The header is copied as it is read.
 		in := UncompressBackup(n.whileSpace(ctx, old.file))
 		if err := backups.SkipHeader(io.TeeReader(in, pipe)); err != nil {
-			_ = pipe.CloseWithError(err) // it never fails
+			_ = pipe.CloseWithError(err) // always returns nil
 			return
 		}
 		_ = pipe.CloseWithError(store.MigrateStream(options, in, pipe))
 	})
 	defer migrating.Wait()
-	defer migrated.Close() //nolint:errcheck // it never fails, and ends the writing
+	defer migrated.Close() //nolint:errcheck // always returns nil; unblocks the writer
 
 	return n.storeBackup(n.whileSpace(ctx, migrated), false)
 }

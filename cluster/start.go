@@ -13,20 +13,20 @@ import (
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/failstop"
-	"github.com/consentd/consentd/cluster/internal/freshness/readindex"
+	"github.com/consentd/consentd/cluster/internal/idvariants"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
-	"github.com/consentd/consentd/cluster/internal/membership/copies"
+	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/membership/stopnotice"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/cluster/internal/raftlogger"
+	"github.com/consentd/consentd/cluster/internal/readindex"
 	"github.com/consentd/consentd/cluster/internal/recovery"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
-	"github.com/consentd/consentd/cluster/internal/spellings"
 	"github.com/consentd/consentd/internal/durable"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/pacer"
@@ -45,10 +45,11 @@ func New(o Options) (*Node, error) {
 	o = o.withDefaults()
 
 	n := &Node{
-		options: o,
-		log:     o.Logger,
-		peers:   o.Peers,
-		pacer:   pacer.New(),
+		options:    o,
+		log:        o.Logger,
+		peers:      o.Peers,
+		raftLogger: raftlogger.New(o.Logger, errRestoring),
+		pacer:      pacer.New(),
 	}
 	n.lastMembers.Store(new([]raft.Server))
 	n.freshness = readindex.NewLoop(components{n}, o.Logger)
@@ -80,7 +81,7 @@ func (n *Node) openDir() (err error) {
 	}
 	n.onClose(n.dir.Close)
 
-	n.notes = membernotes.Open(n.dir, o.Logger)
+	n.notes = peerstate.Open(n.dir, o.Logger)
 	n.hold = membership.OpenUpgradeHold(n.dir, o.tuning.rules.Newest, o.HoldUpgrade)
 	n.stops = stopnotice.New(stopnotice.Options{
 		Dir: n.dir, Notes: n.notes, Peers: n.peers, Mux: o.Wire, Logger: n.log, Now: o.Now,
@@ -118,7 +119,7 @@ func (n *Node) openDir() (err error) {
 // attachToDir creates the components that need the data directory and the key, but no database.
 func (n *Node) attachToDir() {
 	o := n.options
-	n.copies = copies.NewDetector(copies.Options{
+	n.copies = clonecheck.NewDetector(clonecheck.Options{
 		Replica: components{n}, Peers: n.peers, Mux: o.Wire, Dir: n.dir, Notes: n.notes,
 		Warnings: &n.warnings, Logger: n.log, Address: n.address(), Instance: n.instance[:],
 	})
@@ -139,9 +140,9 @@ func (n *Node) warnOfSlowEntry() {
 		return
 	}
 
-	n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed "+
-		"while it applied %s. It is applied again now. If that repeats, start this replica "+
-		"with more memory", entry))
+	n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed while "+
+		"applying %s. Retrying the entry. If this happens again, start this replica with more "+
+		"memory", entry))
 	_ = n.dir.Remove(slowEntryFile) // the next start would only repeat the warning
 }
 
@@ -160,7 +161,7 @@ func (n *Node) Start(ctx context.Context) error {
 
 func (n *Node) start(ctx context.Context) error {
 	if err := n.openState(ctx); err != nil {
-		return cmp.Or(ctx.Err(), err) // an interrupted start says nothing about the data
+		return cmp.Or(ctx.Err(), err) // don't report a canceled start as corruption
 	}
 
 	if err := n.bootstrap.Run(ctx); err != nil {
@@ -176,8 +177,8 @@ func (n *Node) start(ctx context.Context) error {
 	// Without a peer port, a member of a larger cluster would run cut off from the other members.
 	if members := len(*n.lastMembers.Load()); members > 1 && n.options.isolated() {
 		return fmt.Errorf("%w: %s belongs to a cluster of %d replicas, which need to reach it: "+
-			"start it with --raft-listen. If the others are lost for good, run 'consentd cluster "+
-			"force-new %s' to create a new cluster from it", ErrForming, n.dir.NodeID(),
+			"start it with --raft-listen. If the others are permanently lost, run 'consentd "+
+			"cluster force-new %s' to create a new cluster from it", ErrForming, n.dir.NodeID(),
 			members, n.offlineFlags())
 	}
 
@@ -208,7 +209,7 @@ func (n *Node) openState(ctx context.Context) error {
 	// The first leader sets the check value at the start of its term.
 	if check, isSet := n.store.KeyCheck(); isSet && check != n.pseudonyms.CheckValue() {
 		return fmt.Errorf("%w: %s isn't the key of this cluster: copy the key file from another "+
-			"replica or from your safe copy", ErrPseudonymKey, n.options.PseudonymKeyFile)
+			"replica or from your key backup", ErrPseudonymKey, n.options.PseudonymKeyFile)
 	}
 	n.recordKeyPath()
 
@@ -254,7 +255,7 @@ func (n *Node) openDatabases(ctx context.Context) (err error) {
 		return err
 	}
 	n.onClose(n.store.Close)
-	n.spellings = spellings.NewMapper(n.store, n.pseudonyms)
+	n.spellings = idvariants.NewMapper(n.store, n.pseudonyms)
 
 	return n.openSnapshots()
 }
@@ -304,7 +305,7 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c.NotifyCh = notices
 	c.NoLegacyTelemetry = true
 
-	// A leader that loses its vote may stay in the cluster as a learner, and has to go on
+	// A leader that loses its vote may stay in the cluster as a learner, and has to continue
 	// following: with ShutdownOnRemove, Raft would shut down without an error. A removed replica is
 	// stopped by its bootstrap.AddressKeeper instead.
 	c.ShutdownOnRemove = false
@@ -334,8 +335,8 @@ func (n *Node) startRaft(ctx context.Context) error {
 		store: n.store, warnings: &n.warnings, log: n.log,
 	}
 
-	// The start is recorded late, so that a loop of failed starts doesn't push out the start that
-	// the other members remember.
+	// Record the start late, so that a crash loop doesn't evict the start id that the other members
+	// remember.
 	if err := n.dir.AddStart(n.instance[:]); err != nil {
 		return err
 	}
@@ -362,7 +363,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 	machine := &fsm{
 		store: n.store, failStop: n.failStop, progress: progress, timer: &n.applyTimer, dir: n.dir,
 	}
-	n.raft, err = n.transport.NewRaft(raftConfig(n.options, n.dir.NodeID(), notifications), machine)
+	config := raftConfig(n.options, n.dir.NodeID(), notifications)
+	config.Logger = n.raftLogger
+	n.raft, err = n.transport.NewRaft(config, machine)
 	if err != nil {
 		return err
 	}
@@ -392,7 +395,7 @@ func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
 		Failed:  n.failStop.Report,
 		Lost: func(err error) {
 			n.stopWithLastCopy(n.stops.LostWrites(fmt.Errorf("%w (other replicas run with an old "+
-				"copy of their data, such as an image of a disk)", err)))
+				"copy of their data, such as a disk image)", err)))
 		},
 	}
 }
@@ -436,14 +439,14 @@ func (n *Node) openTransport() (raftfix.Network, error) {
 	case n.options.tuning.transport != nil:
 		return n.options.tuning.transport(n.dir.NodeID()), nil
 	case mux == nil:
-		// Raft needs a transport even in a cluster of one.
+		// Raft needs a transport even in a single-replica cluster.
 		_, transport := raft.NewInmemTransport(n.address())
 		return transport, nil
 	default:
 		if err := mux.SetIdentity(n.dir.Binding().ClusterID, n.dir.NodeID()); err != nil {
 			return nil, err
 		}
-		return mux.RaftTransport(raftlogger.New(n.log, errRestoring)), nil
+		return mux.RaftTransport(n.raftLogger), nil
 	}
 }
 

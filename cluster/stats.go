@@ -24,7 +24,7 @@ type Stats struct {
 	Leads         bool          // this replica leads, and has committed the first entry of its term
 	LeadsSince    time.Time     // zero if it doesn't lead
 	LeaderKnown   bool          // this replica knows the current leader
-	LeaderChanges uint64        // changes since the start, also back to an earlier leader
+	LeaderChanges uint64        // leader changes since startup, including reelections
 	LastContact   time.Duration // time since the last contact with the leader; -1 s for none
 	Members       int
 	Voters        int // members that vote
@@ -32,8 +32,8 @@ type Stats struct {
 	// on replicas that don't lead.
 	FailuresTolerated int
 
-	// ClockOffset is how far this replica's clock is certainly ahead of the clocks of most
-	// replicas. It is negative if this clock is behind.
+	// ClockOffset is the local clock's smallest possible offset from the quorum's time. It is
+	// negative if the clock is behind.
 	ClockOffset time.Duration
 
 	Fresh bool          // checks are answered, because the state is proven fresh enough
@@ -44,16 +44,16 @@ type Stats struct {
 	RecordBytes int    // memory of records and their index
 	LedgerBytes uint64 // disk space of the ledger
 
-	// DeletedSubjects counts the ids that retention and purges have deleted since the start, or
+	// DeletedSubjects counts the ids that retention and purges have deleted since startup, or
 	// since the last snapshot or restore that replaced the state.
 	DeletedSubjects uint64
 	// LastRetentionPass is when this leader last completed a pass of retention, or zero.
 	LastRetentionPass time.Time
 
 	Waiting     int    // commands waiting to be proposed or forwarded to the leader
-	Entries     uint64 // log entries proposed since the start
+	Entries     uint64 // log entries proposed since startup
 	Commands    uint64 // commands in those entries
-	Forwarded   uint64 // commands forwarded to the leader since the start, with retries
+	Forwarded   uint64 // commands forwarded to the leader since startup, with retries
 	StorageFull bool   // only blocking events are accepted, because the disk is nearly full
 
 	// MemoryFull means that this replica leads, and accepts at most blocking events, because the
@@ -69,12 +69,11 @@ type Stats struct {
 
 	FreeBytes   int64     // free disk space at the last check, up to 1 s ago; -1 without a limit
 	LogBytes    uint64    // disk space of the log
-	LogSyncs    Durations // durations of the log's syncs since the start
-	Streams     Durations // durations of the state transfers to other replicas since the start
+	LogSyncs    Durations // durations of the log's syncs since startup
+	Streams     Durations // durations of the state transfers to other replicas since startup
 	StreamBytes uint64    // bytes of all state transfers
 
-	// StateDifferences is the number of comparisons since the start that found another replica with
-	// other records.
+	// StateDifferences counts the comparisons since startup that found diverging replicas.
 	StateDifferences uint64
 
 	// LastBackup is the creation time of the newest backup that this replica has written
@@ -91,7 +90,7 @@ type Stats struct {
 	// whether it may have the last copy of acknowledged writes.
 	Stopped, LastCopy map[string]bool
 
-	Warnings []string // topics of this replica's warnings in the cluster's status, up to 20
+	Warnings []string // topics of this replica's warnings in the cluster status, up to 20
 }
 
 // maxWarningTopics limits Stats.Warnings, because each topic is a series of a metric.
@@ -110,7 +109,7 @@ func (n *Node) Stats() Stats {
 	stats.setMemory(n.memory)
 
 	for topic := range n.warnings.All() {
-		isAlert := topic != refoldWarning // an upgrade is no reason for an alert
+		isAlert := topic != refoldWarning // an upgrade shouldn't trigger an alert
 		if isAlert && len(stats.Warnings) < maxWarningTopics {
 			stats.Warnings = append(stats.Warnings, topic)
 		}
@@ -124,7 +123,7 @@ func (n *Node) Stats() Stats {
 	return stats
 }
 
-// setMemory sets the results of the last check.
+// setMemory copies the results of the last memory check.
 func (s *Stats) setMemory(w *memoryWatch) {
 	s.MemoryFull = w.isRejecting.Load()
 	s.MemoryTooSmallForRestore = w.noRestore.Load()
@@ -208,7 +207,7 @@ func (n *Node) fillMemberStats(stats *Stats) {
 		}
 	}
 
-	// After force-new, the holder of a last copy is no member.
+	// After force-new, the replica with the last copy is no longer a member.
 	for _, id := range n.notes.LastCopies() {
 		stats.LastCopy[id] = true
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/cluster/internal/reaper"
 	"github.com/consentd/consentd/internal/pause"
 )
 
@@ -27,7 +26,7 @@ func (g workerGroup) run(work func(context.Context)) {
 	g.running.Go(func() { work(g.ctx) })
 }
 
-// every calls work at the multiples of an interval, with a pause of at least half of it in between.
+// every calls work at each multiple of interval, pausing at least half an interval between calls.
 func (g workerGroup) every(interval time.Duration, work func(context.Context)) {
 	g.running.Go(func() {
 		for pause.For(g.ctx, g.untilNext(interval)) == nil {
@@ -67,7 +66,7 @@ func (n *Node) startWorkers() {
 	})
 
 	workers := workerGroup{ctx: ctx, began: time.Now(), running: &n.workers, log: n.log}
-	n.reaper = reaper.New(deleter{n}, n.log)
+	n.reaper = newReaper(deleter{n}, n.log)
 	checkMemory := func(context.Context) { n.memory.check(n.servers(), n.leads()) }
 	checkMemory(ctx) // before the first write
 	workers.every(memoryInterval, checkMemory)
@@ -114,7 +113,7 @@ func (n *Node) startDiskWorkers(workers workerGroup) {
 		n.shrinkLogIfFull)
 	workers.tryEvery(reclaimInterval, "failed to shrink the Raft log after a restore",
 		(&logReclaimer{node: n}).check)
-	workers.tryEvery(appliedInterval, "failed to store how far the log is applied",
+	workers.tryEvery(appliedInterval, "failed to save the applied index",
 		func(context.Context) error { return n.logs.SaveApplied() })
 
 	if schedule := n.options.Backups; schedule.Dir != "" {
@@ -144,14 +143,13 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 
 	// Without a summary, the next event of an id would wait until its long history is read.
 	if !n.options.tuning.skipSummaries {
-		workers.tryEvery(summaryInterval, "failed to read long histories ahead",
+		workers.tryEvery(summaryInterval, "failed to summarize long histories",
 			n.store.BuildSummaries)
 	}
 
 	states := &stateChecker{node: n}
 	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {
-		// The entry gives all members a checksum to compare. A cluster of one has nobody to compare
-		// with, and is spared the write.
+		// The entry gives all members a checksum to compare. A single replica doesn't need it.
 		if len(n.servers()) > 1 {
 			n.probeDisks()
 		}

@@ -1,5 +1,5 @@
-// Package clock keeps a wrong clock from dating events and deciding checks. A Monitor compares the
-// clocks of a cluster's members. An EntryClock derives the times of log entries from that.
+// Package clock protects event timestamps and checks against a wrong system clock. A Monitor
+// compares the members' clocks, and an EntryClock uses the result to timestamp log entries.
 package clock
 
 import (
@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// compareInterval is the time between two comparisons.
+	// compareInterval is the interval between comparisons.
 	compareInterval = time.Second
 	// startInterval replaces compareInterval while a starting replica waits for other clocks.
 	startInterval = 50 * time.Millisecond
@@ -38,9 +38,8 @@ type Replica interface {
 	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
 }
 
-// Monitor compares the clocks of the members, so that nothing is dated or decided by a clock that
-// is known to be wrong, even if it is this replica's own. Each replica compares for itself, about
-// every second.
+// Monitor compares the members' clocks, so that a clock that is known to be wrong, including the
+// local one, never affects timestamps or checks. Each replica compares about once a second.
 //
 // Between two comparisons the monotonic clock is used, which can't be set. So a clock that jumps
 // has no effect until the next comparison, which then finds it wrong.
@@ -227,7 +226,7 @@ func (m *Monitor) logProblems(newest *comparison) {
 		case isWrong && !wasWrong:
 			m.log.Warn("replica's clock is wrong", "replica", id, "reason", problem)
 		case !isWrong && wasWrong:
-			m.log.Info("replica's clock is right again", "replica", id)
+			m.log.Info("replica's clock is correct again", "replica", id)
 		}
 		m.reportedWrong[id] = isWrong
 	}
@@ -242,9 +241,9 @@ func (m *Monitor) hasCompared() bool {
 	}
 }
 
-// Wait returns nil once a majority has answered, so that nothing rests on this replica's clock
-// alone. It also returns nil once waitTimeout is over since the first call, because missing clocks
-// mustn't keep a replica from answering for good.
+// Wait blocks until a quorum has responded, so that no decision depends on the local clock alone.
+// It also returns nil once waitTimeout has passed since the first call, because missing clock
+// readings mustn't block checks forever.
 func (m *Monitor) Wait(ctx context.Context) error {
 	m.waitOnce.Do(func() { m.waitStart = time.Now() })
 
@@ -252,14 +251,13 @@ func (m *Monitor) Wait(ctx context.Context) error {
 	case <-m.compared:
 	case <-time.After(waitTimeout - time.Since(m.waitStart)):
 	case <-ctx.Done():
-		return fmt.Errorf("the clocks of the other replicas aren't known yet: %w", ctx.Err())
+		return fmt.Errorf("waiting for the other replicas' clock readings: %w", ctx.Err())
 	}
 	return nil
 }
 
-// Time returns the latest time that the clocks of a majority of the voters have reached. This is
-// the time of this replica's clock, unless that is known to be wrong, and also if too few other
-// clocks are known.
+// Time returns the latest time that a quorum of the voters' clocks has reached. That is the local
+// time, unless a comparison has shown the local clock to be wrong.
 func (m *Monitor) Time() time.Time {
 	now := m.replica.Now()
 	if newest := m.newest.Load(); newest.plausible != nil {
@@ -289,10 +287,10 @@ func (m *Monitor) Agreed() bool {
 // is the only voter, or before the first comparison.
 func (m *Monitor) Plausible() *consent.Clocks { return m.newest.Load().plausible }
 
-// Offset returns how far this replica's clock is certainly ahead of most voters' clocks. It is
-// negative if the clock is behind.
+// Offset returns the local clock's smallest possible offset from the quorum's time. It is negative
+// if the clock is behind.
 func (m *Monitor) Offset() time.Duration { return m.newest.Load().distance(reading{}) }
 
-// ProblemOf returns how a member's clock is wrong, as the end of a sentence about the member. It
-// returns "" if the clock is right or unknown.
+// ProblemOf describes a member's clock error, worded to follow the member's id. It returns "" if
+// the clock is correct or unknown.
 func (m *Monitor) ProblemOf(id string) string { return m.newest.Load().problems[id] }

@@ -20,15 +20,15 @@ import (
 // Space refuses writes before the disk is full. Pebble can't compact on a full disk. With some
 // free space the replica can still be read, and accepts writes again once there is enough.
 //
-// If Anna's opt-out is refused, she goes on getting the newsletter. So the space below the floor is
-// reserved for blocking events, and only below blockingFloor are they refused too. The rest is for
-// compactions.
+// If Anna's opt-out is refused, she continues getting the newsletter. So the space below the floor
+// is reserved for blocking events, and only below blockingFloor are they refused too. The rest is
+// for compactions.
 //
 // The ballast is a file that only reserves space. If the disk fills up anyway, it is deleted, so
 // that blocking events, compactions or the next start have room. It is created again when there is
 // enough space.
 //
-// The zero Space has no limit. Only Check isn't safe for concurrent use.
+// The zero Space has no limit. All methods except Check are safe for concurrent use.
 type Space struct {
 	fs            vfs.FS
 	dir           string
@@ -45,13 +45,13 @@ type Space struct {
 	noSuccessor atomic.Pointer[string] // why no other replica can lead; nil if unknown
 }
 
-// CheckInterval is the time between two calls of Space.Check.
+// CheckInterval is the interval between calls of Space.Check.
 const CheckInterval = time.Second
 
 const (
 	ballastFile      = "ballast"
-	ballastShare     = 4 // the ballast is this fraction of the floor
-	blockingShare    = 4 // blockingFloor is this fraction of the floor, up to the maximum
+	ballastShare     = 4 // the ballast is floor/ballastShare
+	blockingShare    = 4 // blockingFloor is floor/blockingShare, up to maxBlockingFloor
 	maxBlockingFloor = 64 << 20
 )
 
@@ -83,7 +83,7 @@ func (s *Space) Check() error {
 		return err
 	}
 
-	// A deleted ballast has made space. With the old measurement, blocking events would be refused.
+	// Measure again after deleting the ballast, or blocking events would be rejected needlessly.
 	adjusted, ballastErr := s.adjustBallast(free)
 	if adjusted {
 		free, err = s.measure()
@@ -96,7 +96,7 @@ func (s *Space) Check() error {
 	return ballastErr
 }
 
-// publish sets the flags by which writes are refused, and logs if they change.
+// publish updates the full and exhausted flags, and logs any change.
 func (s *Space) publish(free uint64) {
 	s.free.Store(int64(min(free, math.MaxInt64)))
 	full := free < s.floor
@@ -132,7 +132,7 @@ func (s *Space) Err() error {
 // IsFull reports whether less than the floor is free, so that only blocking events are accepted.
 func (s *Space) IsFull() bool { return s.full.Load() }
 
-// IsExhausted reports whether too little is free even for blocking events.
+// IsExhausted reports whether the disk is too full even for blocking events.
 func (s *Space) IsExhausted() bool { return s.exhausted.Load() }
 
 // Free returns the free bytes at the last check, or -1 if they aren't monitored.
@@ -144,8 +144,8 @@ func (s *Space) Floor() uint64 { return s.floor }
 // BlockingFloor returns the free bytes below which the disk is exhausted.
 func (s *Space) BlockingFloor() uint64 { return s.blockingFloor }
 
-// NoSuccessor returns why no other replica can take over from this full disk, or nil if that isn't
-// known. Check forgets the reason when the disk becomes exhausted.
+// NoSuccessor returns why no other replica can take over leadership, or nil if unknown. Check
+// clears the reason when the disk becomes exhausted.
 func (s *Space) NoSuccessor() *string { return s.noSuccessor.Load() }
 
 // SetNoSuccessor replaces the result of NoSuccessor, and returns the previous result.
@@ -176,7 +176,7 @@ func (s *Space) adjustBallast(free uint64) (adjusted bool, err error) {
 		return true, nil
 
 	case !s.hasBallast && free >= s.floor+s.ballast:
-		// The floor stays free, so the ballast itself makes no write fail.
+		// The floor stays free, so the ballast never causes a write to fail.
 		if err := s.createBallast(); err != nil {
 			return false, fmt.Errorf("creating the ballast file: %w", err)
 		}

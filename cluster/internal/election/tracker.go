@@ -36,11 +36,18 @@ type Tracker struct {
 	current      atomic.Pointer[Epoch] // never nil after NewTracker
 	starts       sync.WaitGroup        // the running term starts
 	changes      atomic.Uint64         // the number of epochs with a leader
+
+	// Only Run uses the following fields.
+	overdue <-chan time.Time // fires electionGrace after the leader was lost; otherwise nil
+	warned  bool             // the current lack of a leader was logged as a warning
 }
 
-// Replica is the replica of a Tracker.
+// electionGrace is how long a replica may be without a leader before it logs a warning.
+const electionGrace = 5 * time.Second
+
+// Replica is the interface that a Tracker needs from the local replica.
 type Replica interface {
-	// OtherLeader returns the other replica that Raft takes for the leader, or the zero Peer.
+	// OtherLeader returns Raft's leader if that is another replica, or else the zero Peer.
 	OtherLeader() raftconf.Peer
 	// StartTerm applies the first command of the term that this replica was elected for.
 	StartTerm(context.Context) (term uint64, err error)
@@ -69,8 +76,8 @@ func NewTracker(
 	return t
 }
 
-// Observe has Raft signal each change of its leader. Raft may drop a signal while an earlier signal
-// is waiting, because Run then asks for the current leader anyway.
+// Observe subscribes to Raft's leader changes. A signal may be dropped while another is pending,
+// which is safe because Run reads the current leader anyway.
 func (t *Tracker) Observe(r *raft.Raft) {
 	isAboutLeader := func(observation *raft.Observation) bool {
 		_, ok := observation.Data.(raft.LeaderObservation)
@@ -144,12 +151,17 @@ func (t *Tracker) Run(ctx context.Context) {
 			notification++
 			lead = nil
 			if isElected {
-				number := notification // the variable changes later
+				number := notification // copied for the goroutine
 				t.starts.Go(func() { t.beginTerm(ctx, number, started) })
 			}
 
 		case <-t.observations:
 			// The next iteration asks for the new leader.
+
+		case <-t.overdue:
+			t.warned = true
+			t.log.Warn("no leader elected, writes are unavailable",
+				"hint", "the cluster may have lost its quorum: run 'consentd cluster status'")
 
 		case start := <-started:
 			// A term start is void if Raft has sent another notification since.
@@ -176,6 +188,12 @@ func (t *Tracker) setLeader(next *Epoch) {
 	if !next.NoLeader() {
 		t.changes.Add(1)
 		t.proofs.Request() // the last proof has aged while there was no leader
+
+		t.overdue = nil
+		if t.warned {
+			t.warned = false
+			t.log.Info("leader elected, accepting writes again")
+		}
 	}
 
 	switch {
@@ -184,8 +202,9 @@ func (t *Tracker) setLeader(next *Epoch) {
 	case next.IsRemote():
 		t.log.Info("following a new leader", "replica", next.remote.ID)
 	case !next.closing:
-		// The last epoch has no leader either, but a shutdown is no reason for a warning.
-		t.log.Warn("no leader known, writes fail")
+		// Every failover has a short gap without a leader, so only a long one is a warning.
+		t.log.Info("no leader known, waiting for an election")
+		t.overdue = time.After(electionGrace)
 	}
 }
 
@@ -195,9 +214,9 @@ const termStartRetry = 50 * time.Millisecond
 // termStartTimeout is how long a leader may take to start its term. Writes wait for it.
 const termStartTimeout = 10 * time.Second
 
-// beginTerm starts this replica's term and sends the outcome to started. Raft sends no new
-// notification when the clock is set, or when a leadership transfer fails that was requested before
-// the term had started. So the term start is retried until then, or until another replica leads.
+// beginTerm starts this replica's term and sends the result to started. It retries while the clock
+// is wrong or a leadership transfer is in progress, because Raft sends no new notification when
+// either condition ends.
 func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<- termStart) {
 	starting, finish := context.WithCancel(ctx)
 	defer finish()
@@ -223,8 +242,8 @@ func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<
 func (t *Tracker) resignWhileLate(starting context.Context) {
 	for pause.For(starting, termStartTimeout) == nil {
 		if err := t.replica.Resign(); err != nil {
-			t.log.Warn("elected, but failed to start the term and to transfer leadership; "+
-				"writes fail", "error", err)
+			t.log.Warn("failed to start the term or transfer leadership, writes are unavailable",
+				"error", err)
 		} else {
 			t.log.Warn("elected, but failed to start the term; transferred leadership")
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -335,11 +335,11 @@ func TestMembershipRefusals(t *testing.T) {
 		{"too few left", 3, "REMOVE", "F", dead, consent.ErrMembership,
 			"of the remaining 2 voters, 1 would be healthy"},
 		{"too few votes", 3, "DEMOTE", "F", dead, consent.ErrMembership,
-			"(X can't be asked (connection refused)): repair or remove"},
+			"(X failed to report its status (connection refused)): repair or remove"},
 		{"the leader, and too few left", 3, "REMOVE", "L", dead, consent.ErrMembership,
 			"1 would be healthy"},
 		{"nobody to lead", 2, "TRANSFER", "", dead, consent.ErrMembership,
-			"no other voter can lead (X can't be asked"},
+			"no other voter can lead (X failed to report its status"},
 		{"not fit to lead", 3, "TRANSFER", "X", dead, consent.ErrMembership,
 			"only a healthy voter can lead"},
 		{"a learner to lead", 1, "TRANSFER", "l1", nil, consent.ErrMembership,
@@ -347,14 +347,14 @@ func TestMembershipRefusals(t *testing.T) {
 		{"a learner that trails", 1, "PROMOTE", "l1", behind, consent.ErrMembership,
 			"l1 trails the leader by 5000 entries"},
 		{"a learner that trails in company", 3, "PROMOTE", "l1", behind, consent.ErrMembership,
-			"l1 trails the leader by 5000 entries: a voter has"},
+			"l1 trails the leader by 5000 entries: wait until"},
 		{"a dead learner", 1, "PROMOTE", "l1", dead, consent.ErrMembership,
-			"l1 can't be asked (connection refused)"},
+			"l1 failed to report its status (connection refused)"},
 		{"a stranger", 1, "REMOVE", "n9", nil, consent.ErrUnknownMember,
 			`the members are l1, n1, not "n9"`},
 		{"a strange learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `not "n9"`},
-		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "a member needs an id"},
-		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't know the change"},
+		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "invalid member"},
+		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't support the change"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -449,7 +449,7 @@ func TestOneChangeAtATime(t *testing.T) {
 			Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD, NodeId: "n2", Address: "n2:7444",
 		}
 		if err := leader.Change(ctx, add); !errors.Is(err, consent.ErrMembership) ||
-			!strings.Contains(err.Error(), "another change") {
+			!strings.Contains(err.Error(), "another membership change") {
 			t.Errorf("got %v, want a refusal because of another change", err)
 		}
 		<-leader.changing
@@ -538,13 +538,13 @@ func TestAutoPromoteChecksAgain(t *testing.T) {
 }
 
 // newTestNotes returns the notes of a replica that hasn't heard of others.
-func newTestNotes(tb testing.TB, nodeID string) *membernotes.Notes {
+func newTestNotes(tb testing.TB, nodeID string) *peerstate.Notes {
 	tb.Helper()
 	d, err := datadir.Open(vfs.NewMem(), "data", nodeID)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return membernotes.Open(d, slog.New(slog.DiscardHandler))
+	return peerstate.Open(d, slog.New(slog.DiscardHandler))
 }
 
 // serversOf returns a configuration of voters, and of learners with a trailing question mark.

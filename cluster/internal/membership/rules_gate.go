@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/consent"
 	"github.com/hashicorp/raft"
 )
@@ -18,9 +18,9 @@ import (
 // that. A member that holds the upgrade counts as an older member: see UpgradeHold.
 type RulesGate struct {
 	self    string
-	hold    *UpgradeHold // has the rules that this replica knows and accepts
+	hold    *UpgradeHold // provides the rules that this replica supports and accepts
 	members Configuration
-	notes   *membernotes.Notes // the last reports of the members
+	notes   *peerstate.Notes // the last reports of the members
 }
 
 // Configuration is the source of a cluster's members.
@@ -31,7 +31,7 @@ type Configuration interface {
 
 // NewRulesGate returns the gate of the replica self.
 func NewRulesGate(
-	self string, hold *UpgradeHold, members Configuration, notes *membernotes.Notes,
+	self string, hold *UpgradeHold, members Configuration, notes *peerstate.Notes,
 ) *RulesGate {
 	return &RulesGate{self: self, hold: hold, members: members, notes: notes}
 }
@@ -40,7 +40,7 @@ func NewRulesGate(
 // Otherwise it returns consent.ErrUpgrade with the members that can't.
 func (g *RulesGate) Allow(rules consent.Rules) error {
 	if rules <= consent.OldestRules {
-		return nil // a replica doesn't start beside an older member
+		return nil // a replica refuses to start while an older member is running
 	}
 	if rules > g.hold.known {
 		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.self)
@@ -58,12 +58,12 @@ func (g *RulesGate) Allow(rules consent.Rules) error {
 	if len(older) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: %s: upgrade these replicas, or remove those that are gone for good",
+	return fmt.Errorf("%w: %s: upgrade these replicas, or remove any that are permanently lost",
 		consent.ErrUpgrade, strings.Join(older, "; "))
 }
 
-// Holders returns the members that hold upgrades by their last reports, sorted, and whether they
-// hold one at present.
+// Holders returns the sorted ids of the members that run with --hold-upgrade, and whether an
+// upgrade is currently held.
 func (g *RulesGate) Holders() (ids []string, isHeld bool) {
 	if g.hold.isSet {
 		ids = append(ids, g.self)

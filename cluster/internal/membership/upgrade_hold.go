@@ -23,13 +23,13 @@ const finalRulesFile = "final.rules"
 // version. So the RulesGate of every other member stays closed, also after a leader failover and
 // while that replica is down.
 //
-// The final rules are the newest rules that the cluster has begun to use, or that an operator has
-// released. They never decrease. Each replica saves them, and adopts newer ones from the other
-// members' reports. They never open a gate for a member that doesn't know them.
+// The final rules are the newest rules version that the cluster has used or an operator has
+// finalized. They never decrease. Each replica persists them, and adopts newer ones from peer
+// reports. The RulesGate still requires every member to support them.
 type UpgradeHold struct {
 	dir   *datadir.Dir
 	known consent.Rules // the newest rules that this replica knows
-	isSet bool          // whether this replica holds upgrades
+	isSet bool          // whether --hold-upgrade is set
 
 	final  atomic.Uint32 // the final rules, once they are on disk
 	saving sync.Mutex
@@ -57,10 +57,10 @@ func (h *UpgradeHold) Accepted() consent.Rules {
 	return h.known
 }
 
-// Advance makes rules final, unless newer ones are.
+// Advance raises the final rules version. It ignores older versions.
 func (h *UpgradeHold) Advance(rules consent.Rules) error {
 	if rules <= h.Final() {
-		return nil // each write gets here, and takes no lock
+		return nil // lock-free fast path, taken by every write
 	}
 
 	h.saving.Lock()
@@ -90,7 +90,7 @@ func (h *UpgradeHold) Observe(report *peerv1.ReportResponse) {
 }
 
 // Finalize makes the newest rules of any member final. It returns consent.ErrUpgrade if a member
-// doesn't know them, or may not.
+// doesn't support them, or is unreachable.
 func (h *UpgradeHold) Finalize(members []health.Member) error {
 	newest := h.known
 	for i := range members {
@@ -108,8 +108,8 @@ func (h *UpgradeHold) Finalize(members []health.Member) error {
 		}
 	}
 	if len(reasons) > 0 {
-		return fmt.Errorf("%w: %s: start these replicas with the new version, or remove those "+
-			"that are gone for good, and then finalize the upgrade",
+		return fmt.Errorf("%w: %s: start these replicas with the new version, or remove any that "+
+			"are permanently lost, and then finalize the upgrade",
 			consent.ErrUpgrade, strings.Join(reasons, "; "))
 	}
 

@@ -27,7 +27,7 @@ const (
 // errNotReady is sent to replicas that connect before this replica belongs to a cluster.
 var errNotReady = errors.New("not ready: this replica doesn't belong to a cluster yet")
 
-// accept accepts connections until the mux is closed. Handshakes run in goroutines of their own.
+// accept accepts connections until the mux is closed. Each handshake runs in a new goroutine.
 func (m *Mux) accept() {
 	for m.ctx.Err() == nil {
 		conn, err := m.listener.Accept()
@@ -51,9 +51,8 @@ func (m *Mux) accept() {
 	}
 }
 
-// addHandshake lists a connection whose handshake begins. Beyond maxHandshakes it closes the oldest
-// connection: replicas need milliseconds for a handshake, so the slowest connections belong to
-// other programs.
+// addHandshake registers a pending handshake. Beyond maxHandshakes it closes the oldest connection:
+// replicas finish within milliseconds, so slow connections come from other programs.
 func (m *Mux) addHandshake(conn net.Conn) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,14 +81,17 @@ func (m *Mux) receive(raw net.Conn) {
 	}
 
 	if err := m.admit(conn, raw, received.kind, deadline); err != nil {
-		m.warnings.Warn(raw.RemoteAddr(), "replica's connection ended during the handshake",
-			"replica", received.from, "error", err)
+		// Peers keep connecting while this replica shuts down, which is normal.
+		if !errors.Is(err, net.ErrClosed) {
+			m.warnings.Warn(raw.RemoteAddr(), "replica's connection ended during the handshake",
+				"replica", received.from, "error", err)
+		}
 		_ = m.drop(raw)
 	}
 }
 
-// identifyPeer performs the TLS handshake, and reads and checks the preface. Also after an error,
-// it returns the connection on which the peer can be answered.
+// identifyPeer performs the TLS handshake, and validates the preface. Even on error, it returns the
+// connection to respond on.
 func (m *Mux) identifyPeer(raw net.Conn, deadline time.Time) (net.Conn, preface, error) {
 	if err := raw.SetDeadline(deadline); err != nil {
 		return raw, preface{}, err
@@ -130,9 +132,10 @@ func (m *Mux) admit(conn, raw net.Conn, kind byte, deadline time.Time) error {
 	case listener.conns <- &muxConn{Conn: conn, mux: m, raw: raw}:
 		return nil
 	case <-listener.ctx.Done():
+		return net.ErrClosed
 	case <-time.After(time.Until(deadline)):
+		return errors.New("this replica isn't accepting connections of this type")
 	}
-	return errors.New("this replica doesn't take such connections now")
 }
 
 // checkPreface returns nil for a preface that is addressed to this replica, or why it is refused.
@@ -163,10 +166,10 @@ func (m *Mux) refuse(conn, raw net.Conn, reason error) {
 		// The connection was a port probe, or the mux is closing.
 		return
 	case errors.Is(reason, os.ErrDeadlineExceeded):
-		reason = fmt.Errorf("no handshake within %s", m.options.handshakeTimeout)
+		reason = fmt.Errorf("handshake timed out after %s", m.options.handshakeTimeout)
 	case errors.Is(reason, net.ErrClosed):
 		// addHandshake has closed the connection.
-		reason = errors.New("no handshake in time, and other connections are waiting")
+		reason = errors.New("handshake aborted: too many pending connections")
 	}
 
 	if errors.Is(reason, errNotReady) {

@@ -11,7 +11,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
-	"github.com/consentd/consentd/cluster/internal/outcome"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/steps"
 	"github.com/consentd/consentd/store"
@@ -31,13 +30,11 @@ const (
 	maxQueuedBytes     = 64 << 20
 )
 
-// batcher sends commands in batches, where single commands would be expensive: in entries of the
-// log, and in calls to the leader.
+// batcher groups commands into log entries, or into calls to the leader.
 //
-// A batch costs about the same whatever its size, so all waiting commands share a batch. No command
-// is delayed to fill a batch: the first command is sent alone, and the commands that arrive
-// meanwhile form the next batch. With few batches in flight at a time, batches fill up by
-// themselves, the more the slower they are.
+// A batch costs about the same whatever its size, so all waiting commands share one. No command is
+// delayed to fill a batch: the first is sent alone, and those that arrive meanwhile form the next
+// batch. Few batches are in flight at a time, so batches grow with latency.
 //
 // Each command gets exactly one result, and an uncertain outcome is never reported as certain:
 // ErrNotWritten is only returned for a command that wasn't submitted.
@@ -50,13 +47,13 @@ type batcher struct {
 
 	queue       chan *Pending
 	queuedBytes atomic.Int64
-	slots       chan struct{}  // has an element for each batch in flight
+	slots       chan struct{}  // semaphore for the batches in flight
 	inflight    sync.WaitGroup // counts the same batches, so that run can wait for all
 
 	mu     sync.RWMutex // held for reading while adding to queue
 	closed bool
 
-	batches, commands atomic.Uint64 // the numbers submitted so far
+	batches, commands atomic.Uint64 // totals submitted so far
 }
 
 // Pending is a queued command, whose result the sender has yet to wait for.
@@ -66,7 +63,7 @@ type Pending struct {
 	command *store.Command    // nil unless the command is forwarded
 	release func()            // called once the command has its result, or is dropped
 	state   atomic.Int32      // commandQueued, commandSubmitted or commandAbandoned
-	done    chan store.Result // has room for the result
+	done    chan store.Result // buffered, so delivery never blocks
 
 	steps  *steps.Recorder // nil unless the command is traced
 	queued time.Time       // zero unless the command is traced
@@ -105,13 +102,13 @@ func (b *batcher) enqueue(
 	ctx context.Context, encoded []byte, command *store.Command, release func(),
 ) (*Pending, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, outcome.NotWritten(err)
+		return nil, NotWritten(err)
 	}
 
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	if b.closed {
-		return nil, outcome.NotWritten(consent.ErrNotReady)
+		return nil, NotWritten(consent.ErrNotReady)
 	}
 
 	pending := &Pending{
@@ -167,7 +164,7 @@ func (c *Pending) Wait(leadershipEnded <-chan struct{}) (store.Result, error) {
 // and ErrOutcomeUnknown for a command that was submitted.
 func (c *Pending) giveUp(cause error) (store.Result, error) {
 	if c.state.CompareAndSwap(commandQueued, commandAbandoned) {
-		return store.Result{}, outcome.NotWritten(cause)
+		return store.Result{}, NotWritten(cause)
 	}
 
 	select {
@@ -175,11 +172,11 @@ func (c *Pending) giveUp(cause error) (store.Result, error) {
 		// The result has arrived at the same moment.
 		return result, result.Err
 	default:
-		return store.Result{}, outcome.Unknown(cause)
+		return store.Result{}, OutcomeUnknown(cause)
 	}
 }
 
-// run submits batches until close and the end of the queue. It returns when all are complete.
+// run submits batches until the queue is closed and empty. It returns when all are complete.
 func (b *batcher) run() {
 	defer b.inflight.Wait()
 
@@ -207,7 +204,7 @@ func (b *batcher) run() {
 	}
 }
 
-// deliverResults gives each command of a batch its result, or else the error of the whole batch.
+// deliverResults sends each command its result, or the batch's error.
 func deliverResults(batch []*Pending, results []store.Result, err error) {
 	for i, pending := range batch {
 		pending.release()
@@ -293,11 +290,11 @@ func newProposer(
 	return p
 }
 
-// submitEntry passes a batch to Raft as one entry. Without a valid time there is no entry.
+// submitEntry passes a batch to Raft as one entry. It fails if the clock is invalid.
 func (p *proposer) submitEntry(batch []*Pending) (wait func() ([]store.Result, error)) {
 	times, err := p.entryClock.Next()
 	if err != nil {
-		return func() ([]store.Result, error) { return nil, outcome.NotWritten(err) }
+		return func() ([]store.Result, error) { return nil, NotWritten(err) }
 	}
 
 	trace := traceBatch(batch)
@@ -322,15 +319,16 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 	switch response := future.Response().(type) {
 	case []store.Result:
 		if len(response) != commands {
-			err := fmt.Errorf("%d results for %d commands", len(response), commands)
-			return nil, outcome.Unknown(err)
+			err := fmt.Errorf("got %d results for %d commands", len(response), commands)
+			return nil, OutcomeUnknown(err)
 		}
 		return response, nil
 	case error:
 		// The entry is in the log, but this replica has stopped before applying it.
-		return nil, outcome.Unknown(response)
+		return nil, OutcomeUnknown(response)
 	default:
-		return nil, outcome.Unknown(fmt.Errorf("the state machine answered %T", response))
+		return nil, OutcomeUnknown(fmt.Errorf("unexpected state machine response of type %T",
+			response))
 	}
 }
 
@@ -338,14 +336,14 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 func classifyRaftError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
-		return outcome.NotWritten(election.ErrNotLeading)
+		return NotWritten(election.ErrNotLeading)
 	case nodeerr.IsAny(err, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout):
 		// Raft returns these errors before it appends the entry.
-		return outcome.NotWritten(err)
+		return NotWritten(err)
 	default:
 		// The error is mostly ErrLeadershipLost or ErrRaftShutdown: another leader may have the
 		// entry or not. Raft returns ErrRaftShutdown both for entries that it never queued and for
 		// committed entries.
-		return outcome.Unknown(err)
+		return OutcomeUnknown(err)
 	}
 }

@@ -177,7 +177,7 @@ func (c *commitNotifier) recordRequest(
 }
 
 // abdicate stops all heartbeats and entries of a term, so that the followers elect another leader.
-// It reports whether they were sent until now.
+// It returns false if they were already stopped.
 func (c *commitNotifier) abdicate(term uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -206,7 +206,7 @@ func (c *commitNotifier) recordResponse(
 		return // the response belongs to an earlier term
 	}
 
-	// A heartbeat and a delayed response show less than is known already.
+	// Heartbeats and delayed responses carry a lower index, so match only moves forward.
 	follower.lastAck = time.Now()
 	if match > follower.match {
 		follower.match = match
@@ -254,8 +254,8 @@ func (c *commitNotifier) timeoutNow(id raft.ServerID, address raft.ServerAddress
 	return result
 }
 
-// notify starts sending commit indexes to a follower, unless it needs none, or the sending runs
-// already. It is called with the lock held.
+// notify starts a goroutine that sends commit indexes to a follower, if one is needed and none is
+// running. The caller holds c.mu.
 func (c *commitNotifier) notify(id raft.ServerID, follower *followerProgress) {
 	term := c.header.Term
 	if follower.notifying || !c.needsNotify(term, follower) {

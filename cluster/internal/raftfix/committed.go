@@ -15,8 +15,11 @@ import (
 // as after an old copy of its disk was put back.
 //
 // Raft doesn't notice this. It deletes applied entries, and treats new entries with the same
-// indexes as applied. There is no report yet: AppendEntries should refuse to replace committed
+// indexes as applied. Not reported upstream yet: AppendEntries should refuse to replace committed
 // entries.
+//
+// The text must not change. It is stored on disk and sent to other versions in stop notices, and
+// peerstate.IsLoss matches it to decide whether checks fail closed.
 var ErrCommittedLost = errors.New("the cluster has lost acknowledged writes")
 
 // Ledger is the state that Raft's log is applied to.
@@ -86,10 +89,10 @@ func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntri
 		// resetLastEntry has stored this entry, without the real contents.
 		return nil
 	case own.Term != entry.Term:
-		// checkCommitted has let another term pass, so Raft refuses this former leader.
+		// checkCommitted accepted the mismatch, so this is a former leader, which Raft rejects.
 		return nil
 	case own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data):
-		return f.reportLost(request.Term, "entry %d of term %d isn't the one of %s",
+		return f.reportLost(request.Term, "entry %d of term %d differs from the entry on %s",
 			entry.Index, entry.Term, request.ID)
 	default:
 		return nil
@@ -126,7 +129,7 @@ func (f *requestFilter) checkCommitted(
 	case !errors.Is(err, raft.ErrLogNotFound):
 		return err
 	case index > snapshot.Index:
-		// A stream has covered more than its snapshot's index. The entry is still to come.
+		// The installed state is ahead of its snapshot's index, and the entry hasn't arrived yet.
 		return nil
 	case index == snapshot.Index:
 		ownTerm = snapshot.Term
@@ -138,8 +141,8 @@ func (f *requestFilter) checkCommitted(
 	if ownTerm == term {
 		return nil
 	}
-	return f.reportLost(leaderTerm, "entry %d was written in term %d, and %s has another one of "+
-		"term %d", index, ownTerm, leader.ID, term)
+	return f.reportLost(leaderTerm, "entry %d was written in term %d, but %s has a different "+
+		"entry from term %d", index, ownTerm, leader.ID, term)
 }
 
 // reportLost reports and returns an ErrCommittedLost, unless the request comes from a former

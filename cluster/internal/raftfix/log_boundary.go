@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft makes four mistakes at the boundary of log and snapshot. They affect followers with
-// unexpected entries, such as a former leader that was cut off. The first two keep such a follower
-// out, while the leader sends it the whole state again and again.
+// Raft makes four mistakes at the boundary between log and snapshot. They affect followers with
+// conflicting entries, such as a partitioned former leader. The first two keep such a follower from
+// catching up, while the leader sends it snapshots endlessly.
 //
 //  1. Raft compares entries only with its log. Entries up to the snapshot's own index may have been
 //     removed from the log: https://github.com/hashicorp/raft/issues/205.
@@ -16,7 +16,7 @@ import (
 //     compares new entries with it: https://github.com/hashicorp/raft/issues/697.
 //  3. Raft takes everything up to the leader's commit index for committed, as far as its own log
 //     goes. Raft's paper (figure 2) allows that only up to the last entry that was compared: later
-//     entries may have been replaced by another leader. There is no report yet: appendEntries
+//     entries may have been replaced by another leader. Not reported upstream: appendEntries
 //     should limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
 //  4. Raft compares a request that begins at entry 1 with nothing, and stores it in a log that a
 //     snapshot has emptied. The entries after the snapshot then leave a gap. There is no report
@@ -44,7 +44,7 @@ func (f *requestFilter) adjustAppend(
 		return &adjusted
 	}
 
-	// The last entry that both the request and the snapshot have is compared in Raft's place.
+	// Do Raft's consistency check here, on the last entry that request and snapshot share.
 	covered := min(snapshot.Index-request.PrevLogEntry, entries)
 	lastIndex := request.PrevLogEntry + covered
 	lastTerm := request.PrevLogTerm
@@ -52,7 +52,7 @@ func (f *requestFilter) adjustAppend(
 		lastTerm = request.Entries[covered-1].Term
 	}
 	if fitsSnapshot(lastIndex, lastTerm, &snapshot) {
-		adjusted.PrevLogEntry, adjusted.PrevLogTerm = 0, 0 // Raft compares these with nothing
+		adjusted.PrevLogEntry, adjusted.PrevLogTerm = 0, 0 // makes Raft skip its own check
 		adjusted.Entries = request.Entries[covered:]
 	}
 	return &adjusted
@@ -79,7 +79,8 @@ func (f *requestFilter) checkGap(adjusted *raft.AppendEntriesRequest) error {
 		return err
 	}
 	if first := adjusted.Entries[0].Index; first <= snapshot.Index {
-		return fmt.Errorf("entry %d comes after the snapshot at %d", first, snapshot.Index)
+		return fmt.Errorf("stale request: entry %d is already covered by the snapshot at index %d",
+			first, snapshot.Index)
 	}
 	return nil
 }
@@ -93,10 +94,10 @@ func (f *requestFilter) snapshot() (raft.SnapshotMeta, error) {
 	return *all[0], err
 }
 
-// resetLastEntry makes Raft take the last entry of the snapshot f.installed for the last entry of
-// its log, instead of an entry that the log had before: see mistake 2. It sends Raft the snapshot's
-// entry. Because of SetPhantomEntry, Raft finds a different entry at that index and replaces it.
-// The entry is never sent to another replica: a follower that lacks it also lacks earlier entries.
+// resetLastEntry replaces Raft's stale cached last entry with the last entry of the snapshot
+// f.installed: see mistake 2. It sends Raft that entry. Because of SetPhantomEntry, Raft finds a
+// conflict at that index and overwrites it. The entry is never replicated: a follower that lacks it
+// also lacks earlier entries.
 //
 // Raft accepts this only from the leader of its term, which may have changed by the time the
 // snapshot is installed: so it is tried for each leader that sends entries, until it succeeds.

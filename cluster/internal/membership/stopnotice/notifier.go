@@ -1,11 +1,10 @@
 // Package stopnotice explains why a replica stops: to the operator, to the other members, and to
 // the replica's own next start.
 //
-// A replica that stops by itself tells the other members why, before its process ends. Otherwise
-// only its own log would have the reason, and a replica with the last copy of acknowledged writes
-// would look like any dead replica. The other members remember the reason , show
-// it in the cluster's status, and don't remove such a replica until a backup of its data was
-// restored.
+// A replica that stops itself notifies the other members before it exits. Otherwise only its own
+// log would have the reason, and a replica with the last copy of acknowledged writes would look
+// like any dead replica. The other members persist the reason, show it in the cluster status, and
+// refuse to remove such a replica until a backup of its data has been restored.
 package stopnotice
 
 import (
@@ -22,7 +21,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
-	"github.com/consentd/consentd/cluster/internal/membership/membernotes"
+	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
@@ -41,7 +40,7 @@ import (
 type Notifier struct {
 	options Options
 	dir     *datadir.Dir
-	notes   *membernotes.Notes
+	notes   *peerstate.Notes
 }
 
 // Peers calls the other replicas.
@@ -52,7 +51,7 @@ type Peers interface {
 // Options configure a Notifier.
 type Options struct {
 	Dir    *datadir.Dir
-	Notes  *membernotes.Notes
+	Notes  *peerstate.Notes
 	Peers  Peers
 	Mux    *peernet.Mux // nil without a peer port
 	Logger *slog.Logger
@@ -71,19 +70,18 @@ type Options struct {
 // New returns the Notifier of a replica whose data directory is open.
 func New(o Options) *Notifier { return &Notifier{options: o, dir: o.Dir, notes: o.Notes} }
 
-// noticeTimeout limits how long the other members may delay the end of a process.
+// noticeTimeout limits how long sending the notice may delay the exit.
 const noticeTimeout = 300 * time.Millisecond
 
 // lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
-// are lost. The cluster goes on answering ALLOW without that notice, so it is worth a wait.
+// are lost. The cluster continues answering ALLOW without that notice, so it is worth a wait.
 const lossNoticeTimeout = 5 * time.Second
 
 // Announce tells the other members why this replica stops, within noticeTimeout or
 // lossNoticeTimeout. It reads no disk, because that may hang. members is the configuration that the
 // disk had at the start.
 func (n *Notifier) Announce(err error, members []raft.Server) {
-	// A replica that isn't a member yet has
-	// acknowledged nothing that the other members could miss.
+	// A replica that isn't a member yet has acknowledged nothing that the others could lose.
 	if n.dir.Binding().State != datadir.StateMember {
 		return
 	}
@@ -101,13 +99,13 @@ func (n *Notifier) Announce(err error, members []raft.Server) {
 		}
 	}
 
-	if membernotes.IsLoss(note.GetStop()) {
+	if peerstate.IsLoss(note.GetStop()) {
 		n.announceLoss(note, members)
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), noticeTimeout)
 	defer cancel()
-	_ = async.Wait(ctx, func() error { return n.send(ctx, note, members) }) // all may be dead
+	_ = async.Wait(ctx, func() error { return n.send(ctx, note, members) }) // best effort
 }
 
 // stopNote returns the note that tells the other members about this replica's fatal error.
@@ -183,11 +181,11 @@ func (n *Notifier) Receive(
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
 	if n.notes.IsRetired(notice) {
-		return fmt.Errorf("%w: the writes of this data directory of %s were restored or given up",
+		return fmt.Errorf("%w: the writes in this data directory of %s were restored or abandoned",
 			consent.ErrUnknownMember, id)
 	}
 	n.options.Logger.Error("another replica has stopped", "replica", id, "error",
-		membernotes.DescribeStop(stop))
+		peerstate.DescribeStop(stop))
 
 	// A service manager may start the replica again, which then sends its notice again. The first
 	// note stays, with its time: a newer note would replace the note about a restore that this
@@ -199,7 +197,7 @@ func (n *Notifier) Receive(
 	// The operator needs to know since when writes are missing. After a loss, this replica's log
 	// may show that. A replica with different records has the same log, so only its own comparison
 	// of the records can know the time.
-	if membernotes.IsLoss(stop) && stop.GetMissingSince() == nil {
+	if peerstate.IsLoss(stop) && stop.GetMissingSince() == nil {
 		stop = proto.CloneOf(stop)
 		stop.MissingSince = lastCommonTime(log, notice)
 	}
