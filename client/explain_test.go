@@ -154,8 +154,8 @@ func TestPastQuestions(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
 	now, hour := time.Now(), time.Hour
 	for name, q := range map[string]*consentv1.ExplainRequest{
-		"at: it is in the future":                    {At: timestamppb.New(now.Add(hour))},
-		"at: it is before the tenant's first policy": {At: timestamppb.New(now.Add(-hour))},
+		"at: time is in the future":                    {At: timestamppb.New(now.Add(hour))},
+		"at: time is before the tenant's first policy": {At: timestamppb.New(now.Add(-hour))},
 		"suppose": {At: timestamppb.New(now), Suppose: withdrawal(anna).GetEvents()},
 		"also[0]": {Also: []*consentv1.ExplainRequest{{Subject: anna, At: timestamppb.New(now)}}},
 	} {

@@ -215,10 +215,10 @@ func otherSpellings(id string) (list []string) {
 	for _, word := range words {
 		parts := idPart.FindAllString(word, -1)
 		for _, form := range []string{word, strings.Join(parts, "-"), strings.Join(parts, "")} {
-			for _, spelt := range []string{form, strings.ToUpper(form), strings.ToLower(form)} {
-				isNew := spelt != "" && spelt != id && !slices.Contains(list, spelt)
+			for _, variant := range []string{form, strings.ToUpper(form), strings.ToLower(form)} {
+				isNew := variant != "" && variant != id && !slices.Contains(list, variant)
 				if isNew && len(list) < most {
-					list = append(list, spelt)
+					list = append(list, variant)
 				}
 			}
 		}

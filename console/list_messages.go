@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -144,7 +145,7 @@ func listTitle(name string, language int) string {
 }
 
 // otherPurposes is part of the error for a table with rows for other purposes.
-const otherPurposes = "holds other purposes"
+const otherPurposes = unclear.OtherPurposes
 
 // fileProblems maps substrings of package lists' errors to localized messages. The first match
 // wins.
@@ -157,7 +158,7 @@ var fileProblems = []struct {
 		"Die Tabelle hat Zeilen für andere Zwecke. Bitte nur die Zeilen für diesen behalten.",
 	}},
 	{"the file is empty", phrase{"The file is empty.", "Die Datei ist leer."}},
-	{"old workbook (.xls)", phrase{
+	{".xls and password-protected", phrase{
 		"This is an old Excel file (.xls), or one with a password. Open it in Excel, and save it as " +
 			"an Excel workbook (.xlsx) without a password.",
 		"Das ist eine alte Excel-Datei (.xls) oder eine mit Passwort. Bitte in Excel öffnen und als " +
@@ -168,16 +169,16 @@ var fileProblems = []struct {
 		"Diese Art von Tabelle ist nicht lesbar. Bitte als Excel-Arbeitsmappe (.xlsx) oder CSV " +
 			"speichern.",
 	}},
-	{"this is a PDF", phrase{
+	{"PDF files aren't supported", phrase{
 		"This is a PDF, which has no columns. Export the list as CSV or Excel workbook.",
 		"Das ist ein PDF, und das hat keine Spalten. Bitte die Liste als CSV oder Excel-Mappe " +
 			"exportieren.",
 	}},
-	{"this is a picture", phrase{
+	{"images aren't supported", phrase{
 		"This is a picture. Choose the file with the list.",
 		"Das ist ein Bild. Bitte die Datei mit der Liste wählen.",
 	}},
-	{"text document", phrase{
+	{"RTF documents aren't supported", phrase{
 		"This is a text document. Save the list as CSV or Excel workbook.",
 		"Das ist ein Textdokument. Bitte die Liste als CSV oder Excel-Mappe speichern.",
 	}},
@@ -185,7 +186,7 @@ var fileProblems = []struct {
 		"This is an address book (vCard). Export it as CSV.",
 		"Das ist ein Adressbuch (vCard). Bitte als CSV exportieren.",
 	}},
-	{"this is packed by", phrase{
+	{"decompress the file first", phrase{
 		"This file is packed. Unpack it first, and choose the list in it.",
 		"Diese Datei ist gepackt. Bitte erst entpacken und dann die Liste darin wählen.",
 	}},

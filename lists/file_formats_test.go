@@ -145,8 +145,8 @@ func TestBrokenEncoding(t *testing.T) {
 // TestUnsupportedFiles checks the advice for files that aren't tables, or in unknown encodings.
 func TestUnsupportedFiles(t *testing.T) {
 	for _, tt := range []struct{ name, content, want string }{
-		{"an old workbook", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\x00\x00", "save it as .xlsx"},
-		{"a web page", "\r\n<HTML><table><tr><td>a@example.org", "open it in a spreadsheet"},
+		{"an old workbook", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\x00\x00", "save as .xlsx"},
+		{"a web page", "\r\n<HTML><table><tr><td>a@example.org", "open the file in a spreadsheet"},
 		{"a PDF", "%PDF-1.7\n", "export the list as CSV"},
 		{"a photo", "\xff\xd8\xff\xe0\x00\x10JFIF", "choose the file with the list"},
 		{"gzip", "\x1f\x8b\x08\x00", "truncated or corrupt"},

@@ -69,7 +69,7 @@ func TestTimesOfEvents(t *testing.T) {
 		"2026-01-02 03:04:05Z":        "withdrawn 2026-01-02T03:04:05 ",
 		"2026-01-02 03:04:05.5 +0200": "withdrawn 2026-01-02T01:04:05.5 ",
 		"2026-01-02T03:04:05-0130":    "withdrawn 2026-01-02T04:34:05 ",
-		"2026-01-02T03:04:05":         "a time, as", "2026-01-02": "a time, as",
+		"2026-01-02T03:04:05":         "a timestamp", "2026-01-02": "a timestamp",
 	} {
 		event := strings.Replace(withdrawal("a"), "2026-01-02T03:04:05Z", written, 1)
 		hasText(t, written, formatRow(readList(t, Options{Format: NDJSON}, event)[0]), want)
@@ -83,7 +83,7 @@ func TestBrokenJSON(t *testing.T) {
 		"[\n" + a + "]\n]", "[" + strings.Repeat(" ", 5*textfile.RowBytes) + a + "]",
 		history[:len(history)-1], history[:len(history)/2]} {
 		err := listError(t, Options{Format: NDJSON}, content)
-		hasText(t, content[:30], err, "the JSON is broken")
+		hasText(t, content[:30], err, "invalid JSON")
 	}
 	hasText(t, "no events", listError(t, Options{Format: NDJSON}, "[]\n"), "empty")
 }

@@ -109,10 +109,10 @@ func TestGzipBombIsNotUnpacked(t *testing.T) {
 	for _, upload := range []string{packed, packZIP(t, "list.csv.gz", packed)} {
 		files := []MemoryFile{{Name: "list.csv.gz", Data: []byte(upload)}}
 		_, err := OpenFiles(t.Context(), files, exportOptions)
-		hasText(t, "an upload", err, " first")
+		hasText(t, "an upload", err, "decompress")
 	}
 
 	limited := exportOptions
 	limited.MaxUnpacked = 1 << 20
-	hasText(t, "a file", listError(t, limited, packed), "unpack it first")
+	hasText(t, "a file", listError(t, limited, packed), "decompress the file first")
 }

@@ -59,8 +59,8 @@ func TestAuditScansNestedLists(t *testing.T) {
 func TestUnusableJSONTable(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"count": 3}`:                         `no id key found among "count"`,
-		"{\"user_id\": 1}\n{\"user_id\": 2\n":  "line 2: the JSON is broken",
-		"{\"user_id\": 1}\n{\"user_id\": NaN}": "line 2: the JSON is broken",
+		"{\"user_id\": 1}\n{\"user_id\": 2\n":  "line 2: invalid JSON",
+		"{\"user_id\": 1}\n{\"user_id\": NaN}": "line 2: invalid JSON",
 	} {
 		hasText(t, text, listError(t, onlyIDs, text), want)
 	}

@@ -39,7 +39,7 @@ func TestMailchimpRows(t *testing.T) {
 			{"imported, dated by the last change", "a,A,,,,,,9,", "granted 9"},
 			{"without a time", "a,A,,,,,,,", "! " + errNoTime.Error()},
 			{"impossible time", "a,A,,2019-02-30 10:11:12,,,,9,",
-				`! OPTIN_TIME: "2019-02-30 10:11:12" is no time: there is no such day`},
+				`! OPTIN_TIME: "2019-02-30 10:11:12" isn't a valid time: no such day`},
 			{"an hour from now", "a,A,,2026-06-01 13:00:00,ip,,,,",
 				"! 2026-06-01 13:00:00 UTC is in the future: import the row again after that time"},
 			{"now", "a,A,,2026-06-01 12:00:00,ip,,,,", "granted 2026-06-01T12:00:00 proven"},
@@ -53,8 +53,8 @@ func TestMailchimpRows(t *testing.T) {
 			{"unsubscribed after an import", "a,,,1,,3,,,,", "granted 1; withdrawn 3"},
 			{"dated by the last change", "a,,,,,,,,,9", "withdrawn 9"},
 			{"unreadable time", "a,,,,,yesterday,,,,9", "withdrawn 9"},
-			{"unreadable history", "a,long ago,,,,3,,,,", `withdrawn 3; but OPTIN_TIME: "long ago" is no ` +
-				"time: write it as 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
+			{"unreadable history", "a,long ago,,,,3,,,,", `withdrawn 3; but OPTIN_TIME: "long ago" isn't ` +
+				"a valid time: use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
 			{"in the future", "a,2026-06-01 13:00:00,ip,,,2026-06-01 14:00:00,,spam,,",
 				"withdrawn 2026-06-01T14:00:00; objected 2026-06-01T14:00:00 all to marketing; but " +
 					"2026-06-01 13:00:00 UTC is in the future: import the row again after that time"},
@@ -110,7 +110,7 @@ func TestMailchimpDefaults(t *testing.T) {
 	o.At, o.NoticeVersion = time.Date(2017, 1, 2, 3, 4, 5, 0, time.UTC), 3
 	for cells, want := range map[string]string{
 		",":                    "granted 2017-01-02T03:04:05 newsletter/email undated v3",
-		"2019-02-30 10:11:12,": `! LAST_CHANGED: "2019-02-30 10:11:12" is no time: there is no such day`,
+		"2019-02-30 10:11:12,": `! LAST_CHANGED: "2019-02-30 10:11:12" isn't a valid time: no such day`,
 	} {
 		rows := readList(t, o, subscribedHeader+"\na@example.org,A,2,,,,,"+cells)
 		if got := formatRow(rows[0]); got != want {
@@ -227,7 +227,7 @@ func TestGroupBySubject(t *testing.T) {
 		bert = "granted 2018-03-04T05:06:07 newsletter/email"
 		cleo = bert + "; withdrawn 2026-06-01T12:00:00 newsletter/email undated"
 	)
-	const unread = `OPTIN_TIME: "long ago" is no time`
+	const unread = `OPTIN_TIME: "long ago" isn't a valid time`
 	want := []string{anna, bert, cleo,
 		"! another row of the same person (line 6 of in.csv) is invalid: " + unread,
 		"! " + unread, anna, cleo}

@@ -27,7 +27,7 @@ func TestMappedColumns(t *testing.T) {
 		{"too long a source", "source=" + long[:257], "! source: " + errTooLong.Error()},
 		{"too long a proof", "proof=" + long, "! proof: " + errTooLong.Error()},
 		{"an unreadable end", "granted_at=2020-01-02;expires_at=05/06/2030",
-			`! expires_at: "05/06/2030": day and month can't be told apart`},
+			`! expires_at: "05/06/2030": ambiguous day and month`},
 		{"a grant at the default time", "source=shop",
 			"granted default v1 by unspecified from shop in "},
 
@@ -38,7 +38,7 @@ func TestMappedColumns(t *testing.T) {
 		{"a mapped grant at the default time", "withdrawn_at=;granted_at=", "granted default v1"},
 		{"an unreadable grant beside a withdrawal",
 			"granted_at=05/06/2019;withdrawn_at=2020-01-02;customer=yes", "withdrawn " +
-				`2020-01-02T23:59:59.999; but granted_at: "05/06/2019": day and month can't be told apart`},
+				`2020-01-02T23:59:59.999; but granted_at: "05/06/2019": ambiguous day and month`},
 		{"a future request beside an objection",
 			"requested_at=2026-06-01 12:00:01;objected_at=2026-06-01",
 			"objected 2026-06-01T23:59:59.999; but 2026-06-01 12:00:01 UTC is in the future: import " +
@@ -49,7 +49,7 @@ func TestMappedColumns(t *testing.T) {
 		{"a void consent beside an unreadable confirmation",
 			"granted_at=2030-01-02;confirmed_at=05/06/2019;method=pre_ticked",
 			"granted 2030-01-02 v1 by pre_ticked from  in ; " +
-				`but confirmed_at: "05/06/2019": day and month can't be told apart`},
+				`but confirmed_at: "05/06/2019": ambiguous day and month`},
 		{"all events", "requested_at=2020-01-01;granted_at=2020-01-02 03:04;" +
 			"confirmed_at=2020-01-03T00:00:00+02:00;used_at=2020-01-04;refused_at=2020-01-05;" +
 			"withdrawn_at=2020-01-06 07:08;objected_at=2020-01-07 08:09:10;" +
@@ -79,8 +79,8 @@ func TestMappedColumns(t *testing.T) {
 		{"neither yes nor no", "business=maybe", `! business: invalid value "maybe": use yes or no`},
 		{"no country", "country=Österreich",
 			`! country: invalid country code "Österreich": use two letters, such as DE`},
-		{"an address in place of a time", "granted_at=b@example.org", "! granted_at: (redacted) is no " +
-			"time: write it as 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
+		{"an address in place of a time", "granted_at=b@example.org", "! granted_at: (redacted) isn't " +
+			"a valid time: use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
 		{"no subject", "subject= ;source=x", "! " + errNoSubject.Error()},
 		{"too long a subject", "subject=" + long[:257] + ";source=x",
 			"! id is too long: 257 bytes (limit 256)"},

@@ -76,9 +76,9 @@ func TestParseTime(t *testing.T) {
 // TestParseTimeErrors reads what TestInvalidDates of package dates doesn't.
 func TestParseTimeErrors(t *testing.T) {
 	for text, want := range map[string]string{
-		"":           "is no time: write it as",
-		"1700000000": "is no time: write it as",
-		"1/2/2026":   "day and month can't be told apart",
+		"":           "isn't a valid time: use",
+		"1700000000": "isn't a valid time: use",
+		"1/2/2026":   "ambiguous day and month",
 	} {
 		_, err := ParseTime(text, time.UTC)
 		hasText(t, text, err, want)

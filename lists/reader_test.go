@@ -40,7 +40,7 @@ func TestOpenErrors(t *testing.T) {
 	}{
 		{"choose auto, mailchimp, csv or ndjson", Options{}},
 		{"format ndjson doesn't support an id column", Options{Format: NDJSON, Column: "id"}},
-		{"choose utf-8", Options{Format: CSV, SubjectsOnly: true, Encoding: "ebcdic"}},
+		{"use utf-8", Options{Format: CSV, SubjectsOnly: true, Encoding: "ebcdic"}},
 		{"byte order mark", Options{Format: CSV, SubjectsOnly: true, Encoding: "utf-16"}},
 		{"invalid delimiter", Options{Format: CSV, SubjectsOnly: true, Delimiter: '"'}},
 		{`good.csv: column "id1" not found (available: "email", "when")`,

@@ -186,7 +186,7 @@ func (f *file) label(files int) string {
 	if f.sheet == nil || files == 1 {
 		return f.folder + f.name
 	}
-	return fmt.Sprintf("%s, sheet %q", f.folder+f.name, f.sheet.Name)
+	return textfile.SheetLabel(f.folder+f.name, f.sheet.Name)
 }
 
 // fullName returns the file's name, including the sheet name if the workbook has several sheets.

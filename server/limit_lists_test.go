@@ -302,9 +302,9 @@ func TestLargeJSONIsRefusedCheaply(t *testing.T) {
 			"also_known_as: 1000000",
 		},
 		{"cut off", batch, `{"questions":` + million[:len(million)-1], "questions: 1000000"},
-		{"a misspelled name", batch, `{"question":` + million + `}`, `write "questions"`},
+		{"a misspelled name", batch, `{"question":` + million + `}`, `did you mean "questions"`},
 		{"a list for a message", batch, `{"questions":[` + million + `]}`, "must be an object"},
-		{"a list for a text", batch, `{"tenant":` + million + `}`, "must be a text"},
+		{"a list for a text", batch, `{"tenant":` + million + `}`, "must be a string"},
 		{"a list for the request", batch, million, "must be an object"},
 		{
 			"many lists, each too long", batch,

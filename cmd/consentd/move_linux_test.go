@@ -312,7 +312,7 @@ func TestUnreadableMessages(t *testing.T) {
 		out, err := run("jq -R -c '{position: input_line_number, event: .}' events.ndjson |\n" +
 			"jq -c -f events.jq | consentd import - --follow")
 		if err == nil || !strings.HasPrefix(out, "1\n") || strings.Contains(out, "\n2\n") ||
-			!strings.Contains(out, "start again after the position 1") {
+			!strings.Contains(out, "restart after position 1") {
 			t.Errorf("%q: %v\n%s", message, err, out)
 		}
 	}

@@ -149,7 +149,7 @@ func TestClusterOnOneMachine(t *testing.T) {
 	script := "trap 'kill $(jobs -p); wait' EXIT\n" +
 		"listen=(" + strings.Join(listen, " ") + ") raft=(" + strings.Join(raft, " ") + ")\n" +
 		local.Replace(pageBlocks(t, "docs/operating.md", "for n in")[0]) + `
-until consentd cluster status 2>&1 | grep '1 voter may fail'; do
+until consentd cluster status 2>&1 | grep 'failures tolerated: *1'; do
 	kill -0 $! && [ $SECONDS -lt 120 ] || { cat n?.log; exit 1; }
 	sleep 0.2
 done`

@@ -94,7 +94,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"record", "record withdraw anna newsletter/pigeon", cli.ExitUncovered,
 			`the permission "newsletter/pigeon"`},
 		{"record", "import " + list + " --permission newsletter/email -o json", cli.ExitDone,
-			"no record was found"},
+			"no existing record"},
 		{"record", "record erase anna", cli.ExitFailed, "an event of this kind requires erase"},
 		{"erase", "record erase anna", cli.ExitDone, unseen},
 		{"refuse", "record object anna --all --marketing", cli.ExitDone, unseen},
@@ -102,13 +102,12 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitDone, ""}, // a "no"
 		{"check", "check anna newsletter/email -o json", cli.ExitDenied, ""},
 		{"check", "check anna newsletter/pigeon", cli.ExitFailed, "UNKNOWN_PERMISSION"},
-		{"check", "check anna", cli.ExitFailed, "name the permissions to check"},
+		{"check", "check anna", cli.ExitFailed, "specify the permissions to check"},
 		{"check", "check anna newsletter/email --explain", cli.ExitFailed,
-			"this call requires read. The role check allows a check without --explain, --steps " +
-				"and --at (PERMISSION_DENIED): an operator can add"},
+			"this call requires read. Try without --explain, --steps " +
+				"or --at (PERMISSION_DENIED): an operator can add"},
 		{"read", "check anna newsletter/email", cli.ExitFailed,
-			"this call requires check. The role read allows the same answer with its " +
-				"explanation: 'consentd check --explain', or the call Explain"},
+			"this call requires check. Try 'consentd check --explain' or the Explain RPC"},
 		{"read", "check anna", cli.ExitFailed, "'consentd check --explain'"},
 		{"operate", "check anna newsletter/email", cli.ExitFailed, "this call requires check ("},
 		{"check", "segment newsletter/email --in " + list + " --column email -o json", cli.ExitDone,

@@ -131,7 +131,7 @@ func TestUsage(t *testing.T) {
 			`unknown command "chekc" (did you mean check?): choose audit, bench`,
 		},
 		{"unknown flag", []string{"check", "anna", "--explian"}, "--explian"},
-		{"no subject", []string{"check"}, "name the person's id"},
+		{"no subject", []string{"check"}, "expected the person's id"},
 		{"a consent of the future", []string{"record", "grant", "anna", "p", "--at", "2062-01-10"},
 			"--at 2062-01-10T00:00:00Z is in the future"},
 		{"empty subject", []string{"check", " "}, "the id is empty"},
@@ -145,7 +145,7 @@ func TestUsage(t *testing.T) {
 			"is not an address: use host:port, unix:///path"},
 		{"no port", []string{"check", "anna", "p", "--addr", "127.0.0.1:99999"}, "has no valid port"},
 		{"back up to a directory", []string{"cluster", "backup", "."},
-			". is a directory: name a file"},
+			". is a directory: specify a file"},
 		{
 			"socket without a path", []string{"check", "anna", "p", "--addr", "unix://"},
 			"has no socket path",
@@ -183,16 +183,16 @@ func TestUsage(t *testing.T) {
 		{"consents alone of an objection", []string{"record", "object", "anna", "--consents-only"},
 			"--consents-only"},
 		{"no sale", []string{"record", "set", "anna", "last_sale=31.02.2026"},
-			`last_sale=31.02.2026: "31.02.2026" is no date: write it as`},
+			`last_sale=31.02.2026: invalid date "31.02.2026": use`},
 		{"a subject after a permission", []string{"record", "withdraw", "newsletter/email",
-			"anna@example.com"}, "name one id first"},
+			"anna@example.com"}, "specify one id, followed by permissions"},
 		{"a time without quotes", []string{"record", "withdraw", "anna", "p", "--at", "10.07.2026",
 			"9:00"}, "put quotes around a date with its time"},
 		{"no name", []string{"record", "withdraw", "anna", "news letter"},
-			`"news letter" can't be a permission: use a name such as newsletter/email`},
+			`invalid permission "news letter": use a name such as newsletter/email`},
 		{
 			"set the unknown", []string{"record", "set", "anna", "shoe_size=42"},
-			"takes no shoe_size=",
+			"doesn't accept shoe_size=",
 		},
 		{
 			"set to nonsense", []string{"record", "set", "anna", "relationship=friend"},
@@ -207,7 +207,7 @@ func TestUsage(t *testing.T) {
 		{
 			"two kinds of objection",
 			[]string{"record", "object", "anna", "--all", "--marketing", "objection=processing"},
-			"another kind",
+			"conflicts with --marketing",
 		},
 		{
 			"explicit withdrawal", []string{"record", "withdraw", "anna", "p", "--explicit"},
@@ -215,19 +215,19 @@ func TestUsage(t *testing.T) {
 		},
 		{"marketing grant", []string{"record", "grant", "anna", "p", "--marketing"}, "--marketing"},
 		{"time", []string{"record", "grant", "anna", "p", "--at", "yesterday"},
-			`--at: "yesterday" is no time: write it as 2019-05-25`},
+			`--at: "yesterday" isn't a valid time: use 2019-05-25`},
 		{"method", []string{"record", "grant", "anna", "p", "--method", "telepathy"}, "web_form"},
 		{
 			"method zero", []string{"record", "grant", "anna", "p", "--method", "unspecified"},
 			"web_form",
 		},
 		{"request id", []string{"record", "grant", "anna", "p", "--request-id",
-			"f47ac10b-58cc-4372-a567-0e02b2c3d479"}, "not a UUIDv7"},
+			"f47ac10b-58cc-4372-a567-0e02b2c3d479"}, "must be a UUIDv7"},
 		{"segment without a list", []string{"segment", "newsletter/email"},
-			"--in is missing: input FILE or directory"},
-		{"segment without a word", []string{"segment"}, "name one permission"},
-		{"segment without a permission", []string{"segment", "--in", "-"}, "name one permission"},
-		{"import without a file", []string{"import", "--format", "csv"}, "name the files"},
+			"missing --in: input FILE or directory"},
+		{"segment without a word", []string{"segment"}, "expected one permission"},
+		{"segment without a permission", []string{"segment", "--in", "-"}, "expected one permission"},
+		{"import without a file", []string{"import", "--format", "csv"}, "missing FILE argument"},
 		{
 			"import format", []string{"import", "a.csv", "--format", "excel"},
 			"mailchimp, csv or ndjson",
@@ -243,7 +243,7 @@ func TestUsage(t *testing.T) {
 		{"country", []string{"import", "a.csv", "--country", "Germany"}, "two letters, such as DE"},
 		{
 			"a status without a meaning", []string{"import", "a.csv", "--status", "Archived"},
-			"write word=meaning",
+			"expected word=meaning",
 		},
 		{
 			"an unknown meaning", []string{"import", "a.csv", "--status", "Archived=gone"},
@@ -252,7 +252,7 @@ func TestUsage(t *testing.T) {
 		{
 			"two meanings",
 			[]string{"import", "a.csv", "--status", "A=none", "--status", "A=bounced"},
-			"has the meaning none already",
+			"is already defined as none",
 		},
 		{"new consents of no day", []string{"import", "a.csv", "--new-consents"}, "requires --at"},
 		{"map", []string{"import", "a.csv", "--format", "csv", "--map", "subject"}, "field=column"},
@@ -265,11 +265,11 @@ func TestUsage(t *testing.T) {
 			[]string{
 				"import", "a.csv", "--format", "csv", "--map", "subject=A", "--map", "subject=B",
 			},
-			"mapped already",
+			"already mapped",
 		},
 		{
 			"delimiter", []string{"import", "a.csv", "--permission", "a", "--delimiter", `"`},
-			"can't separate cells",
+			"invalid delimiter",
 		},
 		{
 			"encoding",
@@ -280,11 +280,11 @@ func TestUsage(t *testing.T) {
 		},
 		{
 			"import of no permission", []string{"import", "a.csv", "--format", "csv"},
-			"name the permission",
+			"missing permission",
 		},
 		{
 			"a column of ndjson", []string{"import", "a", "--format", "ndjson", "--column", "x"},
-			"no columns",
+			"doesn't support an id column",
 		},
 		{
 			"mailchimp over no channel",
@@ -296,7 +296,7 @@ func TestUsage(t *testing.T) {
 			[]string{"audit", "a", "--format", "mailchimp", "--permission", "crm_storage"},
 			"channel",
 		},
-		{"audit without a permission", []string{"audit", "a.csv"}, "--permission is missing: "},
+		{"audit without a permission", []string{"audit", "a.csv"}, "missing --permission: "},
 		{
 			"audit events", []string{"audit", "a", "--format", "ndjson", "--permission", "p"},
 			"mailchimp or csv",
@@ -304,7 +304,7 @@ func TestUsage(t *testing.T) {
 		{
 			"audit of some",
 			[]string{"audit", "a", "--permission", "p", "--only", "deny", "--out", "b"},
-			"can only be allow",
+			"must be allow",
 		},
 		{
 			"audit of some to nowhere",
@@ -335,7 +335,7 @@ func TestUsage(t *testing.T) {
 		{"join nobody", []string{"cluster", "join"}, "expected the --listen addresses"},
 		{
 			"join nowhere", []string{"cluster", "join", "n1"},
-			`"n1" is not a valid address of a member`,
+			`invalid address "n1" for a member`,
 		},
 		{"serve nowhere", []string{"serve"}, "--data-dir"},
 		{
@@ -375,23 +375,23 @@ func TestUsage(t *testing.T) {
 		{
 			"a fifth of a replica",
 			[]string{"serve", "--data-dir", "d", "--bootstrap-expect", "0.2"},
-			`--bootstrap-expect: "0.2" is not a valid number`,
+			`--bootstrap-expect: invalid number "0.2"`,
 		},
 		{
 			"log level", []string{"serve", "--data-dir", "d", "--log-level", "loud"},
-			`--log-level: "loud" is not a log level: choose debug, info, warn or error`,
+			`--log-level: invalid log level "loud": choose debug, info, warn or error`,
 		},
 		{
 			"duration", []string{"check", "anna", "--timeout", "5"},
-			`--timeout: "5" is not a duration: add a unit`,
+			`--timeout: invalid duration "5": add a unit`,
 		},
 		{
 			"number", []string{"record", "grant", "anna", "p", "--notice-version", "v3"},
-			`--notice-version: "v3" is not a valid number`,
+			`--notice-version: invalid number "v3"`,
 		},
 		{
 			"yes or no", []string{"check", "anna", "--explain=perhaps"},
-			`--explain: "perhaps" is neither true nor false`,
+			`--explain: invalid boolean "perhaps"`,
 		},
 	}
 	for _, tt := range tests {

@@ -25,7 +25,7 @@ func TestListOfStrangers(t *testing.T) {
 			if strings.HasPrefix(command, "import") {
 				got.Stderr = strings.Replace(got.Stderr, "opted-out ids", "ids", 1)
 			}
-			warns := strings.Contains(got.Stderr, "The ids look like")
+			warns := strings.Contains(got.Stderr, "ids look like")
 			if got.Code != 0 || warns != (warning != "") || !strings.Contains(got.Stderr, warning) {
 				t.Errorf("%s: %+v, want the warning %q", command, got, warning)
 			}
@@ -40,15 +40,14 @@ func TestListOfStrangers(t *testing.T) {
 
 	clitest.Must(t, addr, "record", "object", "ab-1", "reco")
 	want(t, []string{"ab-0", "ab-1"}, "")
-	want(t, capitals[:2], `no record was found for the list's 2 ids, although the tenant has `+
-		`records of other people. The ids look like "AB-0", "AB-1".`)
-	want(t, append([]string{"ab-1"}, capitals[:200]...), "only 1 record was found")
-	want(t, capitals, "no record was found for a sample of 1")
+	want(t, capitals[:2], `no existing record for 2 of 2 ids (ids look like "AB-0", "AB-1").`)
+	want(t, append([]string{"ab-1"}, capitals[:200]...), "no existing record for 200 of 201 ids")
+	want(t, capitals, "no existing record for 1000 of 1000 sampled ids")
 
 	// The warning comes before the import gives the ids their records.
 	file := clitest.WriteFile(t, "left.csv", "user_id\nAB-1\n")
 	got := clitest.Ask(t, addr, "import", file, "--permission", "reco", "--all-rows", "withdrawn")
-	for _, text := range []string{"the list's 1 opted-out id,", "these opt-outs reach nobody"} {
+	for _, text := range []string{"1 of 1 opted-out id (", "these opt-outs have no effect"} {
 		if !strings.Contains(got.Stderr, text) {
 			t.Errorf("import = %+v, want a warning with %q", got, text)
 		}

@@ -150,7 +150,7 @@ func TestAnswersFromAPipe(t *testing.T) {
 	list := clitest.WriteFile(t, "list.csv", "email,status\nanna@example.com,xyzzy\n")
 	got := clitest.Plain.Run(t, nil, "import", list, "--permission", "newsletter/email",
 		"--answers", pipe, "--addr", clitest.StartShop(t))
-	if !strings.Contains(got.Stderr, "nobody reads the pipe") {
+	if !strings.Contains(got.Stderr, "waiting for a reader on pipe") {
 		t.Errorf("%+v", got)
 	}
 	wantFileType(t, pipe, fs.ModeNamedPipe)

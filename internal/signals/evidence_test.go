@@ -57,7 +57,7 @@ func FuzzEvidence(f *testing.F) {
 		answers := Decode(&wire.Signals{TCString: evidence.TCString})
 		p := consent.Policy{TCF: consent.TCF{Vendor: 755, Consent: 1 << 3}}
 		signal := answers.Explain(&p, &consent.Permission{TCF: 1 << 3}, evidence.At)
-		if strings.Contains(signal.Why, "ends too soon") {
+		if strings.Contains(signal.Why, "is truncated") {
 			t.Errorf("%q is evidence, and can't be read: %+v", evidence.TCString, signal)
 		}
 	})

@@ -51,7 +51,7 @@ func TestLostQuorumNeedsNoNewServer(t *testing.T) {
 		c := &Context{Addr: "127.0.0.1:7513,127.0.0.1:7523"}
 		text := c.unreachableText(message)
 
-		if !strings.Contains(text, "quorum") || strings.Contains(text, "Start one") {
+		if !strings.Contains(text, "quorum") || strings.Contains(text, "Start a server") {
 			t.Errorf("want a hint at the quorum, got: %s", text)
 		}
 	}

@@ -273,7 +273,7 @@ func TestInvalidTables(t *testing.T) {
 		"missing column": {nil, "id;at;ad\n", `no column "ads": correct --answer, or add a header as the first line. Found: "id", "at", "ad"`},
 		"column twice":   {nil, "id,ads,ADS,at\n", `2 columns named "ads"`},
 		"short row":      {nil, wide + valid + "2,f", "line 3: the header has 3 columns, but the row has 2"},
-		"open quote":     {nil, wide + "\"1,t,1709283600\n", "line 2: a quote is opened"},
+		"open quote":     {nil, wide + "\"1,t,1709283600\n", "line 2: unclosed quote"},
 		"truncated gzip": {nil, zipped[:len(zipped)-4], "gzip data is truncated"},
 		"workbook":       {nil, "PK\x03\x04", "Excel"},
 

@@ -52,6 +52,19 @@ func Status(err error) *status.Status {
 	return knownStatus(known, err)
 }
 
+// noQuorumMessages replace the generic messages of a write that found no leader.
+var noQuorumMessages = map[consentv1.ErrorReason]string{
+	consentv1.ErrorReason_NOT_WRITTEN: "not written: no leader is reachable, so the cluster may " +
+		"have lost its quorum: run 'consentd cluster status', and try again",
+	consentv1.ErrorReason_OUTCOME_UNKNOWN: "the outcome of the write is unknown: no leader is " +
+		"reachable, so the cluster may have lost its quorum: run 'consentd cluster status', and " +
+		"retry with the same request id",
+}
+
+func isLeaderless(err error) bool {
+	return errors.Is(err, consent.ErrNoLeader) || errors.Is(err, consent.ErrUnreached)
+}
+
 func invalidStatus(err *InvalidError) *status.Status {
 	violations := err.violations
 	if err.omitted > 0 {
@@ -102,6 +115,9 @@ func knownStatus(known *apierrors.Error, err error) *status.Status {
 		}
 	}
 
+	if message := noQuorumMessages[known.Reason]; message != "" && isLeaderless(err) {
+		return NewStatus(known.Reason, message)
+	}
 	if namesNoSubject(known.Err) {
 		return NewStatus(known.Reason, Truncate(err.Error()))
 	}

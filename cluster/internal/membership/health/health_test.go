@@ -243,7 +243,7 @@ func TestCheckVoters(t *testing.T) {
 func TestCheckVotersMessage(t *testing.T) {
 	t.Parallel()
 	r := collect(t, reports{"n1": healthyReport(1), "n2": healthyReport(1)}, "n1", "n2", "n3")
-	want := "this change of the members isn't possible: of the remaining 2 voters, 1 would be " +
+	want := "membership change rejected: of the remaining 2 voters, 1 would be " +
 		"healthy, but writes need 2 (n3 can't be reached): repair or remove the unhealthy ones first"
 	if diff := cmp.Diff(want, CheckVoters(r.Voters("n2")).Error()); diff != "" {
 		t.Errorf("the refusal (-want +got):\n%s", diff)

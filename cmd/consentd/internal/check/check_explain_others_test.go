@@ -54,8 +54,8 @@ func TestExplainOtherIDs(t *testing.T) {
 		{"restriction", "restrict ID", "newsletter/email",
 			"DENY newsletter/email: processing of the person's data was restricted" + letter},
 		{"guardian", "set ID guardian_authorised=false", "newsletter/email",
-			"DENY newsletter/email: no guardian authorised the consent, which the person couldn't " +
-				"give alone; attributes recorded" + letter},
+			"DENY newsletter/email: the consent requires a guardian's authorization, which is " +
+				"missing or was refused; attributes recorded" + letter},
 		{"erasure", "erase ID", "newsletter/email", "DENY newsletter/email: the person was put on the " +
 			"suppression list on 1 May 2026, 10:00 UTC.\n"},
 		{"another basis denied", "withdraw ID offers/web", "offers/web",

@@ -117,9 +117,9 @@ func TestExplainAdvice(t *testing.T) {
 	t.Parallel()
 	x := explainer{t, clitest.ShareServer(t)}
 	for permission, end := range map[string]string{
-		"recommendations/web": "a channel that is allowed.$",
-		"recommendations/app": "a channel that is allowed.$",
-		"newsletter/phone":    "never by a message over this channel.$",
+		"recommendations/web": "an allowed channel.$",
+		"recommendations/app": "an allowed channel.$",
+		"newsletter/phone":    "Don't send the consent request over this channel.$",
 	} {
 		wantLines(t, x.explain(permission), "What to do: Ask for consent", end)
 	}

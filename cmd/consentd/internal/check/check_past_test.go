@@ -121,7 +121,7 @@ func (f fakeBeforePolicy) Explain(
 ) (*consentv1.ExplainResponse, error) {
 	if !r.GetOrNewestPolicy() {
 		return nil, clitest.StatusError(f.t, codes.InvalidArgument, "INVALID_ARGUMENT",
-			"at: it is before the tenant's first policy")
+			"at: time is before the tenant's first policy")
 	}
 
 	explanation := &consentv1.Explanation{

@@ -213,16 +213,16 @@ func TestSegmentWithFurtherIDs(t *testing.T) {
 	}
 	text, err := os.ReadFile(decided)
 	const wantText = "subject,decision,reason\n1001,ALLOW,CONSENT\n1002,DENY,OBJECTED_MARKETING\n" +
-		"1003,DENY,OBJECTED_MARKETING\n,REJECTED,the row names no person\n" +
-		"1005,REJECTED,\"the id has 300 bytes, and may have 256\"\n1006,ALLOW,CONSENT\n" +
-		`null,REJECTED,"the id ""null"" is a mark for a missing value: fill in the person's id"` +
+		"1003,DENY,OBJECTED_MARKETING\n,REJECTED,missing id\n" +
+		"1005,REJECTED,id is too long: 300 bytes (limit 256)\n1006,ALLOW,CONSENT\n" +
+		`null,REJECTED,"the id ""null"" is a marker for a missing value: fill in the person's id"` +
 		"\n"
 	if diff := cmp.Diff(wantText, string(text)); err != nil || diff != "" {
 		t.Errorf("%v\n%s", err, diff)
 	}
 
 	missing := clitest.Run(t, append(args, "--also-column", "mobile")...)
-	const remedy = `no column "mobile"; there are "Phone", "Customer", "E-Mail"`
+	const remedy = `column "mobile" not found (available: "Phone", "Customer", "E-Mail")`
 	if missing.Code != cli.ExitFailed || !strings.Contains(missing.Stderr, remedy) {
 		t.Errorf("%+v", missing)
 	}

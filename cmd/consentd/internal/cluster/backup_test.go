@@ -82,7 +82,7 @@ func TestBrokenBackup(t *testing.T) {
 	if got := clitest.Run(
 		t, "cluster", "backup", unwritable, "--addr", "127.0.0.1:1",
 	); got.Code != cli.ExitFailed ||
-		!strings.Contains(got.Stderr, "can't be written") {
+		!strings.Contains(got.Stderr, "failed to write the backup") {
 		t.Errorf("where nothing can be written: %+v", got)
 	}
 }

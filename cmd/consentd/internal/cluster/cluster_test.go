@@ -357,7 +357,7 @@ func TestStatusOfSeveralReplicas(t *testing.T) {
 	table := clitest.Must(t, all, "cluster", "status")
 	for _, line := range []string{
 		"  n3 (term 5", "n1 at " + cutOff + " has no leader (term 9)",
-		"n2 at " + deposed + " reports leader n2 (term 4)", "no consentd answers at " + dead,
+		"n2 at " + deposed + " reports leader n2 (term 4)", "can't reach consentd at " + dead,
 		"n1 may be a copy",
 	} {
 		if !strings.Contains(table, line) {
@@ -422,11 +422,11 @@ func TestWaitHealthy(t *testing.T) {
 		{
 			"one of two addresses", recovering + "," + dead,
 			[]string{"--wait-healthy", "--wait-timeout", "1ms"}, cli.ExitFailed,
-			"no consentd answers",
+			"can't reach consentd",
 		},
 		{
 			"nobody there", dead, []string{"--wait-healthy", "--wait-timeout", "1ms"},
-			cli.ExitFailed, "no consentd answers",
+			cli.ExitFailed, "can't reach consentd",
 		},
 		{
 			"one is silent", recovering + "," + frozen,
@@ -483,7 +483,7 @@ func TestSeveralAddresses(t *testing.T) {
 		t.Error("the only server that answers wasn't asked")
 	}
 	got := clitest.Run(t, "cluster", "transfer-leader", "--addr", gone+",unix:///none.sock")
-	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "no consentd answers at") ||
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "can't reach consentd at") ||
 		!strings.Contains(got.Stderr, gone) || !strings.Contains(got.Stderr, "none.sock") {
 		t.Errorf("%+v", got)
 	}

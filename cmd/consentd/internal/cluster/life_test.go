@@ -209,7 +209,7 @@ func TestJoinByCommand(t *testing.T) {
 	if got := clitest.Run(t, "cluster", "status", "--addr",
 		waiting.Addr); got.Code != cli.ExitFailed ||
 		!strings.Contains(got.Stderr,
-			"is waiting for 2 of 3 expected replicas, or to be told by 'consentd cluster join'") {
+			"is waiting for 2 of 3 expected replicas, or for 'consentd cluster join'") {
 		t.Errorf("the status of one that waits: %+v", got)
 	}
 	type joinOutput struct {

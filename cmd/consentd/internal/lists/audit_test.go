@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/consentd/consentd/audit"
-	"github.com/consentd/consentd/cmd/consentd/internal/ask"
+	"github.com/consentd/consentd/cmd/consentd/internal/check"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -166,7 +166,7 @@ func TestShopAuditAndImport(t *testing.T) {
 		"abuse.report@example.com":   "OBJECTED_MARKETING",
 		"alt.firma@example.com":      "UNDELIVERABLE",
 	} {
-		out := clitest.Decode[ask.CheckOutput](
+		out := clitest.Decode[check.Output](
 			t, clitest.Ask(t, addr, "check", subject, "newsletter/email", "-o", "json").Stdout,
 		)
 		if got := out.Decisions[0].Reason; got != reason {

@@ -271,7 +271,7 @@ func reportUnknown(c *cli.Context, w *recordWrite) {
 	}
 	slices.Sort(unknown)
 	for _, subject := range slices.Compact(unknown) {
-		c.Messagef("consentd: nothing was recorded of %s before: is it spelt right?", subject)
+		c.Messagef("consentd: no previous record for %s: check the id", subject)
 	}
 }
 

@@ -360,7 +360,7 @@ func TestUnknownSubject(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
 	isUnknown := func(got clitest.Result, subject string) bool {
-		return strings.Contains(got.Stderr, "nothing was recorded of "+subject+" before")
+		return strings.Contains(got.Stderr, "no previous record for "+subject+":")
 	}
 	for subject, known := range map[string]bool{"ana@example.com": false,
 		"Anna@Example.com": true} {
@@ -431,7 +431,7 @@ func TestPlaceholdersAreRecorded(t *testing.T) {
 		}
 	}
 	link := clitest.Ask(t, addr, "record", "link", "customer-1001", "0")
-	if link.Code != cli.ExitUsage || !strings.Contains(link.Stderr, "would link strangers") {
+	if link.Code != cli.ExitUsage || !strings.Contains(link.Stderr, "would link unrelated") {
 		t.Errorf("%+v", link)
 	}
 	shown := clitest.Ask(t, addr, "subject", "show", "customer-undefined")

@@ -33,7 +33,7 @@ func TestLongHistory(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	got = clitest.Ask(t, addr, "import", "--undo", number[1])
-	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "except for ids") ||
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "import partly undone") ||
 		!strings.Contains(got.Stdout, fmt.Sprint("row ", uses)) {
 		t.Errorf("the undo: %+v", got)
 	}

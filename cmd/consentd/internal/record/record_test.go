@@ -411,7 +411,7 @@ func TestEverywhereComparesBefore(t *testing.T) {
 	got := clitest.Run(t, "record", "withdraw", "anna", "newsletter/email", "--everywhere", "--addr",
 		addr)
 	if !strings.Contains(got.Stdout, "ALLOW CONSENT") ||
-		!strings.Contains(got.Stderr, "is it spelt right?") {
+		!strings.Contains(got.Stderr, "check the id") {
 		t.Errorf("%+v", got)
 	}
 }

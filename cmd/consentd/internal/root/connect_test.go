@@ -38,7 +38,7 @@ func TestServerUnreachable(t *testing.T) {
 	} {
 		got := clitest.Run(t, "check", "anna", "newsletter/email", "--addr", addr)
 		if got.Code != cli.ExitFailed ||
-			!strings.Contains(got.Stderr, "no consentd answers at "+addr) ||
+			!strings.Contains(got.Stderr, "can't reach consentd at "+addr) ||
 			!strings.Contains(got.Stderr, "consentd serve --data-dir") ||
 			strings.Contains(got.Stderr, "rpc error") {
 			t.Errorf("%s: exit code %d:\n%s", addr, got.Code, got.Stderr)
@@ -130,7 +130,7 @@ func TestWrongPort(t *testing.T) {
 		}
 	}()
 	got := clitest.Run(t, "cluster", "status", "--addr", listener.Addr().String())
-	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "isn't the API of consentd") ||
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "isn't the consentd API") ||
 		!strings.Contains(got.Stderr, "--raft-listen") {
 		t.Errorf("%+v", got)
 	}
@@ -290,7 +290,7 @@ func TestCredentials(t *testing.T) {
 		{"no token", plainAddr, nil, cli.ExitFailed, "who is there? (UNAUTHENTICATED)"},
 		{
 			"no token file", plainAddr, []string{"--token-file", "nowhere"}, cli.ExitFailed,
-			"the token file can't be used: stat nowhere",
+			"can't load the token file: stat nowhere",
 		},
 		{"TLS asked in plaintext", tlsAddr, nil, cli.ExitFailed, "set its CA with --ca"},
 		{"plaintext asked over TLS", plainAddr, named, cli.ExitFailed, "doesn't use TLS"},
@@ -377,7 +377,7 @@ func TestTwoClusters(t *testing.T) {
 			clitest.GrantSubject(t, first, "anna")
 			before = history()
 			got = clitest.Ask(t, first+","+second, args...)
-			return strings.Contains(got.Stderr, "the request wasn't sent")
+			return strings.Contains(got.Stderr, "request not sent")
 		})
 		if got.Code != cli.ExitFailed || got.Stdout != "" ||
 			!strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||

@@ -57,14 +57,14 @@ func TestRequireTenantWithPolicyFile(t *testing.T) {
 
 func TestWrongTimes(t *testing.T) {
 	for args, want := range map[string]string{
-		"--at 31.02.2026":           `--at: "31.02.2026" is no time: there is no such day`,
-		"--at 05/06/2026":           "day and month can't be told apart",
+		"--at 31.02.2026":           `--at: "31.02.2026" isn't a valid time: no such day`,
+		"--at 05/06/2026":           "ambiguous day and month",
 		"--at 2062-01-10":           "is in the future (read in UTC; change it with --timezone)",
 		"--at 2062-01-10T00:00:00Z": "--at 2062-01-10T00:00:00Z is in the future: omit it",
 		"--timezone Berlin":         `--timezone: unknown time zone "Berlin": use a name`,
 		"--timezone +02:00":         "unknown time zone",
 		"--timezone local":          "unknown time zone",
-		"valid_from=2026-02-30":     "there is no such day",
+		"valid_from=2026-02-30":     "no such day",
 	} {
 		got := clitest.Run(t, append([]string{"record", "grant", "anna", "p"},
 			strings.Fields(args)...)...)

@@ -51,10 +51,10 @@ func callsWhileStarting() []startingCall {
 	const policy = "purposes:\n  crm: {bases: [contract], necessary_for_contract: true}\n"
 	return []startingCall{
 		{permissions + "Check", notReady, []proto.Message{check}},
-		{permissions + "Check", invalidArgument + "permissions: send 1 to 64, not 0",
+		{permissions + "Check", invalidArgument + "permissions: expected 1 to 64, got 0",
 			[]proto.Message{&consentv1.CheckRequest{Subject: "anna"}}},
 		{permissions + "Check", invalidArgument + "consistency.at_least: invalid revision: " +
-			"copy it unchanged from a reply", []proto.Message{&consentv1.CheckRequest{
+			"copy it unchanged from a response", []proto.Message{&consentv1.CheckRequest{
 			Subject: "anna", Permissions: []string{"crm_storage"},
 			Consistency: cli.AtLeast("nonsense"),
 		}}},
@@ -72,7 +72,7 @@ func callsWhileStarting() []startingCall {
 			Permissions: []string{"crm_storage"},
 			Questions:   []*consentv1.CheckQuestion{{Subject: "anna"}},
 		}}},
-		{permissions + "BatchCheck", invalidArgument + "questions: send 1 to 10000, not 0",
+		{permissions + "BatchCheck", invalidArgument + "questions: expected 1 to 10000, got 0",
 			[]proto.Message{&consentv1.BatchCheckRequest{}}},
 		{permissions + "CheckSegment", notReady, []proto.Message{
 			&consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Segment{
@@ -95,7 +95,7 @@ func callsWhileStarting() []startingCall {
 			Events:  []*consentv1.Event{withdrawal},
 			WaitFor: consentv1.WaitFor_WAIT_FOR_EVERYWHERE,
 		}}},
-		{records + "WriteEvents", invalidArgument + "events: send 1 to 5000 in a call, not 0",
+		{records + "WriteEvents", invalidArgument + "events: expected 1 to 5000 per call, got 0",
 			[]proto.Message{&consentv1.WriteEventsRequest{}}},
 		{records + "RecordUses", notReady, []proto.Message{
 			&consentv1.RecordUsesRequest{Subjects: subjects, Permission: "crm_storage"},

@@ -202,7 +202,7 @@ func TestClusterOverTLS(t *testing.T) {
 	)
 	got := clitest.Plain.Run(t, nil, append(args, authority.issue(t, "n1")...)...)
 	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr,
-		"the certificate has the names") {
+		"the certificate is valid for") {
 		t.Errorf("with the certificate of n1: %+v", got)
 	}
 }

@@ -176,7 +176,7 @@ func TestSidecarWithoutReplica(t *testing.T) {
 		t.Errorf("before the bound had passed: %v", before)
 	}
 	why := sidecar.WaitStatus(t, "/readyz", http.StatusServiceUnavailable)
-	if !strings.Contains(why, "last proof of fresh data") {
+	if !strings.Contains(why, "last confirmed fresh") {
 		t.Errorf("/readyz says %q", why)
 	}
 	for name, args := range map[string][]string{
