@@ -19,7 +19,7 @@ import (
 
 	"github.com/consentd/consentd/bench/internal/fleet"
 	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/address"
+	"github.com/consentd/consentd/internal/serveraddr"
 )
 
 const (
@@ -52,7 +52,7 @@ func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
 
 // countAddresses returns the number of addresses to which a client of a target connects.
 func countAddresses(ctx context.Context, target string) int {
-	servers, _ := address.ParseList(target) // connecting reports an invalid target
+	servers, _ := serveraddr.ParseList(target) // connecting reports an invalid target
 	isOneName := len(servers) == 1 && servers[0].Socket == ""
 	if !isOneName {
 		return len(servers)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/bench/internal/fleet"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -129,7 +129,7 @@ func (p *withdrawalProbe) run(ctx context.Context) {
 	window, cancel := context.WithTimeout(ctx, p.o.Warmup+p.o.Duration)
 	defer cancel()
 
-	for wait := p.o.Warmup; pause.For(window, wait) == nil; wait = rand.N(2 * probePause) {
+	for wait := p.o.Warmup; ctxsleep.For(window, wait) == nil; wait = rand.N(2 * probePause) {
 		c, err := p.nextConsent(ctx, probeWitnesses)
 		if err != nil {
 			p.noteFailure(ctx, err)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/localserver"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -179,7 +179,7 @@ func startEmptyHandler(b *testing.B, program string) (target string, pid int) {
 	b.Helper()
 	dir := shortDir(b)
 	path := filepath.Join(dir, "s")
-	p := processes.New(dir, "empty", program, "bench", "empty-handler", path)
+	p := localserver.New(dir, "empty", program, "bench", "empty-handler", path)
 	if err := p.Start(); err != nil {
 		b.Fatal(err)
 	}

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // monitor collects outcomes from the end of the warm-up to the end of the run.
 func (r *run) monitor(ctx context.Context) {
-	if pause.For(ctx, r.o.Warmup) != nil {
+	if ctxsleep.For(ctx, r.o.Warmup) != nil {
 		r.ended = time.Now()
 		return
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/address"
+	"github.com/consentd/consentd/internal/serveraddr"
 )
 
 // Options configure a measurement.
@@ -241,7 +241,7 @@ func (o *Options) settings() Settings {
 
 // local reports whether all servers run on this machine.
 func (o *Options) local() bool {
-	servers, err := address.ParseList(o.Target)
+	servers, err := serveraddr.ParseList(o.Target)
 	return err == nil &&
-		!slices.ContainsFunc(servers, func(a address.Address) bool { return !a.IsLocal() })
+		!slices.ContainsFunc(servers, func(a serveraddr.Address) bool { return !a.IsLocal() })
 }

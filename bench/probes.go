@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -124,7 +124,7 @@ func (p *poller) poll(
 		}
 
 		isFinal := err != nil && !isTransient(err)
-		if isFinal || pause.For(ctx, pollInterval) != nil {
+		if isFinal || ctxsleep.For(ctx, pollInterval) != nil {
 			return fmt.Errorf("%s didn't answer %s within %s: %w", p.address, expected,
 				propagationTimeout, cmp.Or(err, ctx.Err()))
 		}
@@ -153,7 +153,7 @@ const recoveryTimeout = time.Minute
 // killLeader kills the leader after a third of the run and measures the time until a write
 // succeeds. The scenario's own load continues meanwhile.
 func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, error) {
-	if pause.For(ctx, within/3) != nil {
+	if ctxsleep.For(ctx, within/3) != nil {
 		return nil, nil //nolint:nilerr // the run ended early, so there is nothing to measure
 	}
 
@@ -193,7 +193,7 @@ func (l *load) waitForWrite(ctx context.Context) error {
 			return nil
 		}
 
-		if pause.For(ctx, 5*time.Millisecond) != nil {
+		if ctxsleep.For(ctx, 5*time.Millisecond) != nil {
 			return fmt.Errorf("no write succeeded within %s of killing the leader: %w",
 				recoveryTimeout, err)
 		}

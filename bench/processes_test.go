@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/localserver"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -28,7 +28,7 @@ const waitTimeout = time.Minute
 
 // process is a replica or a sidecar that runs the consentd binary.
 type process struct {
-	*processes.Process
+	*localserver.Process
 	tb      testing.TB
 	address string
 	socket  string // additional unix socket, if any
@@ -181,7 +181,7 @@ func grantOf(subject string, ago time.Duration) []*consentv1.Event {
 func newDaemon(tb testing.TB, binary, path string, args ...string) *process {
 	tb.Helper()
 	address := testnet.FreeAddress(tb)
-	p := &process{tb: tb, address: address, Process: processes.NewConsentd(
+	p := &process{tb: tb, address: address, Process: localserver.NewConsentd(
 		filepath.Dir(path), filepath.Base(path), binary,
 		append(args, "--listen", address, "--ops-listen", "127.0.0.1:0")...,
 	)}

@@ -26,7 +26,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -181,7 +181,7 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 	var others errgroup.Group
 	others.Go(func() error { r.monitor(ctx); return nil })
 	others.Go(func() (err error) {
-		if l.scenario.probe != nil && pause.For(ctx, o.Warmup) == nil {
+		if l.scenario.probe != nil && ctxsleep.For(ctx, o.Warmup) == nil {
 			figures, err = l.scenario.probe(ctx, l, o.Duration)
 		}
 		return err

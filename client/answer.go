@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -104,7 +104,7 @@ func (c *Client) setAge(s *dataState, required consent.Consistency, began time.T
 		}
 		s.maxAge = min(c.maxAge(), s.bound)
 	}
-	s.elapsed = answers.Elapsed(began, c.o.now())
+	s.elapsed = checkcore.Elapsed(began, c.o.now())
 	s.age += s.elapsed
 
 	isBehind := !includes(s.revision, required.AtLeast)
@@ -138,7 +138,7 @@ func (s *dataState) inferBoundFrom(results []wire.Result) {
 // cacheFor returns how long an answer may be cached from now on, given the CacheFor of its
 // response.
 func (s *dataState) cacheFor(remote time.Duration) time.Duration {
-	return answers.Remaining(remote, s.elapsed, s.maxAge-s.age)
+	return checkcore.Remaining(remote, s.elapsed, s.maxAge-s.age)
 }
 
 // result converts one result of a response.

@@ -8,15 +8,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 )
 
 const (
 	minThrottledBatch = 1_000 // batches with fewer checks aren't throttled
 
 	// Limits on the total number of checks in concurrent large batches.
-	initialWindow = 4 * answers.MaxQuestions
-	maxWindow     = 32 * answers.MaxQuestions
+	initialWindow = 4 * checkcore.MaxQuestions
+	maxWindow     = 32 * checkcore.MaxQuestions
 )
 
 // throttle limits concurrent large batches. Replicas process all batches in parallel, so too many

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -81,7 +81,7 @@ func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 
 // check asks the near cache, and then a replica if the cache can't answer.
 func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
-	var space answers.IDSpace
+	var space checkcore.IDSpace
 	ids, err := q.checkedIDs(&space)
 	if err != nil {
 		return Answer{}, err
@@ -134,11 +134,11 @@ func (c *Client) CheckAll(
 func (c *Client) checkAll(
 	ctx context.Context, q *Question, permissions []string,
 ) ([]Result, error) {
-	if n := len(permissions); n == 0 || n > answers.MaxPermissions {
+	if n := len(permissions); n == 0 || n > checkcore.MaxPermissions {
 		return nil, invalid("permissions",
-			fmt.Sprintf("has %d names: must have 1 to %d", n, answers.MaxPermissions))
+			fmt.Sprintf("has %d names: must have 1 to %d", n, checkcore.MaxPermissions))
 	}
-	var space answers.IDSpace
+	var space checkcore.IDSpace
 	ids, err := q.checkedIDs(&space)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -78,9 +78,9 @@ func strictestConsistency(questions []Question) consent.Consistency {
 // checkBatch returns the checked ids of each check, and the errors of invalid checks by their
 // index.
 func checkBatch(tenant string, questions []Question) (ids [][]string, bad map[int]error, _ error) {
-	if n := len(questions); n == 0 || n > answers.MaxQuestions {
+	if n := len(questions); n == 0 || n > checkcore.MaxQuestions {
 		return nil, nil, invalid("questions",
-			fmt.Sprintf("has %d items: must have 1 to %d", n, answers.MaxQuestions))
+			fmt.Sprintf("has %d items: must have 1 to %d", n, checkcore.MaxQuestions))
 	}
 	if !utf8.ValidString(tenant) {
 		return nil, nil, invalidUTF8("tenant")
@@ -89,7 +89,7 @@ func checkBatch(tenant string, questions []Question) (ids [][]string, bad map[in
 	ids = make([][]string, len(questions))
 	all := make([]string, 0, len(questions))
 	bad = map[int]error{}
-	var space answers.IDSpace
+	var space checkcore.IDSpace
 	for i := range questions {
 		q := &questions[i]
 		if q.SubjectType > consent.Business {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
@@ -39,7 +39,7 @@ func TestCheckPeople(t *testing.T) {
 	if _, err := c.Write(t.Context(), withdrawal("cookie-9")); err != nil {
 		t.Fatal(err)
 	}
-	others := make([]string, 2*answers.MaxFurtherIDs)
+	others := make([]string, 2*checkcore.MaxAliases)
 	for i := range others {
 		others[i] = fmt.Sprintf("cookie-%d", 10+i)
 	}

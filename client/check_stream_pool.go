@@ -13,8 +13,8 @@ import (
 
 	"github.com/consentd/consentd/client/internal/nearcache"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/direct"
-	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -198,7 +198,7 @@ func (p *streamPool) expire(ctx context.Context, s *checkStream) {
 
 	// A server that renews its connection is absent for a moment, so one check isn't enough.
 	for misplaced := 0; misplaced < 2 && time.Now().Before(end); {
-		if pause.For(ctx, placementInterval) != nil {
+		if ctxsleep.For(ctx, placementInterval) != nil {
 			return
 		}
 		misplaced++

@@ -14,8 +14,8 @@ import (
 
 	"github.com/consentd/consentd/client/internal/nearcache"
 	"github.com/consentd/consentd/client/internal/retrybudget"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -131,7 +131,7 @@ func (c *Client) Ready(ctx context.Context) error {
 		if lastErr == nil || ctx.Err() == nil {
 			lastErr = err
 		}
-		if pause.For(ctx, backoff.next(err)) != nil {
+		if ctxsleep.For(ctx, backoff.next(err)) != nil {
 			return lastErr
 		}
 	}

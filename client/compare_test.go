@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/google/go-cmp/cmp"
@@ -134,7 +134,7 @@ type slowComparer struct {
 func (s slowComparer) Compare(
 	ctx context.Context, _ *consentv1.CompareRequest,
 ) (*consentv1.CompareResponse, error) {
-	return &consentv1.CompareResponse{}, pause.For(ctx, s.takes)
+	return &consentv1.CompareResponse{}, ctxsleep.For(ctx, s.takes)
 }
 
 // compareSlowly runs a test after one comparison was sent to a slowComparer.

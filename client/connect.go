@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/serveraddr"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
@@ -189,23 +189,23 @@ func (o ConnOptions) transport(t target) trackedCredentials {
 		transport.ca = ca
 	}
 
-	isSocket := func(endpoint address.Address) bool { return endpoint.Socket != "" }
+	isSocket := func(endpoint serveraddr.Address) bool { return endpoint.Socket != "" }
 	transport.hasSockets = len(t.endpoints) > 1 && slices.ContainsFunc(t.endpoints, isSocket)
 	return transport
 }
 
 // ErrTarget is returned for an invalid target.
-var ErrTarget = address.ErrInvalid
+var ErrTarget = serveraddr.ErrInvalid
 
 // listScheme is internal, for lists of endpoints.
 const listScheme, listName = "consentd", "consentd:///list"
 
 // target is one endpoint or a list of them.
-type target struct{ endpoints []address.Address }
+type target struct{ endpoints []serveraddr.Address }
 
 // parseTarget returns the endpoints of a target, or ErrTarget.
 func parseTarget(text string) (t target, err error) {
-	t.endpoints, err = address.ParseList(text)
+	t.endpoints, err = serveraddr.ParseList(text)
 	for i := range t.endpoints {
 		if p := &t.endpoints[i]; p.Socket == "" {
 			p.Host = cmp.Or(p.Host, "localhost")
@@ -215,8 +215,8 @@ func parseTarget(text string) (t target, err error) {
 }
 
 // remote returns an endpoint on another machine, if there is one.
-func (t target) remote() (p address.Address, found bool) {
-	at := slices.IndexFunc(t.endpoints, func(p address.Address) bool { return !p.IsLocal() })
+func (t target) remote() (p serveraddr.Address, found bool) {
+	at := slices.IndexFunc(t.endpoints, func(p serveraddr.Address) bool { return !p.IsLocal() })
 	if at < 0 {
 		return p, false
 	}
@@ -237,7 +237,7 @@ func (t target) name() string {
 }
 
 // authorityOf returns the name that a server's certificate must have.
-func authorityOf(p address.Address) string {
+func authorityOf(p serveraddr.Address) string {
 	if p.Socket != "" {
 		return "localhost"
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/protobuf/proto"
@@ -58,7 +58,7 @@ func (c *Client) explainOnce(
 	if err != nil {
 		return nil, errorOf(err)
 	}
-	if !answers.ConsidersAll(request, reply) {
+	if !checkcore.ConsidersAll(request, reply) {
 		return nil, errOutdated
 	}
 	if request.GetAt() != nil {
@@ -74,8 +74,8 @@ func (c *Client) explainOnce(
 	}
 
 	reply.Age = durationpb.New(state.age)
-	for answer := range answers.Explained(reply) {
-		answers.Receive(answer, state.elapsed, state.maxAge-state.age)
+	for answer := range checkcore.Explained(reply) {
+		checkcore.Receive(answer, state.elapsed, state.maxAge-state.age)
 	}
 	return reply, nil
 }
@@ -85,7 +85,7 @@ func explainedState(r *consentv1.ExplainResponse) dataState {
 	state := dataState{
 		age: r.GetAge().AsDuration(), bound: wire.FromMillis(r.GetStalenessBoundMs()),
 	}
-	for a := range answers.Explained(r) {
+	for a := range checkcore.Explained(r) {
 		state.inferBound(a.GetCacheFor().AsDuration(), a.GetNextChange() != nil)
 	}
 	return state

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -272,7 +272,7 @@ func TestLateAnswersKeepTheBreakerClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, replicas := dialMemory(t, oneAddress)
 		replicas[0].question = func(ctx context.Context) error {
-			return pause.For(ctx, 80*time.Millisecond)
+			return ctxsleep.For(ctx, 80*time.Millisecond)
 		}
 		for range 50 {
 			if _, err := shortCheck(t, c, 20*time.Millisecond); !isTimeout(err) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 )
 
 // Filter returns the ids for which a permission is allowed, in their order and with duplicates. It
@@ -42,7 +42,7 @@ func (c *Client) filter(ctx context.Context, permission string, ids []string) ([
 	ctx, cancel := withTimeout(withRoute(ctx), c.o.timeout)
 	defer cancel()
 
-	if c.usesNearCache() && len(ids) <= answers.MaxListIDs {
+	if c.usesNearCache() && len(ids) <= checkcore.MaxListIDs {
 		if allowed, isAnswered := c.near.filter(ctx, c, permission, ids); isAnswered {
 			return allowed, nil
 		}
@@ -114,7 +114,7 @@ func (c *Client) filterOnce(
 	_, _ = run.stream.Recv()
 
 	// The first answers have aged while the others arrived.
-	if oldest.Age+answers.Elapsed(oldest.repliedAt, c.o.now()) >= c.maxAge() {
+	if oldest.Age+checkcore.Elapsed(oldest.repliedAt, c.o.now()) >= c.maxAge() {
 		return nil, fmt.Errorf("%w (%w)", consent.ErrStale, errAged)
 	}
 	return allowed, nil
@@ -152,7 +152,7 @@ func (n *nearChecker) filter(
 		}
 	}
 	records, isComplete := n.readList(ctx, tenant, subjects)
-	moment, isFresh := answers.At(view, c.o.now()) // the clock is read after the records
+	moment, isFresh := checkcore.At(view, c.o.now()) // the clock is read after the records
 	if !isComplete || !isFresh {
 		return nil, false
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/server"
 )
@@ -105,8 +105,8 @@ func TestFilterFetchesOnlyNewIDs(t *testing.T) {
 				})
 			}
 
-			known := strangers("u", answers.MaxListIDs)
-			wantFills(append(strangers("job", answers.MaxListIDs), nobody), 0)
+			known := strangers("u", checkcore.MaxListIDs)
+			wantFills(append(strangers("job", checkcore.MaxListIDs), nobody), 0)
 			wantFills(known, len(known))
 			wantFills(append(strangers("new", 100), known[:400]...), len(known)+100)
 		})

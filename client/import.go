@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -154,7 +154,7 @@ func (r *importRun) waitToRetry(ctx context.Context, err error) bool {
 	if !hasDeadline && time.Since(r.progressAt) > r.client.o.writeTimeout {
 		return false
 	}
-	return pause.For(ctx, r.backoff.next(err)) == nil
+	return ctxsleep.For(ctx, r.backoff.next(err)) == nil
 }
 
 // attempt sends the pending rows, and then new rows, on a new stream. It sends and receives

@@ -10,7 +10,7 @@ import (
 
 	"github.com/consentd/consentd/client/internal/serverstate"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
@@ -216,7 +216,7 @@ const (
 func (m *monitor) remeasure() {
 	health := m.replica.health
 	for i := range remeasurements {
-		if pause.For(m.ctx, pause.Jittered(remeasureBackoff<<i)) != nil {
+		if ctxsleep.For(m.ctx, ctxsleep.Jittered(remeasureBackoff<<i)) != nil {
 			return
 		}
 		if health.IsCertainlyNear() {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -195,7 +195,7 @@ func TestSilentReplicaDuringEverywhereWrite(t *testing.T) {
 						if end, ok := ctx.Deadline(); ok && time.Until(end) <= takes {
 							return status.Error(codes.InvalidArgument, "the deadline is too short")
 						}
-						return pause.For(ctx, time.Until(committed.Load().Add(takes)))
+						return ctxsleep.For(ctx, time.Until(committed.Load().Add(takes)))
 					}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), deadline)

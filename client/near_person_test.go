@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
@@ -165,7 +165,7 @@ func TestNearAgreesWithReplicaAboutPeople(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			checked, err := q.checkedIDs(new(answers.IDSpace))
+			checked, err := q.checkedIDs(new(checkcore.IDSpace))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -5,9 +5,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/privacysignal"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protopath"
@@ -65,13 +65,13 @@ var errSubjectType = invalid("subject_type", noSuchType)
 
 // check validates the question.
 func (q *Question) check() error {
-	_, err := q.checkedIDs(new(answers.IDSpace))
+	_, err := q.checkedIDs(new(checkcore.IDSpace))
 	return err
 }
 
 // checkedIDs validates the question, and returns the ids to look up. No later step validates them.
 // They aren't normalized yet, because that depends on the tenant's policy.
-func (q *Question) checkedIDs(space *answers.IDSpace) ([]string, error) {
+func (q *Question) checkedIDs(space *checkcore.IDSpace) ([]string, error) {
 	switch {
 	case q.Subject == "":
 		return nil, errNoSubject
@@ -79,7 +79,7 @@ func (q *Question) checkedIDs(space *answers.IDSpace) ([]string, error) {
 		return nil, errSubjectType
 	}
 
-	ids, field, fault := answers.CheckIDs(space, true, q.Subject, q.alsoKnownAs())
+	ids, field, fault := checkcore.CheckIDs(space, true, q.Subject, q.alsoKnownAs())
 	switch {
 	case fault != "" && !utf8.ValidString(q.Subject):
 		return nil, invalidUTF8("subject")
@@ -98,7 +98,7 @@ func checkSignals(s *Signals) error {
 	case !utf8.ValidString(s.GPP):
 		return invalidUTF8("signals.gpp")
 	}
-	if field, fault := signals.CheckVendors(s.Vendors); fault != "" {
+	if field, fault := privacysignal.CheckVendors(s.Vendors); fault != "" {
 		return invalid(field, fault)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 )
@@ -79,7 +79,7 @@ func (b dnsBuilder) follow(
 		}
 
 		// A request shortens the interval, but never below its minimum.
-		if pause.For(ctx, minLookupInterval) != nil {
+		if ctxsleep.For(ctx, minLookupInterval) != nil {
 			return
 		}
 		select {

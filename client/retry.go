@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"google.golang.org/grpc/connectivity"
 )
 
@@ -44,7 +44,7 @@ func (c *Client) retryFor(
 			return asError(err)
 		}
 
-		if pause.For(ctx, backoff.next(err)) != nil {
+		if ctxsleep.For(ctx, backoff.next(err)) != nil {
 			return asError(err)
 		}
 	}
@@ -266,7 +266,7 @@ func withDeadline(ctx context.Context, deadline time.Time) (context.Context, con
 func sleepUntil(ctx context.Context, deadline time.Time, d time.Duration) error {
 	ctx, cancel := withDeadline(ctx, deadline)
 	defer cancel()
-	return pause.For(ctx, d)
+	return ctxsleep.For(ctx, d)
 }
 
 const (
@@ -322,18 +322,18 @@ func (b *retryBackoff) next(err error) time.Duration {
 	switch {
 	case errors.As(err, &late):
 		// Callers with late answers then keep a replica busy for at most half of the time.
-		return pause.Jittered(late.took)
+		return ctxsleep.Jittered(late.took)
 	case errors.As(err, &remote) && remote.RetryAfter > 0:
-		return pause.Jittered(remote.RetryAfter << min(b.attempts-1, 4))
+		return ctxsleep.Jittered(remote.RetryAfter << min(b.attempts-1, 4))
 	case errors.Is(err, consent.ErrOverloaded):
-		return pause.Jittered(overloadDelay << min(b.attempts-1, 4))
+		return ctxsleep.Jittered(overloadDelay << min(b.attempts-1, 4))
 	case errors.Is(err, errSilentConn) && b.attempts > 1:
 		// A replica that is silent again may be overloaded.
-		return pause.Jittered(maxRetryDelay / 2 << min(b.attempts-2, 4))
+		return ctxsleep.Jittered(maxRetryDelay / 2 << min(b.attempts-2, 4))
 	case b.attempts == 1:
 		return 0
 	}
-	return pause.Jittered(min(minRetryDelay<<min(b.attempts-2, 10), maxRetryDelay))
+	return ctxsleep.Jittered(min(minRetryDelay<<min(b.attempts-2, 10), maxRetryDelay))
 }
 
 // nextRead returns the delay before the next attempt of a check, and whether to make it.

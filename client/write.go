@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/google/uuid"
@@ -239,7 +239,7 @@ var errObjectionDropped = asError(fmt.Errorf("the replica has recorded the conse
 // dropsObjection reports whether a response neither lists the objection in a request, nor says that
 // it was ignored.
 func dropsObjection(r *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse) bool {
-	sent := answers.Signals(wire.SignalsOf(r.GetSignals()))
+	sent := checkcore.Signals(wire.SignalsOf(r.GetSignals()))
 	if sent == nil || sent.ObjectionSource() == "" || len(reply.GetIgnoredSignals()) > 0 {
 		return false
 	}

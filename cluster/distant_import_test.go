@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -37,7 +37,7 @@ func TestImportAtADistantLearner(t *testing.T) {
 	ctx, endChecks := context.WithCancel(t.Context())
 	defer endChecks()
 	checks.Go(func() {
-		for pause.For(ctx, time.Millisecond) == nil {
+		for ctxsleep.For(ctx, time.Millisecond) == nil {
 			for range 100 {
 				learner.Pacer().NoteCheck()
 			}

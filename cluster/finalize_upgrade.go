@@ -7,7 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // finalizeInterval is how often FinalizeUpgrade polls the members.
@@ -29,7 +29,7 @@ func (n *Node) FinalizeUpgrade(ctx context.Context) error {
 		return m.Report != nil && consent.Rules(m.Report.GetFinalRules()) < n.hold.Final()
 	}
 	for slices.ContainsFunc(n.clusterHealth(ctx).Members, isBehind) {
-		if err := pause.For(ctx, finalizeInterval); err != nil {
+		if err := ctxsleep.For(ctx, finalizeInterval); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 const (
@@ -77,7 +77,7 @@ func (t *lagThrottle[F]) waitFor(ctx context.Context, follower F, index uint64) 
 	hasAdvanced := false
 	for applied := first; err == nil && applied < index; {
 		hasAdvanced = applied > first
-		if pause.For(ctx, lagPollInterval) != nil {
+		if ctxsleep.For(ctx, lagPollInterval) != nil {
 			break
 		}
 		applied, err = t.cluster.Applied(ctx, follower)

@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
-	"github.com/consentd/consentd/internal/pause"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
@@ -48,7 +48,7 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 		})
 	}
 	for slices.ContainsFunc(n.clusterHealth(ctx).Members, reportsLoss) {
-		if pause.For(ctx, election.MaxBackoff) != nil {
+		if ctxsleep.For(ctx, election.MaxBackoff) != nil {
 			return
 		}
 	}

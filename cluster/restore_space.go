@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/restore"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
@@ -32,7 +32,7 @@ func (n *Node) admitRestore(ctx context.Context, size restore.Size, stored int64
 	if err != nil {
 		// A migration or an aborted restore may have just freed its space. The members measure
 		// their disks at intervals.
-		if err := pause.For(ctx, 2*diskwatch.CheckInterval); err != nil {
+		if err := ctxsleep.For(ctx, 2*diskwatch.CheckInterval); err != nil {
 			return err
 		}
 		unchecked, err = n.checkFit(ctx, size, stored)

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
-	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 )
@@ -44,7 +44,7 @@ func (d deleter) finishPurges(ctx context.Context) {
 	err := d.node.store.FinishPurges(ctx, d.committer(ctx))
 	if err != nil && ctx.Err() == nil && d.Leads() {
 		d.node.log.Warn("failed to purge a tenant, retrying", "error", err)
-		_ = pause.For(ctx, maxPurgeWait) // avoids continuous scans after a persistent error
+		_ = ctxsleep.For(ctx, maxPurgeWait) // avoids continuous scans after a persistent error
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/stopnotice"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/hashicorp/raft"
 )
 
@@ -42,7 +42,7 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 // keepConfirming calls confirmStart until the replica stops.
 func (n *Node) keepConfirming(ctx context.Context) {
 	wait := election.MinBackoff
-	for pause.For(ctx, wait) == nil {
+	for ctxsleep.For(ctx, wait) == nil {
 		if err := n.confirmStart(ctx, n.servers()); err != nil {
 			n.failStop.Report(err)
 			return

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/membership"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // workerGroup starts goroutines that all end with one context.
@@ -29,7 +29,7 @@ func (g workerGroup) run(work func(context.Context)) {
 // every calls work at each multiple of interval, pausing at least half an interval between calls.
 func (g workerGroup) every(interval time.Duration, work func(context.Context)) {
 	g.running.Go(func() {
-		for pause.For(g.ctx, g.untilNext(interval)) == nil {
+		for ctxsleep.For(g.ctx, g.untilNext(interval)) == nil {
 			work(g.ctx)
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/spelling"
+	"github.com/consentd/consentd/internal/suggest"
 )
 
 // ErrTooManyNames is returned when a tenant has run out of NameIDs.
@@ -276,4 +276,4 @@ func (n *Names) clone() *Names {
 }
 
 // Nearest returns the closest match in names for a misspelled name, or "" if none is similar.
-func Nearest(name string, names []string) string { return spelling.Nearest(name, names) }
+func Nearest(name string, names []string) string { return suggest.Nearest(name, names) }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/daystart"
+	"github.com/consentd/consentd/internal/midnight"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -150,7 +150,7 @@ func isChild(facts *consentv1.Attributes, now time.Time) bool {
 	const adultAge = 18
 	var country [2]byte
 	copy(country[:], facts.GetCountry())
-	return now.Before(daystart.In(country, born.AddDate(adultAge, 0, 0)))
+	return now.Before(midnight.In(country, born.AddDate(adultAge, 0, 0)))
 }
 
 // holdings returns the data stored for each subject in a request.

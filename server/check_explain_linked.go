@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
@@ -50,7 +50,7 @@ func (s *permissionService) readLinkedIDs(
 		return err
 	}
 	for pseudonym, record := range records {
-		x.linked = append(x.linked, linkedID{pseudonym, answers.Join(x.tenant, record, aliases...)})
+		x.linked = append(x.linked, linkedID{pseudonym, checkcore.Join(x.tenant, record, aliases...)})
 	}
 	slices.SortFunc(x.linked, func(a, b linkedID) int {
 		return slices.Compare(a.pseudonym[:], b.pseudonym[:])

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -84,7 +84,7 @@ func (s *permissionService) explainPast(
 		return nil, err
 	}
 
-	for answer := range answers.Explained(response) {
+	for answer := range checkcore.Explained(response) {
 		withoutOutlook(answer)
 	}
 	response.At = r.GetAt()
@@ -128,8 +128,8 @@ func (s *permissionService) readPast(
 		return rpcerror.Invalid(field, "it %s", problem)
 	}
 
-	var then, today [1 + answers.MaxFurtherIDs]consent.PersonRecord
-	var recordedThen, hindsight [1 + answers.MaxFurtherIDs]consent.Record
+	var then, today [1 + checkcore.MaxAliases]consent.PersonRecord
+	var recordedThen, hindsight [1 + checkcore.MaxAliases]consent.Record
 	for i, id := range p.IDs[:p.N] {
 		past, err := question.records.PastRecord(ctx, x.tenant, id, question.at)
 		if err != nil {
@@ -152,7 +152,7 @@ func (s *permissionService) readPast(
 
 	x.record = p.Record(x.tenant)
 	if p.Records[0].HasLinks() {
-		x.unlinked = answers.Join(x.tenant, then[0].IDs[0].Own, p.Records[1:p.N]...)
+		x.unlinked = checkcore.Join(x.tenant, then[0].IDs[0].Own, p.Records[1:p.N]...)
 	}
 	x.moment.Times = consent.Instant(question.at)
 
@@ -184,7 +184,7 @@ func (x *explainer) withRecords(records []consent.Record) *explainer {
 		signals:   x.signals,
 		moment:    x.moment,
 		omitSteps: true,
-		record:    answers.Join(x.tenant, records[0], records[1:]...),
+		record:    checkcore.Join(x.tenant, records[0], records[1:]...),
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -40,7 +40,7 @@ func (s *permissionService) supposedRecord(
 
 	// A record that was folded from the subject's history lacks the blocking events of linked ids.
 	if stored.HasLinks() {
-		record = answers.Join(tenant, record, stored)
+		record = checkcore.Join(tenant, record, stored)
 	}
 	return record, nil
 }

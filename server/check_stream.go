@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -186,7 +186,7 @@ func (s *checkStream) send(message any) error {
 
 // check runs one check. A panic fails only that check.
 func (s *checkStream) check(
-	question *wire.StreamQuestion, response *wire.Reply, mode readview.Mode, misses answers.Batch,
+	question *wire.StreamQuestion, response *wire.Reply, mode readview.Mode, misses checkcore.Batch,
 ) (answer any, err error) {
 	ctx := s.stream.Context()
 	defer s.service.tasks.Recover(ctx, &err)

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/auth"
@@ -31,7 +31,7 @@ type deferredQuestion struct {
 // missGroup collects the checks of one message that missed a sidecar's cache. It is pooled.
 type missGroup struct {
 	questions []deferredQuestion
-	records   answers.Batch // nil unless the server is a sidecar
+	records   checkcore.Batch // nil unless the server is a sidecar
 	answers   wire.Answers
 }
 

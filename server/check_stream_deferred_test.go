@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
 )
@@ -24,7 +24,7 @@ func newBatchingCache(t *testing.T) batchingCache {
 	return batchingCache{&memoryCache{State: memory, isCached: isCached}}
 }
 
-func (c batchingCache) NewBatch() answers.Batch {
+func (c batchingCache) NewBatch() checkcore.Batch {
 	b := new(memoryBatch)
 	b.memoryCache = &memoryCache{State: c.State, isCached: func(subject string) bool {
 		return c.isCached(subject) || (slices.Contains(b.fetched, subject) && subject != "late")

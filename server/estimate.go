@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -52,7 +52,7 @@ func (e sampleEnd) isReached() bool { return !e.at.IsZero() && !time.Now().Befor
 
 // protoEstimate describes the sample behind estimated counts. It returns nil if the counts are
 // exact.
-func protoEstimate(sampled int64, fraction comparison.Fraction) *consentv1.Estimate {
+func protoEstimate(sampled int64, fraction impact.Fraction) *consentv1.Estimate {
 	if !fraction.IsPartial() {
 		return nil
 	}

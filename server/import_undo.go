@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -243,7 +243,7 @@ func (s *recordService) previewUndo(
 	if t := view.Tenants[tenant]; t != nil {
 		policy = t.Policy
 	}
-	compared := comparison.New(policy, policy)
+	compared := impact.New(policy, policy)
 	now := s.views.ClusterTime(view)
 	compare := func(change consent.RecordChange) {
 		compared.Add(change.Before, change.After, consent.Question{}, now)
@@ -260,7 +260,7 @@ func (s *recordService) previewUndo(
 	if err != nil {
 		return nil, err
 	}
-	fraction := comparison.Fraction(share)
+	fraction := impact.Fraction(share)
 	compared.Scale(fraction)
 	response.Flips = protoFlips(compared)
 	response.Estimate = protoEstimate(int64(sampled), fraction)

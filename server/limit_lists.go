@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/changefeed"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -30,10 +30,10 @@ const (
 // Limits shared by several lists.
 var (
 	permissionsLimit = listlimit.Limit{
-		Each: answers.MaxPermissions, Slack: itemSlack, Remedy: "send several checks",
+		Each: checkcore.MaxPermissions, Slack: itemSlack, Remedy: "send several checks",
 	}
 	aliasesLimit = listlimit.Limit{
-		Each: answers.MaxFurtherIDs, Slack: itemSlack, Remedy: "send only ids of this person",
+		Each: checkcore.MaxAliases, Slack: itemSlack, Remedy: "send only ids of this person",
 	}
 	scopeLimit = listlimit.Limit{
 		Each: maxScopeNames, Slack: itemSlack, Remedy: "write several events",
@@ -56,7 +56,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	},
 
 	"consent.v1.BatchCheckRequest.questions": {
-		Each: answers.MaxQuestions, Slack: callSlack,
+		Each: checkcore.MaxQuestions, Slack: callSlack,
 		Remedy: "send several batches, or check a segment",
 	},
 	"consent.v1.BatchCheckRequest.permissions": permissionsLimit,

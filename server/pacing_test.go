@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -33,20 +33,20 @@ func TestOnlyJobsWaitForSlots(t *testing.T) {
 
 	soon, cancel := context.WithTimeout(background(t), 50*time.Millisecond)
 	defer cancel()
-	if err := batchOf(soon, answers.MaxListIDs+1); status.Code(err) != codes.DeadlineExceeded {
+	if err := batchOf(soon, checkcore.MaxListIDs+1); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("a large batch: %v", err)
 	}
-	if err := batchOf(background(t), answers.MaxListIDs); err != nil {
+	if err := batchOf(background(t), checkcore.MaxListIDs); err != nil {
 		t.Errorf("a small batch: %v", err)
 	}
 	long := &consentv1.CheckQuestion{Subject: strings.Repeat("a", 200)}
 	if _, err := r.permissions.BatchCheck(background(t), &consentv1.BatchCheckRequest{
 		Permissions: []string{"crm_storage"},
-		Questions:   slices.Repeat([]*consentv1.CheckQuestion{long}, answers.MaxPermissions),
+		Questions:   slices.Repeat([]*consentv1.CheckQuestion{long}, checkcore.MaxPermissions),
 	}); err != nil {
 		t.Errorf("a small batch with long ids: %v", err)
 	}
-	ids := slices.Repeat([]string{anna}, answers.MaxListIDs)
+	ids := slices.Repeat([]string{anna}, checkcore.MaxListIDs)
 	for _, list := range []*consentv1.SubjectList{packed(ids...), {Ids: ids}} {
 		if _, err := filterChunks(background(t), r.permissions, list); err != nil {
 			t.Errorf("a small segment: %v", err)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/retention"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -63,7 +63,7 @@ func (s *policyService) comparePolicies(
 		return err
 	}
 
-	compared := comparison.New(from, to)
+	compared := impact.New(from, to)
 	needsSaleDay := slices.ContainsFunc(to.Permissions, func(p consent.Permission) bool {
 		return p.SaleDayNeeded && p.HasBasis(consent.BasisExistingCustomer)
 	})
@@ -155,7 +155,7 @@ func mostFrequentNames(counts map[consent.NameID]int, names *consent.Names) (lis
 }
 
 // protoFlips returns the changed decisions by permission, the most frequent first.
-func protoFlips(compared *comparison.Comparison) (flips []*consentv1.Flip) {
+func protoFlips(compared *impact.Comparison) (flips []*consentv1.Flip) {
 	for change, people := range compared.Flips {
 		flip := &consentv1.Flip{
 			Permission: change.Permission,
@@ -189,11 +189,11 @@ func protoFlips(compared *comparison.Comparison) (flips []*consentv1.Flip) {
 // sampleRecords calls f for a tenant's records until the end of the sample.
 func (s *policyService) sampleRecords(
 	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
-) (comparison.Fraction, error) {
+) (impact.Fraction, error) {
 	sampler, can := s.Records.(RecordSampler)
 	if !can {
 		return 1, s.Records.EachRecord(ctx, t, f)
 	}
 	fraction, err := sampler.SampleRecords(ctx, t, end.isReached, f)
-	return comparison.Fraction(fraction), err
+	return impact.Fraction(fraction), err
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/server/internal/readview"
 )
@@ -17,7 +17,7 @@ import (
 //
 // There is one fetch. If a record is late, or has changed since, a replica decides the whole list.
 type missList struct {
-	records answers.Batch
+	records checkcore.Batch
 
 	subjects []string
 	indexes  []int // each subject's position in its batch or chunk

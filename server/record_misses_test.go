@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -54,7 +54,7 @@ type recordedBatch struct {
 	fetches chan<- []string
 }
 
-func (c fetchRecorder) NewBatch() answers.Batch {
+func (c fetchRecorder) NewBatch() checkcore.Batch {
 	return recordedBatch{c.batchingCache.NewBatch().(*memoryBatch), c.fetches}
 }
 
@@ -127,7 +127,7 @@ func TestSmallListsFetchTheirMisses(t *testing.T) {
 	_, err = sidecar.BatchCheck(background(t), batchRequest("new", "late"))
 	wantFetch("a batch with a late record", err, true, "new", "late")
 
-	hits := slices.Repeat([]string{"hit"}, answers.MaxListIDs)
+	hits := slices.Repeat([]string{"hit"}, checkcore.MaxListIDs)
 	_, err = filterChunks(background(t), sidecar, packed(hits...), packed("new"))
 	wantFetch("a large segment with small chunks", err, true)
 	_, err = sidecar.BatchCheck(background(t), batchRequest(append(hits, "new")...))

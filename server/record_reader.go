@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
@@ -17,9 +17,9 @@ import (
 // concurrent use.
 type recordReader struct {
 	state      State
-	batchState BatchState      // state, if it supports batch reads; otherwise nil
-	cache      CacheState      // the state of a sidecar; nil on a replica
-	batcher    answers.Batcher // cache, if it supports batch fetches; otherwise nil
+	batchState BatchState        // state, if it supports batch reads; otherwise nil
+	cache      CacheState        // the state of a sidecar; nil on a replica
+	batcher    checkcore.Batcher // cache, if it supports batch fetches; otherwise nil
 	views      *readview.Loader
 
 	persons sync.Pool // holds *person
@@ -36,7 +36,7 @@ func newRecordReader(o Options, loader *readview.Loader, group *tasks.Group) *re
 	r.batchState, _ = o.State.(BatchState)
 	if cache, ok := o.State.(CacheState); ok && o.Upstream != nil {
 		r.cache = &recoveringCache{cache, group}
-		r.batcher, _ = cache.(answers.Batcher)
+		r.batcher, _ = cache.(checkcore.Batcher)
 	}
 	return r
 }
@@ -44,11 +44,11 @@ func newRecordReader(o Options, loader *readview.Loader, group *tasks.Group) *re
 // errBatched is returned for a non-blocking check whose missing records were added to its batch.
 var errBatched = fmt.Errorf("waiting for a batch fetch: %w", readview.ErrWouldBlock)
 
-// person is a pooled answers.Person with memory for its records.
+// person is a pooled checkcore.Person with memory for its records.
 type person struct {
-	answers.Person
-	buffers [1 + answers.MaxFurtherIDs]consent.Buffer
-	misses  answers.Batch // collects and serves a sidecar's cache misses; may be nil
+	checkcore.Person
+	buffers [1 + checkcore.MaxAliases]consent.Buffer
+	misses  checkcore.Batch // collects and serves a sidecar's cache misses; may be nil
 }
 
 func (r *recordReader) getPerson() *person {
@@ -56,7 +56,7 @@ func (r *recordReader) getPerson() *person {
 }
 
 func (r *recordReader) putPerson(p *person) {
-	p.Person = answers.Person{}
+	p.Person = checkcore.Person{}
 	p.misses = nil
 	r.persons.Put(p)
 }
@@ -81,7 +81,7 @@ func (r *recordReader) readPerson(
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
 		switch {
 		case mode == readview.Blocking:
-			exact, err = answers.LookAll(ctx, r.cache, tenant, ids, records)
+			exact, err = checkcore.LookAll(ctx, r.cache, tenant, ids, records)
 		case p.misses == nil:
 			exact, err = heldRecords(r.cache, tenant, ids, records)
 		default:
@@ -125,7 +125,7 @@ func (r *recordReader) readReplica(
 			return nil // a single record is always consistent, and at least as new as the view
 		}
 
-		lastChange := answers.LastChange(p.Records[:p.N])
+		lastChange := checkcore.LastChange(p.Records[:p.N])
 		if lastChange <= view.Revision.Index {
 			return nil
 		}
@@ -149,9 +149,9 @@ func (r *recordReader) readReplica(
 // heldRecords reads the records of a sidecar, and returns the view at which they are exact. If a
 // record isn't cached, or the tenant has changed, it returns readview.ErrWouldBlock.
 func heldRecords(
-	cache answers.Cache, t *consent.Tenant, ids []string, records []consent.Record,
+	cache checkcore.Cache, t *consent.Tenant, ids []string, records []consent.Record,
 ) (consent.View, error) {
-	exact, cached := answers.HeldAll(cache, t, ids, records)
+	exact, cached := checkcore.HeldAll(cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
 		return consent.View{}, readview.ErrWouldBlock
 	}
@@ -159,7 +159,7 @@ func heldRecords(
 }
 
 // recoveringCache is the cache of a sidecar. It turns a panic of Look into an error, because
-// answers.LookAll calls it in other goroutines.
+// checkcore.LookAll calls it in other goroutines.
 type recoveringCache struct {
 	CacheState
 	tasks *tasks.Group

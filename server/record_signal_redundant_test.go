@@ -11,7 +11,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/internal/privacysignal"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
@@ -358,7 +358,7 @@ func importObjections(t *testing.T, node *cluster.Node, subject string) (undo fu
 			Event: consent.Event{
 				Kind: consent.Objected, Objection: kind, OccurredAt: consent.TimeOf(time.Now()),
 				Scope:    consent.Scope{Permissions: []string{"ads"}},
-				Evidence: consent.Evidence{Source: signals.SourceGPC},
+				Evidence: consent.Evidence{Source: privacysignal.SourceGPC},
 			},
 		})
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/retention"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -49,7 +49,7 @@ func (s *policyService) checkRetention(put consent.PolicyPut, policy *consent.Po
 
 // protoRetention returns the counts of a sample, scaled up to all records.
 func protoRetention(
-	counts *retention.Counter, fraction comparison.Fraction,
+	counts *retention.Counter, fraction impact.Fraction,
 ) *consentv1.RetentionEffects {
 	return &consentv1.RetentionEffects{
 		DeletedSubjects: fraction.Scale(counts.Deleted),

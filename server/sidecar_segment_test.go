@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"
@@ -25,7 +25,7 @@ import (
 // chunk has an opt-out at another position, so a reply that belongs to another chunk is noticed.
 func TestSegmentSurvivesLostConnection(t *testing.T) {
 	const chunks, cutAt = 12, 3
-	const chunkIDs = answers.MaxListIDs + 1
+	const chunkIDs = checkcore.MaxListIDs + 1
 	r := newRig(t)
 	r.write(t, event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 
@@ -109,7 +109,7 @@ func (s *oneChunkStream) RecvMsg(into any) error {
 			},
 		}
 	case 2:
-		const ids = answers.MaxListIDs + 1 // a small list would count as a check itself
+		const ids = checkcore.MaxListIDs + 1 // a small list would count as a check itself
 		chunk.Packed, chunk.Lengths = strings.Repeat("a", ids), slices.Repeat([]uint32{1}, ids)
 	default:
 		return io.EOF

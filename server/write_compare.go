@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -77,7 +77,7 @@ func protoComparison(
 	preview *consent.WriteResult, policy *consent.Policy, spellings map[string]string,
 ) *consentv1.Comparison {
 	response := &consentv1.Comparison{}
-	compared := comparison.New(policy, policy)
+	compared := impact.New(policy, policy)
 	total := 0
 	for _, change := range preview.Records {
 		compared.Add(change.Before, change.After, consent.Question{}, preview.Stamp)
@@ -116,7 +116,7 @@ func comparedAnswers(
 	}
 
 	usual := consent.Question{}
-	widest := comparison.MostPermissive()
+	widest := impact.MostPermissive()
 	for i := range policy.Permissions {
 		p := &policy.Permissions[i]
 		answer := &consentv1.ComparedAnswer{

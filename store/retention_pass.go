@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/pacer"
-	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/internal/retention"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
@@ -282,7 +282,7 @@ func (p *deletionPass) flush(batch *deletionBatch) error {
 	if !p.shouldRest(command) {
 		return nil
 	}
-	return pause.For(p.ctx, min(deletionRestFactor*time.Since(began), maxDeletionRest))
+	return ctxsleep.For(p.ctx, min(deletionRestFactor*time.Since(began), maxDeletionRest))
 }
 
 // isObsolete reports whether replicas would ignore a command, because its policy was replaced.

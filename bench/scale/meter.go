@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 const (
@@ -80,7 +80,7 @@ func startMeter(members []*replica) *meter {
 func (m *meter) waitUntilQuiet(ctx context.Context) error {
 	for range maxSettling / quietWindow {
 		before := cpuTimes(m.members)
-		if err := pause.For(ctx, quietWindow); err != nil {
+		if err := ctxsleep.For(ctx, quietWindow); err != nil {
 			return err
 		}
 

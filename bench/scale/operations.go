@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/bench/internal/population"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 const (
@@ -98,7 +98,7 @@ func (b *benchmark) addReplica(ctx context.Context, member *replica) error {
 // idle is the baseline of the other operations.
 func (b *benchmark) idle(ctx context.Context) (string, error) {
 	ledger := diskUsage(b.first().ledgerDir())
-	return "ledger size: " + megabytes(ledger) + " MB", pause.For(ctx, b.baseline)
+	return "ledger size: " + megabytes(ledger) + " MB", ctxsleep.For(ctx, b.baseline)
 }
 
 func (b *benchmark) stopLast(ctx context.Context) error {

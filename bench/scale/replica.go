@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/internal/population"
-	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/localserver"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
@@ -32,8 +32,8 @@ type replica struct {
 	// conn has no retries and no failover, so that every failed call is counted.
 	conn *grpc.ClientConn
 
-	process *processes.Process // nil before the first start
-	pid     atomic.Int64       // 0 if not running
+	process *localserver.Process // nil before the first start
+	pid     atomic.Int64         // 0 if not running
 }
 
 func newReplica(o options, name, sockets string) (*replica, error) {
@@ -55,7 +55,7 @@ func (r *replica) ledgerDir() string { return filepath.Join(r.dataDir, "ledger")
 
 // start runs a binary as this replica, and returns once it answers a consistent check.
 func (r *replica) start(ctx context.Context, program string, flags ...string) error {
-	r.process = processes.NewConsentd(r.dir, r.name, program, slices.Concat([]string{
+	r.process = localserver.NewConsentd(r.dir, r.name, program, slices.Concat([]string{
 		"serve", "--data-dir", r.dataDir, "--node-id", r.name,
 		"--pseudonym-key-file", filepath.Join(r.dir, keyFile),
 		"--listen", r.address, "--raft-listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0",

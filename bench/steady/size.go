@@ -9,7 +9,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/store"
 )
 
@@ -28,7 +28,7 @@ func measureSize(ctx context.Context, s *store.Store) (size, error) {
 	stats := s.Stats()
 	for before := uint64(0); stats.DiskBytes != before; stats = s.Stats() {
 		before = stats.DiskBytes
-		if err := pause.For(ctx, quietTime); err != nil {
+		if err := ctxsleep.For(ctx, quietTime); err != nil {
 			return size{}, err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // Condition describes the faults of a link. The zero value is a healthy link.
@@ -155,7 +155,7 @@ func (l *link) pass(ctx context.Context, c chunk) error {
 	if condition.Rate > 0 {
 		wait = max(wait, time.Duration(len(c.bytes))*time.Second/time.Duration(condition.Rate))
 	}
-	if err := pause.For(ctx, wait); err != nil {
+	if err := ctxsleep.For(ctx, wait); err != nil {
 		return err
 	}
 

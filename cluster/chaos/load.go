@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/google/uuid"
 )
 
@@ -125,7 +125,7 @@ func (l *Load) caller(number int, kind byte) *caller {
 func (c *caller) repeat(ctx context.Context, call func(context.Context)) {
 	for ctx.Err() == nil {
 		call(ctx)
-		_ = pause.For(ctx, time.Duration(c.rng.ExpFloat64()*float64(c.Pause)))
+		_ = ctxsleep.For(ctx, time.Duration(c.rng.ExpFloat64()*float64(c.Pause)))
 	}
 }
 
@@ -186,7 +186,7 @@ func (c *caller) write(context.Context) {
 		if o.Outcome != Unknown || c.rng.IntN(abandonOneIn) == 0 || c.calm.Err() != nil {
 			break
 		}
-		_ = pause.For(c.calm, 20*time.Millisecond) // avoids a busy loop of rejected calls
+		_ = ctxsleep.For(c.calm, 20*time.Millisecond) // avoids a busy loop of rejected calls
 	}
 
 	c.Recorder.Add(o)

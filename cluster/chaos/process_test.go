@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/consentd/consentd/cluster/chaos/released"
-	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/localserver"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -91,8 +91,8 @@ type replica struct {
 	output *os.File // gets the log of the next process instead of the log file; may be nil
 	// the current process has such an output
 	logsElsewhere bool
-	process       *processes.Process // nil while it doesn't run, unless it ended by itself
-	stopped       bool               // by SIGSTOP
+	process       *localserver.Process // nil while it doesn't run, unless it ended by itself
+	stopped       bool                 // by SIGSTOP
 }
 
 // newReplica prepares a replica that isn't started yet. Its peers can only reach it through a
@@ -166,7 +166,7 @@ func (r *replica) start() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.process = processes.NewConsentd(r.dir, r.id, cmp.Or(r.program, path), r.args...)
+	r.process = localserver.NewConsentd(r.dir, r.id, cmp.Or(r.program, path), r.args...)
 	// The log is so short that a replica needs a snapshot after an absence. The first release
 	// ignores this setting.
 	r.process.Env = []string{"CONSENTD_RAFT_LOG_RETENTION=1KiB"}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/consentd/consentd/internal/owner"
+	"github.com/consentd/consentd/internal/fileowner"
 )
 
 // TemporarySuffix ends the names of incomplete files.
@@ -158,7 +158,7 @@ func KeepOwner(disk vfs.FS, dir string) vfs.FS {
 	if err != nil {
 		return disk // the first use of the directory returns the error
 	}
-	user, group := owner.Of(existing)
+	user, group := fileowner.Of(existing)
 	if user <= 0 {
 		return disk
 	}

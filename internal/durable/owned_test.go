@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/consentd/consentd/internal/owner"
+	"github.com/consentd/consentd/internal/fileowner"
 )
 
 // TestOwnerGetsNoOtherFile has a link in another user's directory, which root's process follows. The
@@ -41,7 +41,7 @@ func TestOwnerGetsNoOtherFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := owner.Of(info); got != want {
+		if got, _ := fileowner.Of(info); got != want {
 			t.Errorf("%s belongs to user %d, want %d", name, got, want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"golang.org/x/sync/semaphore"
 )
 
@@ -156,7 +156,7 @@ func (p *Pacer) waitToWrite(ctx context.Context, events int) error {
 	overBudget := p.budget.charge(now, time.Duration(events)*eventWork, p.scheduler)
 	if rest := max(t.restUntil-now, overBudget); rest > 0 {
 		t.rested.Add(int64(rest))
-		if err := pause.For(ctx, rest); err != nil {
+		if err := ctxsleep.For(ctx, rest); err != nil {
 			t.writing.Release(1)
 			return err
 		}

@@ -32,7 +32,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/consentd/consentd/internal/cgroup"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 const (
@@ -266,7 +266,7 @@ func (p *Pacer) waitForBudget(ctx context.Context, work time.Duration) error {
 	}
 
 	if delay := p.budget.charge(p.now(), work, p.scheduler); delay > 0 {
-		return pause.For(ctx, delay)
+		return ctxsleep.For(ctx, delay)
 	}
 	return nil
 }

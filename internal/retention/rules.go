@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/internal/privacysignal"
 )
 
 const day = consent.Time(24 * 60 * 60 * 1000)
@@ -199,5 +199,5 @@ func IsUndatedConsent(e *consent.Event) bool {
 
 func isFromString(e *consent.Event) bool {
 	return e.Evidence.Method == consent.MethodBanner &&
-		strings.HasPrefix(e.Evidence.Source, signals.SourceTCF)
+		strings.HasPrefix(e.Evidence.Source, privacysignal.SourceTCF)
 }

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/consentd/consentd/internal/spelling"
+	"github.com/consentd/consentd/internal/suggest"
 )
 
 // Node is a value of a document, with its path. A key has the path of its value.
@@ -164,7 +164,7 @@ func (f *Faults) Object(n Node, known Keys) bool {
 		names := slices.Sorted(maps.Keys(known))
 		meant := ""
 		if len(*f) < MaxFaults {
-			meant = spelling.Hint(key.Value, names)
+			meant = suggest.Hint(key.Value, names)
 		}
 		f.Add(key, "unknown key %s%s: use one of %s", Quote(key.Value), meant,
 			strings.Join(names, ", "))

@@ -17,7 +17,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/consentd/consentd/internal/spelling"
+	"github.com/consentd/consentd/internal/suggest"
 )
 
 // tokenPrefix marks tokens, so that secret scanners can find a token in clear text.
@@ -305,7 +305,7 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 			names = append(names, caller.Name)
 		}
 		return nil, 0, fmt.Errorf("unknown caller %q%s: choose %s", name,
-			spelling.Hint(name, names), cmp.Or(strings.Join(names, ", "), "none"))
+			suggest.Hint(name, names), cmp.Or(strings.Join(names, ", "), "none"))
 	}
 
 	// A caller in a flow-style mapping isn't in keys.

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/consentd/consentd/internal/owner"
-	"github.com/consentd/consentd/internal/userpath"
+	"github.com/consentd/consentd/internal/atomicfile"
+	"github.com/consentd/consentd/internal/fileowner"
 )
 
 // newFileMode makes the file readable by the server's group.
@@ -21,9 +21,9 @@ const lockSuffix = ".lock"
 // EditFile atomically replaces the contents of a callers file, preserving its mode and owner. If
 // the file doesn't exist, change receives nil, and the file is created with mode 0640.
 func EditFile(path string, change func(text []byte) ([]byte, error)) error {
-	target, err := userpath.Resolve(path)
+	target, err := atomicfile.Resolve(path)
 	switch {
-	case target.IsStream, errors.Is(err, userpath.ErrDirectory):
+	case target.IsStream, errors.Is(err, atomicfile.ErrDirectory):
 		return fmt.Errorf("%s isn't a regular file", path)
 	case err != nil:
 		return fmt.Errorf("failed to read the callers file: %w", err)
@@ -101,8 +101,8 @@ func readIfExists(path string) (text []byte, info fs.FileInfo, err error) {
 // nil if it replaces no file.
 func keepOwnerAndMode(f *os.File, before fs.FileInfo) error {
 	if before == nil {
-		owner.Inherit(f)
+		fileowner.Inherit(f)
 		return f.Chmod(newFileMode)
 	}
-	return errors.Join(owner.Keep(f, before), f.Chmod(before.Mode().Perm()))
+	return errors.Join(fileowner.Keep(f, before), f.Chmod(before.Mode().Perm()))
 }

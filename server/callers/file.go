@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/internal/pause"
 )
 
 // reloadInterval is the polling interval. New contents are used only after two consecutive reads
@@ -79,7 +79,7 @@ func Open(path string, o Options) (*File, error) {
 	f.list.Store(list)
 
 	f.stopped.Go(func() {
-		for pause.For(ctx, reloadInterval) == nil {
+		for ctxsleep.For(ctx, reloadInterval) == nil {
 			f.reload(false)
 		}
 	})

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/internal/spelling"
+	"github.com/consentd/consentd/internal/suggest"
 	"github.com/consentd/consentd/internal/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
@@ -202,7 +202,7 @@ func (p *parser) readKey(caller *Caller, key, value *yaml.Node) {
 
 	default:
 		p.fail(key, "%s: unknown key %q%s: choose from %s", name, key.Value,
-			spelling.Hint(key.Value, callerKeys), strings.Join(callerKeys, ", "))
+			suggest.Hint(key.Value, callerKeys), strings.Join(callerKeys, ", "))
 	}
 }
 
@@ -210,7 +210,7 @@ func (p *parser) readRole(caller *Caller, item *yaml.Node) {
 	role := RoleOf(item.Value)
 	if role == 0 {
 		p.fail(item, "%s: unknown role %q%s: choose from %s", caller.Name, item.Value,
-			spelling.Hint(item.Value, roleNames), strings.Join(roleNames, ", "))
+			suggest.Hint(item.Value, roleNames), strings.Join(roleNames, ", "))
 	}
 	caller.Roles |= role
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // Options configure a Fleet. All fields but Conn are required.
@@ -111,7 +111,7 @@ func (m *member) waitReady(ctx context.Context) error {
 
 		code := status.Code(err)
 		isRefused := code == codes.PermissionDenied || code == codes.Unauthenticated
-		if isRefused || pause.For(ctx, pollInterval) != nil {
+		if isRefused || ctxsleep.For(ctx, pollInterval) != nil {
 			return fmt.Errorf("cache %d isn't ready: %w", m.number+1, err)
 		}
 	}
@@ -163,7 +163,7 @@ func (m *member) check(
 	}
 
 	// The clock is read last, so that a pause of this goroutine makes the view stale.
-	moment, fresh := answers.At(view, time.Now())
+	moment, fresh := checkcore.At(view, time.Now())
 	if !fresh {
 		return answer, cmp.Or(m.near.LostWrites(), consent.ErrStale)
 	}

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/localserver"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -46,7 +46,7 @@ func StartConsentd(b *testing.B, p *People) Consentd {
 		b.Fatalf("consentd can't be built: %v\n%s", err, out)
 	}
 
-	server := processes.NewConsentd(
+	server := localserver.NewConsentd(
 		dir, "consentd", binary, "serve", "--data-dir", filepath.Join(dir, "data"),
 		"--listen", c.Socket, "--listen", c.Address, "--ops-listen", "127.0.0.1:0",
 		"--policy", "../../examples/shop/policy.yaml",
@@ -192,9 +192,9 @@ func allows(results []*consentv1.CheckResult) (bool, error) {
 }
 
 // Start starts a program that ends with the benchmark, and waits until it listens at an address.
-func Start(tb testing.TB, network, address, program string, args ...string) *processes.Process {
+func Start(tb testing.TB, network, address, program string, args ...string) *localserver.Process {
 	tb.Helper()
-	p := processes.New(tb.TempDir(), filepath.Base(program), program, args...)
+	p := localserver.New(tb.TempDir(), filepath.Base(program), program, args...)
 	if err := p.Start(); err != nil {
 		tb.Fatal(err)
 	}

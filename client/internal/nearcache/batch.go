@@ -8,7 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
@@ -20,14 +20,14 @@ const batchWaitPart = 4
 // flood of lists with new ids would take the CPU from single checks, and delay their misses. Once
 // a list finds maxBacklog pending fills, batches of several messages are refused for listBackoff.
 const (
-	maxBacklog  = answers.MaxListIDs
+	maxBacklog  = checkcore.MaxListIDs
 	listBackoff = 500 * time.Millisecond
 )
 
 // NewBatch returns an empty set of missing records. It is for consentd's sidecar and SDK.
-func (n *Cache) NewBatch() answers.Batch { return &batch{Cache: n} }
+func (n *Cache) NewBatch() checkcore.Batch { return &batch{Cache: n} }
 
-// batch implements answers.Batch. It keeps its records itself, because the cache may reject them.
+// batch implements checkcore.Batch. It keeps its records itself, because the cache may reject them.
 type batch struct {
 	*Cache
 	misses    []miss
@@ -44,7 +44,7 @@ type miss struct {
 	result cache.FillResult // its revision is zero unless a valid record has arrived
 }
 
-// Add implements answers.Batch.
+// Add implements checkcore.Batch.
 func (b *batch) Add(t *consent.Tenant, subjects []string) bool {
 	isUncacheable := func(subject string) bool { return subjectid.RestoredForm(subject) != "" }
 	if b.isFetched || slices.ContainsFunc(subjects, isUncacheable) {
@@ -72,7 +72,7 @@ func (b *batch) isBackingOff() bool {
 	return last != nil && b.watcher.now().Sub(*last) < listBackoff
 }
 
-// Fetch implements answers.Batch.
+// Fetch implements checkcore.Batch.
 func (b *batch) Fetch(ctx context.Context) {
 	b.isFetched = true
 
@@ -158,7 +158,7 @@ func (b *batch) find(t *consent.Tenant, subject string) *miss {
 	return nil
 }
 
-// Reset implements answers.Batch.
+// Reset implements checkcore.Batch.
 func (b *batch) Reset() {
 	clear(b.misses)
 	*b = batch{Cache: b.Cache, misses: b.misses[:0]}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/test/watchtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -15,7 +15,7 @@ import (
 // that the replica gets, and a channel that is closed when Fetch has returned.
 func (r *fixture) startBatch(
 	subjects ...string,
-) (answers.Batch, *consentv1.WatchFills, <-chan struct{}) {
+) (checkcore.Batch, *consentv1.WatchFills, <-chan struct{}) {
 	r.t.Helper()
 	b := r.NewBatch()
 	for _, subject := range subjects {
@@ -49,7 +49,7 @@ func TestBatchSharesOneMessage(t *testing.T) {
 
 		synctest.Wait()
 		for i, subject := range subjects {
-			for _, cache := range []answers.Cache{b, r.Cache} {
+			for _, cache := range []checkcore.Cache{b, r.Cache} {
 				_, record, isHeld := cache.Held(r.shop(), subject)
 				if !isHeld || record.Index() != uint64(i+1) {
 					r.t.Fatalf("%T holds %v for subject %s", cache, record, subject)

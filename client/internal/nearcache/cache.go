@@ -18,9 +18,9 @@ import (
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/client/internal/retrybudget"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/cachesize"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -155,7 +155,7 @@ func (n *Cache) Look(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (consent.View, consent.Record, error) {
 	if subjectid.RestoredForm(subject) != "" {
-		return consent.View{}, nil, answers.ErrNotCached
+		return consent.View{}, nil, checkcore.ErrNotCached
 	}
 	return n.cache.Get(ctx, t, subject)
 }
@@ -165,7 +165,7 @@ func (n *Cache) Record(
 	ctx context.Context, t *consent.Tenant, subject string, _ *consent.Buffer,
 ) (consent.Record, error) {
 	if subjectid.RestoredForm(subject) != "" {
-		return nil, answers.ErrNotCached
+		return nil, checkcore.ErrNotCached
 	}
 	return n.cache.Record(ctx, t, subject)
 }
@@ -184,14 +184,14 @@ func (n *Cache) Held(
 func (n *Cache) LookAll(
 	ctx context.Context, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (consent.View, error) {
-	return answers.LookAll(ctx, n, t, subjects, records)
+	return checkcore.LookAll(ctx, n, t, subjects, records)
 }
 
 // HeldAll is LookAll if the cache holds all of the records. It never requests one.
 func (n *Cache) HeldAll(
 	t *consent.Tenant, subjects []string, records []consent.Record,
 ) (v consent.View, here bool) {
-	return answers.HeldAll(n, t, subjects, records)
+	return checkcore.HeldAll(n, t, subjects, records)
 }
 
 // Foresee prefetches the memory that Held will read for the subjects. It affects only performance.

@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testhistory"
 	"github.com/consentd/consentd/internal/test/watchtest"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 )
@@ -184,7 +184,7 @@ func (w *clusterModel) fill(
 		return nil, err
 	}
 	for {
-		if pause.For(ctx, w.randomDelay(5*time.Millisecond)) != nil {
+		if ctxsleep.For(ctx, w.randomDelay(5*time.Millisecond)) != nil {
 			return nil, ctx.Err()
 		}
 		w.mu.Lock()
@@ -196,7 +196,7 @@ func (w *clusterModel) fill(
 		case m.At.Epoch != q.GetEpoch():
 			return nil, statusFor(codes.FailedPrecondition, "EPOCH_CHANGED")
 		case m.At.Index >= q.GetPosition():
-			if pause.For(ctx, w.randomDelay(5*time.Millisecond)) != nil { // latency of the answer
+			if ctxsleep.For(ctx, w.randomDelay(5*time.Millisecond)) != nil { // latency of the answer
 				return nil, ctx.Err()
 			}
 			return &consentv1.FillResponse{
@@ -292,7 +292,7 @@ func (w *clusterModel) verifyBatch(near *Cache, shop *consent.Tenant, counts *an
 		batch.Add(shop, []string{subjectName(subject)})
 	}
 	batch.Fetch(w.t.Context())
-	_ = pause.For(w.t.Context(), w.randomDelay(20*time.Millisecond))
+	_ = ctxsleep.For(w.t.Context(), w.randomDelay(20*time.Millisecond))
 
 	for _, subject := range asked {
 		if v, record, isHeld := batch.Held(shop, subjectName(subject)); isHeld {
@@ -403,12 +403,12 @@ func runHistory(t *testing.T, w *clusterModel) (counts answerCounts) {
 		}
 	})
 	running.Go(func() {
-		for pause.For(ctx, w.randomDelay(20*time.Millisecond)) == nil {
+		for ctxsleep.For(ctx, w.randomDelay(20*time.Millisecond)) == nil {
 			w.step()
 		}
 	})
 	for range 300 {
-		_ = pause.For(ctx, w.randomDelay(20*time.Millisecond))
+		_ = ctxsleep.For(ctx, w.randomDelay(20*time.Millisecond))
 		w.verify(near, &counts)
 	}
 	return counts

@@ -3,7 +3,7 @@ package nearcache
 import (
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // Placement compares the replica of a stream with the other healthy replicas.
@@ -48,7 +48,7 @@ func (r *rebalancer) begin(now time.Time, afterMove bool) {
 	}
 
 	r.isMoved = afterMove
-	r.expiresAt = now.Add(pause.Jittered(streamLifetime))
+	r.expiresAt = now.Add(ctxsleep.Jittered(streamLifetime))
 	r.moveAt = time.Time{}
 }
 
@@ -64,7 +64,7 @@ func (r *rebalancer) isDue(now time.Time, p Placement) bool {
 		if now.Sub(r.failedAt) < moveRetryDelay {
 			delay = moveRetryDelay
 		}
-		r.moveAt = now.Add(pause.Jittered(delay))
+		r.moveAt = now.Add(ctxsleep.Jittered(delay))
 	}
 	return !now.Before(r.moveAt)
 }

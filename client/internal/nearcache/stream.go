@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
-	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 )
@@ -280,7 +280,7 @@ func (s *changeStream) onHeartbeat(timer *time.Timer) error {
 func (s *changeStream) move() error {
 	s.isMoving = true
 	_ = s.stream.CloseSend() // read returns the error of a broken stream
-	_ = pause.For(s.ctx, drainTimeout)
+	_ = ctxsleep.For(s.ctx, drainTimeout)
 	s.cancel(errMoved)
 	return errMoved
 }

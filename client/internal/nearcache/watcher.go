@@ -11,8 +11,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
-	"github.com/consentd/consentd/internal/pause"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/status"
 )
@@ -103,7 +103,7 @@ func (w *watcher) run(ctx context.Context) {
 			delay = minReopenDelay
 		}
 		// The jitter keeps the readers of a failed replica from reconnecting at the same time.
-		if pause.For(ctx, delay/2+rand.N(delay/2)) != nil {
+		if ctxsleep.For(ctx, delay/2+rand.N(delay/2)) != nil {
 			return
 		}
 		delay = min(2*delay, maxReopenDelay)

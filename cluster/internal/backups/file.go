@@ -14,10 +14,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/codec"
+	"github.com/consentd/consentd/internal/atomicfile"
 	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/internal/owner"
+	"github.com/consentd/consentd/internal/fileowner"
 	"github.com/consentd/consentd/internal/pacer"
-	"github.com/consentd/consentd/internal/userpath"
 )
 
 // WriteFile writes a backup to the file part, compressed, syncs it, verifies it, and renames it to
@@ -26,7 +26,7 @@ import (
 func WriteFile(
 	ctx context.Context, pace *pacer.Pacer, path, part string, write func(io.Writer) error,
 ) (*Info, error) {
-	target, err := userpath.Resolve(path)
+	target, err := atomicfile.Resolve(path)
 	if err != nil {
 		return nil, fmt.Errorf("failed to write the backup: %w", err)
 	}
@@ -40,7 +40,7 @@ func WriteFile(
 	}
 	if target.Info != nil {
 		// The new file gets the owner of the file that it replaces, if that is possible.
-		_ = owner.Keep(file, target.Info)
+		_ = fileowner.Keep(file, target.Info)
 	}
 
 	info, err := writeVerified(ctx, pace, file, write)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
@@ -93,7 +93,7 @@ func (m *Monitor) Run(ctx context.Context) {
 		if !m.hasCompared() || expectsMore {
 			interval = startInterval
 		}
-		if pause.For(ctx, interval) != nil {
+		if ctxsleep.For(ctx, interval) != nil {
 			return
 		}
 	}

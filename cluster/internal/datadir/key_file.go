@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/atomicfile"
 	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/internal/owner"
-	"github.com/consentd/consentd/internal/userpath"
+	"github.com/consentd/consentd/internal/fileowner"
 )
 
 // The key file is always on the operating system's file system, because a vfs.FS has no
@@ -81,7 +81,7 @@ func ParseKey(path, text string) (key [16]byte, err error) {
 
 // writeTo writes a key to a new file, or to a stream such as /dev/stdout.
 func writeKeyTo(path string, key [16]byte) error {
-	target, err := userpath.Resolve(path)
+	target, err := atomicfile.Resolve(path)
 	switch {
 	case err != nil:
 		return err
@@ -103,7 +103,7 @@ func writeKey(fs vfs.FS, path string, key [16]byte) error {
 	if err != nil {
 		return err
 	}
-	owner.Inherit(temp)
+	fileowner.Inherit(temp)
 
 	// The temporary file is removed after a failure too, because it may hold the secret.
 	err = fillAndPlace(fs, temp, path, key)

@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/hashicorp/raft"
 )
 
@@ -224,7 +224,7 @@ func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<
 
 	term, err := t.replica.StartTerm(ctx)
 	for nodeerr.IsAny(err, clock.ErrWrong, raft.ErrLeadershipTransferInProgress) {
-		if pause.For(ctx, termStartRetry) != nil {
+		if ctxsleep.For(ctx, termStartRetry) != nil {
 			return
 		}
 		term, err = t.replica.StartTerm(ctx)
@@ -240,7 +240,7 @@ func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<
 // of the term start ends. Another replica has to lead if this replica can't start its term, as with
 // a wrong clock.
 func (t *Tracker) resignWhileLate(starting context.Context) {
-	for pause.For(starting, termStartTimeout) == nil {
+	for ctxsleep.For(starting, termStartTimeout) == nil {
 		if err := t.replica.Resign(); err != nil {
 			t.log.Warn("failed to start the term or transfer leadership, writes are unavailable",
 				"error", err)

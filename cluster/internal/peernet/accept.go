@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 const (
@@ -35,7 +35,7 @@ func (m *Mux) accept() {
 			if m.ctx.Err() == nil {
 				m.warnings.Warn(m.listener.Addr(), "failed to accept a replica's connection",
 					"error", err)
-				_ = pause.For(m.ctx, acceptRetryDelay) // the loop's condition checks the context
+				_ = ctxsleep.For(m.ctx, acceptRetryDelay) // the loop's condition checks the context
 			}
 			continue
 		}

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/internal/pause"
 )
 
 // ErrPlaintext is returned for connections to other machines without TLS, unless plaintext is
@@ -165,7 +165,7 @@ func openCerts(files TLSFiles, log *slog.Logger, now func() time.Time) (*certs.S
 // watchCerts verifies the certificates of all connections at intervals, until the mux is closed.
 func (m *Mux) watchCerts() {
 	m.reverify()
-	for pause.For(m.ctx, certs.RefreshInterval) == nil {
+	for ctxsleep.For(m.ctx, certs.RefreshInterval) == nil {
 		m.reverify()
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/internal/writetrace"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -65,8 +65,8 @@ type Pending struct {
 	state   atomic.Int32      // commandQueued, commandSubmitted or commandAbandoned
 	done    chan store.Result // buffered, so delivery never blocks
 
-	steps  *steps.Recorder // nil unless the command is traced
-	queued time.Time       // zero unless the command is traced
+	steps  *writetrace.Recorder // nil unless the command is traced
+	queued time.Time            // zero unless the command is traced
 }
 
 // A command is queued until it is either submitted, or abandoned by its sender. Both sides swap the
@@ -117,7 +117,7 @@ func (b *batcher) enqueue(
 		command: command,
 		release: release,
 		done:    make(chan store.Result, 1),
-		steps:   steps.Of(ctx),
+		steps:   writetrace.Of(ctx),
 	}
 	if pending.steps != nil {
 		pending.queued = time.Now()

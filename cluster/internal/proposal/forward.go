@@ -8,7 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/internal/writetrace"
 	"github.com/consentd/consentd/store"
 )
 
@@ -39,9 +39,9 @@ func (p *Pipeline) proposeRemote(
 		ctx = consent.WithCallers(ctx, callers)
 	}
 	if trace.isTraced() {
-		leaderSteps := new(steps.Recorder)
+		leaderSteps := new(writetrace.Recorder)
 		defer trace.addForward(leaderSteps)
-		ctx = steps.With(ctx, leaderSteps)
+		ctx = writetrace.With(ctx, leaderSteps)
 	}
 
 	leader := epoch.Remote()

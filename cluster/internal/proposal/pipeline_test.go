@@ -16,8 +16,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
-	"github.com/consentd/consentd/internal/pause"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -103,7 +103,7 @@ func (*testFollower) CheckSpace(*store.WriteCommand) error                  { re
 func (*testFollower) AdmitMemory(*store.WriteCommand) (func(), error)       { return nil, nil }
 
 func (*testFollower) WaitRetry(ctx context.Context, _ *election.Epoch, backoff time.Duration) bool {
-	return pause.For(ctx, backoff) == nil
+	return ctxsleep.For(ctx, backoff) == nil
 }
 
 // newWrite returns a write with a request id of its own.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
-	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/internal/writetrace"
 	"github.com/hashicorp/raft"
 )
 
@@ -65,7 +65,7 @@ func (l timedLog) StoreLogs(entries []*raft.Log) error {
 // batchTrace records the steps of a batch for its traced commands. It is empty for most batches.
 type batchTrace struct {
 	// recorders has no duplicates, although the commands from another replica share a recorder.
-	recorders []*steps.Recorder
+	recorders []*writetrace.Recorder
 	submitted time.Time
 }
 
@@ -80,7 +80,7 @@ func traceBatch(batch []*Pending) (trace batchTrace) {
 		if trace.submitted.IsZero() {
 			trace.submitted = time.Now()
 		}
-		pending.steps.Add(steps.Queue, pending.queued, trace.submitted)
+		pending.steps.Add(writetrace.Queue, pending.queued, trace.submitted)
 		trace.recorders = append(trace.recorders, pending.steps)
 	}
 	return trace
@@ -96,15 +96,15 @@ func (t *batchTrace) addEntry(progress *Progress, index uint64) {
 		return
 	}
 
-	t.add(steps.SyncLog, t.submitted, stored)
-	t.add(steps.Replicate, stored, committed)
-	t.add(steps.Apply, committed, applied)
+	t.add(writetrace.SyncLog, t.submitted, stored)
+	t.add(writetrace.Replicate, stored, committed)
+	t.add(writetrace.Apply, committed, applied)
 }
 
 // addForward records the batch's call to the leader, which has just ended, and the steps that the
 // leader has reported.
-func (t *batchTrace) addForward(leaderSteps *steps.Recorder) {
-	t.add(steps.Forward, t.submitted, time.Now())
+func (t *batchTrace) addForward(leaderSteps *writetrace.Recorder) {
+	t.add(writetrace.Forward, t.submitted, time.Now())
 	for _, step := range leaderSteps.List() {
 		t.add(step.Name, step.Began, step.Ended)
 	}

@@ -21,9 +21,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/internal/pause"
 )
 
 // Loop proves how fresh this replica's state is, in rounds.
@@ -144,7 +144,7 @@ func (l *Loop) Run(ctx context.Context) {
 		}
 
 		// The pause isn't left to the timer, because a request would cut that short.
-		if pause.For(ctx, retryDelay) != nil {
+		if ctxsleep.For(ctx, retryDelay) != nil {
 			return
 		}
 		renew.Reset(0)

@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/hashicorp/raft"
 )
 
@@ -34,7 +34,7 @@ func (q *Querier) ExchangeNotes(ctx context.Context) {
 			_ = q.fetchNotes(round, epoch) // on error, the next proof retries
 		}
 
-		_ = pause.For(round, interval) // gives the slower members time to respond
+		_ = ctxsleep.For(round, interval) // gives the slower members time to respond
 		cancel()
 	}
 }

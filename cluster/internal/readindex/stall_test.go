@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 func TestStallCancelsWaitingReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c StallCanceller
-		wait := func(ctx context.Context) error { return pause.For(ctx, time.Minute) }
+		wait := func(ctx context.Context) error { return ctxsleep.For(ctx, time.Minute) }
 
 		c.Set(true)
 		time.AfterFunc(time.Second, func() { c.Set(false) })

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/consentd/consentd/internal/address"
-	"github.com/consentd/consentd/internal/answers"
-	"github.com/consentd/consentd/internal/spelling"
+	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/serveraddr"
+	"github.com/consentd/consentd/internal/suggest"
 )
 
 // NewGroup returns a command that only has subcommands. Its RunE returns an error, because cobra
@@ -32,7 +32,7 @@ func UnknownCommand(parent *cobra.Command, args []string) error {
 		return nil
 	}
 	name, names := args[0], commandNames(parent)
-	return UsageErrorf("unknown command %q%s: choose %s", name, spelling.Hint(name, names),
+	return UsageErrorf("unknown command %q%s: choose %s", name, suggest.Hint(name, names),
 		strings.Join(names, ", "))
 }
 
@@ -79,7 +79,7 @@ func RequireSubject(_ *cobra.Command, args []string) error {
 // CheckAddresses refuses invalid addresses before any call is made.
 func CheckAddresses(whose string, addresses []string) error {
 	for _, addr := range addresses {
-		if _, err := address.Parse(addr); err != nil {
+		if _, err := serveraddr.Parse(addr); err != nil {
 			return UsageErrorf(
 				"invalid address %q for %s: use host:port or unix:///path", addr, whose,
 			)
@@ -90,9 +90,9 @@ func CheckAddresses(whose string, addresses []string) error {
 
 // CheckFurtherIDs rejects empty aliases, and more aliases than a check allows.
 func CheckFurtherIDs(ids []string) error {
-	if len(ids) > answers.MaxFurtherIDs {
+	if len(ids) > checkcore.MaxAliases {
 		return UsageErrorf("too many aliases (%d): the limit is %d",
-			len(ids), answers.MaxFurtherIDs)
+			len(ids), checkcore.MaxAliases)
 	}
 	for _, id := range ids {
 		if strings.TrimSpace(id) == "" {

@@ -22,9 +22,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/serveraddr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -68,7 +68,7 @@ func (c *Context) Connect(ctx context.Context) (*Connection, error) {
 
 // dialAndProbe returns a connection if a server responds to a health check, with any status.
 func (c *Context) dialAndProbe(
-	ctx context.Context, servers []address.Address, more ...grpc.DialOption,
+	ctx context.Context, servers []serveraddr.Address, more ...grpc.DialOption,
 ) (*Connection, error) {
 	server, err := c.Dial(ctx, "", append(more, grpc.WithNoProxy(),
 		grpc.WithUserAgent("consentd-cli/"+c.Version.Version))...)
@@ -152,8 +152,8 @@ const lookupTimeout = time.Second
 
 // Servers returns the addresses in --addr. If there are several, the first call warns about hosts
 // that don't resolve, because the working hosts would hide a typo.
-func (c *Context) Servers() ([]address.Address, error) {
-	servers, err := address.ParseList(c.Addr)
+func (c *Context) Servers() ([]serveraddr.Address, error) {
+	servers, err := serveraddr.ParseList(c.Addr)
 	if err != nil {
 		return nil, UsageErrorf("--addr: %w", err)
 	}
@@ -169,7 +169,7 @@ func (c *Context) Servers() ([]address.Address, error) {
 }
 
 // UnknownHosts returns an error for each host that doesn't resolve.
-func UnknownHosts(ctx context.Context, servers []address.Address) []error {
+func UnknownHosts(ctx context.Context, servers []serveraddr.Address) []error {
 	failures := make([]error, len(servers))
 	var lookups sync.WaitGroup
 	for i, server := range servers {
@@ -207,16 +207,16 @@ type ClientCredentials struct {
 }
 
 // usesTLS reports whether any of the connections uses TLS. Unix sockets never do.
-func (f *ClientCredentials) usesTLS(servers []address.Address) bool {
+func (f *ClientCredentials) usesTLS(servers []serveraddr.Address) bool {
 	hasTLSFiles := f.files != client.TLSFiles{}
-	return slices.ContainsFunc(servers, func(a address.Address) bool {
+	return slices.ContainsFunc(servers, func(a serveraddr.Address) bool {
 		tokenLeavesMachine := f.Token != "" && !a.IsLocal()
 		return a.Socket == "" && (hasTLSFiles || tokenLeavesMachine)
 	})
 }
 
 // TLS returns the TLS configuration for the servers, or nil if no connection uses TLS.
-func (f *ClientCredentials) TLS(servers []address.Address) (*tls.Config, error) {
+func (f *ClientCredentials) TLS(servers []serveraddr.Address) (*tls.Config, error) {
 	switch {
 	case !f.usesTLS(servers):
 		return nil, nil //nolint:nilnil // nil means no TLS

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/internal/address"
+	"github.com/consentd/consentd/internal/serveraddr"
 )
 
 // TestUseOfTLS checks which addresses are asked over TLS. Without credentials none is, because
@@ -28,7 +28,7 @@ func TestUseOfTLS(t *testing.T) {
 		{"dns:///consentd.example:7433", false, true, true},
 		{"localhost.example:7433", false, true, true},
 	} {
-		servers, err := address.ParseList(tt.addr)
+		servers, err := serveraddr.ParseList(tt.addr)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -130,11 +130,11 @@ func FaultOutputs(found []consent.Fault) []FaultOutput {
 }
 
 // PeopleOutput converts a count of people. It returns nil if they weren't counted.
-func PeopleOutput(o *consentv1.PeopleCount) *comparison.People {
+func PeopleOutput(o *consentv1.PeopleCount) *impact.People {
 	if o == nil {
 		return nil
 	}
-	return &comparison.People{Number: o.GetPeople(), Refused: o.GetRefused()}
+	return &impact.People{Number: o.GetPeople(), Refused: o.GetRefused()}
 }
 
 // NoPolicyText returns the warning for a write to a tenant without a policy.

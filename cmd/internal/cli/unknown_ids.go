@@ -17,12 +17,12 @@ const SampleSize = 1000
 // SampleUse describes the ids of a sample, and the consequence of a wrong id format.
 type SampleUse struct{ noun, consequence string }
 
-// The uses of a sample, for ReportStrangers.
+// The uses of a sample, for ReportUnknownIDs.
 var (
 	// OptOutsMissed is for a sample of all ids in a list that is checked.
 	OptOutsMissed = SampleUse{"id", "their opt-outs are missed"}
-	// OptOutsReachNobody is for a sample of the ids whose opt-outs are imported.
-	OptOutsReachNobody = SampleUse{"opted-out id", "these opt-outs have no effect"}
+	// OptOutsHaveNoEffect is for a sample of the ids whose opt-outs are imported.
+	OptOutsHaveNoEffect = SampleUse{"opted-out id", "these opt-outs have no effect"}
 )
 
 // IDSample is a random sample of the ids of a list, by reservoir sampling. The zero value is empty.
@@ -46,11 +46,11 @@ func (s *IDSample) Add(id string) {
 // IsFull reports whether further ids would replace earlier ones.
 func (s *IDSample) IsFull() bool { return len(s.ids) == SampleSize }
 
-// ReportStrangers warns if at most 1 % of a list's ids have a record, although the tenant has
+// ReportUnknownIDs warns if at most 1 % of a list's ids have a record, although the tenant has
 // records. This catches id mismatches that parsing can't detect, such as hashes or a wrong column.
 //
 // The lookup is best effort: if it fails, nothing is printed.
-func (c *Context) ReportStrangers(
+func (c *Context) ReportUnknownIDs(
 	ctx context.Context, server *client.Client, sample *IDSample, use SampleUse,
 ) {
 	if len(sample.ids) == 0 {

@@ -21,8 +21,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/serveraddr"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
 )
@@ -115,7 +115,7 @@ func (f *EndpointConfig) Validate() error {
 		addresses = append(addresses, f.HTTPListen)
 	}
 	for _, addr := range addresses {
-		if _, err := address.Parse(addr); err != nil {
+		if _, err := serveraddr.Parse(addr); err != nil {
 			return cli.UsageErrorf("invalid listen address %q: use host:port or unix:///path",
 				addr)
 		}

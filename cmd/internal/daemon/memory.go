@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/memlimit"
-	"github.com/consentd/consentd/internal/pause"
 )
 
 // heapLimitInterval is the interval between adjustments of the heap limit.
@@ -56,7 +56,7 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	var adjusting sync.WaitGroup
 	adjusting.Go(func() {
-		for pause.For(ctx, heapLimitInterval) == nil {
+		for ctxsleep.For(ctx, heapLimitInterval) == nil {
 			adjust()
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/address"
+	"github.com/consentd/consentd/internal/serveraddr"
 )
 
 // NewReadyCommand returns the ready command.
@@ -39,7 +39,7 @@ so set CONSENTD_OPS_LISTEN or CONSENTD_CONFIG in the container.`,
 
 // CheckReady queries /readyz at an --ops-listen address, and returns nil if the server is ready.
 func CheckReady(ctx context.Context, opsListen string) error {
-	at, err := address.Parse(opsListen)
+	at, err := serveraddr.Parse(opsListen)
 	if err != nil {
 		return cli.UsageErrorf("%w", err)
 	}

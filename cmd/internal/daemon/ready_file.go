@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/userpath"
+	"github.com/consentd/consentd/internal/atomicfile"
 )
 
 // maxReadyFileBytes is far above the size of any ready file.
@@ -47,13 +47,13 @@ func (f *Endpoints) RemoveReadyFile() error {
 	if err != nil {
 		return err
 	}
-	return userpath.Remove(target.Path)
+	return atomicfile.Remove(target.Path)
 }
 
 // resolveReadyFile rejects a path that holds other data, such as a key file passed by mistake.
-func (f *Endpoints) resolveReadyFile() (userpath.Target, error) {
+func (f *Endpoints) resolveReadyFile() (atomicfile.Target, error) {
 	path := f.config.readyFile
-	target, err := userpath.Resolve(path)
+	target, err := atomicfile.Resolve(path)
 	if err != nil {
 		return target, fmt.Errorf("--ready-file: %w", err)
 	}
@@ -65,7 +65,7 @@ func (f *Endpoints) resolveReadyFile() (userpath.Target, error) {
 	return target, nil
 }
 
-func isReadyFile(target userpath.Target) bool {
+func isReadyFile(target atomicfile.Target) bool {
 	if target.IsStream || target.Info.Size() > maxReadyFileBytes {
 		return false
 	}

@@ -26,7 +26,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/internal/writetrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -247,7 +247,7 @@ func (t *callTracer) TagRPC(ctx context.Context, info *stats.RPCTagInfo) context
 	if parent.IsValid() && !parent.IsSampled() {
 		return ctx
 	}
-	return steps.With(t.Handler.TagRPC(ctx, info), new(steps.Recorder))
+	return writetrace.With(t.Handler.TagRPC(ctx, info), new(writetrace.Recorder))
 }
 
 // HandleRPC implements stats.Handler.
@@ -261,7 +261,7 @@ func (t *callTracer) HandleRPC(ctx context.Context, event stats.RPCStats) {
 		event = &bare
 	}
 	if _, ended := event.(*stats.End); ended && t.steps != nil {
-		for _, step := range steps.Of(ctx).List() {
+		for _, step := range writetrace.Of(ctx).List() {
 			_, span := t.steps.Start(ctx, step.Name, trace.WithTimestamp(step.Began))
 			span.End(trace.WithTimestamp(step.Ended))
 		}

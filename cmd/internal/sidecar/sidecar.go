@@ -19,10 +19,10 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/address"
 	"github.com/consentd/consentd/internal/certs"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/serveraddr"
 	"github.com/consentd/consentd/server"
 )
 
@@ -135,7 +135,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	s.Export(s.metrics)
 	s.Export(upstreamCluster{conn}.metrics)
 
-	replicas, _ := address.ParseList(strings.Join(config.upstream, ","))
+	replicas, _ := serveraddr.ParseList(strings.Join(config.upstream, ","))
 	// Warn about unresolvable hosts, because failover would otherwise hide a typo.
 	go func() {
 		for _, err := range cli.UnknownHosts(ctx, replicas) {
@@ -145,7 +145,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 	}()
 
 	isPlaintext := config.ca == "" &&
-		slices.ContainsFunc(replicas, func(a address.Address) bool { return !a.IsLocal() })
+		slices.ContainsFunc(replicas, func(a serveraddr.Address) bool { return !a.IsLocal() })
 	services, err := s.NewServer(server.Options{
 		State: s.near, Upstream: conn, PlaintextUpstream: isPlaintext, Ready: s.near.Ready,
 		Now: time.Now, // the near cache compares this clock with those of the replicas

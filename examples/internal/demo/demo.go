@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/localserver"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -112,7 +112,7 @@ type Servers struct {
 
 // Server is a running program.
 type Server struct {
-	*processes.Process
+	*localserver.Process
 	Running context.Context // ends with the program
 	URL     string          // set by StartHTTP
 }
@@ -131,7 +131,7 @@ func (s *Servers) Socket(name string) string {
 // Start starts a program.
 func (s *Servers) Start(ctx context.Context, program string, args ...string) (*Server, error) {
 	name := fmt.Sprintf("%d-%s", len(s.started)+1, filepath.Base(program))
-	p := processes.New(s.Dir, name, program, args...)
+	p := localserver.New(s.Dir, name, program, args...)
 	if err := p.Start(); err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // A direction of a connection holds up to maxChunks reads of chunkBytes each.
@@ -127,7 +127,7 @@ func (p *Proxy) read(ctx context.Context, from net.Conn, chunks chan<- chunk) {
 
 func (p *Proxy) write(ctx context.Context, to net.Conn, chunks <-chan chunk) {
 	for c := range chunks {
-		if pause.For(ctx, time.Until(c.due)) != nil || !p.waitUntilThawed(ctx) {
+		if ctxsleep.For(ctx, time.Until(c.due)) != nil || !p.waitUntilThawed(ctx) {
 			return
 		}
 		if _, err := to.Write(c.data); err != nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/internal/privacysignal"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 )
@@ -126,7 +126,7 @@ func (s *Statement) objection(
 	isLaterString := func(known consent.Event) bool {
 		return isFromString(&known) && mayOverride(&known) && known.OccurredAt >= s.occurredAt
 	}
-	isTimeOfString := s.tcString != (signals.Evidence{})
+	isTimeOfString := s.tcString != (privacysignal.Evidence{})
 	if !isTimeOfString && !h.anyID(isLaterString) {
 		e.OccurredAt = s.occurredAt
 	}

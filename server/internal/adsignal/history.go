@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/internal/privacysignal"
 )
 
 // History contains a person's recorded events. The record isn't enough, because it doesn't store
@@ -197,7 +197,7 @@ func latest(
 
 func isFromString(e *consent.Event) bool {
 	return e.Evidence.Method == consent.MethodBanner &&
-		strings.HasPrefix(e.Evidence.Source, signals.SourceTCF)
+		strings.HasPrefix(e.Evidence.Source, privacysignal.SourceTCF)
 }
 
 func isStringRefusal(e *consent.Event) bool { return e.Kind == consent.Refused && isFromString(e) }
@@ -210,7 +210,7 @@ func isStringConsent(e *consent.Event) bool {
 func isSignalObjection(e *consent.Event) bool {
 	source := e.Evidence.Source
 	return e.Kind == consent.Objected &&
-		(source == signals.SourceGPC || strings.HasPrefix(source, signals.SourceGPP))
+		(source == privacysignal.SourceGPC || strings.HasPrefix(source, privacysignal.SourceGPP))
 }
 
 // mayOverride reports whether an event may allow again what an earlier opt-out denies.

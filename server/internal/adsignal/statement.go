@@ -29,8 +29,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/privacysignal"
 	"github.com/consentd/consentd/internal/protoevent"
-	"github.com/consentd/consentd/internal/signals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -48,7 +48,7 @@ type Statement struct {
 	// occurredAt is the caller's timestamp, clamped to now, or 0 if there is none.
 	occurredAt consent.Time
 
-	tcString signals.Evidence // zero without a valid TC string
+	tcString privacysignal.Evidence // zero without a valid TC string
 	// stringTime is the earliest time at which the string may have been made.
 	stringTime consent.Time
 
@@ -130,8 +130,8 @@ func (s *Statement) readTCString(
 		field = wire.SignalGPP
 	}
 
-	evidence, err := signals.EvidenceOf(sent)
-	if errors.Is(err, signals.ErrNoTCString) {
+	evidence, err := privacysignal.EvidenceOf(sent)
+	if errors.Is(err, privacysignal.ErrNoTCString) {
 		return false, nil
 	}
 	if err != nil {
@@ -148,7 +148,7 @@ func (s *Statement) readTCString(
 	}
 	wrongTime := s.checkTime(r)
 
-	decoded := signals.DecodeTC(sent)
+	decoded := privacysignal.DecodeTC(sent)
 	isAnswered := false
 	for i := range s.answers {
 		answer, why := stringAnswerTo(&decoded, policy, s.answers[i].permission, s.now.Std())
@@ -178,7 +178,7 @@ func (s *Statement) readTCString(
 
 // stringAnswerTo returns the answer of a TC string to a permission, or why the string proves none.
 func stringAnswerTo(
-	decoded *signals.Answers, policy *consent.Policy, p *consent.Permission, now time.Time,
+	decoded *privacysignal.Answers, policy *consent.Policy, p *consent.Permission, now time.Time,
 ) (answer stringAnswer, problem string) {
 	if p.TCF == 0 && !p.NeedsDeviceConsent() {
 		return answersNothing, ""
@@ -223,7 +223,7 @@ func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
 func (s *Statement) readOptOuts(
 	sent *wire.Signals, policy *consent.Policy,
 ) (isSent bool, problem error) {
-	decoded := signals.Decode(sent)
+	decoded := privacysignal.Decode(sent)
 	hasSection, unreadable := decoded.USSection()
 
 	var fields wire.SignalSet

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -73,7 +73,7 @@ func (s *Stream) countRequests(message any) error {
 		if wait == 0 {
 			return nil
 		}
-		if err := pause.For(s.ctx, wait); err != nil {
+		if err := ctxsleep.For(s.ctx, wait); err != nil {
 			return err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/protoevent"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -85,9 +85,9 @@ func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string,
 			"allowed only in events of kind linked: omit the field")
 	case !isLink:
 		return nil, nil
-	case n == 0 || n > answers.MaxFurtherIDs:
+	case n == 0 || n > checkcore.MaxAliases:
 		return nil, rpcerror.Invalid("linked",
-			"expected 1 to %d ids per event, got %d", answers.MaxFurtherIDs, n)
+			"expected 1 to %d ids per event, got %d", checkcore.MaxAliases, n)
 	}
 	if err := checkLinkable("subject", subject); err != nil {
 		return nil, err

@@ -3,7 +3,7 @@ package decoding
 import (
 	"context"
 
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -47,7 +47,7 @@ func isSmallList(method string, request []byte) bool {
 			return false
 		}
 		lengths, _ := lastContent(list, lengthsField)
-		return len(lengths) <= 2*answers.MaxListIDs // an id's length takes one or two bytes
+		return len(lengths) <= 2*checkcore.MaxListIDs // an id's length takes one or two bytes
 	default:
 		return false
 	}
@@ -58,7 +58,7 @@ func fitsSmallList(message []byte, field protowire.Number) bool {
 	elements := 0
 	for range contentsOf(message, field) {
 		elements++
-		if elements > answers.MaxListIDs {
+		if elements > checkcore.MaxListIDs {
 			return false
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 // closed is an already closed channel, for followers that don't need to wait.
@@ -73,7 +73,7 @@ func (c *coalescer) run(ctx context.Context) {
 				// The followers get the log's error themselves. The pause prevents a busy loop,
 				// because a closed log always reports more changes.
 				c.beginRound()
-				_ = pause.For(ctx, max(c.group.interval(), time.Millisecond))
+				_ = ctxsleep.For(ctx, max(c.group.interval(), time.Millisecond))
 			}
 		case <-intervalEnd:
 			intervalEnd = nil

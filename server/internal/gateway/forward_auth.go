@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc/status"
@@ -99,9 +99,9 @@ func readForwardAuth(query string) (*forwardAuth, error) {
 		}
 	}
 
-	if n := len(asked.permissions); n == 0 || n > answers.MaxPermissions {
+	if n := len(asked.permissions); n == 0 || n > checkcore.MaxPermissions {
 		return nil, rpcerror.Invalid("permissions", "expected 1 to %d, got %d",
-			answers.MaxPermissions, n)
+			checkcore.MaxPermissions, n)
 	}
 	return asked, nil
 }

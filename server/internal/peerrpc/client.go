@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/internal/writetrace"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/transport"
@@ -97,7 +97,7 @@ func (c *Client) Cover(ctx context.Context, leader Peer) (uint64, error) {
 func (c *Client) Propose(
 	ctx context.Context, leader Peer, commands [][]byte,
 ) (outcomes [][]byte, err error) {
-	recorder := steps.Of(ctx)
+	recorder := writetrace.Of(ctx)
 	began := time.Now()
 
 	request := &peerv1.ProposeRequest{
@@ -111,7 +111,7 @@ func (c *Client) Propose(
 
 // recordLeaderSteps adds the leader's steps to the trace of a call that has just ended. The
 // leader's clock may differ, so its steps are placed in the middle of the call.
-func recordLeaderSteps(recorder *steps.Recorder, leaderSteps []*peerv1.WriteStep, began time.Time) {
+func recordLeaderSteps(recorder *writetrace.Recorder, leaderSteps []*peerv1.WriteStep, began time.Time) {
 	if len(leaderSteps) == 0 {
 		return
 	}

@@ -21,7 +21,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/steps"
+	"github.com/consentd/consentd/internal/writetrace"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
@@ -183,9 +183,9 @@ func (s *peerService) Propose(
 	}
 
 	// Trace steps are timed relative to the request's arrival, because clocks may differ.
-	recorder := new(steps.Recorder)
+	recorder := new(writetrace.Recorder)
 	began := time.Now()
-	outcomes, err := s.backend.Propose(steps.With(ctx, recorder), r.GetCommands())
+	outcomes, err := s.backend.Propose(writetrace.With(ctx, recorder), r.GetCommands())
 
 	response := &peerv1.ProposeResponse{Outcomes: outcomes}
 	for _, step := range recorder.List() {

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -134,7 +134,7 @@ func (w *Waiter) Wait(ctx context.Context, response any) error {
 		// committed for a while. The caller has waited for that time already.
 		takes -= w.reached.since(revision, committed)
 	}
-	return pause.For(ctx, takes-time.Since(committed))
+	return ctxsleep.For(ctx, takes-time.Since(committed))
 }
 
 // propagationTimeAfter returns the propagationTime for a write with a revision.

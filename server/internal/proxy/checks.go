@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -87,7 +87,7 @@ func (p *Proxy) Explain(
 		return response, err
 	}
 
-	if !answers.ConsidersAll(r, response) {
+	if !checkcore.ConsidersAll(r, response) {
 		return response, errNotConsidered
 	}
 	return response, nil

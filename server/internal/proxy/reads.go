@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -180,7 +180,7 @@ func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began tim
 
 	reportedAge.Seconds = int64(age / time.Second)
 	reportedAge.Nanos = int32(age % time.Second)
-	adjustAnswers(response, bound, answers.Elapsed(began, now), bound-age)
+	adjustAnswers(response, bound, checkcore.Elapsed(began, now), bound-age)
 	return nil
 }
 
@@ -191,7 +191,7 @@ func adjustAnswers(response proto.Message, bound, elapsed, left time.Duration) {
 	adjustResults := func(results []*consentv1.CheckResult) {
 		for _, result := range results {
 			if answer := result.GetAnswer(); answer != nil {
-				answers.Receive(answer, elapsed, left)
+				checkcore.Receive(answer, elapsed, left)
 			}
 		}
 	}
@@ -207,11 +207,11 @@ func adjustAnswers(response proto.Message, bound, elapsed, left time.Duration) {
 		}
 	case *consentv1.CheckSegmentResponse:
 		response.StalenessBoundMs = wire.ToMillis(bound)
-		response.CacheFor = answers.ReceiveCacheFor(response.CacheFor, elapsed, left)
+		response.CacheFor = checkcore.ReceiveCacheFor(response.CacheFor, elapsed, left)
 	case *consentv1.ExplainResponse:
 		response.StalenessBoundMs = wire.ToMillis(bound)
-		for answer := range answers.Explained(response) {
-			answers.Receive(answer, elapsed, left)
+		for answer := range checkcore.Explained(response) {
+			checkcore.Receive(answer, elapsed, left)
 		}
 	}
 }

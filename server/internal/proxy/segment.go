@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -29,7 +29,7 @@ import (
 // the moment when it is due. In any other case the chunk is answered like a small chunk: from the
 // cache, or else by proxyChunk. So errors and failover have a single path.
 //
-// A segment is a small list while its chunks total at most answers.MaxListIDs ids. These chunks go
+// A segment is a small list while its chunks total at most checkcore.MaxListIDs ids. These chunks go
 // to the cache, which fetches their missing records. Later chunks fetch nothing, so that a job with
 // small chunks doesn't flush the cache.
 //
@@ -161,7 +161,7 @@ func (p *segmentProxy) receive(c *queuedChunk) (err error) {
 
 	c.ids, err = convert.ChunkIDs(&c.message)
 	p.received += c.ids.Len()
-	c.isSmall = p.received <= answers.MaxListIDs
+	c.isSmall = p.received <= checkcore.MaxListIDs
 	return err
 }
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -490,9 +490,9 @@ func TestSegmentIsMarkedDuringChecks(t *testing.T) {
 func TestSmallListsStayLocal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newSegmentRig(t, everythingCached)
-		r.send(answers.MaxListIDs, minForwardedIDs)
+		r.send(checkcore.MaxListIDs, minForwardedIDs)
 
-		r.want(answers.MaxListIDs, "cache")
+		r.want(checkcore.MaxListIDs, "cache")
 		r.stream(0).answer(r.revision(0))
 		r.want(minForwardedIDs, "replica")
 	})

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/consentd/consentd/internal/userpath"
+	"github.com/consentd/consentd/internal/atomicfile"
 )
 
 const (
@@ -67,7 +67,7 @@ func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 	}
 
 	// The path may contain symlinks. If it can't be resolved, removeStale reports why.
-	if target, err := userpath.Resolve(path); err == nil {
+	if target, err := atomicfile.Resolve(path); err == nil {
 		path = target.Path
 	}
 	if longest := len(syscall.RawSockaddrUnix{}.Path) - 1; len(path) > longest {

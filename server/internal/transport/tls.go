@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/internal/pause"
 	"google.golang.org/grpc/credentials"
 )
 
@@ -96,7 +96,7 @@ func NewTLS(o TLSOptions) (*TLS, error) {
 	t.open, t.stop = context.WithCancel(context.Background())
 	t.stopped.Go(func() {
 		t.refresh()
-		for pause.For(t.open, certs.RefreshInterval) == nil {
+		for ctxsleep.For(t.open, certs.RefreshInterval) == nil {
 			t.refresh()
 		}
 	})

@@ -27,7 +27,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -139,7 +139,7 @@ func (n *Notifier) announceLoss(note *peerv1.StoppedMember, members []raft.Serve
 		attempt, cancelAttempt := context.WithTimeout(ctx, bootstrap.DiscoveryTimeout)
 		err := async.Wait(ctx, func() error { return n.send(attempt, note, members) })
 		cancelAttempt()
-		if err == nil || pause.For(ctx, election.MaxBackoff) != nil {
+		if err == nil || ctxsleep.For(ctx, election.MaxBackoff) != nil {
 			return
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/processes"
+	"github.com/consentd/consentd/internal/localserver"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -39,7 +39,7 @@ type localCluster struct {
 	cli                *cli.Context
 	config             localConfig
 	dir, program       string
-	replicas, sidecars []*processes.Process
+	replicas, sidecars []*localserver.Process
 }
 
 // startLocalCluster starts the replicas and sidecars that the scenario needs.
@@ -141,7 +141,7 @@ func (o *localCluster) addProcesses() error {
 
 // startProcesses starts all processes before it waits for any, because a replica isn't ready
 // without the other replicas.
-func startProcesses(ctx context.Context, group []*processes.Process) error {
+func startProcesses(ctx context.Context, group []*localserver.Process) error {
 	for _, process := range group {
 		if err := process.Start(); err != nil {
 			return err
@@ -161,7 +161,7 @@ func (o *localCluster) socket(name string) string {
 }
 
 // newProcess returns a process that listens on its socket.
-func (o *localCluster) newProcess(name string, args ...string) *processes.Process {
+func (o *localCluster) newProcess(name string, args ...string) *localserver.Process {
 	args = append(args, "--listen", o.socket(name), "--ops-listen", "127.0.0.1:0")
 	if o.config.profiles {
 		args = append(args, "--pprof")
@@ -169,7 +169,7 @@ func (o *localCluster) newProcess(name string, args ...string) *processes.Proces
 	if o.config.maxInFlight > 0 {
 		args = append(args, "--max-in-flight", strconv.Itoa(o.config.maxInFlight))
 	}
-	p := processes.NewConsentd(o.dir, name, o.program, args...)
+	p := localserver.NewConsentd(o.dir, name, o.program, args...)
 	if o.config.processors > 0 {
 		p.Env = []string{"GOMAXPROCS=" + strconv.Itoa(o.config.processors)}
 	}
@@ -192,8 +192,8 @@ func freeAddresses(n int) (all []string, err error) {
 
 // stop stops all processes, sidecars before replicas, and removes their files.
 func (o *localCluster) stop() {
-	processes.StopAll(o.sidecars...)
-	processes.StopAll(o.replicas...)
+	localserver.StopAll(o.sidecars...)
+	localserver.StopAll(o.replicas...)
 	if err := os.RemoveAll(o.dir); err != nil {
 		o.cli.Messagef("failed to remove %s: %v", o.dir, err)
 	}
@@ -247,7 +247,7 @@ func (o *localCluster) Restart(name string) error {
 	return p.WaitReady(context.Background())
 }
 
-func (o *localCluster) replica(name string) *processes.Process {
+func (o *localCluster) replica(name string) *localserver.Process {
 	for _, p := range o.replicas {
 		if p.Name == name {
 			return p
@@ -287,7 +287,7 @@ func besideEmptyHandler(
 	}
 	defer os.RemoveAll(dir) //nolint:errcheck // it is temporary
 	path := filepath.Join(dir, "empty.sock")
-	p := processes.New(dir, "empty-handler", self, "bench", "empty-handler", path)
+	p := localserver.New(dir, "empty-handler", self, "bench", "empty-handler", path)
 	if err := p.Start(); err != nil {
 		return nil, err
 	}

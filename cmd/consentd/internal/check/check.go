@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/ignoredsignals"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
@@ -91,8 +91,8 @@ type errorOutput struct {
 func NewCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	var signals cli.SignalFlags
-	var at timeline.Instant
-	var times timeline.TimeParser
+	var at timeflag.Instant
+	var times timeflag.TimeParser
 	out := &Output{Decisions: []decisionOutput{}}
 
 	cmd := &cobra.Command{
@@ -130,7 +130,7 @@ arguments. To fail closed, treat every nonzero code as a denial.`,
 			}
 
 			if !at.IsZero() {
-				past := times.Parse("--at ", at, timeline.StartTime)
+				past := times.Parse("--at ", at, timeflag.StartTime)
 				if past.After(time.Now()) {
 					return cli.UsageErrorf("--at %s is in the future%s: omit it for the current "+
 						"answer",
@@ -161,7 +161,7 @@ arguments. To fail closed, treat every nonzero code as a denial.`,
 	q.AddSubject(cmd)
 	cmd.Flags().StringArrayVar(&q.Also, "also", nil, fmt.Sprintf(
 		"alias `ID` of the person, whose opt-outs also apply; repeatable up to %d times",
-		answers.MaxFurtherIDs))
+		checkcore.MaxAliases))
 	signals.Add(cmd)
 
 	cmd.Flags().Func("at",
@@ -194,7 +194,7 @@ func check(
 
 	if q.At != nil {
 		// A caller who can't read the history gets the answers without the later events.
-		history, _, err := timeline.History(cli.ExtraCall(ctx), c, out.Subject,
+		history, _, err := timeflag.History(cli.ExtraCall(ctx), c, out.Subject,
 			cli.AtLeast(out.Revision), false)
 		if err == nil {
 			out.addLater(history, q.At.AsTime())
@@ -257,7 +257,7 @@ func askServer(
 			return ask(ctx, c, server, q, nil, out)
 		}
 
-		for chunk := range slices.Chunk(permissions, answers.MaxPermissions) {
+		for chunk := range slices.Chunk(permissions, checkcore.MaxPermissions) {
 			if err := ask(ctx, c, server, q, chunk, out); err != nil {
 				return err
 			}

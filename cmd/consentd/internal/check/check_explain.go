@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/people"
@@ -156,7 +156,7 @@ func (d *decisionOutput) printSignals(w io.Writer) {
 				continue
 			}
 			if text, err := strconv.Unquote(quoted); err == nil {
-				fmt.Fprintf(w, "  %s: %s\n", timeline.Capitalized(name), text)
+				fmt.Fprintf(w, "  %s: %s\n", timeflag.Capitalized(name), text)
 			}
 		}
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/tableflags"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/userpath"
+	"github.com/consentd/consentd/internal/atomicfile"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -186,7 +186,7 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	if err != nil {
 		return c.DescribePermissionError(ctx, err, permission)
 	}
-	c.ReportStrangers(ctx, server.Client, &s.sample, cli.OptOutsMissed)
+	c.ReportUnknownIDs(ctx, server.Client, &s.sample, cli.OptOutsMissed)
 
 	if err := s.finishOutput(file); err != nil {
 		return err
@@ -223,7 +223,7 @@ func (s *segment) printSummary(c *cli.Context, file string) error {
 // to standard output, openOutput sends the summary to standard error.
 func (f *segmentFlags) openOutput(
 	c *cli.Context, list *lists.Reader,
-) (to io.Writer, file *userpath.File, err error) {
+) (to io.Writer, file *atomicfile.File, err error) {
 	switch {
 	case f.out == "-", f.out == "" && c.Format == cli.FormatTable:
 		to = c.Stdout
@@ -240,7 +240,7 @@ func (f *segmentFlags) openOutput(
 }
 
 // finishOutput writes the buffered ids, and commits the file if there is one.
-func (s *segment) finishOutput(file *userpath.File) error {
+func (s *segment) finishOutput(file *atomicfile.File) error {
 	// Flush also returns an error of an earlier write.
 	if err := s.lines.Flush(); err != nil {
 		return err

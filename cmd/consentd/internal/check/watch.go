@@ -19,7 +19,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/tableflags"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -161,7 +161,7 @@ func (w *watcher) waitReady(ctx context.Context, timeout time.Duration) error {
 		if timeout > 0 && time.Since(began) > timeout {
 			return err
 		}
-		if err := pause.For(ctx, watchInterval); err != nil {
+		if err := ctxsleep.For(ctx, watchInterval); err != nil {
 			return err
 		}
 	}

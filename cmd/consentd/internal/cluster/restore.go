@@ -15,8 +15,8 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/comparison"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -157,7 +157,7 @@ func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 	if reply.GetPeopleAllowed() == 0 {
 		return
 	}
-	allowed := comparison.People{
+	allowed := impact.People{
 		Number:  int64(reply.GetPeopleAllowed()), //nolint:gosec // a count
 		Refused: int64(reply.GetPeopleRefused()), //nolint:gosec // a count
 	}
@@ -264,7 +264,7 @@ func (w *restoreWatch) run(
 ) error {
 	w.movedAt = time.Now()
 	printedAt := time.Now()
-	for pause.For(ctx, restorePollInterval) == nil {
+	for ctxsleep.For(ctx, restorePollInterval) == nil {
 		// A failed call leaves the reply nil, which is a poll without progress.
 		asking, cancel := context.WithTimeout(ctx, 5*restorePollInterval)
 		reply, _ := server.Cluster.GetClusterStatus(asking, &consentv1.GetClusterStatusRequest{})

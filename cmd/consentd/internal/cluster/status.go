@@ -14,7 +14,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/address"
+	"github.com/consentd/consentd/internal/serveraddr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -448,7 +448,7 @@ func showStatus(ctx context.Context, c *cli.Context) error {
 // highest term, which is the majority side of a partition, and lists how the other views differ. It
 // fails if no server responds.
 func readClusterStatus(
-	ctx context.Context, c *cli.Context, servers []address.Address,
+	ctx context.Context, c *cli.Context, servers []serveraddr.Address,
 ) (*clusterOutput, error) {
 	views := askForViews(ctx, c, servers)
 	best, err := bestView(views)
@@ -477,7 +477,7 @@ func readClusterStatus(
 }
 
 // askForViews queries all servers concurrently, and returns their views in the same order.
-func askForViews(ctx context.Context, c *cli.Context, servers []address.Address) []viewOutput {
+func askForViews(ctx context.Context, c *cli.Context, servers []serveraddr.Address) []viewOutput {
 	views := make([]viewOutput, len(servers))
 	var asked sync.WaitGroup
 	for i, server := range servers {

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/pause"
+	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
 const (
@@ -83,7 +83,7 @@ func pollUntilHealthy(
 		}
 		line.Renew(0, 0, func() string { return progressText(reason) })
 
-		if pause.For(waiting, healthPollInterval) != nil {
+		if ctxsleep.For(waiting, healthPollInterval) != nil {
 			return out, limit.expired(reason)
 		}
 

@@ -20,7 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/console"
 	"github.com/consentd/consentd/internal/certs"
@@ -30,7 +30,7 @@ import (
 type consoleFlags struct {
 	listen    string
 	cert, key string
-	zone      timeline.Timezone
+	zone      timeflag.Timezone
 	noBrowser bool
 	options   console.Options // populated by flags
 }

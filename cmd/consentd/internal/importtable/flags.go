@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
@@ -20,7 +20,7 @@ type flags struct {
 	layout  consenttable.Layout // populated by flags
 	answers []string
 	at      string
-	zone    timeline.Timezone
+	zone    timeflag.Timezone
 	dryRun  bool
 	undo    string
 }

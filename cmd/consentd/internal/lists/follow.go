@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
@@ -502,7 +502,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		// The line waits. A tenant is unknown until it has a policy. The server has recorded the
 		// line's blocking attributes if it can.
 		f.isHeld = true
-		line.isUrgent = timeline.IsDenial(line.event)
+		line.isUrgent = timeflag.IsDenial(line.event)
 		if !f.retryAt.IsZero() {
 			pause = 0 // further rejections don't postpone the probe
 		}
@@ -534,7 +534,7 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 		kind := name.GetKind()
 		key := kind + name.GetName()
 		for _, line := range sent {
-			switch isDenial := timeline.IsDenial(line.event); {
+			switch isDenial := timeflag.IsDenial(line.event); {
 			case !slices.Contains(name.GetRows(), line.number):
 			case isDenial:
 				line.settled = false

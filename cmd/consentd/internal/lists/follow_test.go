@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -383,7 +383,7 @@ func (s *denialServer) ImportEvents(stream consentv1.RecordService_ImportEventsS
 		}
 		for _, row := range message.GetRows().GetRows() {
 			result := &consentv1.ImportRowResult{Row: row.GetRow()}
-			if s.isFull && !timeline.IsDenial(row.GetEvents()[0]) {
+			if s.isFull && !timeflag.IsDenial(row.GetEvents()[0]) {
 				refused = s.refusal
 				s.refused = append(s.refused, row.GetRow())
 				result.Status = status.Convert(refused).Proto()

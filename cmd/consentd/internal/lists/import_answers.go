@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/unclear"
@@ -175,7 +175,7 @@ func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
 	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
 		for _, event := range row.Events {
 			hasEvents = true
-			mayAllow = mayAllow || !timeline.IsDenial(event)
+			mayAllow = mayAllow || !timeflag.IsDenial(event)
 		}
 		return !mayAllow
 	})

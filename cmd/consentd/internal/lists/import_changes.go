@@ -7,7 +7,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 )
@@ -32,11 +32,11 @@ func printChanges(w io.Writer, changes *importer.Changes) {
 	for _, change := range changes.Permissions {
 		if change.Allowed > 0 {
 			fmt.Fprintf(w, "%s: %s would become allowed%s\n", change.Permission,
-				comparison.People{Number: int64(change.Allowed)}, optedOutText(change))
+				impact.People{Number: int64(change.Allowed)}, optedOutText(change))
 		}
 		if change.Denied > 0 {
 			fmt.Fprintf(w, "%s: %s would no longer be allowed\n", change.Permission,
-				comparison.People{Number: int64(change.Denied)})
+				impact.People{Number: int64(change.Denied)})
 		}
 	}
 

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/consentd/consentd/audit"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/tableflags"
 	"github.com/consentd/consentd/lists"
@@ -19,8 +19,8 @@ import (
 // listFlags are the flags that import and audit share. They supply information that a list lacks.
 type listFlags struct {
 	options       lists.Options // bound to the flags
-	at            timeline.Instant
-	times         timeline.TimeParser
+	at            timeflag.Instant
+	times         timeflag.TimeParser
 	answers       string   // path of the answers file
 	readsSeveral  bool     // the command supports one pass per id column
 	otherContacts []string // id columns that remain to be imported

@@ -39,7 +39,7 @@ func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) e
 			sample.Add(row.Subject)
 		}
 	}
-	i.cli.ReportStrangers(ctx, server, &sample, cli.OptOutsReachNobody)
+	i.cli.ReportUnknownIDs(ctx, server, &sample, cli.OptOutsHaveNoEffect)
 
 	_, err := i.list.Rewind()
 	return err

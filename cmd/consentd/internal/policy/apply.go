@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -53,18 +53,18 @@ labeled as estimates. A sample can miss a change that affects only a few people.
 }
 
 type applyOutput struct {
-	Tenant   string             `json:"tenant"`
-	Version  int64              `json:"version"`
-	ETag     string             `json:"etag"`
-	Revision string             `json:"revision"`
-	Changed  bool               `json:"changed"`
-	DryRun   bool               `json:"dry_run"`
-	Subjects int64              `json:"subjects"` // number of ids examined
-	Flips    []flipOutput       `json:"flips"`
-	Opened   *comparison.People `json:"opened"` // null if unchanged or not counted
-	Retitled []retitledOutput   `json:"retitled"`
-	Added    []string           `json:"added"`   // permissions that the policy would add
-	Removed  []string           `json:"removed"` // permissions that the policy would remove
+	Tenant   string           `json:"tenant"`
+	Version  int64            `json:"version"`
+	ETag     string           `json:"etag"`
+	Revision string           `json:"revision"`
+	Changed  bool             `json:"changed"`
+	DryRun   bool             `json:"dry_run"`
+	Subjects int64            `json:"subjects"` // number of ids examined
+	Flips    []flipOutput     `json:"flips"`
+	Opened   *impact.People   `json:"opened"` // null if unchanged or not counted
+	Retitled []retitledOutput `json:"retitled"`
+	Added    []string         `json:"added"`   // permissions that the policy would add
+	Removed  []string         `json:"removed"` // permissions that the policy would remove
 
 	Warnings []cli.FaultOutput `json:"warnings"` // valid, but probably unintended
 
@@ -194,7 +194,7 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 		c.Messagef("warning: %s", text)
 	case out.Changed && out.Estimate != nil:
 		c.Messagef("warning: nobody in the sample becomes allowed, but up to %s outside it may",
-			comparison.People{Number: out.Estimate.MayMiss})
+			impact.People{Number: out.Estimate.MayMiss})
 	}
 
 	if n := reply.GetWithoutSaleDay(); n > 0 {
@@ -218,11 +218,11 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 func (out *applyOutput) peopleText(count int64) string {
 	switch {
 	case out.Estimate == nil:
-		return comparison.People{Number: count}.String()
+		return impact.People{Number: count}.String()
 	case count == 0:
 		return "people outside the sample"
 	default:
-		return "an estimated " + comparison.People{Number: count}.String()
+		return "an estimated " + impact.People{Number: count}.String()
 	}
 }
 

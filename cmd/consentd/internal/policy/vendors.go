@@ -11,8 +11,8 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/fileowner"
 	"github.com/consentd/consentd/internal/gvl"
-	"github.com/consentd/consentd/internal/owner"
 	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/tcf"
 )
@@ -189,7 +189,7 @@ func replaceFile(path string, content []byte) error {
 	defer file.Discard()
 
 	// Only root can change the owner. For other users, preserving the mode has to suffice.
-	_ = owner.Keep(file.File, target.Info)
+	_ = fileowner.Keep(file.File, target.Info)
 	_, err = file.Write(content)
 	if err := errors.Join(err, file.Chmod(target.Info.Mode().Perm()), file.Sync()); err != nil {
 		return fmt.Errorf("failed to write %s: %w", path, err)

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -146,11 +146,11 @@ func (f *recordFlags) parseDetail(
 			err = errors.New("use true or false")
 		}
 	case field.Kind() == protoreflect.MessageKind:
-		rounding := timeline.EarliestTime
+		rounding := timeflag.EarliestTime
 		if key == "valid_from" {
-			rounding = timeline.StartTime
+			rounding = timeflag.StartTime
 		}
-		var at timeline.Instant
+		var at timeflag.Instant
 		if err = at.Set(value); err == nil {
 			parsed = timestamppb.New(f.times.Parse(key+"=", at, rounding)).ProtoReflect()
 		}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -21,7 +21,7 @@ import (
 
 // recordFlags are the flags of the subcommands of record.
 type recordFlags struct {
-	at            timeline.Instant
+	at            timeflag.Instant
 	noticeVersion uint32
 	method        cli.Method
 	source, proof string
@@ -34,7 +34,7 @@ type recordFlags struct {
 	consentsOnly  bool
 	strict        bool
 	unlinks       []string // ids whose links to the subject are retracted
-	times         timeline.TimeParser
+	times         timeflag.TimeParser
 }
 
 // add adds only the flags that the verb's event can carry, so that any other flag is an error.
@@ -199,9 +199,9 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 
 	facts := event.GetAttributes()
 	revokes := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()
-	rounding := timeline.EarliestTime
-	if timeline.IsDenial(event) || revokes {
-		rounding = timeline.LatestTime
+	rounding := timeflag.EarliestTime
+	if timeflag.IsDenial(event) || revokes {
+		rounding = timeflag.LatestTime
 	}
 	at := f.times.Parse("--at ", f.at, rounding)
 
@@ -212,7 +212,7 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 	case ahead > 0 && facts != nil:
 		return cli.UsageErrorf("--at %s is in the future%s: record it on that day. Until then, "+
 			"the current attributes apply", cli.TimeText(at), f.times.ZoneHint())
-	case ahead > 0 && !timeline.IsDenial(event):
+	case ahead > 0 && !timeflag.IsDenial(event):
 		return cli.UsageErrorf("--at %s is in the future%s: omit it. For a consent that starts "+
 			"later, set valid_from=TIME", cli.TimeText(at), f.times.ZoneHint())
 	case facts != nil && isJustNow(at):

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/answers"
+	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -165,7 +165,7 @@ func (v verb) arguments() (operands, help string) {
 			"channels (see below), or --all."
 	case v.scope == otherIDs:
 		return "ID ...", fmt.Sprintf("Specify up to %d other permanent ids of the person, such "+
-			"as a customer number or an address.\n", answers.MaxFurtherIDs) +
+			"as a customer number or an address.\n", checkcore.MaxAliases) +
 			"Linked ids share opt-outs, including those recorded before the link, but never " +
 			"share consents. For cookies and other short-lived ids, use 'consentd check " +
 			"--also' instead."

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -21,7 +21,7 @@ import (
 type retractFlags struct {
 	recordFlags
 	reason, author string
-	eventAt        timeline.Instant
+	eventAt        timeflag.Instant
 }
 
 func newRetractCommand(c *cli.Context) *cobra.Command {
@@ -93,7 +93,7 @@ func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, erro
 	revision, position, hasPosition := strings.Cut(eventName, "/")
 	retraction := &consentv1.Retraction{Revision: revision, Reason: f.reason, Author: author}
 	if !f.eventAt.IsZero() {
-		at := f.times.Parse("--event-at ", f.eventAt, timeline.EarliestTime)
+		at := f.times.Parse("--event-at ", f.eventAt, timeflag.EarliestTime)
 		retraction.EventOccurredAt = timestamppb.New(at)
 	}
 	if hasPosition {
@@ -270,7 +270,7 @@ func idsByLink(
 func effectiveLinks(
 	ctx context.Context, c *cli.Context, subject string,
 ) (links []*consentv1.RecordedEvent, err error) {
-	history, _, err := timeline.History(ctx, c, subject, cli.FullyConsistent(), false)
+	history, _, err := timeflag.History(ctx, c, subject, cli.FullyConsistent(), false)
 	for _, event := range history {
 		isLink := event.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_LINKED
 		if isLink && event.GetRetractedAt() == nil {

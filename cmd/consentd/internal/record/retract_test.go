@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/comparison"
+	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
@@ -137,7 +137,7 @@ func TestUnlinkIDs(t *testing.T) {
 	for _, got := range []clitest.Result{trial, clitest.Ask(t, addr, unlink...)} {
 		out := clitest.Decode[Output](t, got.Stdout)
 		if !slices.Contains(out.Changes, back) || len(out.Effects) != 1 ||
-			*out.Opened != (comparison.People{Number: 2, Refused: 2}) ||
+			*out.Opened != (impact.People{Number: 2, Refused: 2}) ||
 			!strings.Contains(got.Stderr, opened) {
 			t.Errorf("%+v", got)
 		}

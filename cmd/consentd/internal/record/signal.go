@@ -12,11 +12,11 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answers"
-	"github.com/consentd/consentd/internal/signals"
+	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/privacysignal"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -70,7 +70,7 @@ permission that has "gpc: objection". A TC string never revokes that objection.`
 				return err
 			}
 			if !flags.at.IsZero() {
-				at := flags.times.Parse("--at ", flags.at, timeline.EarliestTime)
+				at := flags.times.Parse("--at ", flags.at, timeflag.EarliestTime)
 				if at.After(time.Now()) {
 					return cli.UsageErrorf("--at %s is in the future%s", cli.TimeText(at),
 						flags.times.ZoneHint())
@@ -225,7 +225,7 @@ func addAnswers(
 		})
 	}
 
-	for batch := range slices.Chunk(questions, answers.MaxQuestions) {
+	for batch := range slices.Chunk(questions, checkcore.MaxQuestions) {
 		results, err := server.BatchCheck(ctx, batch)
 		if err != nil {
 			return err
@@ -245,7 +245,7 @@ func reportStillDenied(
 	c *cli.Context, request *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse,
 	held map[string]*consentv1.Answer, settable []string,
 ) (agreed []string) {
-	if _, err := signals.EvidenceOf(wire.SignalsOf(request.GetSignals())); err != nil {
+	if _, err := privacysignal.EvidenceOf(wire.SignalsOf(request.GetSignals())); err != nil {
 		return nil // no TC string
 	}
 

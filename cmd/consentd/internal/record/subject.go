@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -154,7 +154,7 @@ func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
 		Short:   "Show an id's events, oldest first (the audit log of writes)",
 		Example: "  consentd subject history user-42 -o json", Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			events, revision, err := timeline.History(cmd.Context(), c, args[0], q.Consistency(), retained)
+			events, revision, err := timeflag.History(cmd.Context(), c, args[0], q.Consistency(), retained)
 			if err != nil {
 				return err
 			}

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
@@ -32,7 +32,7 @@ type exportFlags struct {
 	also     []string
 	format   string
 	language string
-	zone     timeline.Timezone
+	zone     timeflag.Timezone
 
 	ids     []string // paths from --ids
 	options lists.Options
@@ -130,7 +130,7 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 		return err
 	}
 	defer server.Close()
-	tenant := timeline.PeopleOf(c, server)
+	tenant := timeflag.PeopleOf(c, server)
 	tenant.Consistency = f.Consistency()
 	file, err := tenant.Read(ctx, ids...)
 	if err != nil {
@@ -178,7 +178,7 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 		return err
 	}
 	defer server.Close()
-	tenant := timeline.PeopleOf(c, server)
+	tenant := timeflag.PeopleOf(c, server)
 	tenant.Consistency = f.Consistency()
 
 	progress := c.NewProgress()

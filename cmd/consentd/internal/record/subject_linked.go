@@ -7,7 +7,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/timeline"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/people"
@@ -31,7 +31,7 @@ func allowedLinked(
 ) ([]linkedOutput, error) {
 	var answers []people.Answer
 	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) (err error) {
-		answers, _, err = timeline.PeopleOf(c, server).Answers(ctx, &consentv1.ExplainRequest{
+		answers, _, err = timeflag.PeopleOf(c, server).Answers(ctx, &consentv1.ExplainRequest{
 			Subject: id, Consistency: cli.AtLeast(revision), WithLinkedIds: true,
 		})
 		return err

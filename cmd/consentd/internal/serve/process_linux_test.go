@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/owner"
+	"github.com/consentd/consentd/internal/fileowner"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -280,7 +280,7 @@ func TestRootLeavesFilesToTheirUser(t *testing.T) {
 			return err
 		}
 		files++
-		if owned, group := owner.Of(info); owned != user || group != user {
+		if owned, group := fileowner.Of(info); owned != user || group != user {
 			t.Errorf("%s belongs to user %d and group %d", path, owned, group)
 		}
 		return nil

@@ -1,0 +1,37 @@
+package checkcore
+
+import (
+	"time"
+
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// Remaining returns the remaining TTL of an answer from another process. cacheFor is its original
+// TTL, elapsed is the time since then, and left is the time until the data is stale locally.
+func Remaining(cacheFor, elapsed, left time.Duration) time.Duration {
+	return max(min(cacheFor-elapsed, left), 0)
+}
+
+// Elapsed returns the time since an earlier reading of the local clock, by the monotonic or the
+// wall clock, whichever moved more. Either may stand still while a machine is suspended.
+func Elapsed(since, now time.Time) time.Duration {
+	return max(now.Sub(since), time.Duration(now.UnixNano()-since.UnixNano()), 0)
+}
+
+// Receive adjusts an answer from another process. It makes CacheFor relative to now, and sets
+// Allowed, which older versions omit.
+func Receive(a *consentv1.Answer, elapsed, left time.Duration) {
+	a.CacheFor = ReceiveCacheFor(a.GetCacheFor(), elapsed, left)
+	a.Allowed = a.GetDecision() == consentv1.Decision_DECISION_ALLOW
+}
+
+// ReceiveCacheFor is like Remaining for a protobuf duration. It returns nil instead of zero.
+func ReceiveCacheFor(
+	cacheFor *durationpb.Duration, elapsed, left time.Duration,
+) *durationpb.Duration {
+	if kept := Remaining(cacheFor.AsDuration(), elapsed, left); kept > 0 {
+		return durationpb.New(kept)
+	}
+	return nil
+}

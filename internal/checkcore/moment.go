@@ -1,0 +1,69 @@
+package checkcore
+
+import (
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+// Moment is the time at which answers are given from a view.
+type Moment struct {
+	Times consent.Interval // bounds on the current time
+	Age   time.Duration    // the age of the view
+	left  time.Duration    // the time until the view is stale
+}
+
+// At returns the Moment for the local time now, and whether the view is still fresh. Read the clock
+// after the records, so that the age includes any pause in between.
+func At(v consent.View, now time.Time) (m Moment, fresh bool) {
+	age, fresh := v.Age(now)
+	return Moment{Times: v.Interval(now), Age: age, left: v.Bound - age}, fresh
+}
+
+// CacheFor returns how long an answer may be cached: while the view stays fresh, and at most until
+// change, the time of the answer's next change (zero for never). It assumes the latest possible
+// clock. A zero result forbids caching.
+func (m *Moment) CacheFor(change consent.Time) time.Duration {
+	left := m.left
+	if change != 0 {
+		// Times are truncated to milliseconds, so the clock may be almost 1 ms further ahead.
+		unchanged := change - m.Times.Latest - 1
+		if unchanged < consent.Time(left/time.Millisecond) {
+			left = time.Duration(unchanged) * time.Millisecond
+		}
+	}
+	return max(left, 0)
+}
+
+// Signals decodes the signals of a request, nil for none. It is short enough to be inlined, so that
+// its result stays on the caller's stack.
+func Signals(s *wire.Signals) *privacysignal.Answers {
+	if s == nil {
+		return nil
+	}
+	decoded := new(privacysignal.Answers)
+	decoded.Decode(s)
+	return decoded
+}
+
+// Decide is consent.DecideWithin for a check with signals. If they name vendors, it also returns
+// the allowed vendors, nil for none.
+func (m *Moment) Decide(
+	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
+	s *privacysignal.Answers,
+) (consent.Decision, *[]uint32) {
+	latest := m.Times.Latest.Std()
+	if !s.NamesVendors() {
+		q.Signal = s.For(p, permission, latest)
+		return consent.DecideWithin(permission, r, q, m.Times), nil
+	}
+
+	d := s.DecideVendors(p, permission, r, q, m.Times, latest)
+	if len(d.Allowed) == 0 {
+		return d.Decision, nil
+	}
+	allowed := d.Allowed // a pointer into d would move all of d to the heap
+	return d.Decision, &allowed
+}

@@ -1,0 +1,45 @@
+package checkcore
+
+import (
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// TestCacheFor: an answer isn't cached past its next change, by the clock that is ahead, nor past
+// the staleness bound.
+func TestCacheFor(t *testing.T) {
+	now := time.Now()
+	view := consent.View{
+		Head: new(consent.Head), FreshAsOf: now.Add(-time.Second), Bound: 3 * time.Second,
+		Clocks: &consent.Clocks{At: now, Latest: 500 * time.Millisecond, Agreed: true},
+	}
+	for _, tt := range []struct {
+		name   string
+		change time.Duration // after now; 0 for none
+		at     time.Duration // the time of the answer, after now
+		want   time.Duration
+		fresh  bool
+	}{
+		{"no change", 0, 0, 2 * time.Second, true},
+		{"a late change", time.Hour, 0, 2 * time.Second, true},
+		{"an early change", time.Second, 0, 500 * time.Millisecond, true},
+		{"a change that has come by one clock", 400 * time.Millisecond, 0, 0, true},
+		{"no change, later", 0, time.Second, time.Second, true},
+		{"no change, too late", 0, 2 * time.Second, 0, false},
+		{"a late change, too late", time.Hour, 5 * time.Second, 0, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var change consent.Time
+			if tt.change != 0 {
+				change = consent.TimeOf(now.Add(tt.change))
+			}
+			m, fresh := At(view, now.Add(tt.at))
+			got := m.CacheFor(change)
+			if got > tt.want || got < tt.want-time.Millisecond || fresh != tt.fresh {
+				t.Errorf("CacheFor is %s, fresh %t, want %s, %t", got, fresh, tt.want, tt.fresh)
+			}
+		})
+	}
+}

@@ -1,0 +1,93 @@
+package checkcore
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
+)
+
+// Person holds the ids of a check, starting with the subject, and their records. Its size is fixed,
+// so that it can live on the stack or in a pool.
+//
+// The records must come from a single state. A write may move an opt-out from one id to another,
+// for example when an address changes. If one record were read before that write and the other
+// after it, neither would have the opt-out. A lock would block writes, so the records are read
+// optimistically: if any record changed after the oldest state that was read, all are read again.
+type Person struct {
+	IDs     IDSpace // normalized
+	Records [1 + MaxAliases]consent.Record
+	N       int // number of ids
+}
+
+// SetIDs validates and normalizes the ids of a check. For an invalid id, it returns the field and a
+// description of the problem.
+func (p *Person) SetIDs(keepCase bool, subject string, aliases []string) (field, fault string) {
+	ids, field, fault := CheckIDs(&p.IDs, keepCase, subject, aliases)
+	p.N = len(ids)
+	return field, fault
+}
+
+// IDSpace has room for the ids of a check.
+type IDSpace = [1 + MaxAliases]string
+
+// CheckIDs validates the ids of a check, and returns them normalized: the subject, and the aliases
+// that FurtherIDs keeps. For an invalid id, it returns the field and a description of the problem.
+func CheckIDs(
+	space *IDSpace, keepCase bool, subject string, aliases []string,
+) (ids []string, field, fault string) {
+	if len(aliases) > MaxAliases {
+		return nil, "also_known_as", fmt.Sprintf(
+			"has %d ids: send at most %d, and link permanent ids", len(aliases), MaxAliases)
+	}
+
+	if space[0], fault = subjectid.Checkable(subject, keepCase); fault != "" {
+		return nil, "subject", fault
+	}
+
+	n := 1
+	for i, id := range aliases {
+		if id == subjectid.HiddenDevice { // most iPhones send it, so no error text is built for it
+			continue
+		}
+
+		normalized, fault := subjectid.Checkable(id, keepCase)
+		switch {
+		case fault == "":
+			space[n] = normalized
+			n++
+		case !subjectid.IsHiddenDevice(id):
+			return nil, fmt.Sprintf("also_known_as[%d]", i), fault
+		}
+	}
+	return space[:n], "", ""
+}
+
+// FurtherIDs returns the aliases without all-zero advertising ids. Every phone with tracking
+// disabled sends that id, so its opt-outs don't belong to this person.
+func FurtherIDs(ids []string) []string {
+	if !slices.ContainsFunc(ids, subjectid.IsHiddenDevice) {
+		return ids
+	}
+	return slices.DeleteFunc(slices.Clone(ids), subjectid.IsHiddenDevice)
+}
+
+// Record returns the subject's record with the blocking events of the other ids.
+func (p *Person) Record(t *consent.Tenant) consent.Record {
+	return Join(t, p.Records[0], p.Records[1:p.N]...)
+}
+
+// Join returns the record of one id of a person with the blocking events of the other records.
+func Join(t *consent.Tenant, r consent.Record, others ...consent.Record) consent.Record {
+	return r.WithFurtherIDs(others, t)
+}
+
+// LastChange returns the log index of the latest change to any of the records. They are consistent
+// with a state that includes this index, and was loaded before the first record.
+func LastChange(records []consent.Record) (index uint64) {
+	for _, r := range records {
+		index = max(index, r.Index())
+	}
+	return index
+}

@@ -1,0 +1,131 @@
+package checkcore
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// ErrNotCached is returned by a Cache for a mangled id, such as 16.0. Its answers depend on two
+// records, but a cache tracks only one per id, so a replica must answer.
+var ErrNotCached = fmt.Errorf("ids with surrounding whitespace or in float notation aren't "+
+	"cached: ask a replica (%w)", consent.ErrNotReady)
+
+// Cache returns records with the View at which each is exact, and which is at least as new as any
+// View loaded before. If its tenant isn't t anymore, the tenant's policy has changed.
+type Cache interface {
+	// Held returns a record if it is cached.
+	Held(t *consent.Tenant, subject string) (v consent.View, r consent.Record, here bool)
+	// Look also requests a missing record.
+	Look(
+		ctx context.Context, t *consent.Tenant, subject string,
+	) (consent.View, consent.Record, error)
+}
+
+// Batcher is a Cache that can request the missing records of many checks together.
+type Batcher interface{ NewBatch() Batch }
+
+// Batch is a Cache that fetches the missing records of many checks together, which is much cheaper
+// than calling Look for each. It is only an optimization, and returns no errors: if a record is
+// still missing after Fetch, the check calls Look, or is sent to a replica. It isn't safe for
+// concurrent use.
+type Batch interface {
+	Cache
+	// Add records the subjects of a check, of which at least one isn't held. It returns false if
+	// they need Look.
+	Add(t *consent.Tenant, subjects []string) bool
+	// Fetch requests the added records, and waits for them until the context ends, or for a part of
+	// the staleness bound. Add fails from then on.
+	Fetch(ctx context.Context)
+	// Reset empties the batch for its next use.
+	Reset()
+}
+
+// HeldAll is LookAll if all of the records are cached.
+func HeldAll(
+	c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
+) (first consent.View, here bool) {
+	for {
+		for i, subject := range subjects {
+			at, record, here := c.Held(t, subject)
+			switch {
+			case !here:
+				return consent.View{}, false
+			case i == 0:
+				first = at
+			case at.Head != first.Head && at.Tenants[t.Name] != t:
+				// The policy has changed. The caller detects that from the view.
+				return at, true
+			}
+			records[i] = record
+		}
+
+		// If a record has changed since the first was read, all are read again.
+		if len(subjects) == 0 || LastChange(records[:len(subjects)]) <= first.Revision.Index {
+			return first, true
+		}
+	}
+}
+
+// LookAll stores the records of several subjects in records, nil for unknown subjects, and returns
+// the View at which all are exact. If the View's tenant isn't t anymore, the tenant's policy has
+// changed, and the records are useless. Missing records are requested, all at the same time. The
+// errors are as in Look.
+func LookAll(
+	ctx context.Context, c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
+) (consent.View, error) {
+	if len(subjects) == 1 {
+		v, r, err := c.Look(ctx, t, subjects[0])
+		records[0] = r
+		return v, err
+	}
+
+	for {
+		if v, here := HeldAll(c, t, subjects, records); here {
+			return v, nil
+		}
+		// The cache may not keep the requested records, so HeldAll might never find them.
+		if v, isExact, err := requestAll(ctx, c, t, subjects, records); isExact || err != nil {
+			return v, err
+		}
+	}
+}
+
+// requestAll fetches the records concurrently. isExact is false if they don't come from a single
+// state.
+func requestAll(
+	ctx context.Context, c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
+) (first consent.View, isExact bool, err error) {
+	type found struct {
+		view   consent.View
+		record consent.Record
+		err    error
+	}
+
+	all := make([]found, len(subjects))
+	var reads sync.WaitGroup
+	for i, subject := range subjects {
+		reads.Go(func() {
+			f := &all[i]
+			f.view, f.record, f.err = c.Look(ctx, t, subject)
+		})
+	}
+	reads.Wait()
+
+	// Validate the records against the oldest of their views.
+	for i := range all {
+		switch v := all[i].view; {
+		case all[i].err != nil:
+			return consent.View{}, false, all[i].err
+		case v.Tenants[t.Name] != t:
+			// The policy has changed. The caller detects that from the view.
+			return v, true, nil
+		case i == 0 || v.Revision.Index < first.Revision.Index:
+			first = v
+		}
+		records[i] = all[i].record
+	}
+	return first, LastChange(records[:len(subjects)]) <= first.Revision.Index, nil
+}

@@ -1,0 +1,36 @@
+// Package fileowner gives new files the right owner. Operators run commands as root, and the server,
+// which runs as another user, has to read the files.
+package fileowner
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Keep copies the owner and group of a replaced file to f.
+func Keep(f *os.File, of fs.FileInfo) error {
+	now, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	user, group := Of(of)
+	if ownUser, ownGroup := Of(now); user == ownUser && group == ownGroup {
+		return nil
+	}
+	return f.Chown(user, group)
+}
+
+// Inherit gives a new file its directory's group, and its directory's owner if the process runs as
+// root. Errors are ignored.
+func Inherit(f *os.File) {
+	dir, err := os.Stat(filepath.Dir(f.Name()))
+	if err != nil {
+		return
+	}
+	user, group := Of(dir)
+	if os.Geteuid() != 0 {
+		user = -1 // unchanged
+	}
+	_ = f.Chown(user, group)
+}

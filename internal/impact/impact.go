@@ -1,0 +1,159 @@
+// Package impact counts the people whose answers are affected by a change to a policy or to
+// records.
+package impact
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/consentd/consentd/consent"
+)
+
+// Comparison counts the people whose answers differ after a change to a policy or to records. Call
+// Add for each person. An undeclared permission is treated as denied.
+type Comparison struct {
+	Compared int64            // number of people compared
+	Opened   People           // people who gain at least one permission
+	Flips    map[Flip]People  // people affected by each kind of change
+	Retitled map[string]int64 // per permission, people who consented under its old title
+	pairs    []comparedPermission
+}
+
+// Flip is a changed decision. A reason is zero if that policy doesn't declare the permission.
+type Flip struct {
+	Permission string
+	From, To   consent.Reason
+}
+
+// People is a number of people. Each id with a record counts as one.
+type People struct {
+	Number  int64 `json:"people"`
+	Refused int64 `json:"refused"` // how many of them have an opt-out
+}
+
+func (c People) with(saidNo bool) People {
+	c.Number++
+	if saidNo {
+		c.Refused++
+	}
+	return c
+}
+
+// String returns the number with its noun.
+func (c People) String() string {
+	if c.Number == 1 {
+		return "1 person"
+	}
+	return fmt.Sprintf("%d people", c.Number)
+}
+
+// Opening describes the people as newly allowed, for command output.
+func (c People) Opening() string {
+	switch {
+	case c.Number == 1 && c.Refused == 1:
+		return "1 person becomes allowed, who had opted out of something"
+	case c.Number == 1:
+		return "1 person becomes allowed"
+	case c.Refused == 0:
+		return c.String() + " become allowed"
+	}
+	return fmt.Sprintf("%s become allowed; %d of them had opted out of something", c, c.Refused)
+}
+
+// MostPermissive returns the check parameters that allow the most.
+func MostPermissive() consent.Question {
+	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
+}
+
+// comparedPermission is a permission before and after a change. One of them may be nil.
+type comparedPermission struct {
+	name     string
+	from, to *consent.Permission
+	isSame   bool
+	retitled bool // the title changed without a new notice, so old consents stay valid
+}
+
+// New begins a comparison between two policies, which may be the same. Each is bound to the
+// names in the records of its time, and may be nil.
+func New(from, to *consent.Policy) *Comparison {
+	c := &Comparison{Flips: map[Flip]People{}, Retitled: map[string]int64{}}
+	if from != nil {
+		for i := range from.Permissions {
+			c.addPair(from.Permissions[i].Name, from, to)
+		}
+	}
+
+	// Only the permissions that the first policy lacks are still missing.
+	if to != nil {
+		for i := range to.Permissions {
+			if name := to.Permissions[i].Name; from.Permission(name) == nil {
+				c.addPair(name, from, to)
+			}
+		}
+	}
+	return c
+}
+
+// addPair adds a permission that at least one of the policies has.
+func (c *Comparison) addPair(name string, from, to *consent.Policy) {
+	p := comparedPermission{name: name, from: from.Permission(name), to: to.Permission(name)}
+	if p.from != nil && p.to != nil {
+		p.isSame = reflect.DeepEqual(p.from, p.to)
+		p.retitled = !reflect.DeepEqual(p.from.Titles, p.to.Titles) &&
+			p.from.NoticeCurrent == p.to.NoticeCurrent
+	}
+	c.pairs = append(c.pairs, p)
+}
+
+// Add compares a person's answers before and after the change. The two records may be equal. If an
+// answer doesn't change for q, it is also compared for MostPermissive. Add returns the first newly
+// allowed permission, or "".
+func (c *Comparison) Add(
+	before, after consent.Record, q consent.Question, now consent.Time,
+) (opened string) {
+	c.Compared++
+	isSameRecord := before.EqualFacts(after)
+	hasOptOut := before.HasOptOut() || after.HasOptOut()
+
+	for i := range c.pairs {
+		p := &c.pairs[i]
+		if p.isSame && isSameRecord {
+			continue
+		}
+
+		flip, answer := p.decide(before, after, q, now)
+		restsOnConsent := answer.Allowed && answer.Basis == consent.BasisConsent
+		if p.retitled && flip.From.Allows() && restsOnConsent {
+			c.Retitled[p.name]++
+		}
+
+		if flip.From.Allows() == flip.To.Allows() {
+			flip, _ = p.decide(before, after, MostPermissive(), now)
+		}
+		if flip.From.Allows() != flip.To.Allows() {
+			c.Flips[flip] = c.Flips[flip].with(hasOptOut)
+			if opened == "" && flip.To.Allows() {
+				opened = flip.Permission
+			}
+		}
+	}
+
+	if opened != "" {
+		c.Opened = c.Opened.with(hasOptOut)
+	}
+	return opened
+}
+
+func (p *comparedPermission) decide(
+	before, after consent.Record, q consent.Question, now consent.Time,
+) (f Flip, to consent.Decision) {
+	f.Permission = p.name
+	if p.from != nil {
+		f.From = consent.Decide(p.from, before, q, now).Reason
+	}
+	if p.to != nil {
+		to = consent.Decide(p.to, after, q, now)
+		f.To = to.Reason
+	}
+	return f, to
+}

@@ -1,0 +1,126 @@
+package impact
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/google/go-cmp/cmp"
+)
+
+const news, calls = "news/email", "calls/phone"
+
+func onDay(n int) consent.Time {
+	return consent.TimeOf(time.Date(2024, time.March, n, 9, 0, 0, 0, time.UTC))
+}
+
+func event(kind consent.EventKind, day int, permission string) consent.Event {
+	e := consent.Event{Kind: kind, OccurredAt: onDay(day)}
+	e.Scope.Permissions = []string{permission}
+	if kind == consent.Granted {
+		e.Evidence = consent.Evidence{NoticeVersion: 3, Method: consent.MethodWebForm,
+			Source: "checkout", Reference: "forms/1"}
+	}
+	return e
+}
+
+// bind returns a policy bound to the names of the histories.
+func bind(t *testing.T, document string) (*consent.Policy, consent.FoldContext) {
+	t.Helper()
+	policy, err := consent.ParsePolicy([]byte(document))
+	if err != nil {
+		t.Fatal(err)
+	}
+	names, err := (*consent.Names)(nil).AddScope(consent.Scope{Permissions: []string{news, calls}})
+	if err == nil {
+		policy, names, err = policy.Bind(1, names)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return policy, consent.FoldContext{Tenant: 1, Names: names, Rules: consent.NewestRules}
+}
+
+// TestCompare compares the answers to three people: one who consented, one who consented to this
+// and refused something else, and one who only refused.
+func TestCompare(t *testing.T) {
+	const before = `purposes: {
+		news: {title: News, bases: [consent], double_opt_in: true, channels: {email: }},
+		calls: {bases: [consent], channels: {phone: }}}`
+	_, folding := bind(t, before)
+	var records []consent.Record
+	for _, history := range [][]consent.Event{
+		{event(consent.Granted, 1, news)}, {event(consent.Granted, 1, news), event(consent.Refused, 2, calls)},
+		{event(consent.Refused, 2, news)},
+	} {
+		records = append(records, consent.FoldHistory(history, folding))
+	}
+	retitled := `purposes: {
+		news: {title: Loans, bases: [consent], channels: {email: }},
+		calls: {bases: [consent], channels: {phone: }}}`
+	opened := Flip{news, consent.ReasonUnconfirmed, consent.ReasonConsent}
+	for name, test := range map[string]struct {
+		from, to string
+		opened   People
+		flips    map[Flip]People
+		retitled map[string]int64
+		text     string
+	}{
+		"the same": {from: before, to: before, text: "0 people become allowed"},
+		"without double opt-in": {
+			from: before, to: retitled, opened: People{2, 1},
+			flips: map[Flip]People{opened: {2, 1}},
+			text:  "2 people become allowed; 1 of them had opted out of something",
+		},
+		"stricter": {
+			from: retitled, to: before,
+			flips: map[Flip]People{{news, consent.ReasonConsent, consent.ReasonUnconfirmed}: {2, 1}},
+			text:  "0 people become allowed",
+		},
+		"a returning name": {
+			from: "purposes: {calls: {bases: [consent], channels: {phone: }}}", to: retitled,
+			opened: People{2, 1}, flips: map[Flip]People{{news, 0, consent.ReasonConsent}: {2, 1}},
+			text: "2 people become allowed; 1 of them had opted out of something",
+		},
+		"a new title": {
+			from: retitled, to: "purposes: {news: {title: Cars, bases: [consent], channels: {email: }}}",
+			retitled: map[string]int64{news: 2}, text: "0 people become allowed",
+		},
+		"another title and notice": {
+			from: retitled, to: "notice: {current: 4, min_material: 0}\n" +
+				"purposes: {news: {title: Cars, bases: [consent], channels: {email: }}}",
+			text: "0 people become allowed",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			from, _ := bind(t, test.from)
+			to, _ := bind(t, test.to)
+			c := New(from, to)
+			for _, r := range records {
+				c.Add(r, r, consent.Question{}, onDay(5))
+			}
+			if c.Compared != 3 || c.Opened != test.opened || c.Opened.Opening() != test.text {
+				t.Errorf("%d compared, opened %+v, %q", c.Compared, c.Opened, c.Opened.Opening())
+			}
+			if !maps.Equal(c.Flips, test.flips) || !maps.Equal(c.Retitled, test.retitled) {
+				t.Error(cmp.Diff(test.flips, c.Flips), cmp.Diff(test.retitled, c.Retitled))
+			}
+		})
+	}
+}
+
+// TestCompareRecords compares a record with the one that a backup had, without the withdrawal.
+func TestCompareRecords(t *testing.T) {
+	policy, folding := bind(t, "purposes: {news: {bases: [consent], channels: {email: }}}")
+	before := consent.FoldHistory([]consent.Event{event(consent.Granted, 1, "news/email"), event(consent.Withdrawn, 2, "news/email")}, folding)
+	after := consent.FoldHistory([]consent.Event{event(consent.Granted, 1, "news/email")}, folding)
+	c := New(policy, policy)
+	c.Add(before, after, consent.Question{}, onDay(5))
+	c.Add(after, after, consent.Question{}, onDay(5))
+	c.Add(nil, nil, consent.Question{}, onDay(5))
+	const text = "1 person becomes allowed, who had opted out of something"
+	if got := c.Opened.Opening(); got != text {
+		t.Errorf("%q, want %q", got, text)
+	}
+}

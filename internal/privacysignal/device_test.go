@@ -1,0 +1,75 @@
+package privacysignal
+
+import (
+	"testing"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testtcf"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+const devicePurposes = `
+purposes:
+  recommendations: {bases: [consent], terminal_equipment: true}
+  basket: {bases: [consent], terminal_equipment: true, strictly_necessary: true}
+  newsletter: {bases: [consent]}
+`
+
+// TestDeviceWithoutTCF: a string can deny access to the device without tcf, and can't allow it. It
+// is named as ignored wherever it doesn't deny.
+func TestDeviceWithoutTCF(t *testing.T) {
+	const vendor, publisher = "tcf: {vendor: 755, consent: [1]}", "tcf: {publisher: true}"
+	accept, reject := testtcf.AcceptAll(answered), testtcf.RejectAll(answered)
+	accepts := func(change func(*testtcf.Choice)) wire.Signals {
+		choice := accept
+		change(&choice)
+		return wire.Signals{TCString: choice.String()}
+	}
+	notVendor := accepts(func(c *testtcf.Choice) { c.Vendors = []int{12} })
+	notPublisher := accepts(func(c *testtcf.Choice) { c.PublisherPurposes = []int{2} })
+
+	for _, tt := range []struct {
+		name, registration string
+		r                  wire.Signals
+		want               consent.SignalKind
+	}{
+		{"accept all", "", wire.Signals{TCString: accept.String()}, consent.SignalNone},
+		{"reject all", "", wire.Signals{TCString: reject.String()}, consent.SignalRefused},
+		{"all but the device", "", accepts(func(c *testtcf.Choice) { c.Purposes = c.Purposes[1:] }),
+			consent.SignalRefused},
+		{"only the device", "", accepts(func(c *testtcf.Choice) { c.Purposes = []int{1} }),
+			consent.SignalNone},
+		{"not asked", "", accepts(func(c *testtcf.Choice) { c.Purposes, c.DeviceNotAsked = nil, true }),
+			consent.SignalNone},
+		{"rejected years ago", "",
+			wire.Signals{TCString: testtcf.RejectAll(answered.AddDate(-2, 0, 0)).String()},
+			consent.SignalRefused},
+		{"in a GPP string", "", wire.Signals{GPP: reject.InGPP()}, consent.SignalRefused},
+		{"only in the GPP string", "", wire.Signals{TCString: accept.String(), GPP: reject.InGPP()},
+			consent.SignalRefused},
+		{"cut", "", wire.Signals{TCString: reject.String()[:20]}, consent.SignalInvalid},
+		{"a GPP string that is cut", "", wire.Signals{GPP: "DBA"}, consent.SignalInvalid},
+		{"an opt-out in the US", "", wire.Signals{GPP: "DBABLA~" + usOptOut}, consent.SignalNone},
+		{"another vendor", "", notVendor, consent.SignalNone},
+		{"the own vendor", vendor, notVendor, consent.SignalRefused},
+		{"another publisher", vendor, notPublisher, consent.SignalNone},
+		{"the publisher", publisher, notPublisher, consent.SignalRefused},
+		{"the publisher, without its segment", publisher, wire.Signals{TCString: reject.String()},
+			consent.SignalRefused},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			p, a := newPolicy(t, tt.registration+devicePurposes), Decode(&tt.r)
+			for name, want := range map[string]consent.SignalKind{
+				"recommendations": tt.want, "basket": consent.SignalNone, "newsletter": consent.SignalNone,
+			} {
+				permission := p.Permission(name)
+				if got := a.For(p, permission, june2026).Kind; got != want {
+					t.Errorf("%s: kind %d, want %d", name, got, want)
+				}
+				if ignored := a.Ignored(p, permission); (ignored != 0) != (want == consent.SignalNone) {
+					t.Errorf("%s: kind %d, and %q is ignored", name, want, ignored)
+				}
+			}
+		})
+	}
+}

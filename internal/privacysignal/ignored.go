@@ -1,0 +1,62 @@
+package privacysignal
+
+import (
+	"strings"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+// Ignored returns the request's signals that the policy doesn't enable for a permission. A string
+// that denies the permission anyway doesn't count as ignored. Ignored doesn't allocate.
+func (a *Answers) Ignored(p *consent.Policy, permission *consent.Permission) (set wire.SignalSet) {
+	if a.gpc && !permission.HonoursGPC {
+		set |= wire.SignalGPC
+	}
+	if a.ignoresTCString(p, permission) {
+		set |= a.tcField
+	}
+	if a.ignoresOptOuts(permission) {
+		set |= wire.SignalGPP
+	}
+	return set
+}
+
+// ExplainIgnored describes which signals are ignored and why, or returns "".
+func (a *Answers) ExplainIgnored(p *consent.Policy, permission *consent.Permission) string {
+	var names []string
+	if a.gpc && !permission.HonoursGPC {
+		names = append(names, "Global Privacy Control, because the purpose has no gpc: objection")
+	}
+	if a.ignoresTCString(p, permission) {
+		names = append(names, "the consent string, because the purpose has no tcf")
+	}
+	if a.ignoresOptOuts(permission) {
+		names = append(names,
+			"the GPP string, because the purpose has neither tcf nor gpc: objection")
+	}
+	return strings.Join(names, "; ")
+}
+
+func (a *Answers) ignoresTCString(p *consent.Policy, permission *consent.Permission) bool {
+	if !a.tc.given || permission.TCF != 0 {
+		return false
+	}
+
+	device := a.findInTCStrings(&p.TCF, permission, anyTime)
+	sibling := a.findRefusedSibling(p, permission)
+	return !device.denies() && !sibling.denies()
+}
+
+// ignoresOptOuts reports whether the permission ignores sections for Canada or the US, or a GPP
+// string that can't be read.
+func (a *Answers) ignoresOptOuts(permission *consent.Permission) bool {
+	switch {
+	case readsOptOuts(permission):
+		return false
+	case a.gppErr != nil: // it may have a TC string that refuses access to the device
+		return !permission.NeedsDeviceConsent()
+	default:
+		return a.hasUS || a.hasCanada || a.optOut != 0
+	}
+}

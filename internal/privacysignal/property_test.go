@@ -1,0 +1,111 @@
+package privacysignal
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+// TestSignalsAndHistories decides by random strings on random histories, whose events are around
+// the time of the strings. No string turns a recorded denial into ALLOW.
+func TestSignalsAndHistories(t *testing.T) {
+	parsed, err := consent.ParsePolicy([]byte(adPolicy))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, names, err := parsed.Bind(1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	texts := vectors(t)
+	texts["none"] = ""
+	kinds := append(slices.Repeat([]string{"N1"}, len(texts)), slices.Sorted(maps.Keys(texts))...)
+	c := consent.FoldContext{Tenant: 1, Names: names, Index: 1, Rules: consent.NewestRules}
+	allowed := 0
+	check := func(t *rapid.T) {
+		r := wire.Signals{GPC: oneIn(t, 4, "GPC")}
+		r.TCString = drawString(t, texts[rapid.SampledFrom(kinds).Draw(t, "string")])
+		if in := rapid.SampledFrom(kinds).Draw(t, "string in GPP"); oneIn(t, 3, "GPP") {
+			us := rapid.SampledFrom([]string{usNothing, usOptOut, "x"}).Draw(t, "US section")
+			r.GPP = "DBACMMA~" + drawString(t, texts[in]) + "~" + us
+		}
+		r.GPPSID = rapid.SliceOfN(rapid.SampledFrom([]int32{-1, 0, 2, 7}), 0, 2).Draw(t, "sections")
+		one := &p.Permissions[rapid.IntRange(0, len(p.Permissions)-1).Draw(t, "permission")]
+		history := drawHistory(t, one.Name)
+		now := answered.AddDate(0, 0, rapid.IntRange(-2, 500).Draw(t, "today"))
+
+		a, record := Decode(&r), consent.FoldHistory(history, c)
+		signal := a.For(p, one, now)
+		with := consent.Decide(one, record, consent.Question{Signal: signal}, consent.TimeOf(now))
+		without := consent.Decide(one, record, consent.Question{}, consent.TimeOf(now))
+		switch {
+		case one.TCF == 0 && !one.HonoursGPC && with != without:
+			t.Fatalf("%s depends on signals: %+v, without %+v", one.Name, with, without)
+		case r.GPC && one.HonoursGPC && with.Allowed:
+			t.Fatalf("%s is allowed in spite of Global Privacy Control", one.Name)
+		case !with.Allowed || without.Allowed:
+			return
+		}
+		allowed++
+		for _, e := range history {
+			if e.IsDenial() {
+				t.Fatalf("%+v overrides %+v", signal, e)
+			}
+		}
+		if a.tc.Valid(now) != nil || !a.tc.VendorConsent(p.TCF.Vendor) {
+			t.Fatalf("%s is allowed by %+v", one.Name, r)
+		}
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		for range 100 { // few cases allow anything, and two calls of Check may have the same seed
+			check(t)
+		}
+	})
+	if allowed == 0 {
+		t.Error("no string ever allowed anything")
+	}
+}
+
+// oneIn returns true once in n times.
+func oneIn(t *rapid.T, n int, label string) bool { return rapid.IntRange(1, n).Draw(t, label) == n }
+
+// drawString returns a string as it is, with a changed bit, or cut.
+func drawString(t *rapid.T, text string) string {
+	if text == "" {
+		return text
+	}
+	switch rapid.IntRange(0, 7).Draw(t, "change") {
+	case 0:
+		const fixedBits = 213
+		return flip(text, rapid.IntRange(0, fixedBits-1).Draw(t, "bit"))
+	case 1:
+		return text[:rapid.IntRange(0, len(text)-1).Draw(t, "length")]
+	default:
+		return text
+	}
+}
+
+func drawHistory(t *rapid.T, permission string) (history []consent.Event) {
+	const day = consent.Time(24 * time.Hour / time.Millisecond)
+	for range rapid.IntRange(0, 3).Draw(t, "events") {
+		e := consent.Event{
+			Kind: rapid.SampledFrom([]consent.EventKind{
+				consent.Granted, consent.Requested, consent.Withdrawn, consent.Refused,
+				consent.Objected, consent.Suppressed, consent.Erased,
+			}).Draw(t, "kind"),
+			OccurredAt: consent.TimeOf(answered) +
+				consent.Time(rapid.Int64Range(-3, 3).Draw(t, "day"))*day,
+		}
+		if e.Kind != consent.Suppressed && e.Kind != consent.Erased {
+			e.Scope.Permissions = []string{permission}
+		}
+		history = append(history, e)
+	}
+	return history
+}

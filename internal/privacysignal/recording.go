@@ -1,0 +1,120 @@
+package privacysignal
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/proto/wire"
+	"github.com/consentd/consentd/tcf"
+)
+
+// The sources of the events that signals are recorded as. They are stored, so they never change.
+const (
+	SourceTCF = "tcf/" // followed by the CMP id
+	SourceGPP = "gpp/" // followed by the section number
+	SourceGPC = "gpc"
+)
+
+// Evidence identifies the TC string of a request.
+type Evidence struct {
+	TCString  string
+	At        time.Time // the beginning of the day on which the person answered
+	Expiry    time.Time // when the string's consents expire
+	Source    string    // the CMP, such as tcf/300
+	Reference string    // the hash of the string, as sha256:HEX
+}
+
+// ErrNoTCString is returned for a request without an applicable TC string.
+var ErrNoTCString = errors.New("no consent string")
+
+// EvidenceOf returns the evidence for a person's answers: the TC string, or else the section for
+// the EU of the GPP string. It returns ErrNoTCString if there is none in force, or an error of
+// package tcf for a string that can't be read.
+func EvidenceOf(s *wire.Signals) (Evidence, error) {
+	text := s.TCString
+	applicable, _ := inForce(s.GPPSID)
+	if text == "" && s.GPP != "" && applicable.has(tcf.SectionEU) {
+		gpp, err := tcf.ParseGPP(s.GPP)
+		if err != nil {
+			return Evidence{}, err
+		}
+		text, _ = gpp.Section(tcf.SectionEU)
+	}
+	if text == "" {
+		return Evidence{}, ErrNoTCString
+	}
+
+	answers, err := tcf.Parse(text)
+	if err != nil {
+		return Evidence{}, err
+	}
+
+	cmp, _, _ := answers.CMP()
+	// Ignore base64 padding, which some pages append.
+	sum := sha256.Sum256([]byte(strings.ReplaceAll(text, "=", "")))
+	return Evidence{
+		TCString: text, At: answers.Updated(), Expiry: answers.Expiry(),
+		Source: SourceTCF + strconv.Itoa(cmp), Reference: "sha256:" + hex.EncodeToString(sum[:]),
+	}, nil
+}
+
+// DecodeTC is Decode for the TC strings of a request alone, so that no objection in the request
+// hides the person's answer to the dialog.
+func DecodeTC(s *wire.Signals) Answers {
+	strings := wire.Signals{TCString: s.TCString}
+	if applicable, _ := inForce(s.GPPSID); applicable.has(tcf.SectionEU) {
+		strings.GPP = s.GPP
+		strings.GPPSID = []int32{int32(tcf.SectionEU)}
+	}
+	return Decode(&strings)
+}
+
+// Answered returns the signal that reflects the person's own choice. It returns the zero Signal for
+// a publisher restriction, or a purpose that the CMP didn't ask for.
+func (a *Answers) Answered(
+	p *consent.Policy, permission *consent.Permission, now time.Time,
+) consent.Signal {
+	f := a.findOwnVendor(p, permission, now)
+	if f.signal.Kind == consent.SignalRefused && !f.isPersonal() {
+		return consent.Signal{}
+	}
+	f.signal.Why = f.describe(&p.TCF)
+	return f.signal
+}
+
+// AcceptsInterest reports whether a valid TC string shows that the permission's legitimate
+// interests were disclosed, and that the person didn't object.
+func (a *Answers) AcceptsInterest(
+	p *consent.Policy, permission *consent.Permission, now time.Time,
+) bool {
+	return a.findOwnVendor(p, permission, now).cause == byInterest
+}
+
+// ObjectionSource returns the source of the person's objection to ads: SourceGPC, or SourceGPP with
+// a US section. It is empty if the request has none.
+func (a *Answers) ObjectionSource() string {
+	switch {
+	case a.gpc:
+		return SourceGPC
+	case a.doNotSell != 0:
+		return SourceGPP + strconv.Itoa(int(a.doNotSell))
+	default:
+		return ""
+	}
+}
+
+// USSection reports whether a US section is in force. It returns an error if a section in
+// force is missing or can't be read.
+func (a *Answers) USSection() (isInForce bool, err error) {
+	if a.optOutErr != nil {
+		return a.hasUS, fmt.Errorf("section %d of the GPP string: %s", a.optOut,
+			strings.TrimPrefix(a.optOutErr.Error(), "tcf: "))
+	}
+	return a.hasUS, a.gppErr
+}

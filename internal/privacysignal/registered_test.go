@@ -1,0 +1,444 @@
+package privacysignal
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testtcf"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+// listedVendor is an entry of the Global Vendor List, as the specification describes it.
+type listedVendor struct {
+	consent, interest, flexible []int
+	deleted                     time.Time
+	since, flexibleSince        map[int]int // by purpose
+}
+
+// The types of publisher restrictions.
+const (
+	typeNotAllowed = iota
+	typeRequireConsent
+	typeRequireInterest
+)
+
+// mayPursue is a naive implementation of the TCF specification, from the person's choice instead of
+// its encoding. It shares no code with the product.
+func mayPursue(c *testtcf.Choice, id int, v *listedVendor, purpose int, now time.Time) bool {
+	isRestricted := func(kind int) bool {
+		return slices.ContainsFunc(c.Restrictions, func(r testtcf.Restriction) bool {
+			return r.Type == kind && r.Purpose == purpose && slices.Contains(r.Vendors, id)
+		})
+	}
+	if v == nil || !slices.Contains(c.Disclosed, id) || isRestricted(typeNotAllowed) {
+		return false
+	}
+	if !v.deleted.IsZero() && !now.Before(v.deleted) {
+		return false
+	}
+	if purpose == 1 && c.DeviceNotAsked || v.since[purpose] > c.ListVersion {
+		return false
+	}
+
+	onConsent := slices.Contains(v.consent, purpose)
+	onInterest := slices.Contains(v.interest, purpose)
+	isFlexible := slices.Contains(v.flexible, purpose) && v.flexibleSince[purpose] <= c.ListVersion
+	if isRestricted(typeRequireConsent) && isRestricted(typeRequireInterest) {
+		return false
+	}
+	if isRestricted(typeRequireConsent) {
+		onConsent, onInterest = onConsent || isFlexible, false
+	}
+	if isRestricted(typeRequireInterest) {
+		onConsent, onInterest = false, onInterest || isFlexible
+	}
+
+	hasConsent := slices.Contains(c.Vendors, id)
+	hasInterest := (hasConsent && !slices.Contains(c.Objected, id)) ||
+		slices.Contains(c.Refused, id)
+	if onConsent {
+		return hasConsent && slices.Contains(c.Purposes, purpose)
+	}
+	return onInterest && hasInterest && slices.Contains(c.Interests, purpose)
+}
+
+var (
+	allPurposes      = []int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}
+	interestPurposes = []int{2, 7, 8, 9, 10, 11}
+	someListVersion  = rapid.IntRange(160, 163)
+)
+
+// drawMost returns most of some numbers, so that many vendors are allowed.
+func drawMost(t *rapid.T, from []int, label string) []int {
+	without := rapid.SliceOfN(rapid.SampledFrom(from), 0, 1+len(from)/4).Draw(t, "without "+label)
+	return slices.DeleteFunc(slices.Clone(from), func(n int) bool {
+		return slices.Contains(without, n)
+	})
+}
+
+func drawListedVendor(t *rapid.T) *listedVendor {
+	v := new(listedVendor)
+	for _, purpose := range drawMost(t, allPurposes, "registered purposes") {
+		hasChoice := slices.Contains(interestPurposes, purpose)
+		if hasChoice && rapid.Bool().Draw(t, "by interest") {
+			v.interest = append(v.interest, purpose)
+		} else {
+			v.consent = append(v.consent, purpose)
+		}
+		if hasChoice && rapid.Bool().Draw(t, "flexible") {
+			v.flexible = append(v.flexible, purpose)
+		}
+	}
+	if oneIn(t, 3, "has gained purposes") {
+		versions := rapid.MapOfN(rapid.SampledFrom(allPurposes), someListVersion, 1, 5)
+		v.since, v.flexibleSince = versions.Draw(t, "since"), versions.Draw(t, "flexible since")
+	}
+	if oneIn(t, 6, "deleted") {
+		v.deleted = june2026.AddDate(0, 0, rapid.IntRange(-1, 1).Draw(t, "day of the deletion"))
+	}
+	return v
+}
+
+func drawChoice(t *rapid.T, ids []int) testtcf.Choice {
+	c := testtcf.Choice{
+		At: answered, ListVersion: someListVersion.Draw(t, "list version"),
+		Purposes:  drawMost(t, allPurposes, "consents"),
+		Interests: drawMost(t, interestPurposes, "interests"),
+		Disclosed: drawMost(t, ids, "disclosed"), Vendors: drawMost(t, ids, "vendors"),
+		Objected:   rapid.SliceOfN(rapid.SampledFrom(ids), 0, 20).Draw(t, "objected"),
+		UsesRanges: rapid.Bool().Draw(t, "ranges"), DeviceNotAsked: oneIn(t, 20, "not asked"),
+	}
+	for _, id := range ids {
+		if !slices.Contains(c.Vendors, id) && rapid.Bool().Draw(t, "keeps its interest") {
+			c.Refused = append(c.Refused, id)
+		}
+	}
+
+	for range rapid.IntRange(0, 12).Draw(t, "restrictions") {
+		c.Restrictions = append(c.Restrictions, testtcf.Restriction{
+			Purpose: rapid.SampledFrom([]int{1, 2, 2, 3, 7, 7, 7, 10}).Draw(t, "purpose"),
+			Type:    rapid.IntRange(0, 3).Draw(t, "type"),
+			Vendors: rapid.SliceOfNDistinct(rapid.SampledFrom(ids), 1, 30, rapid.ID[int]).
+				Draw(t, "restricted vendors"),
+		})
+	}
+	return c
+}
+
+func flowList(numbers []int) string { return strings.ReplaceAll(fmt.Sprint(numbers), " ", ", ") }
+
+func flowMap(numbers map[int]int) string {
+	return strings.NewReplacer("map[", "{", "]", "}", " ", ", ", ":", ": ").Replace(fmt.Sprint(numbers))
+}
+
+// TestVendorsFollowTheSpecification compares the allowed vendors of random lists and strings with
+// mayPursue. The tenant is a publisher that has the person's consent, so it denies no vendor.
+func TestVendorsFollowTheSpecification(t *testing.T) {
+	allowed, denied := 0, 0
+	rapid.Check(t, func(t *rapid.T) {
+		anyID := rapid.OneOf(rapid.IntRange(1, 100), rapid.IntRange(1, 3000))
+		size := rapid.SampledFrom([]int{1, 10, 70, 140}).Draw(t, "size")
+		ids := rapid.SliceOfNDistinct(anyID, size, size, rapid.ID[int]).Draw(t, "ids")
+
+		list := map[int]*listedVendor{}
+		document := "tcf:\n  publisher: true\n  vendors:\n"
+		for _, id := range drawMost(t, ids, "listed") {
+			v := drawListedVendor(t)
+			list[id] = v
+			document += fmt.Sprintf("    %d: {consent: %s, interest: %s, flexible: %s", id,
+				flowList(v.consent), flowList(v.interest), flowList(v.flexible))
+			if v.since != nil {
+				document += ", since: " + flowMap(v.since) + ", flexible_since: " + flowMap(v.flexibleSince)
+			}
+			if !v.deleted.IsZero() {
+				document += ", deleted: " + v.deleted.Format(time.DateOnly)
+			}
+			document += "}\n"
+		}
+
+		purposes := rapid.SampledFrom([][]int{{1, 3, 4}, {1, 7}, {2}, {7}, {2, 7, 10}, {1, 5, 8}}).
+			Draw(t, "purposes")
+		document += "purposes: {ads: {bases: [consent], tcf: " + flowList(purposes) + "}}\n"
+		p, err := consent.ParsePolicy([]byte(document))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		choice := drawChoice(t, ids)
+		choice.PublisherPurposes = allPurposes
+		r := wire.Signals{TCString: choice.String()}
+		if rapid.Bool().Draw(t, "in a GPP string") {
+			r = wire.Signals{GPP: choice.InGPP()}
+		}
+
+		var want []uint32
+		for _, id := range ids {
+			r.Vendors = append(r.Vendors, uint32(id))
+			isDenied := func(purpose int) bool {
+				return !mayPursue(&choice, id, list[id], purpose, june2026)
+			}
+			if !slices.ContainsFunc(purposes, isDenied) {
+				want = append(want, uint32(id))
+			}
+		}
+		slices.Sort(want)
+
+		got := decideVendors(p, "ads", &r, june2026)
+		if diff := cmp.Diff(want, got.Allowed); diff != "" {
+			t.Fatalf("the allowed vendors (-want +got):\n%s", diff)
+		}
+		if got.Decision.Allowed != (len(want) == len(ids)) {
+			t.Fatalf("%+v, and %d of %d vendors are allowed", got.Decision, len(want), len(ids))
+		}
+
+		// A single vendor's verdict explains the denials, and comes from VendorBasis.
+		a := Decode(&r)
+		for _, id := range r.Vendors {
+			f := a.findOther(p.Vendors, int(id), p.Permission("ads"), june2026)
+			if f.denies() == slices.Contains(want, id) {
+				t.Fatalf("vendor %d alone has the verdict %+v", id, f)
+			}
+		}
+		allowed += len(want)
+		denied += len(ids) - len(want)
+	})
+	if allowed < 100 || denied < 100 {
+		t.Errorf("%d vendors were allowed, and %d denied", allowed, denied)
+	}
+}
+
+// decideVendors decides for somebody without a record.
+func decideVendors(
+	p *consent.Policy, permission string, r *wire.Signals, now time.Time,
+) VendorDecision {
+	bound, _, _ := p.Bind(1, nil)
+	a := Decode(r)
+	return a.DecideVendors(bound, bound.Permission(permission), nil, consent.Question{},
+		consent.Instant(consent.TimeOf(now)), now)
+}
+
+const registeredVendors = `
+  vendors:
+    12: {consent: [1, 3, 4], interest: [2, 7]}
+    32: {consent: [1, 2, 7]}
+    52: {consent: [1, 3, 4], deleted: 2026-06-20}
+    62: {consent: [1, 3, 4], since: {3: 7, 4: 8}}
+purposes:
+  ads: {bases: [consent], tcf: [1, 3, 4], gpc: objection}
+  basic: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, tcf: [2]}
+  sale: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, gpc: objection}
+`
+
+func TestRegisteredVendors(t *testing.T) {
+	p := newPolicy(t,
+		"tcf:\n  vendor: 755\n  consent: [1, 3, 4]\n  interest: [2]"+registeredVendors)
+	deletion := time.Date(2026, time.June, 20, 0, 0, 0, 0, time.UTC)
+
+	accepted := testtcf.AcceptAll(answered)
+	accepted.Vendors = []int{12, 32, 52, 62, 99, 755}
+	accepted.Disclosed = accepted.Vendors
+	all := wire.Signals{TCString: accepted.String()}
+
+	onlyInterests := accepted
+	onlyInterests.Purposes, onlyInterests.Vendors = nil, nil
+	onlyInterests.Refused = accepted.Vendors
+	rejected := wire.Signals{TCString: onlyInterests.String()}
+
+	for _, tt := range []struct {
+		name, permission string
+		r                wire.Signals
+		now              time.Time
+		asked, allowed   []uint32
+		why              string
+	}{
+		{"unregistered purposes", "ads", all, june2026, []uint32{12, 32}, []uint32{12},
+			"vendor 32 isn't registered for purpose 3"},
+		{"unlisted", "ads", all, june2026, []uint32{12, 99}, []uint32{12},
+			"vendor 99 isn't listed under tcf.vendors in the policy"},
+		{"gained after the string", "ads", all, june2026, []uint32{12, 62}, []uint32{12},
+			"vendor 62 registered purpose 4, or its basis, after the version of the Global Vendor " +
+				"List that the string names"},
+		{"the own vendor needs no entry", "ads", all, june2026, []uint32{755}, []uint32{755},
+			"the consent string grants consent"},
+		{"before the deletion", "ads", all, deletion.Add(-time.Millisecond), []uint32{52},
+			[]uint32{52}, "the consent string grants consent"},
+		{"deleted", "ads", all, deletion, []uint32{12, 52}, []uint32{12},
+			"vendor 52 is deleted from the Global Vendor List"},
+		{"reject all", "ads", rejected, june2026, []uint32{12, 99}, nil,
+			"the person refused purpose 1, or wasn't asked"},
+		{"reject all leaves the interests", "basic", rejected, june2026, []uint32{12, 32},
+			[]uint32{12}, "the person refused purpose 2, or wasn't asked"},
+		{"too old", "basic", all, june2026.AddDate(2, 0, 0), []uint32{12}, nil,
+			"the string is older than 13 months: ask for consent again"},
+		{"no string", "basic", wire.Signals{}, june2026, []uint32{12}, nil,
+			"no applicable consent string covers vendor 12"},
+		{"the US has no registrations", "sale", wire.Signals{GPP: testtcf.MaySell}, june2026,
+			[]uint32{12, 99}, []uint32{12, 99}, ""},
+	} {
+		tt.r.Vendors = tt.asked
+		got := decideVendors(p, tt.permission, &tt.r, tt.now)
+		if why := got.Signal().Why; !slices.Equal(got.Allowed, tt.allowed) || why != tt.why {
+			t.Errorf("%s: %v, because %q; want %v, because %q", tt.name, got.Allowed, why,
+				tt.allowed, tt.why)
+		}
+	}
+
+	all.Vendors = []uint32{52}
+	if got := decideVendors(p, "ads", &all, june2026); got.NextChange != consent.TimeOf(deletion) {
+		t.Errorf("the answer may be cached until %v, after the vendor's deletion", got.NextChange)
+	}
+}
+
+// TestOwnVendorGainedPurpose: the versions in the own vendor's entry apply to checks and records.
+func TestOwnVendorGainedPurpose(t *testing.T) {
+	p := newPolicy(t, `
+tcf:
+  vendor: 755
+  consent: [1, 3, 4]
+  vendors:
+    755: {consent: [1, 3, 4], since: {3: 11}}
+purposes:
+  ads: {bases: [consent], tcf: [1, 3, 4]}
+  storage: {bases: [consent], tcf: [1]}
+`)
+	for _, tt := range []struct {
+		permission  string
+		listVersion int
+		want        consent.SignalKind
+	}{
+		{"ads", 10, consent.SignalInvalid},
+		{"ads", 11, consent.SignalGiven},
+		{"storage", 10, consent.SignalGiven},
+	} {
+		choice := testtcf.AcceptAll(answered)
+		choice.ListVersion = tt.listVersion
+		a := Decode(&wire.Signals{TCString: choice.String()})
+
+		permission := p.Permission(tt.permission)
+		checked, recorded := a.For(p, permission, june2026), a.Answered(p, permission, june2026)
+		if checked.Kind != tt.want || recorded.Kind != tt.want {
+			t.Errorf("%s, list %d: For() = %+v, Answered() = %+v, want the kind %v",
+				tt.permission, tt.listVersion, checked, recorded, tt.want)
+		}
+	}
+}
+
+// TestInterestOfVendorIsNoConsent: a publisher needs consent to pass data on, and the string has no
+// answer to the publisher itself.
+func TestInterestOfVendorIsNoConsent(t *testing.T) {
+	p := newPolicy(t, "tcf:\n  publisher: true\n  vendors: {12: {interest: [2]}}\n"+
+		"purposes: {basic: {bases: [consent], tcf: [2]}}")
+	choice := testtcf.AcceptAll(answered)
+	r := wire.Signals{TCString: choice.String(), Vendors: []uint32{12}}
+	if got := decideVendors(p, "basic", &r, june2026); got.Reason != consent.ReasonConsent {
+		t.Errorf("after accept all: %v", got.Reason)
+	}
+
+	choice.Purposes = nil
+	r.TCString = choice.String()
+	if got := decideVendors(p, "basic", &r, june2026); got.Reason != consent.ReasonNoConsent {
+		t.Errorf("without any consent: %v for %v", got.Reason, got.Allowed)
+	}
+}
+
+// TestRegistrationsApplyToBothStrings: the TC string in the GPP string differs from the other one,
+// and has an objection to vendor 32. Vendor 12 rests on its legitimate interest in both.
+func TestRegistrationsApplyToBothStrings(t *testing.T) {
+	p := newPolicy(t, "tcf:\n  publisher: true\n"+
+		"  vendors: {12: {interest: [7]}, 32: {interest: [7]}}\n"+
+		"purposes: {reports: {bases: [consent], tcf: [7]}}")
+	inGPP := testtcf.AcceptAll(answered)
+	inGPP.Vendors, inGPP.Refused = nil, []int{12}
+	r := wire.Signals{
+		TCString: testtcf.AcceptAll(answered).String(), GPP: inGPP.InGPP(),
+		Vendors: []uint32{12, 32},
+	}
+
+	if got := decideVendors(p, "reports", &r, june2026); !slices.Equal(got.Allowed, []uint32{12}) {
+		t.Errorf("the vendors %v are allowed, want only 12", got.Allowed)
+	}
+}
+
+// TestRegistrationsApplyInCanada: the section for Canada allows vendor 12 the purposes 3 and 4.
+func TestRegistrationsApplyInCanada(t *testing.T) {
+	r := wire.Signals{
+		GPP: "DBABDA~BOsdsoAOsdsoAEsABBENCWCAAGAAAAAAAAAYABAAEAA", Vendors: []uint32{12},
+	}
+	now := time.Date(2020, time.June, 1, 0, 0, 0, 0, time.UTC)
+	for vendors, want := range map[string]int{
+		"12: {consent: [1, 3, 4]}": 1, "12: {consent: [1, 3]}": 0, "13: {consent: [1, 3, 4]}": 0,
+	} {
+		p := newPolicy(t, "tcf: {publisher: true, vendors: {"+vendors+"}}\n"+
+			"purposes: {ads: {bases: [consent], tcf: [1, 3, 4]}}")
+		a := Decode(&r)
+		_, allowed := a.findOthers(p.Vendors, p.Permission("ads"), new(verdict), now)
+		alone := a.findOther(p.Vendors, 12, p.Permission("ads"), now)
+		if allowed.Len() != want || alone.denies() != (want == 0) {
+			t.Errorf("%s: %d allowed, want %d; alone %+v", vendors, allowed.Len(), want, alone)
+		}
+	}
+}
+
+// TestEmptyPublisherSegment: zeros beside an accepting core are the default of a CMP.
+func TestEmptyPublisherSegment(t *testing.T) {
+	p := newPolicy(t, `
+tcf: {publisher: true}
+purposes:
+  ads: {bases: [consent], tcf: [1, 3, 4]}
+  reports: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, tcf: [7]}
+  cookie: {bases: [consent], terminal_equipment: true}
+`)
+	const none, invalid, refused = consent.SignalNone, consent.SignalInvalid, consent.SignalRefused
+	for _, tt := range []struct {
+		name                 string
+		purposes, interests  []int
+		ads, reports, cookie consent.SignalKind
+	}{
+		{"accept all", allPurposes, interestPurposes, invalid, invalid, none},
+		{"accept all, with purpose 7 by interest", []int{1, 3, 4}, []int{7}, invalid,
+			invalid, none},
+		{"no profiles, and an objection", []int{1, 2}, []int{2}, refused, refused, none},
+		{"reject all", nil, nil, refused, refused, refused},
+		{"reject all, with the interests left on", nil, interestPurposes, refused,
+			refused, refused},
+	} {
+		choice := testtcf.AcceptAll(answered)
+		choice.Purposes, choice.Interests = tt.purposes, tt.interests
+		choice.HasEmptyPublisher = true
+		r := wire.Signals{TCString: choice.String()}
+
+		a := Decode(&r)
+		for name, want := range map[string]consent.SignalKind{
+			"ads": tt.ads, "reports": tt.reports, "cookie": tt.cookie,
+		} {
+			if got := a.Answered(p, p.Permission(name), june2026); got.Kind != want {
+				t.Errorf("%s, %s: %+v, want kind %d", tt.name, name, got, want)
+			}
+		}
+
+		r.Vendors = []uint32{12, 32}
+		got := decideVendors(p, "ads", &r, june2026)
+		if got.Decision.Allowed != (tt.ads == invalid) {
+			t.Errorf("%s: the vendors %v are allowed", tt.name, got.Allowed)
+		}
+	}
+}
+
+// TestPublisherSegmentWithCustomPurpose: a CMP that lists a custom purpose is configured to fill
+// the segment, so its zeros are the person's refusal.
+func TestPublisherSegmentWithCustomPurpose(t *testing.T) {
+	const oneCustomPurpose = ".YAAAAAAAAI" // without any consent or interest
+	p := newPolicy(t, "tcf: {publisher: true}\npurposes: {ads: {bases: [consent], tcf: [1, 3]}}")
+	a := Decode(&wire.Signals{TCString: testtcf.AcceptAll(answered).String() + oneCustomPurpose})
+
+	if got := a.Answered(p, p.Permission("ads"), june2026); got.Kind != consent.SignalRefused {
+		t.Errorf("%+v, want a refusal", got)
+	}
+}

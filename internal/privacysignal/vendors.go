@@ -1,0 +1,518 @@
+package privacysignal
+
+import (
+	"fmt"
+	"math/bits"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/vendorlines"
+	"github.com/consentd/consentd/tcf"
+)
+
+const lastVendor = 1<<16 - 1 // the largest id that a consent string can name
+
+// CheckVendors validates a vendor list. It returns the invalid field and a description of the
+// problem, or empty strings.
+func CheckVendors(ids []uint32) (field, fault string) {
+	if len(ids) > tcf.MaxVendors {
+		return "signals.vendors", fmt.Sprintf("has %d vendors: must have at most %d", len(ids),
+			tcf.MaxVendors)
+	}
+	for i, id := range ids {
+		if id-1 >= lastVendor {
+			return fmt.Sprintf("signals.vendors[%d]", i), fmt.Sprintf("is %d: must be a Global "+
+				"Vendor List id from 1 to %d", id, lastVendor)
+		}
+	}
+	return "", ""
+}
+
+// vendorList holds a request's vendors, and their entries in its TC strings.
+type vendorList struct {
+	ids       []uint32 // ascending
+	tc, inGPP tcf.VendorList
+}
+
+const wordBits = 64
+
+// words returns how many words of a tcf.Positions the list uses. Most lists use one of the sixteen,
+// so looping over these is faster than calling the type's methods.
+func (l *vendorList) words() int { return (len(l.ids) + wordBits - 1) / wordBits }
+
+// NamesVendors reports whether the request lists vendors. If so, use DecideVendors.
+func (a *Answers) NamesVendors() bool { return a.vendors.ids != nil }
+
+// VendorDecision is the decision for a request with vendors. It allows only if all vendors are
+// allowed. Otherwise it has the reason of one denied vendor, and the obligations of the allowed
+// ones.
+type VendorDecision struct {
+	consent.Decision
+	Allowed []uint32 // ascending
+
+	decided verdict
+	about   consent.TCF // the registration of the vendor that decided
+}
+
+// Signal returns the deciding vendor's signal, with its explanation.
+func (d *VendorDecision) Signal() consent.Signal {
+	signal := d.decided.signal
+	signal.Why = d.decided.describe(&d.about)
+	return signal
+}
+
+// Reword corrects the failed conditions of a denial that is about a vendor. They would blame the
+// consent string, which may be fine.
+func (d *VendorDecision) Reword(failed []consent.FailedCondition) {
+	remedy, advice := d.decided.vendorRemedy(d.about.Vendor)
+	if remedy == consent.RemedyNone {
+		return
+	}
+
+	why := d.decided.describe(&d.about)
+	for i := range failed {
+		if f := &failed[i]; f.Reason == consent.ReasonSignalInvalid {
+			f.Summary, f.Detail = why, why
+			f.Remedy, f.Advice = remedy, advice
+		}
+	}
+}
+
+// vendorRemedy returns the remedy for a vendor that is denied in spite of a valid request, or
+// RemedyNone for other verdicts.
+func (f *verdict) vendorRemedy(vendor int) (consent.Remedy, string) {
+	switch {
+	case f.cause == unlisted:
+		return consent.RemedyMendPolicy, fmt.Sprintf("Add the vendor with 'consentd policy "+
+			"vendors POLICY LIST --vendor %d', and apply the policy.", vendor)
+	case f.cause == deleted, f.basis == tcf.Unregistered:
+		return consent.RemedyDontContact, "Send personal data only to the allowed vendors. If " +
+			"the registration has changed, update it with 'consentd policy vendors'."
+	case f.cause == gainedLater:
+		return consent.RemedyUseAnotherChannel, "Send personal data only to the allowed vendors, " +
+			"until your CMP has asked the person again with the current list."
+	case f.cause == notAnswered:
+		return consent.RemedyAttachProof, "For a permission with tcf, send the TC string. For " +
+			"any other, send a GPP string for the US or gpp_sid -1, and no TC string."
+	default:
+		return consent.RemedyNone, ""
+	}
+}
+
+// vendorGroup is a group of vendors with the same signal.
+type vendorGroup struct {
+	vendors tcf.Positions
+	verdict verdict
+	about   consent.TCF // identifies the group's first vendor in explanations
+	isOwn   bool        // the policy's own vendor or publisher, whose denial denies all vendors
+}
+
+// DecideVendors decides a permission for each vendor of the request. Vendors with the same signal
+// have the same answer, so the record is evaluated at most three times.
+//
+// No vendor is allowed if the policy's own vendor isn't, whether or not the request names that one.
+// Passing data on to others is its own processing (Art. 4(2) GDPR).
+func (a *Answers) DecideVendors(
+	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
+	times consent.Interval, latest time.Time,
+) (answer VendorDecision) {
+	var allowed tcf.Positions
+	var obligations consent.Obligations
+	var change consent.Time
+	rank := rankNoDecision
+	isOwnDenied := false
+	var d consent.Decision
+	isDecided := false
+
+	var groups [3]vendorGroup
+	a.groupVendors(&groups, p, permission, latest)
+	for i := range groups {
+		g := &groups[i]
+		_, isNamed := g.vendors.First()
+		if !isNamed && !g.isOwn {
+			continue
+		}
+
+		// The policy's vendor and the other allowed vendors usually have the same signal.
+		if !isDecided || q.Signal != g.verdict.signal {
+			q.Signal = g.verdict.signal
+			d = consent.DecideWithin(permission, r, q, times)
+			isDecided = true
+		}
+		change = firstChange(change, d.NextChange)
+		if d.Allowed && !isNamed {
+			continue
+		}
+
+		if d.Allowed {
+			for i := range a.vendors.words() {
+				allowed[i] |= g.vendors[i]
+			}
+			obligations |= d.Obligations
+		} else if g.isOwn {
+			isOwnDenied = true
+		}
+		if is := rankOf(d, g.verdict.signal); is > rank {
+			rank = is
+			answer = VendorDecision{Decision: d, decided: g.verdict, about: g.about}
+		}
+	}
+
+	answer.NextChange = firstChange(change, nextDeletion(p, permission, latest))
+	if isOwnDenied {
+		return answer
+	}
+
+	if answer.Allowed = a.vendors.at(&allowed); answer.Allowed != nil {
+		answer.Obligations = obligations
+	}
+	return answer
+}
+
+// firstChange returns the earlier of two times, where zero means never.
+func firstChange(a, b consent.Time) consent.Time {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
+// nextDeletion returns the next time at which a deleted vendor may lose a permission, or zero.
+func nextDeletion(p *consent.Policy, permission *consent.Permission, now time.Time) consent.Time {
+	if p.Vendors == nil || permission.TCF == 0 {
+		return 0
+	}
+	if at, found := p.Vendors.NextDeletion(now); found {
+		return consent.TimeOf(at)
+	}
+	return 0
+}
+
+// at returns the ids at some positions, or nil for none.
+func (l *vendorList) at(positions *tcf.Positions) []uint32 {
+	count := positions.Len()
+	if count == 0 {
+		return nil
+	}
+
+	ids, found := l.ids, make([]uint32, count)
+	for i, n := 0, 0; n < count; i++ {
+		for word := positions[i]; word != 0; word &= word - 1 {
+			found[n] = ids[i*wordBits+bits.TrailingZeros64(word)]
+			n++
+		}
+	}
+	return found
+}
+
+// Ranks of the vendor groups' decisions. The highest rank wins. A denial by the record ranks
+// highest, because it applies to all vendors.
+const (
+	rankNoDecision = iota
+	rankAllowed
+	rankDeniedBySignal
+	rankDeniedByRecord
+)
+
+func rankOf(d consent.Decision, signal consent.Signal) int {
+	switch {
+	case d.Allowed:
+		return rankAllowed
+	case signal.Kind == consent.SignalNone, signal.Kind == consent.SignalGiven:
+		return rankDeniedByRecord
+	default:
+		return rankDeniedBySignal
+	}
+}
+
+// groupVendors partitions the vendors into the policy's own vendor, other allowed vendors, and
+// denied vendors. The first group gets the same signal as a request without vendors.
+func (a *Answers) groupVendors(
+	groups *[3]vendorGroup, p *consent.Policy, permission *consent.Permission, now time.Time,
+) {
+	own, others, denied := &groups[0], &groups[1], &groups[2]
+	ids := a.vendors.ids
+
+	if a.hasOneAnswerForAll(permission) {
+		*own = vendorGroup{vendors: tcf.FirstPositions(len(ids)), about: p.TCF, isOwn: true}
+		own.verdict = a.find(&p.TCF, permission, now)
+
+		// "Do not sell" applies to bidders regardless of the policy's keys.
+		if !own.verdict.denies() {
+			own.verdict = a.findCommonObjection(permission)
+		}
+		return
+	}
+
+	// Many CMPs ask only about vendors, and omit the publisher's own purposes. So the publisher's
+	// result blocks the vendors only if it is a refusal.
+	own.verdict = a.findOwn(p, permission, now)
+	own.about = p.TCF
+	own.isOwn = p.TCF.Vendor != 0 || own.verdict.signal.Kind == consent.SignalRefused
+	ownID := uint32(p.TCF.Vendor) //nolint:gosec // 16 bits
+	if at, found := slices.BinarySearch(ids, ownID); found {
+		own.vendors.Add(at)
+	}
+
+	others.verdict, others.vendors = a.findOthers(p.Vendors, permission, &own.verdict, now)
+	denied.vendors = tcf.FirstPositions(len(ids))
+	for i := range a.vendors.words() {
+		others.vendors[i] &^= own.vendors[i]
+		denied.vendors[i] &^= own.vendors[i] | others.vendors[i]
+	}
+
+	if at, found := denied.vendors.First(); found {
+		denied.about.Vendor = int(ids[at])
+		denied.verdict = a.findOther(p.Vendors, int(ids[at]), permission, now)
+
+		// The group and its verdict are computed by separate code. Fail closed if they disagree, or
+		// the whole group would be allowed.
+		if !denied.verdict.denies() {
+			denied.verdict = unanswered
+		}
+	}
+}
+
+// unanswered is the verdict for a vendor that none of the request's consent strings covers.
+var unanswered = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: notAnswered}
+
+// hasOneAnswerForAll reports whether all vendors get the permission's own answer.
+func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
+	switch {
+	case a.tc.given, a.hasCanada, permission.TCF != 0:
+		// A TC string and the Canadian section name vendors, and tcf demands one of them.
+		return false
+	case a.hasUS:
+		// A US section names no vendors.
+		return true
+	default:
+		// The visitor is from a region without a section. A consent on record isn't a consent to
+		// other vendors, so the permission must not need one.
+		return a.noSectionApplies && !needsConsent(permission)
+	}
+}
+
+// needsConsent reports whether a permission is never allowed without a consent. That includes
+// access to the device, for which a policy accepts no other basis.
+func needsConsent(permission *consent.Permission) bool {
+	isOtherBasis := func(b consent.Basis) bool { return b != consent.BasisConsent }
+	return !slices.ContainsFunc(permission.Bases, isOtherBasis)
+}
+
+// findOthers returns the vendors for which findOther finds no opt-out, and their common verdict.
+// The registry is nil for a policy without tcf.vendors. own is the verdict for the policy's own
+// registration.
+func (a *Answers) findOthers(
+	registry *tcf.Registry, permission *consent.Permission, own *verdict, now time.Time,
+) (f verdict, allowed tcf.Positions) {
+	isUnreadable := a.gppErr != nil || a.tc.err != nil || a.inGPP.err != nil
+	if permission.TCF == 0 || isUnreadable || a.findCommonObjection(permission).cause != noCause {
+		return verdict{}, tcf.Positions{}
+	}
+
+	purposes := tcf.Purposes(permission.TCF)
+	agrees := verdict{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
+
+	switch {
+	case a.tc.given:
+		// Vendors may rely on legitimate interest alone. If the person consented to nothing, the
+		// string isn't a consent to sharing data with them, so the record decides.
+		f = verdict{cause: byInterest}
+		if own.cause == agreed || a.tc.consentsToAny(purposes) {
+			f = agrees
+		}
+		f = a.tc.limit(f, now)
+		allowed = a.tc.allowedVendors(&a.vendors.tc, registry, purposes, now)
+	case registry != nil:
+		allowed = a.vendors.registeredFor(registry, purposes, now)
+	default:
+		allowed = tcf.FirstPositions(len(a.vendors.ids))
+	}
+
+	if a.inGPP.given {
+		if other := a.inGPP.limit(agrees, now); other.denies() {
+			return other, tcf.Positions{}
+		}
+		allowed = allowed.And(a.inGPP.allowedVendors(&a.vendors.inGPP, registry, purposes, now))
+	}
+	if a.hasCanada {
+		allowed = allowed.And(a.canada.AllowedVendors(a.vendors.ids, purposes&^notInCanada))
+	}
+
+	if f.denies() || a.lacksAnswer(&f, now) {
+		return f, tcf.Positions{}
+	}
+	return f, allowed
+}
+
+// lacksAnswer reports whether neither a verdict nor the Canadian section has an answer that could
+// allow another vendor.
+func (a *Answers) lacksAnswer(f *verdict, now time.Time) bool {
+	return f.signal.Kind == consent.SignalNone && f.cause != byInterest && !a.agreesInCanada(now)
+}
+
+// agreesInCanada reports whether a consent in the Canadian section is valid.
+func (a *Answers) agreesInCanada(now time.Time) bool { return a.hasCanada && a.canada.Counts(now) }
+
+func (s *tcString) consentsToAny(purposes tcf.Purposes) bool {
+	for purpose := range purposes.All {
+		if s.PurposeConsent(purpose) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *tcString) allowedVendors(
+	l *tcf.VendorList, registry *tcf.Registry, purposes tcf.Purposes, now time.Time,
+) tcf.Positions {
+	switch {
+	case purposes.Has(deviceAccess) && s.OneTreatment():
+		return tcf.Positions{}
+	case registry == nil:
+		return s.AllowedVendors(l, purposes)
+	default:
+		return s.AllowedByRegistry(l, registry, purposes, now)
+	}
+}
+
+// registeredFor returns the vendors that are registered for all of some purposes, on any basis.
+func (l *vendorList) registeredFor(
+	registry *tcf.Registry, purposes tcf.Purposes, now time.Time,
+) (registered tcf.Positions) {
+	for at, id := range l.ids {
+		if _, f := findRegistration(registry, int(id), purposes, now); !f.denies() {
+			registered.Add(at)
+		}
+	}
+	return registered
+}
+
+// findRegistration returns a vendor's registration, and a denial unless it covers some purposes.
+func findRegistration(
+	registry *tcf.Registry, id int, purposes tcf.Purposes, now time.Time,
+) (tcf.Vendor, verdict) {
+	entry, isListed := registry.Lookup(id)
+	entry.ID = id
+
+	denial := verdict{signal: consent.Signal{Kind: consent.SignalInvalid}}
+	switch missing := purposes &^ (entry.Consent | entry.Interest); {
+	case !isListed:
+		denial.cause = unlisted
+	case entry.IsDeleted(now):
+		denial.cause = deleted
+	case missing != 0:
+		denial.cause = notAllowed
+		denial.basis = tcf.Unregistered
+		denial.purpose = bits.TrailingZeros32(uint32(missing))
+	default:
+		return entry.Vendor, verdict{}
+	}
+	return entry.Vendor, denial
+}
+
+// findOther returns the verdict for a third-party vendor. Recorded consents cover only the policy's
+// own vendor, so a third party is denied unless the request's strings cover it.
+func (a *Answers) findOther(
+	registry *tcf.Registry, id int, permission *consent.Permission, now time.Time,
+) (answer verdict) {
+	switch {
+	case permission.TCF == 0:
+		return unanswered
+	case registry == nil:
+		answer = a.findStrictest(id, permission, now)
+	default:
+		answer = a.findRegistered(registry, id, permission, now)
+	}
+
+	if !a.lacksAnswer(&answer, now) {
+		return answer
+	}
+	if answer.cause == invalid {
+		answer.signal = unanswered.signal
+		return answer
+	}
+	return unanswered
+}
+
+// findRegistered returns the verdict for a vendor of a policy with tcf.vendors.
+func (a *Answers) findRegistered(
+	registry *tcf.Registry, id int, permission *consent.Permission, now time.Time,
+) verdict {
+	vendor, unregistered := findRegistration(registry, id, tcf.Purposes(permission.TCF), now)
+	answer := a.findVendor(vendor, permission, now)
+
+	// The person's own opt-out explains a denial better than the vendor's registration.
+	isOptOut := answer.signal.Kind == consent.SignalObjected || answer.rank() == rankRefusedByPerson
+	if unregistered.denies() && !isOptOut {
+		return unregistered
+	}
+	if answer.denies() {
+		return answer
+	}
+
+	entry, _ := registry.Lookup(id)
+	return a.withoutLaterGains(answer, &entry, permission)
+}
+
+// withoutLaterGains returns a denial instead of the answer if a string allows a purpose only by a
+// part of the vendor's registration that is newer than the string.
+func (a *Answers) withoutLaterGains(
+	answer verdict, entry *tcf.Registration, permission *consent.Permission,
+) verdict {
+	if !vendorlines.HasVersions(*entry) {
+		return answer
+	}
+
+	for _, s := range [...]*tcString{&a.tc, &a.inGPP} {
+		if !s.given {
+			continue
+		}
+
+		then := entry.AsOf(s.ListVersion())
+		if then == entry.Vendor {
+			continue
+		}
+		for purpose := range tcf.Purposes(permission.TCF).All {
+			isGained := s.VendorBasis(&entry.Vendor, purpose).Allows() &&
+				!s.VendorBasis(&then, purpose).Allows()
+			if isGained {
+				invalid := consent.Signal{Kind: consent.SignalInvalid}
+				return verdict{signal: invalid, cause: gainedLater, purpose: purpose}
+			}
+		}
+	}
+	return answer
+}
+
+// findStrictest returns the verdict for a vendor whose registration is unknown: the stricter
+// verdict of the two possible bases.
+func (a *Answers) findStrictest(
+	id int, permission *consent.Permission, now time.Time,
+) (answer verdict) {
+	for i, vendor := range tcf.StrictestVendor(id) {
+		f := a.findVendor(vendor, permission, now)
+		if i > 0 && f.cause == notAllowed && !answer.denies() {
+			f.cause = onlyByConsent
+		}
+
+		isStricter := f.denies() && f.rank() > answer.rank()
+		if i == 0 || isStricter {
+			answer = f
+		}
+		if answer.rank() == rankRefusedByPerson { // nothing is stricter
+			break
+		}
+	}
+	return answer
+}
+
+// findVendor is find for the registration of another vendor.
+func (a *Answers) findVendor(v tcf.Vendor, permission *consent.Permission, now time.Time) verdict {
+	r := consent.TCF{
+		Vendor: v.ID, Consent: uint32(v.Consent), Interest: uint32(v.Interest),
+		Flexible: uint32(v.Flexible),
+	}
+	return a.find(&r, permission, now)
+}

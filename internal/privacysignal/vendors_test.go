@@ -1,0 +1,260 @@
+package privacysignal
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/test/testads"
+	"github.com/consentd/consentd/internal/test/testtcf"
+	"github.com/consentd/consentd/proto/wire"
+)
+
+// canadaSections allow the vendors 755 or none, and all purposes.
+var canadaSections = []string{
+	"BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAXnACVklGAAAAA", "BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAAAYABAAAAAA",
+}
+
+// drawRequest returns a request with random strings in all places.
+func drawRequest(t *rapid.T, texts map[string]string) (r wire.Signals) {
+	texts["none"] = ""
+	kinds := append(slices.Repeat([]string{"N1", "N5"}, len(texts)), slices.Sorted(maps.Keys(texts))...)
+	r.TCString = drawString(t, texts[rapid.SampledFrom(kinds).Draw(t, "string")])
+	r.GPC = oneIn(t, 8, "GPC")
+	switch rapid.IntRange(0, 5).Draw(t, "GPP") {
+	case 0:
+		us := rapid.SampledFrom([]string{usNothing, usOptOut, "x"}).Draw(t, "US section")
+		r.GPP = "DBACMMA~" + texts[rapid.SampledFrom(kinds).Draw(t, "string in GPP")] + "~" + us
+	case 1:
+		r.GPP = "DBABDA~" + rapid.SampledFrom(canadaSections).Draw(t, "Canada") + ".YAAAAAAAAAA"
+	}
+	return r
+}
+
+const vendorPolicy = `
+tcf: {vendor: 755, consent: [1, 3, 4], interest: [2, 7, 9, 10]}
+purposes:
+  ads: {bases: [consent], tcf: [1, 3, 4]}
+  measurement: {bases: [consent], tcf: [1, 7], gpc: objection}
+  reports: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, tcf: [2, 7]}
+  sale: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, gpc: objection}
+`
+
+// failer is a *testing.T or a *rapid.T.
+type failer interface {
+	Helper()
+	Fatalf(format string, args ...any)
+}
+
+// checkVendors compares the answer to the vendors of a request with those to each of them, for
+// somebody without a record. It returns the ids of the allowed ones.
+func checkVendors(
+	t failer, r *wire.Signals, p *consent.Policy, one *consent.Permission, now time.Time,
+) (allowed []uint32) {
+	t.Helper()
+	a, at := Decode(r), consent.TimeOf(now)
+	decide := func(s consent.Signal) bool {
+		return consent.Decide(one, nil, consent.Question{Signal: s}, at).Allowed
+	}
+	asked := slices.Compact(slices.Sorted(slices.Values(r.Vendors)))
+	own := a.For(p, one, now)
+	for _, id := range asked {
+		signal := a.findOther(p.Vendors, int(id), one, now).signal
+		if int(id) == p.TCF.Vendor || a.hasOneAnswerForAll(one) {
+			signal = own
+		}
+		if decide(signal) && decide(own) {
+			allowed = append(allowed, id)
+		}
+	}
+	got := a.DecideVendors(p, one, nil, consent.Question{}, consent.Instant(at), now)
+	if diff := cmp.Diff(allowed, got.Allowed); diff != "" {
+		t.Fatalf("%s (-want +got):\n%s", one.Name, diff)
+	}
+	if got.Decision.Allowed != (len(allowed) == len(asked)) {
+		t.Fatalf("%+v, and %d of %d vendors are allowed", got.Decision, len(allowed), len(asked))
+	}
+	return allowed
+}
+
+// TestVendorsAsSingleOnes asks random requests about lists of vendors. No vendor of a list has more
+// than with any registration of its own in the policy.
+func TestVendorsAsSingleOnes(t *testing.T) {
+	const all, consentOnly = 1<<12 - 2, 1<<1 | 1<<3 | 1<<4 | 1<<5 | 1<<6
+	p, texts := newPolicy(t, vendorPolicy), vectors(t)
+	rapid.Check(t, func(t *rapid.T) {
+		r := drawRequest(t, texts)
+		r.Vendors = rapid.SliceOfN(rapid.SampledFrom([]uint32{2, 3, 32, 52, 755, 65535}), 1, 4).
+			Draw(t, "vendors")
+		one := &p.Permissions[rapid.IntRange(0, len(p.Permissions)-1).Draw(t, "permission")]
+		now := answered.AddDate(0, 0, rapid.IntRange(-2, 500).Draw(t, "today"))
+		allowed := checkVendors(t, &r, p, one, now)
+		a := Decode(&r)
+		for _, id := range allowed {
+			if int(id) == p.TCF.Vendor {
+				continue
+			}
+			interest := rapid.Uint32Range(0, all).Draw(t, "interest") &^ consentOnly
+			registered := consent.TCF{
+				Vendor: int(id), Consent: all &^ interest, Interest: interest, Flexible: all,
+			}
+			f := a.find(&registered, one, now)
+			if f.denies() {
+				t.Fatalf("%s: vendor %d is allowed, and not if registered as %+v: %+v", one.Name, id,
+					registered, f)
+			}
+		}
+	})
+}
+
+func TestBidders(t *testing.T) {
+	const byInterest = "bases: [legitimate_interest], assessment: A, notice_at_collection: true"
+	p := newPolicy(t, vendorPolicy+"  statistics: {"+byInterest+"}\n")
+	accepted, hidden, refused := testtcf.AcceptAll(answered), testtcf.AcceptAll(answered),
+		testtcf.AcceptAll(answered)
+	hidden.Vendors, hidden.Disclosed = []int{12, 32}, []int{12, 32}
+	refused.Vendors = []int{12, 32}
+	const doNotSell, maySell = testtcf.DoNotSell, testtcf.MaySell
+	none := []int32{-1}
+
+	for _, tt := range []struct {
+		name, permission string
+		r                wire.Signals
+		want             consent.Reason // both bidders are allowed if it allows, and else none
+	}{
+		{"all agreed", "ads", wire.Signals{TCString: accepted.String()}, consent.ReasonConsent},
+		{"the own vendor wasn't shown", "ads", wire.Signals{TCString: hidden.String()},
+			consent.ReasonSignalInvalid},
+		{"the own vendor is refused", "ads", wire.Signals{TCString: refused.String()},
+			consent.ReasonSignalRefused},
+		{"the own vendor's interest is refused", "reports", wire.Signals{GPP: refused.InGPP()},
+			consent.ReasonSignalRefused},
+
+		{"the US", "sale", wire.Signals{GPP: maySell}, consent.ReasonLegitimateInterest},
+		{"do not sell", "sale", wire.Signals{GPP: doNotSell}, consent.ReasonSignalObjected},
+		{"do not sell, without gpc in the policy", "statistics", wire.Signals{GPP: doNotSell},
+			consent.ReasonSignalObjected},
+		{"the US and GPC", "sale", wire.Signals{GPP: maySell, GPC: true},
+			consent.ReasonSignalObjected},
+		{"no section applies", "sale", wire.Signals{GPP: "DBAA", GPPSID: none},
+			consent.ReasonLegitimateInterest},
+		{"no section applies, without a string", "sale", wire.Signals{GPPSID: none},
+			consent.ReasonLegitimateInterest},
+		{"no section applies, but GPC", "sale", wire.Signals{GPPSID: none, GPC: true},
+			consent.ReasonSignalObjected},
+		{"no section applies, and tcf", "reports", wire.Signals{GPPSID: none},
+			consent.ReasonSignalInvalid},
+		{"no section applies, but a TC string", "sale",
+			wire.Signals{GPPSID: none, TCString: accepted.String()}, consent.ReasonSignalInvalid},
+		{"the dialog doesn't know yet", "sale", wire.Signals{GPP: "DBAA", GPPSID: []int32{0}},
+			consent.ReasonSignalInvalid},
+		{"the US and a TC string", "sale", wire.Signals{GPP: maySell, TCString: accepted.String()},
+			consent.ReasonSignalInvalid},
+		{"the US and tcf", "reports", wire.Signals{GPP: maySell}, consent.ReasonSignalInvalid},
+		{"no signal", "sale", wire.Signals{}, consent.ReasonSignalInvalid},
+	} {
+		tt.r.Vendors = []uint32{12, 32}
+		var want []uint32
+		if tt.want.Allows() {
+			want = tt.r.Vendors
+		}
+
+		a := Decode(&tt.r)
+		got := a.DecideVendors(p, p.Permission(tt.permission), nil, consent.Question{},
+			consent.Instant(consent.TimeOf(june2026)), june2026)
+		if got.Reason != tt.want || !slices.Equal(got.Allowed, want) {
+			t.Errorf("%s: %v for %v, want %v for %v", tt.name, got.Reason, got.Allowed, tt.want, want)
+		}
+	}
+}
+
+// TestNoSectionAndConsent: with gpp_sid -1, a consent on record is no consent to bidders.
+func TestNoSectionAndConsent(t *testing.T) {
+	for settings, want := range map[string]bool{
+		"bases: [consent]": false, "bases: [consent, contract], necessary_for_contract: true": true,
+		"bases: [consent], terminal_equipment: true": false,
+	} {
+		p := newPolicy(t, "purposes: {ads: {"+settings+"}}")
+		a := Decode(&wire.Signals{GPPSID: []int32{-1}, Vendors: []uint32{12}})
+		if got := a.hasOneAnswerForAll(p.Permission("ads")); got != want {
+			t.Errorf("%s: the bidders get the permission's answer: %t", settings, got)
+		}
+	}
+}
+
+func TestBiddersOfPublisher(t *testing.T) {
+	p := newPolicy(t, "tcf: {publisher: true}\npurposes: {ads: {bases: [consent], tcf: [1, 3]}}")
+	for name, tt := range map[string]struct {
+		ownPurposes []int
+		allowed     int
+	}{
+		"agreed": {[]int{1, 3}, 2}, "refused": {[]int{1}, 0}, "not asked": {nil, 2},
+	} {
+		choice := testtcf.AcceptAll(answered)
+		choice.PublisherPurposes = tt.ownPurposes
+
+		a := Decode(&wire.Signals{TCString: choice.String(), Vendors: []uint32{12, 32}})
+		got := a.DecideVendors(p, p.Permission("ads"), nil, consent.Question{},
+			consent.Instant(consent.TimeOf(june2026)), june2026)
+		if len(got.Allowed) != tt.allowed {
+			t.Errorf("%s: %v are allowed, want %d", name, got.Allowed, tt.allowed)
+		}
+	}
+}
+
+// TestOldStringOfCanada: a "yes" of 2020 counts for 13 months.
+func TestOldStringOfCanada(t *testing.T) {
+	const agreed = "DBABDA~BOsdsoAOsdsoAEsABBENCWCAAGAAAAAAAAAYABAAEAA"
+	p := newPolicy(t, vendorPolicy)
+	a := Decode(&wire.Signals{GPP: agreed, Vendors: []uint32{12}})
+	for year, want := range map[int]int{2019: 0, 2020: 1, 2021: 0} {
+		now := time.Date(year, time.June, 1, 0, 0, 0, 0, time.UTC)
+		_, allowed := a.findOthers(nil, p.Permission("ads"), new(verdict), now)
+		if allowed.Len() != want {
+			t.Errorf("in %d, %d vendors are allowed, want %d", year, allowed.Len(), want)
+		}
+	}
+}
+
+// BenchmarkAdRequest measures decoding the signals of an ad request, and deciding its permissions,
+// without and with the registrations of 1,500 vendors. In the updated list, every eighth vendor has
+// gained a purpose since the strings were given.
+func BenchmarkAdRequest(b *testing.B) {
+	const entry = "{consent: [1, 2, 3, 4, 7, 9, 10]"
+	updated := strings.ReplaceAll(testads.PolicyWithVendors(0), entry, entry+", since: {9: 900}")
+
+	for _, shape := range testads.Shapes {
+		benchmarkAdRequest(b, shape.Name, testads.Policy, shape)
+		benchmarkAdRequest(b, shape.Name+"-registered", testads.PolicyWithVendors(0), shape)
+		benchmarkAdRequest(b, shape.Name+"-updated", updated, shape)
+	}
+}
+
+func benchmarkAdRequest(b *testing.B, name, policy string, shape testads.Shape) {
+	b.Helper()
+	p := newPolicy(b, policy)
+	now := time.Now()
+	times := consent.Instant(consent.TimeOf(now))
+	requests := shape.Requests(1024)
+
+	b.Run(name, func(b *testing.B) {
+		b.ReportAllocs()
+		for i := 0; b.Loop(); i++ {
+			r := &requests[i%len(requests)]
+			var a Answers
+			a.Decode(&wire.Signals{TCString: r.TCString, Vendors: r.Vendors})
+			for j := range p.Permissions {
+				d := a.DecideVendors(p, &p.Permissions[j], nil, consent.Question{}, times, now)
+				if len(d.Allowed) == 0 {
+					b.Fatal(d.Decision)
+				}
+			}
+		}
+	})
+}

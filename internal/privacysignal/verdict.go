@@ -1,0 +1,323 @@
+package privacysignal
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/tcf"
+)
+
+// verdict is a signal with its cause.
+type verdict struct {
+	signal  consent.Signal
+	cause   cause
+	basis   tcf.Basis   // for notAllowed
+	purpose int         // for notAllowed and gainedLater
+	section tcf.Section // for optedOut
+	err     error       // for unreadable, invalid and optedOut
+}
+
+type cause uint8
+
+const (
+	noCause        cause = iota
+	agreed               // consent was given for at least one purpose
+	byInterest           // there is neither a consent nor an objection
+	notAllowed           // a purpose isn't allowed
+	notAsked             // the CMP didn't ask for purpose 1
+	noPublisher          // the string has no answers for the publisher itself
+	emptyPublisher       // the publisher's segment was never filled
+	unreadable           // the string can't be read
+	invalid              // the string parses, but its consent isn't valid
+	privacyControl       // Global Privacy Control
+	optedOut             // a section of the GPP string for Canada or the US
+	notAnswered          // the request has no choice for the vendor
+	onlyByConsent        // consent is required, but the vendor may rely on legitimate interest
+	unlisted             // tcf.vendors doesn't have the vendor
+	deleted              // the vendor is deleted from the Global Vendor List
+	gainedLater          // the vendor's registration for a purpose is newer than the string
+)
+
+// isPersonal reports whether the verdict is the person's choice, rather than a publisher
+// restriction or a purpose that the CMP didn't ask for.
+func (f *verdict) isPersonal() bool { return isPersonal(f.cause, f.basis) }
+
+func isPersonal(c cause, basis tcf.Basis) bool { return c != notAsked && basis != tcf.Restricted }
+
+// denies reports whether the verdict of a TC string is an opt-out.
+func (f *verdict) denies() bool { return f.rank() >= rankInvalid }
+
+// The ranks of the verdicts of TC strings. The highest one decides.
+const (
+	rankNone = iota
+	rankGiven
+	rankInvalid
+	rankRefused
+	rankRefusedByPerson
+)
+
+func (f *verdict) rank() int { return rankOfSignal(f.signal.Kind, f.isPersonal()) }
+
+func rankOfSignal(kind consent.SignalKind, isPersonal bool) int {
+	switch {
+	case kind == consent.SignalNone:
+		return rankNone
+	case kind == consent.SignalGiven:
+		return rankGiven
+	case kind != consent.SignalRefused:
+		return rankInvalid
+	case !isPersonal:
+		return rankRefused
+	default:
+		return rankRefusedByPerson
+	}
+}
+
+// find returns what the TC string says about a permission.
+func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time.Time) verdict {
+	switch {
+	case !s.given, permission.TCF == 0 && !permission.NeedsDeviceConsent():
+		return verdict{}
+	case s.err != nil:
+		return verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: unreadable,
+			err: s.err}
+	case permission.TCF == 0:
+		return s.readDeviceRefusal(r)
+	case r.Publisher && !slices.Contains(permission.Bases, consent.BasisLegitimateInterest):
+		strict := *r // a publisher has no registration, so the permission's bases count
+		strict.Consent = permission.TCF
+		return s.read(&strict, permission.TCF, now)
+	default:
+		return s.read(r, permission.TCF, now)
+	}
+}
+
+// deviceAccess is the framework's purpose of storing and reading information on a device.
+const deviceAccess = 1
+
+// readDeviceRefusal returns the person's refusal of access to the device, or no verdict. It is for
+// permissions without tcf. The policy doesn't say which purposes they need, so no string allows
+// them.
+func (s *tcString) readDeviceRefusal(r *consent.TCF) verdict {
+	refusal := verdict{signal: consent.Signal{Kind: consent.SignalRefused}, cause: notAllowed,
+		purpose: deviceAccess, basis: tcf.Refused}
+	vendor := tcf.Vendor{ID: r.Vendor, Consent: tcf.PurposesOf(deviceAccess)}
+
+	switch {
+	case s.OneTreatment(): // the dialog didn't ask
+		return verdict{}
+	case r.Publisher && s.HasPublisher() && !s.isPublisherDefault(r, deviceAccess):
+		if s.PublisherConsent(deviceAccess) {
+			return verdict{}
+		}
+		return refusal
+	case !s.PurposeConsent(deviceAccess):
+		return refusal
+	case r.Vendor != 0 && s.VendorBasis(&vendor, deviceAccess) == tcf.VendorRefused:
+		refusal.basis = tcf.VendorRefused
+		return refusal
+	default:
+		return verdict{}
+	}
+}
+
+// read evaluates a parsed TC string for a set of purposes. The person's refusal of a purpose takes
+// precedence over all other problems.
+func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) verdict {
+	// A verdict is large, so build one only for the deciding purpose.
+	var deciding purposeAnswer
+	for purpose := range tcf.Purposes(purposes).All {
+		if one := s.readPurpose(r, purpose); one.rank() > deciding.rank() {
+			deciding = one
+		}
+	}
+
+	answer := verdict{
+		signal: consent.Signal{Kind: deciding.kind}, cause: cmp.Or(deciding.cause, byInterest),
+		purpose: deciding.purpose, basis: deciding.basis,
+	}
+	if answer.denies() {
+		return answer
+	}
+	return s.limit(answer, now)
+}
+
+// purposeAnswer is what a TC string says about one purpose, with the fields of a verdict. The zero
+// value stands for a legitimate interest without an objection.
+type purposeAnswer struct {
+	kind    consent.SignalKind
+	cause   cause
+	basis   tcf.Basis
+	purpose int
+}
+
+func (a purposeAnswer) rank() int { return rankOfSignal(a.kind, isPersonal(a.cause, a.basis)) }
+
+// readPurpose returns what the TC string says about one purpose, whatever its age.
+func (s *tcString) readPurpose(r *consent.TCF, purpose int) purposeAnswer {
+	if purpose == deviceAccess && s.OneTreatment() {
+		return purposeAnswer{kind: consent.SignalRefused, cause: notAsked}
+	}
+	if r.Publisher && !s.HasPublisher() {
+		return purposeAnswer{kind: consent.SignalInvalid, cause: noPublisher}
+	}
+	if r.Publisher && s.isPublisherDefault(r, purpose) {
+		return purposeAnswer{kind: consent.SignalInvalid, cause: emptyPublisher}
+	}
+
+	switch basis := s.basisFor(r, purpose); basis {
+	case tcf.ByConsent:
+		return purposeAnswer{kind: consent.SignalGiven, cause: agreed}
+	case tcf.ByInterest:
+		return purposeAnswer{}
+	case tcf.Undisclosed, tcf.Unregistered:
+		return purposeAnswer{consent.SignalInvalid, notAllowed, basis, purpose}
+	default:
+		return purposeAnswer{consent.SignalRefused, notAllowed, basis, purpose}
+	}
+}
+
+// isPublisherDefault reports whether the publisher segment is a CMP default rather than a choice.
+// An unconfigured CMP often sends all zeros, even after "accept all". If the core segment also
+// refuses the purpose, the zeros are a refusal.
+func (s *tcString) isPublisherDefault(r *consent.TCF, purpose int) bool {
+	if !s.isPublisherEmpty() {
+		return false
+	}
+
+	// Many CMPs leave legitimate interests on after "reject all", so an interest is accepted only
+	// if the string also has a consent.
+	mayRestOnInterest := !tcf.Purposes(r.Consent).Has(purpose)
+	acceptsInterest := mayRestOnInterest && s.PurposeInterest(purpose) &&
+		s.consentsToAny(anyPurpose)
+	return s.PurposeConsent(purpose) || acceptsInterest
+}
+
+const anyPurpose = ^tcf.Purposes(0)
+
+// isPublisherEmpty reports whether the publisher's segment has only zeros.
+func (s *tcString) isPublisherEmpty() bool {
+	for purpose := range anyPurpose.All {
+		if s.PublisherConsent(purpose) || s.PublisherInterest(purpose) {
+			return false
+		}
+	}
+	return s.CustomPurposes() == 0
+}
+
+// basisFor returns the basis on which the publisher or vendor may pursue a purpose, or why not.
+func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
+	isByConsent := tcf.Purposes(r.Consent).Has(purpose)
+	if r.Publisher {
+		// A legitimate interest doesn't replace the consent that the policy demands.
+		basis := s.PublisherBasis(purpose)
+		if basis == tcf.ByInterest && isByConsent {
+			return tcf.Refused
+		}
+		return basis
+	}
+
+	vendor := tcf.Vendor{
+		ID: r.Vendor, Consent: tcf.Purposes(r.Consent), Interest: tcf.Purposes(r.Interest),
+		Flexible: tcf.Purposes(r.Flexible),
+	}
+	basis := s.VendorBasis(&vendor, purpose)
+
+	// A refusal of the purpose applies whether or not the vendor was shown.
+	if basis == tcf.Undisclosed && isByConsent && !s.PurposeConsent(purpose) {
+		return tcf.Refused
+	}
+	return basis
+}
+
+// limit applies the age and the validity of the TC string to an answer without an opt-out.
+func (s *tcString) limit(answer verdict, now time.Time) verdict {
+	dates := s.datesAt(now)
+	updated, err := dates.updated, dates.invalid
+	switch {
+	case errors.Is(err, tcf.ErrTooOld):
+		return verdict{cause: invalid, err: err}
+	case err != nil:
+		answer = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: invalid,
+			err: err}
+		if errors.Is(err, tcf.ErrFuture) {
+			answer.signal.Until = consent.TimeOf(updated.Add(-tcf.MaxLead))
+		}
+	case answer.signal.Kind == consent.SignalGiven && updated.After(now):
+		// The clock that made the string was ahead. The answer may be older than it says, and must
+		// not override an opt-out that came after it.
+		answer.signal.At = consent.TimeOf(updated.Add(-tcf.MaxLead))
+		answer.signal.Until = consent.TimeOf(updated)
+	case answer.signal.Kind == consent.SignalGiven:
+		answer.signal.At = consent.TimeOf(updated)
+		answer.signal.Until = consent.TimeOf(dates.expiry)
+	}
+	return answer
+}
+
+// describe explains the cause, or returns "" if there is no signal.
+func (f *verdict) describe(r *consent.TCF) string {
+	switch f.cause {
+	case agreed:
+		return "the consent string grants consent"
+	case byInterest:
+		return "the consent string has no objection, but no consent either"
+	case notAllowed:
+		return f.whyNotAllowed(r.Vendor)
+	case notAsked:
+		return "the CMP didn't ask for purpose 1 (device access)"
+	case noPublisher:
+		return "the consent string has no publisher segment"
+	case emptyPublisher:
+		return "the consent string's publisher segment has only zeros: configure the CMP to " +
+			"fill the Publisher TC segment"
+	case unreadable, invalid:
+		return strings.TrimPrefix(f.err.Error(), "tcf: ")
+	case privacyControl:
+		return "the browser sent Global Privacy Control"
+	case optedOut:
+		if f.err != nil {
+			return fmt.Sprintf("section %d of the GPP string: %s", f.section,
+				strings.TrimPrefix(f.err.Error(), "tcf: "))
+		}
+		return fmt.Sprintf("section %d of the GPP string has an opt-out", f.section)
+	case notAnswered:
+		return fmt.Sprintf("no applicable consent string covers vendor %d",
+			r.Vendor)
+	case onlyByConsent:
+		return fmt.Sprintf("vendor %d may only use purpose %d with consent, but may be "+
+			"registered for it with legitimate interest", r.Vendor, f.purpose)
+	case unlisted:
+		return fmt.Sprintf("vendor %d isn't listed under tcf.vendors in the policy", r.Vendor)
+	case gainedLater:
+		return fmt.Sprintf("vendor %d registered purpose %d, or its basis, after the version of "+
+			"the Global Vendor List that the string names", r.Vendor, f.purpose)
+	case deleted:
+		return fmt.Sprintf("vendor %d is deleted from the Global Vendor List", r.Vendor)
+	default:
+		return ""
+	}
+}
+
+// whyNotAllowed describes why a TC string doesn't allow the verdict's purpose.
+func (f *verdict) whyNotAllowed(vendor int) string {
+	switch f.basis {
+	case tcf.VendorRefused:
+		return fmt.Sprintf("the person agreed to purpose %d, but not to vendor %d", f.purpose,
+			vendor)
+	case tcf.Restricted:
+		return fmt.Sprintf("the publisher doesn't allow vendor %d to use purpose %d",
+			vendor, f.purpose)
+	case tcf.Undisclosed:
+		return fmt.Sprintf("vendor %d wasn't shown to the person", vendor)
+	case tcf.Unregistered:
+		return fmt.Sprintf("vendor %d isn't registered for purpose %d", vendor, f.purpose)
+	default:
+		return fmt.Sprintf("the person refused purpose %d, or wasn't asked", f.purpose)
+	}
+}

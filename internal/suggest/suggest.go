@@ -1,0 +1,53 @@
+// Package suggest provides "did you mean" suggestions.
+package suggest
+
+// maxBytes is the maximum length of a permission name. It bounds the quadratic cost of a
+// comparison.
+const maxBytes = 129
+
+// Nearest returns the name that a misspelled one most likely stands for, or "" if none is similar.
+// The edit distance may be a third of the misspelled name's length, rounded up, and at most three.
+func Nearest(name string, names []string) string {
+	if len(name) > maxBytes {
+		return ""
+	}
+
+	maxDistance := min((len(name)+2)/3, 3)
+	least := maxDistance + 1
+	nearest := ""
+	for _, other := range names {
+		if d := distance(name, other); d < least {
+			nearest, least = other, d
+		}
+	}
+	return nearest
+}
+
+// Hint returns " (did you mean NAME?)" with the result of Nearest, or "" if there is none.
+func Hint(name string, names []string) string {
+	if nearest := Nearest(name, names); nearest != "" {
+		return " (did you mean " + nearest + "?)"
+	}
+	return ""
+}
+
+// distance returns the Levenshtein distance between two names, in bytes.
+func distance(from, to string) int {
+	row := make([]int, len(to)+1)
+	for i := range row {
+		row[i] = i
+	}
+	for i := range len(from) {
+		diagonal := row[0]
+		row[0] = i + 1
+		for j := range len(to) {
+			replaced := diagonal
+			if from[i] != to[j] {
+				replaced++
+			}
+			diagonal = row[j+1]
+			row[j+1] = min(replaced, row[j]+1, row[j+1]+1)
+		}
+	}
+	return row[len(to)]
+}
