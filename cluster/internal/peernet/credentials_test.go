@@ -160,7 +160,7 @@ func writeCAs(t *testing.T, files *TLSFiles, cas ...*testCA) {
 // TestWarnsOfExpiry lets a certificate approach its end, expire, and be replaced.
 func TestWarnsOfExpiry(t *testing.T) {
 	ca := newCA(t, validFor(24*time.Hour))
-	// valid for 100 minutes in total, so that the warning starts in the last 33
+	// valid for 100 minutes in total, so that the warning starts in the last 25
 	p := newMuxPair(t, ca, 40*time.Minute, 50*time.Minute)
 	count := func(level string) int { return len(p.bookA.Lines(level)) }
 	wantLogged := func(when string, warnings, complaints int) {
@@ -172,10 +172,11 @@ func TestWarnsOfExpiry(t *testing.T) {
 				complaints)
 		}
 	}
+	p.clock.advance(10 * time.Minute) // just after cert-manager would renew it
 	wantLogged("before it is due", 0, 0)
 	p.clock.advance(10 * time.Minute)
 	wantLogged("due", 1, 0)
-	p.clock.advance(31 * time.Minute)
+	p.clock.advance(21 * time.Minute)
 	wantLogged("expired", 1, 1)
 	ca.issueInto(t, p.filesA, "a", validFor(23*time.Hour))
 	wantLogged("exchanged", 1, 1)

@@ -123,7 +123,7 @@ func callsWhileStarting() []startingCall {
 			&consentv1.PutPolicyRequest{Document: policy, ValidateOnly: true},
 		}},
 		{policies + "PutPolicy",
-			invalidArgument + "document: 0 bytes: send a policy of 1 to 1048576 bytes",
+			invalidArgument + "document: got 0 bytes: send a policy of 1 to 1048576 bytes",
 			[]proto.Message{&consentv1.PutPolicyRequest{}}},
 		{policies + "GetPolicy", notReady, []proto.Message{&consentv1.GetPolicyRequest{}}},
 		{policies + "GetPolicy",
