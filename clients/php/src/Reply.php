@@ -158,7 +158,7 @@ final class Reply
         try {
             return self::read($text, fn () => self::status(self::parse($text)));
         } catch (ConsentdError) {
-            return new ConsentdError("HTTP status $status from another server: check the URL");
+            return new ConsentdError("HTTP status $status from another server: check the URL and its scheme");
         }
     }
 
