@@ -15,7 +15,7 @@ jobs:
       options: --init --privileged # the test of a full disk mounts a file system
     timeout-minutes: 120
     env:
-      SEED: ${{ github.run_id }} # repeat a failure with: make test SLOWTESTS= SEED=…
+      SEED: ${{ github.run_id }} # repeat a failure with: make test PKGS=./... SLOWTESTS= SEED=…
     steps:
       - uses: actions/checkout@v5
         with:
@@ -23,5 +23,5 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./store
-      - run: env -u CI make test SEED="$SEED" SLOWTESTS= # without CI, tests skip the programs that aren't installed
+      - run: env -u CI make test SEED="$SEED" PKGS=./... SLOWTESTS= # without CI, tests skip the programs that aren't installed
       - run: make chaos CHAOSSEED="$SEED"

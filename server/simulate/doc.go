@@ -35,7 +35,7 @@
 //
 // # How to run it
 //
-//	go test ./server/simulate -short         # a few people for 400 days, as make test does
+//	go test ./server/simulate -short         # a few people for 400 days
 //	go test ./server/simulate                # three years, as .ci/run does
 //	go test ./server/simulate -people 200 -days 2000 -run TestShop/stamped
 //	go test ./server/simulate -v -person 7   # one person, with a trace of all calls

@@ -25,7 +25,7 @@
 //
 // # How to run it
 //
-//	go test ./store/enumerate -short           # one step shorter, as make test does
+//	go test ./store/enumerate -short           # one step shorter
 //	go test ./store/enumerate                  # the full length, as .ci/run does
 //	make enumerate DEEPER=1 TOPICS='^links$'   # a step more takes some 20 times as long
 //	go test ./store/enumerate -v -patterns     # all shortest patterns, one a line
