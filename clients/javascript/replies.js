@@ -74,7 +74,7 @@ function errorOf({ status, text }) {
   try {
     return statusError(parse(text));
   } catch {
-    return new ConsentdError(`HTTP status ${status} from another server: check the URL and its scheme`);
+    return new ConsentdError(`HTTP status ${status} from another server: check the URL and scheme`);
   }
 }
 

@@ -158,7 +158,8 @@ final class Reply
         try {
             return self::read($text, fn () => self::status(self::parse($text)));
         } catch (ConsentdError) {
-            return new ConsentdError("HTTP status $status from another server: check the URL and its scheme");
+            return new ConsentdError(
+                "HTTP status $status from another server: check the URL and scheme");
         }
     }
 

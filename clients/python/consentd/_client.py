@@ -358,7 +358,7 @@ class Client:
             elif reply.failure:
                 reason = str(reply.failure) or type(reply.failure).__name__
                 if isinstance(reply.failure, ConnectionResetError):
-                    reason += ": the server is restarting or requires https, or this is the gRPC port"
+                    reason += ": the server is restarting or needs https, or this is the gRPC port"
                 error = ConsentdError(f"no reply from {self._servers[number].url}: {reason}")
             else:
                 error = read_error(reply.status, reply.body)

@@ -104,7 +104,7 @@ def read_error(status: int, text: bytes) -> ConsentdError:
     try:
         return _status(parse(text))
     except (AttributeError, KeyError, TypeError, ValueError):
-        return ConsentdError(f"HTTP status {status} from another server: check the URL and its scheme")
+        return ConsentdError(f"HTTP status {status} from another server: check the URL and scheme")
 
 
 def _status(status: Any) -> ConsentdError:
