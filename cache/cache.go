@@ -1,6 +1,6 @@
 // Package cache implements the bounded-staleness record cache of sidecars and in-process clients. A
-// publisher feeds it a stream of changes, and the cache fetches missing records. It returns a
-// record only if that is exact at the revision that the publisher has reached.
+// publisher feeds it a stream of changes, and the cache fetches missing records. A record is
+// returned only if it is up to date ("exact") at the latest published revision.
 //
 // This package is frozen: its released names keep working, but it gets no additions. New programs
 // should use package client.
@@ -34,8 +34,8 @@ type Options struct {
 const (
 	// DefaultBytes is the default of Options.MaxBytes.
 	DefaultBytes = 256 << 20
-	// MinBytes is the lower limit of Options.MaxBytes: 8 MiB for the invalidation table, and as
-	// much for records.
+	// MinBytes is the lower limit of Options.MaxBytes: 8 MiB for the invalidation table, and 8 MiB
+	// for records.
 	MinBytes = 16 << 20
 	// MostBytes is the upper limit of Options.MaxBytes.
 	MostBytes = 1 << 40
@@ -44,12 +44,12 @@ const (
 // FillRequest identifies the record that Options.Fill returns.
 type FillRequest struct {
 	Tenant, Subject string           // Subject is the normalized id
-	AtLeast         consent.Revision // the minimum position, and the epoch
+	AtLeast         consent.Revision // the oldest acceptable revision
 }
 
 // FillResult is a subject's record.
 type FillResult struct {
-	Revision consent.Revision // the record is exact at this revision
+	Revision consent.Revision // the record is current as of this revision
 	Bucket   uint32           // the subject's bucket, below consent.Buckets
 	Record   consent.Record   // a valid record, or nil for an unknown subject; the cache copies it
 }
@@ -58,11 +58,11 @@ type FillResult struct {
 //
 // # Why not set and delete
 //
-// The obvious cache sets each record that it read, and deletes or sets each record that changed. It
-// loses a common race: a reader misses and reads the old record; the change arrives and deletes
-// nothing; the reader sets the old record, which then stays. Ristretto adds races of its own: of
-// two Sets of a new key the first wins, a Set may be dropped, and a deleted key may reappear while
-// a Set is queued. So correctness here never depends on the contents of ristretto or their order.
+// A naive cache stores each record that it reads, and deletes or updates it when it changes. That
+// has a race: a reader misses and fetches the old record, the change arrives and finds nothing to
+// delete, and the reader then caches the stale record indefinitely. Ristretto adds more races: the
+// first of two Sets of a new key wins, a Set may be dropped, and a deleted key may reappear while a
+// Set is queued. So correctness never depends on ristretto's contents or order of operations.
 //
 // # Design
 //
@@ -93,10 +93,10 @@ type FillResult struct {
 // which is above R, so by 4 the entry isn't valid: a contradiction. So the record at p is the
 // record at R.
 //
-// A fill may come from a replica that is ahead, with R above p. The reader then waits for the
-// stream to reach R, and validates again. A fill from a replica that is behind, or a fill that a
-// change overtook, isn't valid by 4 and is retried. A fill of another epoch is discarded. These
-// cases cost only time, and the staleness bound limits that.
+// A fill may come from a replica that is ahead (R > p). The reader then waits for the stream to
+// reach R, and validates again. If the replica is behind, or the record changes during the fill,
+// the entry fails invariant 4 and the fill is retried. A fill from another epoch is discarded.
+// These cases only add latency, up to the staleness bound.
 //
 // The caller must check freshness, by loading the View first and reading the clock last.
 type Cache struct {
@@ -148,7 +148,7 @@ func newCache(o Options, buckets int) (*Cache, error) {
 		o.Now = time.Now
 	}
 
-	// Ristretto gets the memory that the invalidation table and the L1 table leave.
+	// Ristretto's memory budget is MaxBytes minus the sizes of the invalidation and L1 tables.
 	l1 := newL1Table(o.MaxBytes)
 	store, err := newEvictingStore(o.MaxBytes - bucketBytes*int64(buckets) - l1.bytes())
 	if err != nil {
@@ -212,8 +212,8 @@ func (c *Cache) put(k key, e entry) {
 	}
 }
 
-// waitForRoom waits until ristretto has emptied its queue, if that is full. A goroutine that adds
-// many records in a row outruns ristretto, which would lose the rest.
+// waitForRoom blocks until ristretto's write queue has drained, if the queue is full. Without this
+// backpressure, a bulk insert would overflow the queue and its records would be dropped.
 func (c *Cache) waitForRoom() {
 	if c.store.queued.Load() < maxQueued {
 		return
@@ -251,7 +251,8 @@ func (c *Cache) Stats() Stats {
 	stats.Bytes = fixedBytes + c.store.bytes.Load() + entryOverhead*stats.Entries
 
 	for i := range c.refs.stripes {
-		// A miss is counted after its lookup, so in this order the difference is never negative.
+		// Load missed before lookups. They are incremented in the opposite order, so the
+		// subtraction can't underflow.
 		missed := c.refs.stripes[i].missed.Load()
 		stats.Hits += c.refs.stripes[i].lookups.Load() - missed
 	}

@@ -39,7 +39,8 @@ const (
 
 // newEntry returns an entry for a fill result. The record has at most maxRecord words.
 func newEntry(k key, filled FillResult) entry {
-	// Grow rounds the capacity up to the size of the allocation, so spare shows the real memory.
+	// slices.Grow rounds the capacity up to the allocator's size class. Store the unused capacity,
+	// so that memory accounting includes it.
 	words := slices.Grow([]uint64(nil), entryHeader+len(filled.Record))[:entryHeader]
 	words = append(words, filled.Record...)
 	spare := min(cap(words)-len(words), maxSpare)
@@ -71,7 +72,7 @@ func (e entry) matches(k key, epoch uint64) bool {
 // second returns the entry's second word, which has its position and bucket.
 func (e entry) second() uint64 { return unsafe.Slice(e.first, entryHeader)[1] }
 
-// position returns the index of the log at which the entry's record is exact.
+// position returns the log index as of which the entry's record is current.
 func (e entry) position() uint64 { return e.second() >> bucketBits }
 
 func (e entry) bucket() uint32 {
@@ -120,6 +121,6 @@ func (h hasher) key(tenant uint32, subject string) key {
 // same time.
 func (k key) hash() uint64 { return k.first&^0xff | spread(k.second>>48) }
 
-// spread maps 16 uniform bits to a byte, along a parabola. The greatest byte is about twice as
-// likely as the smallest.
+// spread maps a uniform 16-bit value to a byte with a skewed distribution, in which 255 is about
+// twice as likely as 0.
 func spread(u uint64) uint64 { return (u + u*(1<<16-u)*11>>21) >> 8 }

@@ -11,7 +11,7 @@ import (
 type evictingStore struct {
 	*ristretto.Cache[uint64, entry]
 	doorkeeper doorkeeper
-	fixedBytes int64 // bytes that don't depend on the entries
+	fixedBytes int64 // memory overhead, independent of the number of entries
 
 	queued   atomic.Int64 // entries in ristretto's queue
 	entries  atomic.Int64
@@ -39,7 +39,8 @@ const (
 	// maxQueued limits the entries in ristretto's queue, because their memory isn't accounted for.
 	// Ristretto's own limit is 32,768.
 	maxQueued = 1024
-	// minEntryBytes is left for entries if the tables alone exceed a lowered limit.
+	// minEntryBytes is the minimum memory budget for entries after a resize, even if the fixed-size
+	// tables already exceed the new limit.
 	minEntryBytes = 4 << 20
 	// bufferItems is the value that ristretto recommends.
 	bufferItems = 64
@@ -102,7 +103,8 @@ func floorPowerOfTwo(n int64) int64 { return 1 << (bits.Len64(uint64(n)) - 1) }
 
 // put offers an entry to ristretto, which may reject it.
 func (s *evictingStore) put(hash uint64, e entry) {
-	// Once the store is full, a new subject has to pass the doorkeeper.
+	// Once the store is full, admit an uncached subject only if the doorkeeper has seen it
+	// recently.
 	if isFull := s.evicted.Load() > 0; isFull {
 		_, held := s.GetTTL(hash) // unlike Get, it doesn't count as an access
 		if !held && !s.doorkeeper.seen(hash) {
@@ -118,13 +120,13 @@ func (s *evictingStore) put(hash uint64, e entry) {
 	}
 }
 
-// doorkeeper admits a key when it is seen for the second time within a short period, like the
-// doorkeeper of the TinyLFU paper. Without it, ristretto evicts one rare entry for another all the
-// time on a skewed stream: it admits a key that isn't rarer than one of five sampled entries, and
-// most keys are equally rare.
+// doorkeeper admits a key when it is seen for the second time within a short period, as in the
+// TinyLFU paper. Ristretto alone admits any key that is at least as frequent as one of five sampled
+// entries. In a skewed workload most keys are equally rare, so they would constantly evict each
+// other.
 type doorkeeper []atomic.Uint32
 
-// seen reports whether the hash was the last hash in its slot, and stores it there.
+// seen records hash in its slot, and reports whether the slot already contained it.
 func (d doorkeeper) seen(hash uint64) bool {
 	// The lowest byte of a hash isn't uniform, so it is skipped: see key.hash.
 	slot := (hash >> 8) & uint64(len(d)-1)

@@ -26,8 +26,8 @@ type slot struct {
 }
 
 const (
-	// At 65,536 slots the table still fits the CPU's cache. It takes a fortieth of the memory
-	// at most.
+	// maxL1Slots keeps the table small enough to fit in the CPU cache. The table uses at most 2.5%
+	// of Options.MaxBytes.
 	maxL1Slots     = 1 << 16
 	bytesPerL1Slot = 4 << 10 // one slot per this many bytes of Options.MaxBytes
 
@@ -45,15 +45,15 @@ func newL1Table(maxBytes int64) l1Table {
 
 func (t *l1Table) bytes() int64 { return l1SlotBytes * int64(len(t.slots)) }
 
-// bypasses reports whether the n-th lookup skips the table. Five bits are zero one time in 32.
+// bypasses reports whether the n-th lookup skips the L1 table. One lookup in 32 does.
 func (t *l1Table) bypasses(n uint64) bool { return !t.eager && scatter(n)>>59 == 0 }
 
-// promotes reports whether the n-th lookup adds the entry that it found in ristretto.
+// promotes reports whether the n-th lookup should copy e from ristretto to the L1 table.
 func (t *l1Table) promotes(n uint64, k key, e entry) bool {
 	if t.eager {
 		return true
 	}
-	mayEvict := scatter(n)>>58 == 0 // six bits are zero one time in 64
+	mayEvict := scatter(n)>>58 == 0 // true for one lookup in 64
 	return (mayEvict || t.isFree(k)) && e.bytes() <= maxL1Entry
 }
 
@@ -64,7 +64,7 @@ func (t *l1Table) slotOf(k key) *slot {
 	first, second := &t.slots[i], &t.slots[i^1]
 	inFirst, inSecond := first.hash.Load(), second.hash.Load()
 
-	// The second slot is taken if it has the subject, or if it is the only empty slot.
+	// Use the second slot if it already holds the subject, or if it is the only empty one.
 	if inFirst != hash && (inSecond == hash || (inSecond == 0 && inFirst != 0)) {
 		return second
 	}

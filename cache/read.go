@@ -9,14 +9,14 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Get returns a subject's record, nil for an unknown subject, and the View at which it is exact.
-// That View is at least as new as any View loaded before the call. If its tenant isn't t any more,
-// the tenant's policy has changed. The caller must not modify the record.
+// Get returns a subject's record (nil for an unknown subject), and the View as of which the record
+// is current. That View is at least as new as any View loaded before the call. If the View no
+// longer contains t, the tenant's policy has changed. The caller must not modify the record.
 //
-// A missing record is requested with Options.Fill, within the staleness bound. Get returns
-// consent.ErrStale if the bound has passed since the last proof, or passes while it waits;
-// consent.ErrNotReady if the tenant is of another epoch than the publisher, or the cache is closed;
-// or the error of the context or of Options.Fill.
+// On a miss, Get calls Options.Fill. It returns consent.ErrStale if the last freshness proof is
+// older than the staleness bound, or if the bound elapses while waiting. It returns
+// consent.ErrNotReady if t is from another epoch, or the cache is closed. Errors from ctx and
+// Options.Fill are passed through.
 func (c *Cache) Get(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (consent.View, consent.Record, error) {
@@ -143,8 +143,8 @@ func (c *Cache) fetch(
 	}
 }
 
-// checkUsable returns consent.ErrNotReady or consent.ErrStale if a snapshot can't answer for a
-// tenant now, whatever record is requested.
+// checkUsable returns consent.ErrNotReady or consent.ErrStale if snap can't currently serve any
+// reads for tenant.
 func (c *Cache) checkUsable(snap *snapshot, tenant *consent.Tenant) error {
 	if c.refs.closed.Load() || snap.revision().Epoch != tenant.Epoch || !snap.proven() {
 		return consent.ErrNotReady

@@ -164,8 +164,8 @@ func (c *Cache) waitNext(ctx context.Context, s *snapshot) error {
 // Reached returns the publisher's revision, proven or not. It is zero before the first Reset.
 func (c *Cache) Reached() consent.Revision { return c.snapshot.Load().revision() }
 
-// LastChange returns the position up to which records of a bucket may have changed. It may be ahead
-// of Reached for a moment.
+// LastChange returns an upper bound for the log index of the bucket's last change. It may briefly
+// be ahead of Reached.
 func (c *Cache) LastChange(bucket uint32) uint64 {
 	return c.snapshot.Load().invalidations.minPosition(bucket)
 }

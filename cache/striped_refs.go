@@ -11,7 +11,7 @@ import (
 // release. The counters are striped, so that readers on different CPUs don't write to the
 // same cache line.
 type stripedRefs struct {
-	// Every reference reads closed, so the padding keeps it apart from the counters.
+	// closed is read by every acquire, so it is padded to avoid false sharing with the counters.
 	closed  atomic.Bool
 	_       [128 - 4]byte
 	stripes [stripeCount]stripe
@@ -34,7 +34,8 @@ func (r *stripedRefs) own() *stripe { return &r.stripes[stripes.Own(stripeBits)]
 
 // acquire adds a reference, to be released on the same stripe. It returns false after close.
 func (r *stripedRefs) acquire(s *stripe) bool {
-	// The reference is counted first. So either close sees it, or this call sees closed.
+	// Increment the count before checking closed. A concurrent close then either waits for this
+	// reference, or is detected here.
 	s.acquired.Add(1)
 	if r.closed.Load() {
 		s.released.Add(1)

@@ -220,7 +220,8 @@ func (f *foldState) mayBeErased(field attributeField) bool {
 	case erasedAt == 0:
 		return false
 	case field == fieldCountry:
-		// The country may be new, and its law may be stricter.
+		// Never ignore a country as a possible replay, because the person may have moved to one
+		// with stricter laws.
 		return false
 	case field == fieldLastSale:
 		// The latest sale date wins, so a replay is harmless.

@@ -137,7 +137,6 @@ func (p *Policy) replacePurposes(root *yaml.Node, denied map[string]bool) bool {
 	for name, plain := range p.consentOnly(denied) {
 		purpose := valueOf(valueOf(root, "purposes"), name)
 		if purpose == nil {
-			// The document has no key for this purpose.
 			return false
 		}
 		if err := purpose.Encode(plain); err != nil {
@@ -233,7 +232,7 @@ func (p *Policy) denyAll() (document []byte, denied map[string]bool) {
 		}
 	}
 
-	// keep_case stays, because the reader needs it to find the record of an id.
+	// Preserve keep_case, because the reader needs it to normalize ids.
 	root := map[string]any{"keep_case": p.KeepCase, "purposes": p.consentOnly(denied)}
 	if len(ownChannels) > 0 {
 		root["channels"] = ownChannels

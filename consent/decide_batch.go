@@ -88,7 +88,8 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 		// consent (see mayLackAttributes). decidingFacts omits this fact too.
 		return 0, 0, false
 	case d.question.Signal.Kind != SignalNone:
-		// The time of the signal is compared with times in the record.
+		// The result depends on the signal's timestamp relative to this record's, so it can't be
+		// cached.
 		return 0, 0, false
 
 	case len(facts) == 0 && first == end:
@@ -97,7 +98,8 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 	case len(facts) == 1 && first == end:
 		kind, id, _ := factOf(facts[0])
 		if kind == factSubject {
-			// Here id doesn't refer to a name, and the fact may deny (see otherErased).
+			// The id of a factSubject entry isn't a NameID, so the scope check below doesn't apply.
+			// Some of these entries deny (see otherErased), so decide the record individually.
 			return 0, 0, false
 		}
 		if !kind.covers(id, p) {
@@ -108,8 +110,9 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 			return 0, 0, !kind.isMark() || (!isSameAddress && !isFormerName)
 		}
 
-		// Attributes differ in their values, such as the birth date. The other facts are times, and
-		// a single time has nothing in the record to be compared with.
+		// Records with attributes can't share a decision, because it depends on values such as the
+		// birth date. Any other fact is a timestamp, whose value is irrelevant if it is the
+		// record's only fact.
 		return factClass + int(kind), 0, kind != factAttributes
 
 	case len(facts) > 0 || end-first > 1:

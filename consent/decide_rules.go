@@ -58,7 +58,7 @@ const (
 	ruleCount
 )
 
-// Several rules give the same advice.
+// Advice messages shared by several rules.
 const (
 	dontContact = "Don't contact the person for this, and don't use their data for it."
 	askLater    = "Ask for consent on your website, in your app or shop, or over an allowed channel"
@@ -72,7 +72,8 @@ const (
 // decisions is the decision table.
 var decisions = newTable(generalRules, basisRules)
 
-// generalRules are the rules before ownRules. Each may deny several bases.
+// generalRules is the first part of the decision table. It is evaluated before the basis-specific
+// rules.
 var generalRules = [ruleCount]rule{
 	// The common rules deny every basis.
 	ruleMinorAds: {
@@ -513,7 +514,8 @@ var generalRules = [ruleCount]rule{
 		remedy:    RemedyUseAnotherChannel,
 		advice:    askLater,
 		advise: func(e *evaluation, b Basis) (Remedy, string) {
-			// The country allows this basis for businesses, and the person may be one.
+			// If the country allows this basis for businesses, suggest recording the person as a
+			// business.
 			if !e.isBusiness() && e.marketingLine().Businesses>>b&1 != 0 {
 				return RemedyRecordFacts, recordBusiness
 			}

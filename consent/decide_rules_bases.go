@@ -70,12 +70,13 @@ var basisRules = [ruleCount]rule{
 		number: "30",
 		bases:  onInterest | onPresumed,
 		policy: func(p *Permission, b Basis) bool {
-			// If the policy presumes no consent, a relationship wouldn't help. That case is left to
-			// ruleNoBasis.
+			// Skip this rule if the policy doesn't configure presumed consent, because recording a
+			// relationship wouldn't change the result. ruleNoBasis denies instead.
 			return b != BasisPresumedConsent || p.presumesConsent()
 		},
 		holds: func(e *evaluation, b Basis) bool {
-			// Presumed consent is only for businesses. A consumer is left to ruleNoBasis.
+			// Presumed consent applies only to businesses. Consumers are denied by ruleNoBasis
+			// instead.
 			return !e.hasRelationship() && (b != BasisPresumedConsent || e.isBusiness())
 		},
 
@@ -217,7 +218,7 @@ var basisRules = [ruleCount]rule{
 		advice: "Record the confirmation, if it arrived before the deadline. Don't send " +
 			"another request.",
 		advise: func(e *evaluation, _ Basis) (Remedy, string) {
-			// The confirmation came too late, so only a new consent helps.
+			// The double opt-in was confirmed after the deadline, so the person must consent again.
 			if e.consent.ConfirmedAt != 0 {
 				return RemedyUseAnotherChannel, askLater
 			}

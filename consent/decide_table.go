@@ -31,7 +31,7 @@ type rule struct {
 	denial    string // a sentence that explains the denial
 	remedy    Remedy
 	advice    string // human-readable remedy
-	// describe adds facts to the denial.
+	// describe appends case-specific details to the denial message.
 	describe func(e *evaluation, denial string) string
 	// advise replaces remedy and advice, unless it returns RemedyNone.
 	advise func(e *evaluation, b Basis) (Remedy, string)
@@ -80,7 +80,7 @@ const (
 
 // traits returns the traits of a record, given the results of decidingFacts.
 func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
-	// Facts are sorted. Blocking events come first, or from firstLateDenial on.
+	// Blocking events sort at either end of the facts (see firstLateDenial), so check both ends.
 	if len(facts) > 0 && (facts[0] < factKey(factRequested, 0) || last >= firstLateDenial) {
 		has = withDenial
 	}
@@ -196,7 +196,7 @@ type Prepared struct {
 	from *Permission
 }
 
-// Equal returns true, because two equal permissions have equal rules.
+// Equal always returns true, so that comparisons of permissions ignore this cached data.
 func (Prepared) Equal(Prepared) bool { return true }
 
 // prepare evaluates the policy's part of each condition once, for all later decisions.
@@ -235,7 +235,7 @@ func (t *table) filterByPolicy(p *Permission, rules ruleSet, basis Basis) ruleSe
 	return rules
 }
 
-// policyFaults returns why the policy can't ever allow a permission on a basis.
+// policyFaults returns the reasons why basis can never allow p under the policy.
 func (t *table) policyFaults(p *Permission, basis Basis) []string {
 	canMatch := t.filterByPolicy(p, t.byBasis[basis], basis)
 
@@ -287,7 +287,7 @@ func (eval *evaluation) firstMatchAmong(rules ruleSet, basis Basis) ruleID {
 	return ruleNone
 }
 
-// classify finds the rules that can match, by the state of the consent and the record's traits.
+// classify sets eval.byRecord to the rules that can match the record's consent state and traits.
 func (eval *evaluation) classify() {
 	has := eval.traits
 	if !eval.consent.Proven {

@@ -83,8 +83,8 @@ func (eval *evaluation) hasUnused() bool {
 // validity is the period in which a consent is valid. The zero value means never.
 type validity struct{ from, until Time }
 
-// validityIfUnused returns when the consent at a position is valid, if no use keeps it from going
-// dormant.
+// validityIfUnused returns the validity period of the consent at position, assuming that it is
+// never used. The period therefore ends no later than when the consent goes dormant.
 func (eval *evaluation) validityIfUnused(consent grant, position int) validity {
 	p := eval.permission
 	from, until := eval.facts.terms(position, p.DoubleOptIn)
@@ -156,8 +156,8 @@ func (eval *evaluation) allowsApartFromTerms(basis Basis) bool {
 	return eval.allows(eval.firstMatchAmong(eval.byPolicy[basis]&eval.byRecord&otherRules, basis))
 }
 
-// terms returns the start and the end of the consent at a position. The dates of each consent also
-// limit the consents before it.
+// terms returns the start and end dates of the consent at position, narrowed by the dates of later
+// consents.
 //
 // With a double opt-in, a confirmed consent is limited only by other confirmed consents. Otherwise
 // anybody could shorten it by entering the address again. Folding has applied these limits already,
@@ -258,9 +258,9 @@ func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 
 // endOfConsent returns the end date that the person chose for the consent, or zero.
 func (eval *evaluation) endOfConsent() Time {
-	// factEnded is the end date of a consent that a blocking event removed. A later revocation
-	// lifts it. So does any proven consent in the record, because it must be newer than the
-	// blocking event. The exception is an invalidation, which may keep older consents, but ownTerms
+	// factEnded is the end date of a consent that a blocking event removed. The date no longer
+	// applies after a revocation, or if the record has a proven consent, which must be newer than
+	// the blocking event. An invalidation may leave older proven consents in place, but ownTerms
 	// returns their dates.
 	formerEnd := eval.facts.at(factEnded)
 	if formerEnd != 0 {

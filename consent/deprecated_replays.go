@@ -12,7 +12,7 @@ import (
 // before lists the source's earlier attribute events, newest first. Retracted events have their
 // Retraction field set.
 //
-// Deprecated: the fold decides this.
+// Deprecated: replayed attributes are now filtered during folding.
 func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 	recorded := r.Expand(names).Attributes
 	sent := e.Attributes

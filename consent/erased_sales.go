@@ -1,8 +1,9 @@
 package consent
 
-// Sale dates alone can't show whether a sale predates an erasure that was stamped on arrival: Anna
-// may be erased in the morning, and order again at noon. Such an erasure therefore stores a keyed
-// hash of each erased sale date. An order with any other date must be new.
+// This file distinguishes new sales from replays of erased ones. Comparing dates isn't enough,
+// because Anna may be erased in the morning and order again at noon. So an erasure without an
+// explicit time stores a keyed hash of each erased sale date. An order with any other date can't be
+// a replay.
 
 // ErasedSales returns the keys to store for FoldContext.Erased after an erasure without an explicit
 // time. attributes are the id's earlier attribute events, and previous is the time of the previous

@@ -44,22 +44,19 @@ var (
 	ErrETag = errors.New("the policy has changed: read the newest version, merge, and try again " +
 		"with its etag")
 	// ErrTooManyLinks is returned for a write that would link more than 100 ids with each other.
-	ErrTooManyLinks = errors.New("at most 100 ids can be linked with each other: unlink unused " +
+	ErrTooManyLinks = errors.New("too many linked ids (the limit is 100): unlink unused " +
 		"ids, and don't link ids that many people share")
 	// ErrLongHistory is returned when a history is too long to refold. Refolding is required for
 	// retractions, undos, historical checks, and out-of-order events that may allow something.
-	ErrLongHistory = errors.New("this id has too many events to evaluate again, so nothing in " +
-		"this call was recorded. Send the events of other ids in a separate call. Use 'consentd " +
-		"subject history' to find the application that resends events. Send this id's dated " +
-		"events oldest first, one per call. If that also fails, record a consent with the " +
-		"current time, or correct a mistaken event by recording its opposite instead of " +
-		"retracting it")
+	ErrLongHistory = errors.New("nothing was recorded: an id's history is too long to " +
+		"reevaluate. Send its events oldest first, one per call, or see HISTORY_TOO_LONG in " +
+		"docs/errors.md")
 	// ErrUpgrade is returned for a command that some replicas can't apply yet, because they run an
 	// older version. The wrapping error names them.
 	ErrUpgrade = errors.New("not every replica can apply this yet")
 	// ErrUnknownImport is returned for an import that can't be undone.
-	ErrUnknownImport = errors.New("no import with this number can be undone: check the number. " +
-		"Imports by older versions, and some from before a restore, can't be undone")
+	ErrUnknownImport = errors.New("import not found: check the import number. Imports that " +
+		"predate an upgrade or a restore may not support undo")
 	// ErrImportUndone is returned for rows of an import that was undone meanwhile.
 	ErrImportUndone = errors.New("the import was undone: import the list again")
 	// ErrUnknownTenant is returned for a tenant without any writes.
@@ -74,8 +71,8 @@ var (
 	// recorded. The wrapping error reports that, and names the resource.
 	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
 	// ErrRestoring is returned while a backup is restored, for all writes but blocking events.
-	ErrRestoring = errors.New("a backup is being restored: try again afterwards. Until then, " +
-		"only blocking events such as withdrawals are written")
+	ErrRestoring = errors.New("a backup is being restored: retry when the restore finishes " +
+		"(opt-outs are still accepted)")
 	// ErrNoLeader is returned for an operation that only a leader can do, while none can be
 	// reached.
 	ErrNoLeader = errors.New("no leader: try again in a moment. If that doesn't help, run " +
@@ -96,7 +93,7 @@ var (
 		"again without a position")
 	// ErrOverrun is returned to a subscriber that has fallen too far behind. It wraps
 	// ErrPositionGone.
-	ErrOverrun = fmt.Errorf("too much has changed since this position: %w", ErrPositionGone)
+	ErrOverrun = fmt.Errorf("the subscriber fell too far behind: %w", ErrPositionGone)
 	// ErrBackup is returned for a file that isn't a complete, unaltered backup, or that can't be
 	// restored here. The wrapping error gives the reason.
 	ErrBackup = errors.New("invalid backup")
@@ -130,8 +127,8 @@ func (e *RequestTimeError) Error() string {
 	wasAhead := e.Stamp > e.Now+requestWindow/2
 	switch {
 	case isNear && wasAhead && !e.Agreed:
-		// Without agreement among the clocks, this replica's clock may be the slow one. An expired
-		// id would then look recent, although its outcome is no longer known.
+		// The replicas' clocks disagree, so the local clock may be slow. In that case an expired
+		// request id looks recent, but can no longer be deduplicated.
 		return times + fmt.Sprintf(". The last log entry has the timestamp %s: either the clock "+
 			"is slow now, or a clock was ahead then. This write may already have been applied: "+
 			"correct the clock if it is slow, or check the record and then use a new id. If a "+

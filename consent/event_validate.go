@@ -131,7 +131,7 @@ func checkEvidence(e *Event) error {
 	case e.Kind == EvidenceAdded && *evidence == (Evidence{}):
 		return fault("evidence", "missing: send the method, source and reference of the proof")
 	case e.Kind == EvidenceAdded && evidence.Method.isInvalid():
-		return fault("evidence.method", "a pre-ticked box, silence or a bought list isn't "+
+		return fault("evidence.method", "pre-ticked boxes, silence and bought lists can't prove "+
 			"consent: record an invalidation instead ('consentd record invalidate')")
 	case hashLength != 0 && hashLength != hashBytes:
 		return fault("evidence.notice_hash", "invalid SHA-256 hash: got %d bytes, expected %d",

@@ -7,7 +7,7 @@ type Remedy uint8
 // The remedies.
 const (
 	RemedyNone Remedy = 0
-	// Nothing may be done: the person opted out, or the law forbids it.
+	// There is no remedy, because the person opted out or the law prohibits the use.
 	RemedyDontContact Remedy = 1
 	RemedyAttachProof Remedy = 2 // record existing proof of consent (EvidenceAdded)
 	RemedyRecordSale  Remedy = 3 // record the customer attributes, if true (AttributesSet)
@@ -95,8 +95,8 @@ func (r Record) HasOptedOutOf(p *Permission, now Time) bool {
 	return (latest != 0 && !eval.hasLaterConsent(latest)) || eval.refusesOtherMarketing()
 }
 
-// refusesOtherMarketing reports whether the person opted out of other advertising at this address.
-// Only these four kinds of marks can refuse an address: see findAddressRefusals.
+// refusesOtherMarketing reports whether the person opted out of other advertising at this address
+// (see findAddressRefusals).
 func (eval *evaluation) refusesOtherMarketing() bool {
 	return eval.refusesAddress(MarkWithdrawn) || eval.refusesAddress(MarkRefused) ||
 		eval.refusesAddress(MarkObjectedProcessing) || eval.refusesAddress(MarkObjectedMarketing)

@@ -97,7 +97,8 @@ func (c *FoldContext) findExactReplays(all []Event, from int) []LateOutcome {
 		}
 	}
 
-	// The oldest event comes first, so that it is the original of its replays.
+	// Process events oldest first, so that the oldest of several duplicates is kept as the
+	// original.
 	outcomes := make([]LateOutcome, len(all)-from)
 	for _, i := range inOrder(all[from:]) {
 		event := &all[from+i]
@@ -146,8 +147,8 @@ func setEffects(
 	}
 }
 
-// shows reports whether the record has a grant or a fact that may come from an event, and no later
-// consent overrides the event.
+// shows reports whether the event still appears to be in effect: the record has a matching grant or
+// fact, and no later consent overrides the event.
 func (r Record) shows(event *Event, names *Names) bool {
 	if event.isOverriddenIn(r, names) {
 		return false

@@ -9,7 +9,8 @@ import (
 // callbacks in FoldContext. The store persists hashes of these keys, so their encodings must never
 // change.
 
-// lookupKey identifies a statement, a flag of a statement, or a shared time.
+// lookupKey is a key for replay detection. It identifies a statement (see fold_replay_dating.go), a
+// statement's undated or retracted flag, or a SharedTime.
 type lookupKey struct {
 	kind       EventKind
 	permission string
@@ -17,7 +18,7 @@ type lookupKey struct {
 	// from encodeKey.
 	id string
 
-	// method and source identify a statement without an id.
+	// method and source are set only if id is empty.
 	method Method
 	source string
 }
@@ -94,8 +95,8 @@ func (k lookupKey) flagKey(flag string) lookupKey {
 	return encodeKey(Retracted, numbers, flag, k.permission, k.id, k.source)
 }
 
-// sharedKey returns the key of one of the event's shared times. The event must be a result of
-// SplitByPermission.
+// sharedKey returns the lookup key for the event's SharedTime of the given part. The event must be
+// a result of SplitByPermission.
 func (e *Event) sharedKey(part sharedPart) lookupKey {
 	numbers := [2]int64{int64(e.OccurredAt), int64(part)}
 	return encodeKey(Linked, numbers, e.Kind.rule().name, e.statementKey().id)
@@ -132,8 +133,8 @@ func (c *FoldContext) traceTime(key lookupKey) Time {
 	return c.Erased(new(key.exported(0)))
 }
 
-// missingOriginalTime returns the time of an original that the history lacks, or zero. The event
-// must be a result of SplitByPermission.
+// missingOriginalTime returns the time of the event that part replays, if that event isn't in the
+// history, or zero. part must be a result of SplitByPermission.
 func (c *FoldContext) missingOriginalTime(part *Event) Time {
 	switch {
 	case c.Erased == nil:
@@ -147,8 +148,8 @@ func (c *FoldContext) missingOriginalTime(part *Event) Time {
 	}
 }
 
-// sharedTimeOr returns the shared time under a key, or the event's own time if that is earlier or
-// there is no shared time.
+// sharedTimeOr returns the earlier of own and the SharedTime stored under key. It returns own if
+// nothing is stored.
 func (c *FoldContext) sharedTimeOr(own Time, key lookupKey) Time {
 	lookup := c.SharedTime
 	if lookup == nil {

@@ -20,11 +20,11 @@ type SharedTime struct {
 	At  Time
 }
 
-// sharedPart selects one of an event's shared times.
+// sharedPart distinguishes the two SharedTime values that an event can have.
 type sharedPart int64
 
 const (
-	// sharedOriginal is the time from which all of the event applies.
+	// sharedOriginal is the time to which the event as a whole is backdated.
 	sharedOriginal sharedPart = iota
 	// sharedRenewal is the latest time from which any part of a revocation applies.
 	sharedRenewal
@@ -53,7 +53,8 @@ func (k EventKind) DecidesSharedTimes() bool {
 		// An intervening blocking event determines whether a revocation or proof is a replay.
 		return true
 	case k == Granted:
-		// A proof belongs to the first consent with the same reference.
+		// Consents are needed because a proof is backdated to the first consent with the same
+		// reference.
 		return true
 	default:
 		// A retraction may cancel any of the above.
@@ -65,7 +66,7 @@ func (e *Event) newSharedTime(part sharedPart, at Time) SharedTime {
 	return SharedTime{Key: e.sharedKey(part).exported(e.OccurredAt), At: at}
 }
 
-// sharedTime returns one of the event's shared times, or its own time if it has none.
+// sharedTime returns the time to which linked ids backdate the event, or OccurredAt if they don't.
 func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
 	if !event.HasSharedTime() {
 		return event.OccurredAt
@@ -91,8 +92,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 				times = append(times, proof.newSharedTime(sharedOriginal, s.timeOfProof(&proof)))
 			}
 		default:
-			// The event is a revocation. It gets the time of its original, and of its latest
-			// renewal.
+			// A revocation has two effective times: when it was first sent, and when part of it
+			// last took effect again (see renewal).
 			first := replays[i].original.at
 			latest := first
 			for _, part := range replays[i].renewals {

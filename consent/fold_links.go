@@ -2,8 +2,9 @@ package consent
 
 import "slices"
 
-// Applications resend a link on every login, so a history keeps only the first and the newest copy.
-// The newest stores the time of the copy that it replaced (see Event.Replaces).
+// Applications resend the same Linked event on every login, so a history keeps only the first and
+// the latest of these duplicates. The latest stores the time of the duplicate that it replaced (see
+// Event.Replaces).
 //
 // For example, Anna's ids are linked in January, March and June. The June link is retracted, and a
 // February unlink arrives late. The ids are still linked, as of March.

@@ -16,8 +16,9 @@ import "slices"
 //	revocation without one         kind, scope and source
 //	attribute                      field, value, source, and the reference if there is one
 //
-// The last two can change and change back (see fold_sources.go). The original may be under a linked
-// id (see fold_linked_replays.go).
+// Attributes and revocations without a reference describe state that can change back and forth, so
+// they have additional rules (see fold_sources.go). For replays across linked ids, see
+// fold_linked_replays.go.
 //
 // If an erasure, undo or restore removes the original, the store keeps its time under keyed hashes
 // of its key and flags (see Traces and FoldContext.Erased).
@@ -25,7 +26,7 @@ import "slices"
 // Comparing each event with the record on arrival would be simpler. But records don't store
 // evidence, and a later write may retract the original or add an earlier one.
 
-// original is the first statement with a given key.
+// original describes the first occurrence of a replayed event. Replays inherit its time and flags.
 type original struct {
 	at Time
 	// isUndated is set if the original is an undated consent, in which case at is only the time of
@@ -72,7 +73,8 @@ func (e *Event) Traces(why Removal) (traces []Event) {
 func (e *Event) traceKeys(why Removal) (keys []lookupKey) {
 	switch {
 	case e.hasEncodedKey():
-		// ReplayableParts lacks the keys of these statements.
+		// ReplayableParts doesn't return the keys of proofs or of revocations without a reference,
+		// so add them here.
 		for _, part := range e.SplitByPermission() {
 			keys = append(keys, part.statementKey())
 		}
@@ -96,7 +98,8 @@ func (e *Event) traceKeys(why Removal) (keys []lookupKey) {
 	return keys
 }
 
-// statements finds the originals of the statements in a history.
+// statements indexes a history for replay detection. It maps each replayed event to its first
+// occurrence.
 type statements struct {
 	c      *FoldContext
 	events []Event
@@ -110,12 +113,12 @@ type statements struct {
 	ofRemoved []*Event
 }
 
-// statementsOf prepares the search for originals in a history.
+// statementsOf builds the replay-detection index for a history.
 func (c *FoldContext) statementsOf(events []Event) statements {
 	s := statements{c: c, events: events, retractedBy: Retractions(events)}
 	s.findRetractionsOfRemoved()
 
-	// Most histories have no event that needs the map.
+	// Build s.first only if some event may be a replay, which is rare.
 	for i := range events {
 		if c.mayBeReplay(&events[i]) {
 			s.findFirsts()
@@ -198,7 +201,7 @@ func isBetterOriginal(event, current *Event) bool {
 	return event.OccurredAt < current.OccurredAt
 }
 
-// own returns the event at index as its own original.
+// own returns the time and flags of the event at index, without backdating it.
 //
 // Only an undated consent makes its replays undated (see applyAt). An undated proof may be a
 // consent's original, but doesn't have that effect.
@@ -220,8 +223,9 @@ func (s *statements) originalOf(part *Event) original {
 		return first
 	}
 
-	// Such a proof belongs to the first consent with the same reference: a form from January
-	// doesn't prove a consent from March. If that consent was retracted, so is the proof.
+	// Backdate a proof without GrantAt to the first consent with the same reference, so that a
+	// January form can't prove a March consent. If that consent was retracted, treat the proof as
+	// retracted too.
 	for _, proven := range part.ReplayableParts() {
 		if submitted := s.firstWithKeyOf(&proven); submitted.at < first.at {
 			first.at = submitted.at

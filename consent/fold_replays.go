@@ -144,10 +144,10 @@ func (e *Event) DependsOnHistory(r Record) bool {
 		// The event is out of order, retracts an earlier event, or may come from a repeated import.
 		return true
 	case len(r) == 0:
-		// The id has no earlier events that this event could replay or name.
+		// The id has no history.
 		return false
 	case e.MayBeReplay(), e.mayReplayAuthorisation():
-		// Only the history has the evidence that shows a replay.
+		// Replay detection compares evidence, which is stored only in the history.
 		return true
 	case e.mayReplaySource(), e.Kind == EvidenceAdded && e.lacksTime():
 		return true
@@ -155,7 +155,8 @@ func (e *Event) DependsOnHistory(r Record) bool {
 		// The remaining cases need the history only to look up a reference.
 		return false
 	case e.Kind == Granted:
-		// The record may have the submission as a grant, or a blocking event may have ended it.
+		// The consent may duplicate an earlier submission, which either still has a grant or was
+		// canceled by a blocking event.
 		return r.grantCount() > 0 || !hasNoDenials(r.facts())
 	default:
 		// Only confirmations and uses look up a grant by reference. Proofs use GrantAt, and other
@@ -295,7 +296,8 @@ func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 			continue
 		}
 
-		// Where the times may differ, the old event gets the new time for the comparison.
+		// If the timestamps needn't match, copy the new event's timestamp before comparing the
+		// encodings.
 		old := history[i].withoutNotes()
 		switch {
 		case mayBeReplay && old.OccurredAt <= event.OccurredAt:
@@ -338,10 +340,10 @@ func (c *FoldContext) exactReplayEffect(r Record, history []Event, index int) Ef
 		// A retracted event stays retracted.
 		return Superseded
 	case isConsent && slices.ContainsFunc(original.Scope.Permissions, hasNoGrant):
-		// A consent that has ended stays ended.
+		// The original consent no longer has a grant, and replaying it doesn't restore one.
 		return Superseded
 	case slices.ContainsFunc(r.facts(), isLaterOpposite):
-		// A revocation lifts no later blocking event.
+		// A blocking event followed the original revocation, and the replay doesn't lift it.
 		return Superseded
 	default:
 		return Unchanged

@@ -17,7 +17,8 @@ type revocationReplay struct {
 	// isContradicted is set if the source's latest overlapping event blocks the revocation's entire
 	// scope.
 	isContradicted bool
-	// renewals are the parts of the revocation that its source has blocked since the original.
+	// renewals are the parts of the scope that the same source blocked after first sending the
+	// revocation. These parts aren't backdated to the original.
 	renewals []renewal
 }
 
@@ -45,8 +46,8 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		found.isContradicted = last.Kind != revocation.Kind && last.includes(revocation)
 	}
 
-	// The revocation replays the earlier revocations, which may be replays themselves. The oldest
-	// of them comes last, and decides whether the original is retracted.
+	// Backdate the revocation to the earliest original of the related revocations. It inherits the
+	// retracted status of the oldest related revocation, which is visited last.
 	isReplay := false
 	for _, i := range related {
 		if s.events[i].Kind != revocation.Kind {
@@ -54,7 +55,8 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		}
 		first := s.originalOfRevocation(i)
 
-		// A revocation with another scope may be the correction of a retracted revocation.
+		// Don't inherit the retracted status if the scopes differ, because this revocation may be a
+		// correction of the retracted one.
 		if s.events[i].statementKey() != key {
 			first.retractedAt = 0
 		}
@@ -78,7 +80,7 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 		isReplay = true
 	}
 
-	// A new revocation applies from its own time as a whole, so it needs no renewals.
+	// Only replays need renewals. Any other revocation applies in full at its own time.
 	if isReplay {
 		found.renewals = s.renewals(revocation, related, found.original.at)
 	}
@@ -117,10 +119,10 @@ func (s *sources) originalOfRevocation(index int) original {
 	return first
 }
 
-// isSettledSince reports whether the history determines a revocation's original, regardless of a
-// removed revocation at the given time. The oldest related event must cover the entire scope. It
-// must also be either a revocation, whose original then applies, or a blocking event at or after
-// that time, which makes the revocation new.
+// isSettledSince reports whether replay detection can ignore a matching revocation that was removed
+// from the history, and is dated at. This requires the oldest related event to cover the entire
+// scope. That event must be either a revocation, which supplies the original, or a blocking event
+// no older than the removed revocation, which breaks the chain of replays.
 func (s *sources) isSettledSince(revocation *Event, related []int, at Time) bool {
 	if len(related) == 0 {
 		return false
@@ -131,9 +133,9 @@ func (s *sources) isSettledSince(revocation *Event, related []int, at Time) bool
 		(oldest.Kind == revocation.Kind || oldest.OccurredAt >= at)
 }
 
-// renewals returns the parts of a replayed revocation that are new, because its source has blocked
-// them since the given time. related is the result of relatedTo. Each part applies from the first
-// revocation after its blocking event.
+// renewals returns the parts of a replayed revocation that aren't replays, because its source has
+// blocked them since the given time. related is the result of relatedTo. Each part applies from the
+// first revocation after its blocking event.
 func (s *sources) renewals(revocation *Event, related []int, since Time) (renewals []renewal) {
 	var laterRevocations []*Event
 	for _, i := range related {
@@ -143,7 +145,8 @@ func (s *sources) renewals(revocation *Event, related []int, since Time) (renewa
 			continue
 		}
 		if event.OccurredAt < since {
-			// The revocation applies from its original anyway, which is after this blocking event.
+			// This blocking event and all remaining ones predate the original revocation, which
+			// already lifts them.
 			break
 		}
 
@@ -182,7 +185,7 @@ func (e *Event) overlaps(other *Event) bool {
 		return objectionsMatch(other.Objection, e.Objection)
 	}
 
-	// An unclear revocation lifts each kind of objection.
+	// A revocation with ObjectionUnclear lifts all kinds of objections, so it overlaps any other.
 	isUnclear := e.Objection == ObjectionUnclear || other.Objection == ObjectionUnclear
 	return isUnclear || e.Objection == other.Objection
 }

@@ -186,7 +186,8 @@ func (o *ownSubmissions) at(key grantKey) []consentEvent {
 		}
 	}
 
-	// A replay applies from the time of its original, even if that event is gone.
+	// If no event has this timestamp, look for replays that were backdated to an original that has
+	// since been removed.
 	if len(consents) == 0 {
 		for _, event := range o.History.EventsOfKind(Granted) {
 			if !event.submits(permission) {
@@ -241,7 +242,8 @@ func (e *Event) asConsent(permission string) consentEvent {
 	part := *e
 	part.Scope = Scope{Permissions: []string{permission}}
 
-	// A grant has a proof's timestamp only if its consent had no explicit time.
+	// A consent is backdated to its proof only if it has no explicit time, so mark the
+	// reconstructed consent as Stamped.
 	if e.Kind == EvidenceAdded {
 		part.Kind = Granted
 		part.Stamped = true
@@ -263,7 +265,8 @@ type submissionMatcher struct {
 }
 
 func newSubmissionMatcher(own *ownSubmissions, other LinkedID) *submissionMatcher {
-	// Submissions are evicted only by newer ones, so a record with none never had any.
+	// A submission hash is evicted only to make room for another. So a record without grants or
+	// hashes has never had a submission.
 	hasSubmissions := other.Record.grantCount() > 0 || len(other.Record.submissionTimes()) > 0
 	return &submissionMatcher{own: own, other: other.History, hasSubmissions: hasSubmissions}
 }
@@ -340,7 +343,8 @@ func wasUndated(c consentEvent, at Time, events []*Event, history LinkedHistory)
 		return true
 	}
 
-	// Consent strings needn't inherit the flag, because their replays are undated themselves.
+	// Consents from TC strings needn't inherit the undated flag, because their replays already have
+	// it.
 	listedAt := history.Erased(new(c.evidenceKey().undatedKey().exported(0)))
 	return listedAt != 0 && listedAt <= at && !c.isFromString()
 }
@@ -367,7 +371,7 @@ func (m *submissionMatcher) findOriginal(
 		}
 	}
 
-	// A submission that the other id got later can't be the original.
+	// The other id's submission can't be the original if it is newer than g.
 	if at > g.at {
 		return 0, -1
 	}

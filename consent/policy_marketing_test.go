@@ -75,7 +75,8 @@ func TestMarketingLaw(t *testing.T) {
 			"LEGITIMATE_INTEREST", "", "PECR reg. 22"},
 		{"a mail to somebody in Britain", "news/email", Question{}, []Event{in("GB")},
 			"EXISTING_CUSTOMER_CONDITIONS", "the exception for existing customers doesn't apply: " +
-				"not a customer, address not from a sale, no similar goods, no opt-out notice at collection",
+				"not a customer, address not from a sale, no similar goods, " +
+				"no opt-out notice at collection",
 			"PECR reg. 22"},
 		{"a text to a British business, asked as a consumer", "news/sms", similar,
 			[]Event{bought, company, in("GB")}, needed, "marketing by sms needs consent in GB",

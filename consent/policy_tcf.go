@@ -103,7 +103,8 @@ func (p *policyParser) registration(n node) bool {
 	return len(p.Faults) == faultsBefore
 }
 
-// checkRegisteredBases refuses lists of purposes that no entry of the Global Vendor List can have.
+// checkRegisteredBases rejects combinations of purposes and bases that the Global Vendor List
+// doesn't permit.
 func (p *policyParser) checkRegisteredBases(tcf *TCF, lists map[string]node) {
 	registered := tcf.Consent | tcf.Interest
 
@@ -196,14 +197,14 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 		// A check without a consent string would fall back to legitimate interest for a purpose
 		// that requires consent.
 		reasons = append(reasons, "legitimate_interest isn't allowed for "+
-			purposesText(needingConsent)+": remove one of the two")
+			purposesText(needingConsent)+": remove the basis, or change tcf")
 	}
 	return reasons
 }
 
 // tcfSettingConflicts describes the permission's requirements that a consent string can't meet.
 func (d *draft) tcfSettingConflicts() (reasons []string) {
-	// Sec. 25 TDDDG.
+	// Device access requires consent (Sec. 25 TDDDG), which the TCF collects as purpose 1.
 	if d.NeedsDeviceConsent() && d.TCF&storeOnDevice == 0 {
 		reasons = append(reasons,
 			"terminal_equipment requires consent to purpose 1 (device access): add 1 to tcf")
@@ -227,8 +228,8 @@ func (d *draft) tcfSettingConflicts() (reasons []string) {
 		key, demand = "significant_decision", "explicit"
 	}
 	if key != "" && d.HasBasis(BasisConsent) {
-		reasons = append(reasons, "TCF consent is never "+demand+", as "+key+" requires: remove "+
-			"one of the two")
+		reasons = append(reasons, key+" requires "+demand+" consent, which the TCF doesn't "+
+			"provide: remove tcf or "+key)
 	}
 	return reasons
 }

@@ -34,7 +34,8 @@ func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 	p.omittedVendors = omitted
 	p.parse(abridged)
 
-	// Leftover lines looked like vendor entries, but weren't under tcf.vendors.
+	// Any remaining omitted lines looked like vendor entries but weren't under tcf.vendors, so a
+	// full parse is required.
 	return p, len(p.Faults) == 0 && len(p.omittedVendors) == 0
 }
 

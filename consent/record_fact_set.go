@@ -59,7 +59,8 @@ func (s *factSet) search(r Record, p *Permission) {
 	s.readSubject(r, p)
 }
 
-// readSubject reads the times under factSubject that decisions use.
+// readSubject reads the factSubject entries that affect decisions: another id's erasure, and a
+// guardian's refusal.
 func (s *factSet) readSubject(r Record, p *Permission) {
 	// Another id's erasure acts as a global withdrawal. Erasure-exempt permissions are unaffected,
 	// as they would be if this id were erased.
@@ -199,9 +200,8 @@ func (a attributes) isAdult(at Time) bool {
 	return at != 0 && (born == (Date{}) || at >= born.reaches(adultAge, [2]byte{}))
 }
 
-// refusal returns the state and the time of the latest withdrawal, refusal or invalidation. At
-// equal times the first of these wins. Each of the three ends the consent, so that order only
-// chooses the reason.
+// refusal returns the state and time of the latest withdrawal, refusal or invalidation. Ties are
+// broken in that order, which affects only the reported reason.
 func (s *factSet) refusal() (state State, latest Time) {
 	if at := s.mark(MarkWithdrawn); at > latest {
 		state, latest = StateWithdrawn, at

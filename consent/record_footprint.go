@@ -36,7 +36,8 @@ func (r Record) Footprint(t *Tenant, f *Footprint) (isComplete bool) {
 		case r.isStringGrant(i, t.Policy):
 			f.StringsEnd = max(f.StringsEnd, expiresAt)
 		case validFrom != 0 || expiresAt != 0:
-			// These dates also limit TC strings, and later consents with the same reference.
+			// A Footprint can't represent dates that the person chose, which also restrict TC
+			// strings and later consents with the same reference.
 			return false
 		}
 	}
@@ -92,7 +93,8 @@ type UntimedConsent struct {
 	Permission *Permission // nil if the policy doesn't declare it
 	At         Time        // when it arrived, or the time of the imported list
 	Form       uint16      // the hash of its reference, or zero
-	// YieldsToOptOuts means that even an earlier opt-out under an alias invalidates it.
+	// YieldsToOptOuts is set if an alias's opt-out invalidates the consent even when the opt-out is
+	// older.
 	YieldsToOptOuts bool
 }
 

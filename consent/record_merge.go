@@ -37,7 +37,8 @@ func (r Record) Merge(other Record, names *Names) Record {
 		}
 	}
 
-	// The grants come after the facts, because they are compared with all blocking events.
+	// Merge grants after facts, so that they are checked against the blocking events of both
+	// records.
 	for _, id := range slices.Sorted(maps.Keys(permissions)) {
 		f.mergeGrants(id, r, other)
 	}
@@ -69,11 +70,11 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 		// The earlier time is the stricter one. A guardian's refusal is the lowest value.
 		value = min(known, value)
 	case kind == factSubject && id >= revocationFacts && id < residenceFacts:
-		// These facts store the times of originals. A later time could make a replay look newer
-		// than an opt-out.
+		// These facts store when a submission or revocation was first seen, so keep the earlier
+		// time. The later one could make a replay look newer than an opt-out.
 		value = min(known, value)
 	default:
-		// The other facts are mostly the latest time of a kind of event, as marks are.
+		// Most other facts store the latest time of an event, so keep the later value.
 		value = max(known, value)
 	}
 	f.set(kind, id, value)

@@ -46,7 +46,7 @@ func (r Record) findOriginal(
 		at = cmp.Or(r.lastSubmissionAt(permission, hash), r.guessedOriginal())
 	}
 
-	// A submission that this id got after the replay had arrived can't be its original.
+	// A submission that is newer than the replay can't be its original.
 	if at > arrived {
 		return 0, -1
 	}
@@ -111,8 +111,8 @@ func (r Record) hasReplayOf(other Record, matcher *submissionMatcher) bool {
 	return false
 }
 
-// hasSameOriginals reports whether both records would give the same times, dates and uses to the
-// replays under another id of the person.
+// hasSameOriginals reports whether both records have the same grants, submission times, validity
+// periods and uses. If so, they have the same effect on replays under another id.
 func (r Record) hasSameOriginals(other Record) bool {
 	return slices.Equal(r.grantWords(), other.grantWords()) &&
 		slices.Equal(r.submissionTimes(), other.submissionTimes()) &&
@@ -197,7 +197,8 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 		return
 	}
 
-	// At equal times the replays come first, so that the dates of this id's own consents apply.
+	// Sort replays before other grants with the same timestamp, so that those grants' dates also
+	// restrict the replays.
 	list := slices.Concat(replays, rest)
 	slices.SortStableFunc(list, func(a, b limitedGrant) int { return cmp.Compare(a.at, b.at) })
 	limitEarlier(list, false)
@@ -285,8 +286,8 @@ func (m *denialMerger) backdate(
 		replay.limitToOriginal(fromOriginal)
 	}
 
-	// The replay overrides a restriction only if its original does, which may be undated: see
-	// addGrant.
+	// A replay may override a restriction only if its original does. An undated original never does
+	// (see addGrant).
 	mayOverride := len(fromOriginal) > 0 && fromOriginal[0].flags&grantOverridesRestriction != 0
 	if !mayOverride {
 		replay.flags &^= grantOverridesRestriction
@@ -305,8 +306,8 @@ func (m *denialMerger) backdate(
 	return replay
 }
 
-// followsDenial reports whether the record has a blocking event from before a grant that an undated
-// consent must not override.
+// followsDenial reports whether g is preceded by a blocking event that an undated consent must not
+// override.
 func (m *denialMerger) followsDenial(g grant) bool {
 	endedAt := m.endedAt(g.permission)
 	firstReplaced := m.record.subjectTime(firstReplacedOptOut)
@@ -319,8 +320,8 @@ func (g *limitedGrant) limitToOriginal(fromOriginal []limitedGrant) {
 	original := &fromOriginal[0]
 	g.notice = min(g.notice, original.notice)
 
-	// An unconfirmed replay stays unconfirmed, because an alias must not turn DENY into ALLOW. If
-	// only the replay is confirmed, that confirmation is its own, and keeps its time.
+	// Use the original's confirmation time only if both are confirmed. An unconfirmed replay stays
+	// unconfirmed, because an alias must not turn DENY into ALLOW.
 	if g.confirmedAt != 0 && original.confirmedAt != 0 {
 		g.confirmedAt = max(g.at, original.confirmedAt)
 	}

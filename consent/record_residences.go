@@ -47,7 +47,8 @@ func residenceOf(word uint64) (until Time, country [2]byte) {
 // residenceEnd returns the time until which a residence applied.
 func residenceEnd(word uint64) Time { return Time(word) & MaxTime }
 
-// residenceWords returns the facts of residences. origin is 0 for this id, or fromOther.
+// residenceWords returns the residence facts of this id if origin is 0, or of other ids if it is
+// fromOther.
 func (r Record) residenceWords(origin NameID) []uint64 {
 	first := residenceFacts | origin
 	return r.factsFrom(factKey(factSubject, first), factKey(factSubject, first+(fromOther-1)))
@@ -92,7 +93,7 @@ func (r Record) hasMoved(since, until Time) bool {
 	})
 }
 
-// residences returns all residences of the person that this record has, with the current country.
+// residences returns all residences in the record, including the current country.
 func (r Record) residences() []uint64 {
 	own := slices.Clone(r.residenceWords(0))
 	if country := r.Country(); country != [2]byte{} {
@@ -228,9 +229,9 @@ func (r Record) eachAgeCountry(at Time, visit func(country [2]byte)) {
 		return
 	}
 
-	// The default age applies if any id has a birth date but no country, because a link must not
-	// lower the age of consent. That id is this one unless the birth date was borrowed, in which
-	// case bornWithoutCountry indicates it. The default also applies if no id has a country.
+	// The default age applies if no id has a country. It also applies if any id has a birth date
+	// but no country, because a link must not lower the age of consent. For a birth date inherited
+	// from another id, bornWithoutCountry indicates that case.
 	defaultApplies := !hasAnyCountry || !r.isBornElsewhere() ||
 		r.fact(factSubject, bornElsewhere)&bornWithoutCountry != 0
 	if defaultApplies {

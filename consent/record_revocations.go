@@ -41,8 +41,7 @@ func (r Record) HasLiftings() bool {
 	})
 }
 
-// isRevocation reports whether a fact is the time of an event that may lift a blocking event which
-// linked ids share.
+// isRevocation reports whether a fact records the lifting of an opt-out or restriction.
 func isRevocation(kind factKind, id NameID) bool {
 	if kind == factSubject {
 		return id == lastUnsuppressed || id == lastUnrestricted
@@ -61,7 +60,8 @@ func (f *foldState) keepRevocation(event *Event) {
 		return
 	}
 
-	// The kind is mixed in, because revocations of two kinds may have one reference or source.
+	// Include the event kind in the hash, because different kinds of revocation may share a
+	// reference or source.
 	text := cmp.Or(event.Evidence.Reference, event.Evidence.Source)
 	hash := NameID(hashOfText(text)) + NameID(event.Kind)
 
@@ -145,9 +145,10 @@ func (r Record) WithFurtherIDs(others []Record, t *Tenant) Record {
 // withBareRevocationDated backdates a revocation without a reference to when its source first sent
 // that kind of revocation under another id.
 //
-// An opt-out from the same source would make the revocation new, but records don't store the
-// sources of opt-outs. So the revocation is treated as a replay only if another id has an
-// intervening opt-out. Otherwise an opt-out under a cookie id could never be revoked.
+// A revocation that follows an opt-out from the same source isn't a replay, but records don't store
+// the sources of opt-outs. As an approximation, the revocation is treated as a replay only if
+// another id has an intervening opt-out. Otherwise an opt-out under a cookie id could never be
+// revoked.
 func (r Record) withBareRevocationDated(
 	id NameID, arrived Time, others []Record, t *Tenant,
 ) Record {
@@ -163,8 +164,8 @@ func (r Record) withBareRevocationDated(
 	return r.withRevocationMoved(arrived, first)
 }
 
-// originalOfRevocation returns the time of r's original of a revocation that arrived later under
-// another id, or zero.
+// originalOfRevocation searches r for an earlier occurrence of a revocation that arrived under
+// another id. It returns the time of that occurrence, or zero.
 func (r Record) originalOfRevocation(id NameID, arrived Time) Time {
 	// The original may or may not have an explicit time, so check both ids. Only a revocation
 	// without an explicit time can be a replay.
@@ -263,7 +264,7 @@ func (f *foldState) dropBorrowedRevocations() {
 		return
 	}
 
-	// Only revocations of objections are ever borrowed: see borrowRevocations.
+	// Merges copy only ObjectionLifted marks (see borrowRevocations).
 	f.dropFacts(func(kind factKind, id NameID, at Time) bool {
 		mayBeBorrowed := factEvents[kind] == ObjectionLifted && at >= first
 		return mayBeBorrowed || (kind == factSubject && id == firstBorrowed)

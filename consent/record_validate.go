@@ -28,12 +28,13 @@ func (r Record) Validate() error {
 
 // hasValidHeader reports whether the header fits the length and the facts of the record.
 func (r Record) hasValidHeader() bool {
-	// Without a header, the number of grants is zero.
+	// This also rejects a record that is too short for a header, for which grantCount returns zero.
 	if len(r) < headerWords+grantWords*r.grantCount() || len(r) > MaxRecordWords {
 		return false
 	}
 
-	// The format is read with the unused bits above it, so these bits have to be zero.
+	// The mask includes the unused header bits, so the range check also verifies that they are
+	// zero.
 	format := r[0] & (1<<countShift - 1)
 	return format >= r.requiredFormat() && format <= newestFormat && r.Newest() >= MinTime
 }
@@ -92,7 +93,7 @@ func (r Record) hasValidGrants() bool {
 // A redundant earlier grant is accepted. The fold may have kept it because of a fact that has since
 // been removed, such as a guardian's authorization.
 func (r Record) mayFollow(previous, next limitedGrant) bool {
-	// Two consents have to differ in more than the hash of their reference.
+	// Reject grants that are out of order, or identical except for their reference hashes.
 	previous.hash = next.hash
 	if next.at < previous.at || next.grant == previous.grant {
 		return false
@@ -122,7 +123,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	case factAttributes:
 		return id == 0 && attributes(value).valid()
 	case factEvicted:
-		// A consent is only evicted in favor of other consents to its permission.
+		// An eviction always leaves other grants for the same permission.
 		return first < end && isPast
 	case factEnded:
 		// The end date may be in the future, and has no corresponding grant.

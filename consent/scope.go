@@ -34,7 +34,7 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 		return fault(field, "%s applies to individual permissions: set only scope.permissions",
 			e.Kind)
 	case everything && hasNames && e.emptyScopeAllowsAll():
-		return fault(field, "everything is true, but the scope has names too: omit one of them")
+		return fault(field, "can't be combined with a list of names: set only one of them")
 	case !everything && isEmptyList && e.emptyScopeAllowsAll():
 		return fault(field, "the scope of %s is empty: set everything to true, or add "+
 			"permissions, purposes or channels", e.Kind)
@@ -77,7 +77,7 @@ func (e *Event) Covers(permission string) bool {
 	case scope.IsEmpty(), slices.Contains(scope.Permissions, permission):
 		return true
 	case e.CoversPurpose() && slices.Contains(scope.Permissions, purpose):
-		// Anna unsubscribes from "newsletter". That includes newsletter/email.
+		// For example, an opt-out of "newsletter" covers newsletter/email.
 		return true
 	case slices.Contains(scope.Purposes, purpose):
 		return true

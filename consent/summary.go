@@ -58,8 +58,8 @@ const (
 	submissionIsInvalid      SummaryFlags = 1 << 5 // it was sent as an invalid consent
 )
 
-// The flags of the entry for other evidence: a consent without a reference, a revocation with a
-// reference, or a guardian's authorization. The entry has no times.
+// Flags of an evidence entry, which tracks a consent without a reference, a revocation with a
+// reference, or a guardian's authorization. These entries store no times.
 const (
 	evidenceIsSeen      SummaryFlags = 1 << 0
 	evidenceIsRetracted SummaryFlags = 1 << 2 // the original was retracted
@@ -116,8 +116,8 @@ func (e *Event) SummaryKeys() []SummaryKey {
 type entryKeys struct {
 	named []SummaryKey // see namedKeys
 
-	// content holds the hash of the whole event without its time. Only an event that may be an
-	// exact replay at another time has this key: see FoldContext.IndexOfOriginal.
+	// content is the key for the event's hash, excluding its timestamp. It is set only if the event
+	// can duplicate an event with a different timestamp (see FoldContext.IndexOfOriginal).
 	content    SummaryKey
 	hasContent bool
 }
@@ -260,7 +260,8 @@ func (f *foldState) nextSubmissionEntry(
 		entry.Flags |= submissionHasUnclearTime
 	}
 
-	// The time and the dates may come from any event of the submission, so each retraction matters.
+	// Flag a retraction of any of the submission's events, because any of them may have supplied
+	// the entry's time or dates.
 	if isRetracted {
 		entry.Flags |= submissionHasRetraction
 	}
@@ -285,8 +286,8 @@ func (e *Event) submissionFlags() SummaryFlags {
 		// A proof or a use may come before its consent.
 		return submissionIsNamed
 	case e.isUndated():
-		// An undated consent that is also invalid needs no submissionIsInvalid. Either flag makes a
-		// replay read the history: see hasUnclearOriginal.
+		// There is no need to also set submissionIsInvalid, because either flag forces replays to
+		// be folded from the full history (see hasUnclearOriginal).
 		return submissionHasConsent | submissionHasUnclearTime
 	case e.IsDenial():
 		return submissionHasConsent | submissionIsInvalid

@@ -73,7 +73,7 @@ type Changes struct {
 
 // FillResult is a copy of a subject's record for a cache that subscribes to changes.
 type FillResult struct {
-	Revision Revision // the record is exact as of this position
+	Revision Revision // the record is current as of this revision
 	Bucket   uint32   // the subject's bucket
 	Record   Record   // the part that decisions need; nil if nothing is recorded
 }

@@ -54,13 +54,13 @@ type ListedImport struct {
 	Subjects int    // number of subjects that still have events first recorded by this import
 }
 
-// WriteResult is the result of a write. A retry gets the first result.
+// WriteResult is the result of a write. A retry returns the result of the original attempt.
 type WriteResult struct {
 	Revision Revision
 	Stamp    Time     // the leader's time, assigned to events without a time
 	Effects  []Effect // the effect of each event
-	// Records are the records that a preview has changed or looked at. The ids in the write come
-	// first, in order, then the ids that are linked with them.
+	// Records holds the records that a preview changed or read. The write's ids come first, in
+	// order, followed by their linked ids.
 	Records []RecordChange
 	// Redundant is set by a preview if the write would store nothing but its request id.
 	Redundant bool

@@ -33,7 +33,7 @@ func (p Purposes) All(yield func(id int) bool) {
 
 const allPurposes Purposes = 1<<(purposeCount+1) - 2
 
-// consentOnly are the purposes that can't be pursued by legitimate interest since TCF 2.2.
+// consentOnly is the set of purposes for which TCF 2.2 disallows legitimate interest.
 const consentOnly Purposes = 1<<1 | 1<<3 | 1<<4 | 1<<5 | 1<<6
 
 // Vendor is the registration of a vendor in the Global Vendor List.
@@ -44,8 +44,8 @@ type Vendor struct {
 	Flexible Purposes // purposes for which the publisher may require the other basis
 }
 
-// Basis is the basis on which a purpose may be pursued, or the reason why it may not. The zero
-// value means that it may not.
+// Basis is the legal basis that allows a purpose, or the reason why the purpose is denied. The zero
+// value denies.
 type Basis uint8
 
 // The bases, and the reasons for a denial.
@@ -53,7 +53,7 @@ const (
 	Refused       Basis = iota // the person didn't agree, or objected
 	ByConsent                  // the person agreed
 	ByInterest                 // the person was informed, and didn't object
-	Unregistered               // the vendor doesn't pursue this purpose
+	Unregistered               // the vendor isn't registered for this purpose
 	Undisclosed                // the vendor wasn't shown to the person
 	Restricted                 // the publisher doesn't allow it, although the person agreed
 	VendorRefused              // the person agreed to the purpose, but not to the vendor
@@ -62,14 +62,15 @@ const (
 // Allows reports whether the purpose may be pursued.
 func (b Basis) Allows() bool { return b == ByConsent || b == ByInterest }
 
-// VendorBasis returns the basis on which a vendor may pursue a purpose. It doesn't consider whether
-// the string is valid.
+// VendorBasis returns a vendor's legal basis for a purpose, or the reason for denying it. It
+// doesn't check whether the TC string is valid.
 func (c *Consent) VendorBasis(v *Vendor, purpose int) Basis {
 	if c.hasDisclosed && !c.disclosed.has(v.ID) {
 		return Undisclosed
 	}
 
-	var harmless Restriction // the restriction that only requires the registered basis
+	// A publisher restriction has no effect if it requires the basis that the vendor registered.
+	var harmless Restriction
 	switch {
 	case v.Consent.Has(purpose):
 		harmless = NeedsConsent
@@ -124,13 +125,14 @@ func (v *Vendor) basisUnder(rules Restriction, purpose int) (basis Basis, restri
 	}
 }
 
-// applyTo returns the basis that a vendor has to use under the publisher's rules, and whether the
-// rules forbid the purpose. A vendor changes to the demanded basis only for a flexible purpose.
+// applyTo returns the basis that a vendor must use under the publisher's restrictions, and whether
+// they forbid the purpose. A vendor can switch from its registered basis only if the purpose is
+// flexible.
 func (r Restriction) applyTo(registered Basis, isFlexible bool) (basis Basis, restricted bool) {
 	demanded := registered
 	switch r {
 	case 0:
-		// The publisher has no rule.
+		// There is no publisher restriction.
 	case NeedsConsent:
 		demanded = ByConsent
 	case NeedsInterest:
@@ -146,8 +148,8 @@ func (r Restriction) applyTo(registered Basis, isFlexible bool) (basis Basis, re
 	return demanded, false
 }
 
-// PublisherBasis returns the basis on which the publisher itself may pursue a purpose: the consent
-// that it asked for, or else its legitimate interest.
+// PublisherBasis returns the publisher's own legal basis for a purpose, or Refused. Consent takes
+// precedence over legitimate interest.
 func (c *Consent) PublisherBasis(purpose int) Basis {
 	switch {
 	case c.PublisherConsent(purpose):
@@ -159,7 +161,7 @@ func (c *Consent) PublisherBasis(purpose int) Basis {
 	}
 }
 
-// Errors for well-formed strings whose consents aren't valid.
+// Errors for well-formed TC strings whose consents aren't valid.
 var (
 	ErrGlobal      = errors.New("tcf: the string isn't service-specific (global scope)")
 	ErrTooOld      = errors.New("tcf: the string is older than 13 months: ask for consent again")
@@ -168,8 +170,8 @@ var (
 	ErrUndisclosed = errors.New("tcf: missing disclosed vendors segment (required since TCF 2.3)")
 )
 
-// MaxLead is how far in the future a valid string may be dated, to allow for clock skew and time
-// zones.
+// MaxLead is how far in the future a valid consent string may be dated, to allow for clock skew and
+// time zones.
 const MaxLead = 24 * time.Hour
 
 // maxMonths is the lifetime of a consent, after which the TCF requires asking again.
@@ -181,11 +183,11 @@ var (
 	disclosureSince = time.Date(2026, time.March, 1, 0, 0, 0, 0, time.UTC)
 )
 
-// Expiry returns when the string's consents expire.
+// Expiry returns when the TC string's consents expire.
 func (c *Consent) Expiry() time.Time { return c.Updated().AddDate(0, maxMonths, 0) }
 
-// Valid returns nil if the consents in the string are valid at a time. An opt-out applies in any
-// string that can be read. ErrTooOld means that nothing else is wrong with the string.
+// Valid returns an error if the TC string's consents aren't valid at the given time. Its opt-outs
+// apply regardless. ErrTooOld is returned only if all other checks pass.
 func (c *Consent) Valid(now time.Time) error {
 	const firstPolicy4 = 4
 	made := c.Updated()

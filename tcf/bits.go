@@ -3,7 +3,8 @@ package tcf
 import "strings"
 
 const (
-	// MaxBytes is the maximum length of a string. Real strings are less than half as long.
+	// MaxBytes is the maximum length of a consent string. In practice, they are less than half as
+	// long.
 	MaxBytes = 8 << 10
 
 	charBits = 6 // bits per base64url character
@@ -22,8 +23,7 @@ var charValues = func() (values [256]byte) {
 	return values
 }()
 
-// segment is a part of a string: big-endian bits in base64url without padding characters. All of
-// its characters are valid.
+// segment is a validated part of a consent string: a big-endian bit sequence in unpadded base64url.
 type segment string
 
 // newSegment validates a segment's characters, and strips the padding that some encoders add.
@@ -101,7 +101,7 @@ func (s segment) listed(at, n, number int) bool {
 	return number >= 1 && number <= n && s.bit(at+number-1)
 }
 
-// cursor reads a segment from front to back. After the end, it reads zeros and short is set.
+// cursor reads a segment sequentially. Reading past the end returns zeros, and sets short.
 type cursor struct {
 	segment
 	at    int

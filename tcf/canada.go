@@ -23,8 +23,8 @@ const (
 	canadaFirst     = 1 // the only version
 )
 
-// Counts reports whether the section's consents are valid at a time: for 13 months, as in a TC
-// string.
+// Counts reports whether the section's consents are valid at the given time. Like those in a TC
+// string, they expire after 13 months.
 func (c *Canada) Counts(now time.Time) bool {
 	if c.core == "" {
 		return false

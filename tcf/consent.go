@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Errors for malformed strings.
+// Errors for malformed consent strings.
 var (
 	ErrEmpty     = errors.New("tcf: the string is empty")
 	ErrTooLong   = errors.New("tcf: the string is longer than 8 KiB")
@@ -42,7 +42,7 @@ const (
 	purposeCount = 24
 )
 
-// The types of the segments after the core, which are in any order.
+// Types of the optional segments, which may follow the core segment in any order.
 const (
 	segmentTypeBits  = 3
 	typeDisclosed    = 1
@@ -99,7 +99,8 @@ func Parse(text string) (c Consent, err error) {
 	return c, nil
 }
 
-// parseSegment parses a segment after the core. A segment type that is used must not repeat.
+// parseSegment parses an optional segment. It rejects duplicate disclosed-vendors and publisher
+// segments.
 func (c *Consent) parseSegment(text string) error {
 	part, err := newSegment(text)
 	if err != nil {
@@ -115,7 +116,7 @@ func (c *Consent) parseSegment(text string) error {
 		in.takeVendors(&c.disclosed)
 		c.hasDisclosed = true
 	case typeAllowed:
-		// No answer depends on this segment.
+		// The allowed-vendors segment is obsolete, so ignore it.
 	case typePublisher:
 		if c.publisher != "" {
 			return ErrSegment
@@ -155,7 +156,7 @@ func timeOf(tenths uint64) time.Time {
 	return time.UnixMilli(int64(tenths) * 100).UTC() //nolint:gosec // 36 bits at most
 }
 
-// Created returns when the string was created. In newer strings, it equals Updated.
+// Created returns when the TC string was created. Newer CMPs set it to the same time as Updated.
 func (c *Consent) Created() time.Time { return c.time(createdAt) }
 
 // Updated returns when the person's answers last changed. It is rounded down to the day.
@@ -190,8 +191,8 @@ func (c *Consent) ListVersion() int { return c.number(listVersionAt, 12) }
 // PolicyVersion returns the version of the framework's policy: 4 for TCF 2.2.
 func (c *Consent) PolicyVersion() int { return c.number(policyVersionAt, 6) }
 
-// IsServiceSpecific reports whether the string applies to a single site or app, as all valid
-// strings do.
+// IsServiceSpecific reports whether the TC string applies to a single site or app. Otherwise it is
+// invalid.
 func (c *Consent) IsServiceSpecific() bool { return c.core.bit(serviceAt) }
 
 // HasCustomTexts reports whether the dialog used non-standard texts.
@@ -228,13 +229,13 @@ func (c *Consent) Restriction(purpose, vendor int) Restriction {
 	return c.restrictions.of(purpose, vendor)
 }
 
-// ListsDisclosed reports whether the string has a disclosed vendors segment.
+// ListsDisclosed reports whether the TC string has a disclosed vendors segment.
 func (c *Consent) ListsDisclosed() bool { return c.hasDisclosed }
 
-// Disclosed reports whether the string lists a vendor as disclosed.
+// Disclosed reports whether the TC string lists a vendor as disclosed.
 func (c *Consent) Disclosed(vendor int) bool { return c.disclosed.has(vendor) }
 
-// HasPublisher reports whether the string has answers for the publisher's own purposes.
+// HasPublisher reports whether the TC string has a publisher purposes segment.
 func (c *Consent) HasPublisher() bool { return c.publisher != "" }
 
 // PublisherConsent reports whether the person agreed to a purpose of the publisher itself.

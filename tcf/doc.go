@@ -1,6 +1,6 @@
-// Package tcf reads the consent strings of ad requests: TC strings of the IAB's Transparency and
-// Consent Framework, and the Global Privacy Platform's strings with sections for the EU, Canada and
-// the states of the US.
+// Package tcf parses the consent strings in ad requests. It supports TC strings from the IAB
+// Transparency and Consent Framework (TCF), and the EU, Canadian and US sections of Global Privacy
+// Platform (GPP) strings.
 //
 // Strings are read in place, so parsing and lookups don't allocate. Parse validates the whole
 // string, so the methods of its result can't fail. Anything that a string omits reads as refused.

@@ -18,14 +18,14 @@ const (
 	lastStateSection Section = 27
 )
 
-// Errors of GPP strings.
+// Errors for malformed GPP strings.
 var (
 	ErrGPPVersion = errors.New("tcf: unsupported GPP version: expected version 1 (prefix DB)")
 	// ErrHeader is returned if the number of sections doesn't match the header.
 	ErrHeader = errors.New("tcf: the GPP header doesn't match the number of sections")
 )
 
-// GPP is a string of the Global Privacy Platform. It refers to the string that it was parsed from.
+// GPP is a parsed Global Privacy Platform string. It references the input without copying it.
 type GPP struct {
 	header   segment
 	sections string // the input after the header
@@ -37,8 +37,8 @@ const (
 	sectionSeparator = "~"
 )
 
-// ParseGPP reads the header of a GPP string, and checks that it lists as many sections as there
-// are. The sections themselves are read by the methods of the result.
+// ParseGPP parses the header of a GPP string, and checks that the number of sections matches. The
+// sections are parsed on demand by the methods of GPP.
 func ParseGPP(text string) (g GPP, err error) {
 	switch {
 	case text == "":
@@ -92,7 +92,7 @@ func (g *GPP) Sections(yield func(id Section, text string) bool) {
 	}
 }
 
-// Section returns the text of a section, and whether the string has it.
+// Section returns the encoded section with the given id, and whether it is present.
 func (g *GPP) Section(id Section) (text string, found bool) {
 	for other, text := range g.Sections {
 		if other == id {
@@ -102,7 +102,7 @@ func (g *GPP) Section(id Section) (text string, found bool) {
 	return "", false
 }
 
-// EU returns the TC string of the section for the EU, and whether there is one.
+// EU parses the EU section, which is a TC string. found is false if the section is absent.
 func (g *GPP) EU() (c Consent, found bool, err error) {
 	text, found := g.Section(SectionEU)
 	if !found {
@@ -112,7 +112,7 @@ func (g *GPP) EU() (c Consent, found bool, err error) {
 	return c, true, err
 }
 
-// ranges returns the ids of the sections, as the header lists them.
+// ranges returns an iterator over the section ids in the header.
 func (g *GPP) ranges() idRanges {
 	in := cursor{segment: g.header, at: gppRangesAt}
 	return in.takeIDRanges()
@@ -172,7 +172,7 @@ func (c *cursor) takeFibonacci() (number int) {
 		previousBit = bit
 	}
 
-	// A number with more places is treated like a truncated one.
+	// Treat a number longer than maxPlaces as truncated input.
 	c.short = true
 	return 0
 }

@@ -35,8 +35,8 @@ func (r *rangeReader) next() bool {
 	return !r.short
 }
 
-// decodeFixed decodes ranges of a TC string. A range has a bit that says whether it is a group of
-// ids, the first id, and only for a group the last id.
+// decodeFixed decodes a batch of ranges in the TC string encoding. Each consists of a flag bit, the
+// first id and, if the flag is set, the last id.
 func (r *rangeReader) decodeFixed() {
 	const (
 		singleBits = 1 + idBits

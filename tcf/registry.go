@@ -10,7 +10,7 @@ import (
 // Registration is an entry of the Global Vendor List.
 type Registration struct {
 	Vendor
-	// Deleted is the time from which the vendor may pursue no purpose, or zero.
+	// Deleted is when the vendor's removal from the list takes effect, or zero.
 	Deleted time.Time
 
 	// Since holds, per purpose, the list version in which the vendor registered it with its current
@@ -19,8 +19,8 @@ type Registration struct {
 	Since, FlexibleSince [12]uint16
 }
 
-// AsOf returns the part of the registration that applies to a string with the given list version.
-// The person never saw what the vendor registered later.
+// AsOf returns the registration as of a Global Vendor List version. Purposes registered later are
+// omitted, because a consent dialog based on that version didn't show them.
 func (r *Registration) AsOf(listVersion int) Vendor {
 	v := r.Vendor
 	for purpose := range r.Since {
@@ -47,7 +47,7 @@ func (r *Registration) gains() (purposes, newest uint16) {
 	return purposes, newest
 }
 
-// IsDeleted reports whether the vendor has left the framework by a time.
+// IsDeleted reports whether the vendor has been removed from the Global Vendor List as of now.
 func (r *Registration) IsDeleted(now time.Time) bool {
 	return !r.Deleted.IsZero() && !now.Before(r.Deleted)
 }
@@ -80,8 +80,8 @@ func byBasisOf(consent, interest Purposes) byBasis {
 func (b byBasis) consent() Purposes  { return Purposes(b) }       //nolint:gosec // the low half
 func (b byBasis) interest() Purposes { return Purposes(b >> 32) } //nolint:gosec // the high half
 
-// notDeleted is a pseudo-purpose in a byBasis: no purpose has bit 0. Vendors without a date of
-// deletion are registered for it, so that one comparison also rules out deleted vendors.
+// notDeleted is a flag in the unused bit 0 of a purpose set. It is set for vendors without a
+// deletion date, so that one mask comparison checks both purposes and deletion.
 const notDeleted Purposes = 1
 
 // details are the rarely needed parts of a Registration.
@@ -180,7 +180,8 @@ func (r *Registry) NextDeletion(now time.Time) (time.Time, bool) {
 func (c *Consent) AllowedByRegistry(
 	l *VendorList, r *Registry, purposes Purposes, now time.Time,
 ) Positions {
-	// Most purposes have no restriction that matters, and are evaluated in one pass.
+	// Find the purposes that publisher restrictions may affect. All others are evaluated in a
+	// single pass.
 	var restricted Purposes
 	for purpose := range purposes.All {
 		kinds := c.restrictions.kindsOf(purpose)
@@ -213,8 +214,9 @@ func (c *Consent) AllowedByRegistry(
 	return allowed
 }
 
-// removeLaterGains removes the vendors that are allowed only by a part of their registration that
-// is newer than the string. Flexibility matters only for the restricted purposes.
+// removeLaterGains removes vendors that are allowed only because of a registration change made
+// after the TC string's vendor list version. Changes to flexible purposes matter only where the
+// publisher has restrictions.
 func (c *Consent) removeLaterGains(
 	allowed *Positions, l *VendorList, r *Registry, purposes, restricted Purposes,
 ) {
@@ -287,7 +289,8 @@ func (r *Registry) removeDeleted(allowed *Positions, l *VendorList, now time.Tim
 	}
 }
 
-// removeRestricted removes the vendors that may not pursue a purpose that has restrictions.
+// removeRestricted evaluates a purpose that has publisher restrictions, and removes the denied
+// vendors from allowed.
 func (c *Consent) removeRestricted(
 	allowed *Positions, l *VendorList, r *Registry, purpose int, accepted byBasis,
 ) {

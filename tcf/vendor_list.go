@@ -88,13 +88,13 @@ func (p Positions) Without(other Positions) Positions {
 	return p
 }
 
-// among returns the positions of the set's vendors in an ascending list.
+// among returns the indexes in ids of the vendors that the set contains. ids must be sorted.
 func (s *vendorSet) among(ids []uint32) (found Positions) {
 	s.addAmong(&found, ids)
 	return found
 }
 
-// addAmong adds the positions that among returns.
+// addAmong is like among, but adds the result to found.
 func (s *vendorSet) addAmong(found *Positions, ids []uint32) {
 	if !s.isRange {
 		for i := 0; i < len(ids); i += wordBits {
@@ -166,7 +166,7 @@ func seek(ids []uint32, from int, least uint32) int {
 	return from
 }
 
-// restricted are the vendors of a list with restrictions for one purpose.
+// restricted holds the vendors affected by each kind of publisher restriction on one purpose.
 type restricted struct{ notAllowed, needConsent, needInterest Positions }
 
 // of returns the restrictions of the vendor at a position.

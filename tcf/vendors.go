@@ -47,7 +47,8 @@ func (c *cursor) takeVendorHeader(set *vendorSet, isFibonacci bool) {
 	}
 }
 
-// has reports whether the set contains a vendor. No vendor has the id 0, even if a range names it.
+// has reports whether the set contains a vendor. It returns false for the invalid id 0, even if a
+// range includes it.
 func (s *vendorSet) has(id int) bool {
 	if !s.isRange {
 		return s.in.listed(s.at, s.last, id)
