@@ -21,9 +21,9 @@ type blockCache struct {
 
 // resize adds change bytes to the extra size, clamped to [0, limit], and returns the total size.
 //
-// Pebble's caches have a fixed size, minus their reservations, so a negative reservation enlarges
-// one. The obvious way is to create a huge cache, and to reserve most of it. But Pebble would give
-// it four shards for each CPU, and a shard may then be too small for a bloom filter.
+// Pebble can't resize a cache, but it subtracts reservations from the capacity, so a negative
+// reservation enlarges the cache. Creating a huge cache and reserving most of it wouldn't work:
+// Pebble would use four shards per CPU, each possibly too small for a bloom filter.
 func (c *blockCache) resize(change, limit int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 const (
 	// defaultChanges is the change log's capacity: 4 MiB, or 26 s at 10,000 changes a second.
 	defaultChanges = 1 << 18
-	// maxTenantChanges limits the tenant changes, which are rare, and keep policies in memory.
+	// maxTenantChanges limits the logged tenant changes, because each keeps a policy in memory.
 	maxTenantChanges = 1024
 )
 
@@ -31,9 +31,9 @@ const (
 //  3. head is the newest published head, or the one about to be published, and the changes lead
 //     up to it.
 //
-// Apply is the only writer. It collects the changes of an entry in pending, and publishes them with
-// the lock held for one copy. So readers never see half an entry, and delay Apply only while they
-// copy a batch.
+// Apply is the only writer. It collects an entry's changes in pending, and takes the lock only to
+// copy them into the ring. Readers therefore never see a partial entry, and delay Apply only while
+// they copy a batch.
 type changeLog struct {
 	mu    sync.RWMutex
 	head  *consent.Head // the newest position
@@ -217,7 +217,7 @@ func (c *changeLog) endOfWholeEntries(first uint64, limit int) uint64 {
 		return end
 	}
 
-	// The first entry alone exceeds the limit. Without it, the subscriber would never advance.
+	// The first entry alone exceeds the limit. Return it anyway, so that the subscriber advances.
 	return c.firstAfter(crossing)
 }
 
@@ -262,8 +262,8 @@ func (s *Store) Fill(key Key) consent.FillResult {
 		return consent.FillResult{}
 	}
 
-	// An entry that is being published may have replaced the record already. It does so once for
-	// each subject, so the copy then belongs to that entry.
+	// The record may come from an entry whose head isn't published yet. An entry replaces each
+	// record only once, so the copy is valid at that entry's index.
 	position.Index = max(position.Index, record.Index())
 	return consent.FillResult{
 		Revision: position, Bucket: key.Bucket(), Record: record.ForDecisions(nil),

@@ -12,10 +12,9 @@ import (
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
-// Replicas compare their states by a checksum of the data that answers checks: the sum of one hash
-// for each record. A sum doesn't depend on the order of the records, so a write subtracts the hash
-// of the old record and adds the hash of the new record. Events that no record shows aren't part of
-// the checksum.
+// Replicas compare their states by a checksum, which is the sum of the hashes of all records. A sum
+// is independent of order, so a write only subtracts the old record's hash and adds the new one.
+// Events are covered only through their effect on a record.
 //
 // The leader periodically proposes an empty entry, at which every replica saves its checksum.
 // Replicas that apply the log at different speeds can therefore compare the same indexes.
@@ -86,7 +85,8 @@ func (s *Store) recountChecksum(pace func()) bool {
 	defer s.applying.Unlock()
 	recount.original = nil
 
-	// A restored state has a new sum. A scan of evicted records may be incomplete.
+	// Skip the correction if a restore replaced the state, or if the scan couldn't read all evicted
+	// records.
 	if sum == runningSum || s.state.Load() != st || st.memory.Err() != nil {
 		return true
 	}

@@ -248,7 +248,7 @@ func appendKindAndFields(dst []byte, c *Command) []byte {
 	panic("store: empty command")
 }
 
-// In the functions below, the last field has no length or count: it ends with the command.
+// The encoders below omit the length of the last field, which extends to the end of the command.
 
 func appendImportCommand(dst []byte, c *ImportCommand) []byte {
 	dst = binary.AppendUvarint(dst, c.Number)
@@ -436,7 +436,7 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 	case kind == kindPolicy:
 		command.Policy, command.payload = decodePolicyCommand(&reader, &headers)
 	case kind == kindTermStart:
-		// The fields of a literal are read in the order in which they are written here.
+		// Go evaluates these calls in source order, which must match the encoding.
 		command.TermStart = &TermStart{
 			Term:       reader.uint64(),
 			Epoch:      reader.uint64(),

@@ -27,8 +27,8 @@ const (
 	Migrated
 )
 
-// agreementKey returns the ledger's key for an agreement other than Settled. In the ledger, the
-// agreement changes together with the state, and travels with a snapshot.
+// agreementKey returns the ledger key of the Agreement value. Storing the value in the ledger makes
+// it change atomically with the state, and includes it in snapshots.
 //
 // The key looks like an event of import 0, which doesn't exist. Release 0.4.0 therefore handles it
 // correctly without knowing it: it accepts the key in a backup, and drops it in a restore.
@@ -67,7 +67,8 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 	defer s.applying.Unlock()
 
 	return s.withState(func(st *state) error {
-		// The next start would open the frozen ledger, which lacks the change.
+		// During a restore, a restart opens the frozen copy of the ledger and would lose this
+		// write.
 		if st.pendingRestore != nil {
 			return ErrRestoring
 		}

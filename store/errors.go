@@ -38,7 +38,8 @@ var (
 	ErrRestoreEnded = fmt.Errorf("%w: the restore was interrupted and changed nothing: run it "+
 		"again", consent.ErrBackup)
 
-	// ErrRestored is returned for a tenant from before a restore: its numbers are outdated.
+	// ErrRestored is returned for a Tenant value that was obtained before a restore, because a
+	// restore may renumber tenants and names.
 	ErrRestored = fmt.Errorf("%w: a backup was restored during the request", consent.ErrNotReady)
 
 	// errRetentionRestored aborts a retention pass or a purge after the state was replaced.

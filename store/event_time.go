@@ -92,8 +92,8 @@ func (d *eventDater) correctSlowClock(names *consent.Names) {
 func (d *eventDater) needsLaterTime() bool {
 	s, event := d.subject, d.event
 
-	// Events of this entry are weighted higher, because each may refold all others. The ledger's
-	// events are counted only if they can change the result.
+	// Estimate the cost of refolding. Each event of this entry counts tenfold, because it may
+	// trigger its own refold. Count the stored events only if they can affect the decision.
 	weight := 10 * len(s.changes)
 	if weight > 0 && weight < countedFrom {
 		weight += d.txn.countEvents(d.key, countedFrom)
@@ -128,7 +128,7 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 		d.dateReplayOfFutureEvent()
 	}
 
-	// The rest is for an event without a time whose original may be under a linked id.
+	// Only an event without a timestamp can be a replay of an event under a linked id.
 	if !event.Stamped || !event.IsReplayable() || s.links == nil {
 		return false
 	}
@@ -149,9 +149,9 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 	return isEarlier
 }
 
-// dateReplayOfFutureEvent gives an event that was first sent with a date in the future the time
-// that it got then. On Monday the CRM sends Anna's consent with Friday's date, and it applies from
-// Monday. On Tuesday she opts out. On Saturday the same event would look newer than her opt-out.
+// dateReplayOfFutureEvent gives the replay of a future-dated event the timestamp that the store
+// assigned to the original. For example, a consent sent on Monday with Friday's date applies from
+// Monday. If it is replayed on Saturday, it must not override an opt-out from Tuesday.
 func (d *eventDater) dateReplayOfFutureEvent() {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 

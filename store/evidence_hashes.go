@@ -47,8 +47,9 @@ func (p Pseudonymizer) hashEvidence(subject Key, e *consent.Event) Key {
 	return p.hash(appendBytes(text, []byte(e.Evidence.Reference)))
 }
 
-// formEvidence returns the key that stores the earliest time of a subject's erased submissions with
-// the given short hash: see consent.ErasedForm. No keyed hash equals it.
+// formEvidence converts the 16-bit hash of an erased consent (see consent.ErasedForm) to a Key, so
+// that it can be stored alongside the full 128-bit evidence hashes. The Key's first word is zero,
+// which distinguishes it from those hashes.
 func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
 
 // isFormEvidence reports whether a key is a result of formEvidence.
@@ -104,7 +105,7 @@ func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []consen
 	}
 }
 
-// formList returns erased submissions in the order of their keys.
+// formList converts a map from formEvidence keys to timestamps into a list sorted by hash.
 func formList(firsts map[Key]consent.Time) (list []consent.ErasedForm) {
 	for _, key := range slices.SortedFunc(maps.Keys(firsts), compareKeys) {
 		hash := uint16(key[1]) //nolint:gosec // as in formEvidence
@@ -165,7 +166,7 @@ func hasHashesIn(from pebble.Reader, subject Key) (found bool, err error) {
 	return found, err
 }
 
-// keepHashes keeps the hashes of everything in a removed event that may be replayed.
+// keepHashes stores hashes of a removed event, so that later replays of it can be recognized.
 func keepHashes(
 	txn *entryTxn, key Key, s *pendingSubject, event *consent.Event, why consent.Removal,
 	recorded consent.Time,
@@ -226,13 +227,13 @@ func keepSubmissionHashes(
 		if first := txn.erasedAt(subject, s)(&submission); first == 0 || first > at {
 			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, &submission), at, recorded)
 		} else {
-			// A replay of another id's submission has applied from the time of its original, so the
-			// short hash gets that time too.
+			// The submission replays an earlier one, possibly under a linked id. Store the
+			// original's time with the 16-bit hash too.
 			at = first
 		}
 
-		// The record has a short hash, by which it dates the replays under linked ids. Only a
-		// consent with a reference has such a hash.
+		// Records use 16-bit hashes to recognize replays under linked ids. The hash is zero unless
+		// the event is a consent with a reference.
 		keepForm(submission.FormHash(), at)
 
 		if event.Kind == consent.Granted {
@@ -243,7 +244,7 @@ func keepSubmissionHashes(
 		return
 	}
 
-	// The record already has the earlier hashes, of which there may be thousands.
+	// Pass only the added hashes. The record already contains the others, possibly thousands.
 	s.record = s.record.WithErasedForms(consent.FoldContext{
 		Index: txn.index, ErasedForms: func() []consent.ErasedForm { return added },
 	})
@@ -252,7 +253,7 @@ func keepSubmissionHashes(
 // evidenceTime is the earliest time of erased evidence, and when the store recorded that time.
 type evidenceTime struct{ first, recorded consent.Time }
 
-// firstTime returns the most recently recorded earliest time, or 0 if times is empty.
+// firstTime returns the first field of the newest element, or 0 if times is empty.
 func firstTime(times []evidenceTime) consent.Time {
 	if len(times) == 0 {
 		return 0

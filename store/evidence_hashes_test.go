@@ -75,7 +75,8 @@ func TestEvidenceNeedsTheKey(t *testing.T) {
 	}
 	add("the first", p.HashEvidence(nthKey(1), &e, consent.ThirdRules))
 	add("another subject", p.HashEvidence(nthKey(2), &e, consent.ThirdRules))
-	add("another key", NewPseudonymizer([16]byte{2}).HashEvidence(nthKey(1), &e, consent.ThirdRules))
+	add("another key",
+		NewPseudonymizer([16]byte{2}).HashEvidence(nthKey(1), &e, consent.ThirdRules))
 	for name, change := range map[string]func(*consent.Event){
 		"another kind":      func(e *consent.Event) { e.Kind = consent.Confirmed },
 		"another method":    func(e *consent.Event) { e.Evidence.Method = consent.MethodApp },

@@ -34,7 +34,7 @@ func isOldEvent(event *consent.Event, now consent.Time) bool {
 	return hasOldTime && event.FoldsTogether() && !isSelfLink(event)
 }
 
-// oldEvents returns the positions of each subject's old events.
+// oldEvents returns the indexes of the events that satisfy isOldEvent, grouped by subject.
 func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 	if len(w.Events) < minTogether {
 		return nil
@@ -61,7 +61,7 @@ func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect)
 			continue
 		}
 
-		// A retraction may decide whether the old events are erased.
+		// Fold retractions first, because they may cancel an erasure that covers the old events.
 		for j := range folds {
 			if f := &folds[j]; f.key == events[i].Key && f.event().Kind == consent.Retracted {
 				effects[j] = w.fold(f)
@@ -86,7 +86,7 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		return false
 	}
 
-	// A very long history is left to its summary, and to the leader's dry run.
+	// Don't batch for a very long history. Its summary and the leader's dry run limit the cost.
 	length := s.run.read
 	if !s.loaded && len(s.before) > 0 {
 		length = txn.countEvents(key, MaxUntestedEvents)

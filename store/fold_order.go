@@ -83,7 +83,7 @@ func putConsentsFirst(folds []eventFold) {
 	}
 }
 
-// joinsSwitches reports whether an event may be sorted together with the events before it.
+// joinsSwitches reports whether putConsentsFirst may reorder next with the earlier events.
 func joinsSwitches(earlier []eventFold, next *eventFold) bool {
 	first, event := &earlier[0], next.event()
 	isSamePage := first.key == next.key && first.sentAt == next.sentAt

@@ -280,7 +280,7 @@ func (i *inspector) listTenants(epoch uint64) error {
 		i.contents.Tenants = append(i.contents.Tenants, listed)
 	}
 
-	// A purge deletes the records after their tenant.
+	// Records of a tenant that is being purged are valid, although the tenant is already deleted.
 	retained, err := readRetention(i.ledger.db)
 	if err != nil {
 		return err

@@ -50,7 +50,7 @@ func (r *linkResolver) check() error {
 	for i := range events {
 		key, event := events[i].Key, &events[i].Event
 
-		// Besides a retraction, only a new link can enlarge a group, unless the write also ends it.
+		// Count only new links, and skip ids that the same write unlinks again.
 		isEnded := func(id Key) bool {
 			return isOldEvent(event, txn.now) && event.OccurredAt < unlinkedAt[id]
 		}
@@ -69,7 +69,8 @@ func (r *linkResolver) check() error {
 // oldUnlinks returns the time of each subject's latest unlink in the write, considering only
 // unlinks whose timestamps are final. A backfill may link and unlink years' worth of tokens.
 func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
-	// Outdated releases counted these ids too, and a write that they rejected must stay rejected.
+	// Outdated rules counted unlinked ids toward the group size. Keep doing so for their commands,
+	// so that a rejected write stays rejected.
 	if r.txn.isOutdated() {
 		return nil
 	}
@@ -112,8 +113,9 @@ func (r *linkResolver) linkEventsWithRetractions() map[Key][]consent.Event {
 func (r *linkResolver) existingLinks(graph *linkgraph.Graph) []bool {
 	exists := make([]bool, len(r.events))
 
-	// The write itself may end a link, and at equal times the new link has to win. A restore writes
-	// each link, or the next restore would lose an Unlinked.
+	// Treat all links as new if the write may also end links, so that a link wins over an unlink
+	// with the same timestamp. Do the same in a restore, because the next restore would otherwise
+	// lose an Unlinked event.
 	mayEndLinks := slices.ContainsFunc(r.events, func(keyed KeyedEvent) bool {
 		return keyed.Event.Kind == consent.Retracted || keyed.Event.Kind == consent.Unlinked
 	})
@@ -126,8 +128,8 @@ func (r *linkResolver) existingLinks(graph *linkgraph.Graph) []bool {
 		if event.Kind != consent.Linked || !r.isGroup(key, event.Linked) {
 			continue
 		}
-		// A link of an id with itself is never new. A link is new if only other ids connect its
-		// ends, because these ids may be unlinked later.
+		// A self-link always counts as existing. An indirect connection doesn't, because the ids in
+		// between may be unlinked later.
 		exists[i] = len(event.Linked) < 2 || graph.IsLinked(key, event.Linked)
 	}
 	return exists
@@ -201,7 +203,7 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 		}
 	}
 
-	// A restore writes the ends of a link one by one.
+	// A restore can't use the fast path, because it writes each side of a link separately.
 	if len(changed) > 0 && (r.isRestored || !r.relinkDirectly(changed)) {
 		subjects, from := r.subjectsOf(changed)
 		regroupFrom(r.txn, subjects, from)

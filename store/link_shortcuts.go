@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
-// Resolving a group reads the links of every id that it has ever had. The two most frequent changes
-// follow from the stored links alone: a logout, and the first link of a new id.
+// Resolving a group reads the links of all its current and former members. This file has fast paths
+// for the two most common changes: an unlink at logout, and a new id's first link.
 
 // relinkDirectly is the fast path for a write with a single link change. It updates the stored
 // links directly, and reports whether that was possible. changed holds the link-changing events.
@@ -46,7 +46,7 @@ func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
 // leaveGroup ends a subject's links at an unlink that is its newest event. The other ids stay
 // linked to each other.
 func (r *linkResolver) leaveGroup(key Key, unlink *consent.Event) bool {
-	// An unlink of an older release shares nothing.
+	// The fast path doesn't handle unlinks from older releases, which stop sharing all events.
 	s := r.txn.subject(key)
 	keepsSharing := unlinkmode.Decode(unlink.Linked) == unlinkmode.LeaveAndShare
 	if s.links == nil || !keepsSharing || !s.isOnlyChange(unlink) {

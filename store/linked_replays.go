@@ -111,8 +111,8 @@ func (d sharedDater) refold() {
 	}
 }
 
-// findEarlierRevocations looks for revocations of a subject that a linked id got earlier. It keeps
-// the earlier times with the subject's hashes, and reports whether it found any.
+// findEarlierRevocations looks for revocations that a linked id received before this subject did.
+// It stores the earlier times as evidence hashes, and reports whether it found any.
 func (d sharedDater) findEarlierRevocations() (isEarlier bool) {
 	txn, key, s := d.txn, d.key, d.subject
 
@@ -136,8 +136,8 @@ func (d sharedDater) findEarlierRevocations() (isEarlier bool) {
 		for _, h := range candidates {
 			hash := txn.state.pseudonyms.hashForm(key, h.event)
 
-			// Under either id, only the revocation's hash may remain. Store a time only if it is
-			// earlier than all times known for the subject.
+			// The revocation may have been erased under either id, so check the evidence hashes
+			// too. Store the time only if it is earlier than all times known for the subject.
 			first := earliest(firsts[hash], txn.erasedAt(l.Key, other)(h.event))
 			if first != 0 && first < earliest(h.at, txn.erasedAt(key, s)(h.event)) {
 				s.keepEvidence(hash, first, txn.recordedAt)
@@ -185,8 +185,8 @@ func (d sharedDater) updateSharedTimes() (isChanged bool) {
 	return isChanged
 }
 
-// setSharedTime keeps a time under the hash of its key, where the fold finds it. It reports whether
-// the time has changed, and writes nothing otherwise.
+// setSharedTime stores a shared time as an evidence hash, for the fold to look up. It reports
+// whether the time changed.
 func (d sharedDater) setSharedTime(shared consent.SharedTime) bool {
 	txn, key, s := d.txn, d.key, d.subject
 	known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
@@ -261,7 +261,7 @@ func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
 			continue
 		}
 
-		// A link after the invalidation may be the next owner's.
+		// Ignore links made after the invalidation, because they may belong to the id's next owner.
 		graph := linkgraph.New(linkSource{txn: txn, before: invalidatedAt})
 		sharedUntil := min(period.Until, graph.LastLeaving(key, number))
 		times = append(times, consent.LastSharedTime(period.Until, sharedUntil))
@@ -304,7 +304,7 @@ func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent
 		own = eventsInLedger(txn, ids[0], consent.EventKind.DecidesSharedTimes)
 	}
 
-	// A very long history isn't read for each late consent or opt-out.
+	// Avoid reading a very long history unless the entry can change a shared time.
 	hasLong := isOwnLong || slices.ContainsFunc(ids[1:], txn.isVeryLong)
 	mayChange := func(id Key) bool { return txn.subject(id).mayChangeOrigins() }
 	if hasLong && !slices.ContainsFunc(ids, mayChange) {
@@ -341,8 +341,8 @@ func isRevocationOrProof(kind consent.EventKind) bool {
 	return kind == consent.EvidenceAdded || slices.Contains(sharedRevocations, kind)
 }
 
-// mayBeOriginal reports whether a revocation or a proof may replay an event of a kind. A proof
-// replays the consent that has its reference.
+// mayBeOriginal reports whether an event of this kind can be the original of a replayed revocation
+// or proof. A proof counts as a replay of a consent with the same reference.
 func mayBeOriginal(kind consent.EventKind) bool {
 	return kind == consent.Granted || isRevocationOrProof(kind)
 }
@@ -365,8 +365,8 @@ func (s *pendingSubject) mayChangeOrigins() bool {
 // assumedOptOuts returns a synthetic opt-out at the time of each proof, in place of the unread
 // opt-outs of a very long history. A replayed proof therefore always gets its original time.
 func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
-	// This source is invalid UTF-8 and matches no caller's, so the opt-outs can't make a revocation
-	// count as new.
+	// Use a source that no caller can have (invalid UTF-8). An opt-out from a revocation's own
+	// source could prevent that revocation from being recognized as a replay.
 	unknown := consent.Evidence{Source: "\xff"}
 	for i := range events {
 		if events[i].Kind == consent.EvidenceAdded {

@@ -164,8 +164,8 @@ func (s *Store) BeginEpoch(epoch, index uint64) error {
 		st.pendingRestore = nil
 	}
 
-	// A cluster that continues from one replica may lack the newest writes. If the ledger records
-	// no restores yet, the ended epoch shows that there was one.
+	// Record a gap, because a cluster recovered from one replica may lack the newest writes. If the
+	// ledger doesn't track restores yet, the ended epoch added below marks the loss instead.
 	if st.recordsRestores {
 		lost := restoreGap(&st.meta, st.recordsRestores, consent.TimeOf(time.Now()))
 		key := gapKey([]byte{prefixRestore}, lost)
@@ -251,7 +251,7 @@ func applyBound(txn *entryTxn, c *BoundCommand) Result {
 		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), txn.index}
 		m.bound = c.Bound
 
-		// A raised bound includes all earlier bounds, so there is no former bound to wait for.
+		// No transition is needed if the new bound is at least as high as every bound in use.
 		if m.bound >= m.formerBound.bound {
 			m.formerBound = formerBound{}
 		}

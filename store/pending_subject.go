@@ -29,7 +29,7 @@ type pendingSubject struct {
 
 	// newHashes holds the evidence hashes that the entry adds: see evidence_hashes.go.
 	newHashes map[Key]evidenceTime
-	// hashesFound says whether the ledger may have hashes of the subject, if hashesRead is set.
+	// hashesFound caches the result of hasHashes. It is valid if hashesRead is set.
 	hashesRead, hashesFound bool
 }
 

@@ -101,8 +101,9 @@ func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
 	})
 }
 
-// checkNotPurged returns consent.ErrUnknownTenant if a tenant from an earlier head is purged. A
-// reader calls it after its read: the record may be deleted, and the policy may allow unknown ids.
+// checkNotPurged returns consent.ErrUnknownTenant if the tenant has been purged since the caller
+// looked it up. Call it after reading a record: a purged record would otherwise look like an
+// unknown id, which the policy may allow.
 func (st *state) checkNotPurged(tenant *consent.Tenant) error {
 	if st.retention.Load().IsPurged(tenant.Number) {
 		return consent.ErrUnknownTenant

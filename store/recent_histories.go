@@ -35,7 +35,7 @@ const (
 	counted recentState = iota
 	// decoded means that all events are cached.
 	decoded
-	// indexed means that the history is too long for that, and only its references are cached.
+	// indexed means that the history is too long to cache, so only its references are indexed.
 	indexed
 	// uncached means that the history is read from the ledger. It has retained evidence, or is too
 	// long and has no index yet.
@@ -59,7 +59,7 @@ type recentHistory struct {
 
 // size estimates the value's memory use, in units of one event.
 func (h *recentHistory) size() int {
-	// A link and an indexed reference take about a tenth of an event.
+	// A link or an indexed reference uses about a tenth of the memory of an event.
 	return 1 + len(h.events) + (len(h.links.others)+h.references.len())/10
 }
 

@@ -24,7 +24,8 @@ const (
 // RecordsToRefold counts the records with older rules. It scans all records in memory without
 // blocking writes. If there are none, it clears MayNeedRefold.
 func (s *Store) RecordsToRefold(ctx context.Context) (count int, err error) {
-	// Under the lock, no entry is between setting the flag and publishing its record.
+	// Clear the flag under the lock. Otherwise an entry could have set it for a record that isn't
+	// published yet, and the scan could miss that record.
 	s.applying.Lock()
 	st := s.state.Load()
 	st.mayNeedRefold.Store(false)
@@ -115,7 +116,7 @@ func (b *refoldBatch) fill(from pebble.Reader, after *Key, loop pacer.Loop) (nex
 			return err
 		}
 
-		// A served record has the rules of the id's own record.
+		// Checking the served record is enough: it has the same rules version as the own record.
 		key, served := decodeKey(position[1:]), consent.Record(words)
 		hasRoom := scanned < maxRecordsScanned
 		if hasRoom && served.NeedsRefold(consent.NewestRules) {
@@ -178,7 +179,7 @@ func (b *refoldBatch) addLinked(key Key, id *linkedWork) (hasRoom bool, err erro
 		affected = append(affected, other)
 	}
 
-	// An entry merges each served record once. A merge may read the history for each link.
+	// Estimate the merge work: one read of the history per link, once per served record.
 	merges := 0
 	for _, other := range affected {
 		if !other.isMerged {

@@ -47,14 +47,15 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	}
 	previous := &candidates[i]
 
-	// Keep the previous renewal if a link ended between the two: it doesn't share the new one.
+	// Keep the previous renewal if an id was unlinked between the two, because the new renewal
+	// doesn't apply to that id.
 	endedSince := func(l link) bool { return previous.at <= l.Until && l.Until < added.at }
 	if s.links != nil && slices.ContainsFunc(s.links.others, endedSince) {
 		return
 	}
 
-	// Keep the previous renewal if removing it could change the meaning of an event since its own
-	// predecessor. For example, a retraction may refer to either of them.
+	// Keep the previous renewal if an event that may depend on it, such as a retraction, has
+	// occurred since the opt-out that it renewed.
 	isInterrupted := false
 	interrupts := func(kind consent.EventKind) bool {
 		isRoutine := kind == consent.Linked || kind == consent.Used || kind == consent.AttributesSet
@@ -93,9 +94,9 @@ func (p *replayPruner) mayReplaceReplay() bool {
 func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 	txn, key, s, added := p.txn, p.key, p.subject, &p.added
 
-	// In a very long history, the search would take too long. Loading a history has counted its
-	// events already, so a short history that is loaded needs no further scan of the ledger. The
-	// count is in run.read, because s.history lacks the middle of each run of blocking events.
+	// Skip very long histories, which are too slow to search. For a loaded history, use run.read
+	// instead of scanning the ledger. len(s.history) would be too low, because it omits repeated
+	// blocking events.
 	isShort := s.loaded && s.run.read < MaxUntestedEvents
 	if !isShort && txn.isVeryLong(key) {
 		return
@@ -114,8 +115,8 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 		// An import may be undone, so imported and permanent events don't replace each other.
 		hasSameLifetime := (previous.importedBy() == 0) == (added.importedBy() == 0)
 
-		// If the original arrived late, a replay that was recorded before it determined the answers
-		// in between, and past answers need it.
+		// Keep a replay that arrived before its original. It determined the answers until the
+		// original arrived, so queries about that period need it.
 		hasDecidedPast := previous.recordedAt < first.recordedAt
 		if !hasSameLifetime || hasDecidedPast {
 			continue
@@ -130,7 +131,8 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 			added.event.Replaces = previous.at
 		}
 
-		// The original must survive every undo that the replay would have survived.
+		// Move the replay's recordings to the original, so that undoing the original's import
+		// doesn't remove the event.
 		s.recordAgain(first, previous.recordings...)
 		s.removeReplay(previous)
 		return

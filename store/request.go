@@ -35,10 +35,10 @@ func requestSecond(id consent.RequestID) uint64 { return uint64(requestTime(id))
 // requestSet holds the ids of executed requests that haven't expired. Their outcomes are in the
 // ledger, because only retries need them.
 //
-// An id expires by its own time, not by its time of arrival. One number, the horizon, then
-// describes all expired ids: an id after the horizon that isn't in the set was never executed, so
-// no request is executed twice. Entries with the cluster's clock don't raise the horizon, because
-// their stamps may be ahead of the clock.
+// An id expires based on its embedded timestamp, not its arrival time, so a single cutoff (the
+// horizon) describes all expired ids. An id that is newer than the horizon and not in the set was
+// never executed. Entries that carry the cluster time don't raise the horizon, because their stamps
+// may be ahead of that time.
 type requestSet struct {
 	bySecond map[uint64]map[consent.RequestID]struct{}
 	count    int
@@ -122,8 +122,9 @@ type outcome struct {
 	changed bool  // the policy command created that version
 }
 
-// appendOutcome appends the ledger's value for an outcome. The version shows what follows it: the
-// flag of a policy command, or one byte for each effect of a write.
+// appendOutcome appends the ledger's value for an outcome. A nonzero version marks a policy
+// command, and is followed by the changed flag. A zero version marks a write, and is followed by
+// one byte per effect.
 func appendOutcome(dst []byte, o *outcome) []byte {
 	dst = append(append(dst, valueFormat), o.payload[:]...)
 	dst = binary.AppendUvarint(dst, o.index)
@@ -166,7 +167,7 @@ func firstOutcome(
 	case !id.HasTime():
 		return first, false, ErrRequestID
 	case requestTime(id) > txn.now+requestWindow:
-		// The id would have to be remembered until its own time has passed.
+		// Reject ids far in the future, which would stay in memory until they expire.
 		return first, false, consent.ErrRequestFuture
 	case requestSecond(id) <= txn.meta.horizon:
 		// The request may have been executed, and forgotten since.
@@ -242,15 +243,15 @@ func (txn *entryTxn) writeOutcomes() {
 	}
 	txn.meta.horizon = requests.evictOldest(maxRequests, txn.meta.horizon)
 
-	// The ranges are few and don't overlap, because Pebble splits overlapping range tombstones.
+	// Delete in large, disjoint ranges, because Pebble fragments overlapping range tombstones.
 	from, to := purgedUntil(horizonBefore), purgedUntil(txn.meta.horizon)
 	if from < to {
 		txn.fail(txn.batch.DeleteRange(firstRequestKey(from), firstRequestKey(to), nil))
 	}
 }
 
-// purgedUntil returns the second before which the ledger has no outcomes at a horizon: the horizon
-// rounded down to a whole purgeInterval.
+// purgedUntil rounds a horizon down to a multiple of purgeInterval. Outcomes before that second
+// have been deleted from the ledger.
 func purgedUntil(horizon uint64) uint64 { return horizon / purgeInterval * purgeInterval }
 
 // firstRequestKey returns the smallest key of a request with an id of the given second or later.

@@ -33,10 +33,9 @@ type restorePlan struct {
 // pieces, adds the data that survives from the replaced state, and then applies the writes that are
 // accepted during the restore.
 //
-// Entries only add to its queues, which never block. The obvious way is a pipe. But the builder
-// has a low priority, and a replica that is slower than the sender would then hold up its log,
-// with every opt-out in it. Trade-off: the backlog takes disk space. A compressed piece is about as
-// large as its part of the ledger, and is removed when that part is written.
+// Entries feed the builder through queues that never block. With a pipe, a slow builder would stall
+// the replica's log, including opt-outs. The queues use disk space instead: each compressed piece
+// is about as large as the ledger data that it produces, and is deleted once that data is written.
 type restoreBuilder struct {
 	restorePlan
 	store        *Store
@@ -181,7 +180,7 @@ func (b *restoreBuilder) verifyEmpty() error {
 
 // isReady reports whether finish would return promptly.
 func (b *restoreBuilder) isReady() bool {
-	// After a failure, the goroutine has ended, and the backlog stays as it is.
+	// A failed builder never drains its backlog, but finish returns immediately.
 	return isClosed(b.done) || (isClosed(b.built) && b.writes.hasSmallBacklog())
 }
 
@@ -221,9 +220,9 @@ func (b *restoreBuilder) discard() {
 	})
 }
 
-// BuiltRestore returns the epoch of the pending restore once its last step no longer has to wait on
-// this replica, and otherwise 0. It may return 0 again during a burst of opt-outs, until the
-// restored state has caught up with them. It takes no lock.
+// BuiltRestore returns the epoch of the pending restore if this replica could apply RestoreFinish
+// without waiting, and otherwise 0. It may return 0 again during a burst of opt-outs, until the
+// restored state has caught up. It takes no lock.
 func (s *Store) BuiltRestore() uint64 {
 	if restore := s.restoring.Load(); restore != nil && restore.builder.isReady() {
 		return restore.epoch

@@ -207,7 +207,7 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 		s.assumeHashes()
 		foldCtx := txn.foldContext(subject, s, tenant)
 
-		// Without a record, the next write wouldn't look for the hashes.
+		// Create an empty record, because writes look up hashes only for subjects with a record.
 		if len(s.record) == 0 {
 			s.record = consent.EmptyRecord(foldCtx)
 		}
@@ -265,7 +265,7 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	s := txn.subject(subject)
 	s.assumeHashes()
 
-	// The hashes of lost events stay, so that a replay of such an event doesn't look new.
+	// Store hashes of the events that the backup lacks, so that their replays are recognized.
 	inBackup := k.restoredEventsDuring(chunk)
 	named := retractionsIn(history)
 	for i := range chunk {
@@ -302,8 +302,8 @@ func (k *survivorKeeper) recordsOf(subject Key) (replaced, restored consent.Reco
 	return replaced, k.to.memory.Get(subject, &k.restoredBuf)
 }
 
-// hasSameFacts reports whether a subject without survivors can be skipped. A different newest time
-// or different facts indicate lost events, whose hashes must be kept even if they deny nothing.
+// hasSameFacts reports whether two records have the same facts and newest timestamp. If they
+// differ, the backup lacks events, and the restore must keep hashes of those events.
 func hasSameFacts(replaced, restored consent.Record) bool {
 	return replaced.Newest() == restored.Newest() && replaced.EqualFacts(restored)
 }
@@ -418,7 +418,8 @@ func (k *survivorKeeper) writeSurvivor(
 	}
 }
 
-// takeTimesOf gives the transaction the times of a survivor's original.
+// takeTimesOf sets the transaction's times so that a kept event is written with its original
+// timestamp and recording time.
 func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent) {
 	// The event's timestamp would be replaced if it were later than txn.now.
 	k.txn.now = max(original.recordedAt, original.at, event.OccurredAt)
@@ -675,7 +676,7 @@ func (k *survivorKeeper) keepEvidence() error {
 			return nil
 		}
 
-		// All hashes have keys of one length, so no other key begins with this one.
+		// Evidence keys have a fixed length, so this prefix scan is an exact lookup.
 		var restored []evidenceTime
 		err = k.backupReader.hashes.scanPrefix(key, func(key, value []byte) (err error) {
 			restored, err = decodeEvidence(key, value)

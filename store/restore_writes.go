@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/store/internal/spool"
 )
 
-// maxBacklogAtLastStep is the number of events that the last step of a restore may have to wait
-// for, if the sender has waited for BuiltRestore.
+// maxBacklogAtLastStep is the maximum number of queued events at which BuiltRestore reports that
+// the restore is ready to finish.
 const maxBacklogAtLastStep = 1000
 
 // writeQueue forwards the writes that are accepted during a restore to the restored state. If Anna

@@ -118,7 +118,7 @@ func (r *retentionChanges) beginPurge(txn *entryTxn, number uint32) {
 }
 
 func (r *retentionChanges) purgeSubjects(txn *entryTxn, c *retention.Command) {
-	// Until the entry that begins the purge has ended, its writes may still change the subjects.
+	// Do nothing in the entry that begins the purge, because its writes may change these subjects.
 	if txn.state.retention.Load().IsPurged(c.Tenant) {
 		r.eachSubject(txn, c, func(subject *deletedSubject) bool {
 			txn.fail(subject.addIndexesOfLongHistory(txn.reader))
@@ -236,8 +236,8 @@ func (r *retentionChanges) publishRecords(st *state, index uint64) {
 	st.deletions.add(len(keys))
 }
 
-// withoutPurged removes the tenants whose purge begins from a head and its changes. Subscribers get
-// each of them without a policy, for which all releases fail closed.
+// withoutPurged removes newly purged tenants from head, and returns the updated changes.
+// Subscribers receive a purged tenant without a policy, which makes every release fail closed.
 func (r *retentionChanges) withoutPurged(
 	head *consent.Head, changes []tenantChange,
 ) []tenantChange {

@@ -11,8 +11,8 @@ import (
 // retention, that may take months.
 
 const (
-	// The ledger is compacted once a replica has deleted at least minCompactedDeletions subjects,
-	// and one subject for every compactedShare that are left.
+	// The ledger is compacted once the number of deleted subjects reaches both
+	// minCompactedDeletions and 1/compactedShare of the remaining subjects.
 	minCompactedDeletions = 1000
 	compactedShare        = 10
 
@@ -73,7 +73,7 @@ func (s *Store) ReclaimDisk(ctx context.Context) error {
 // subjects still take space. So a restart doesn't cancel a compaction that was due. The estimate is
 // unknown until Pebble has read the statistics of all tables.
 func (st *state) uncompactedDeletions() (subjects uint64, isKnown bool) {
-	// Erasures and undone imports leave tombstones too, but never cause a compaction by themselves.
+	// Without retention or purges, ignore the tombstones left by erasures and undone imports.
 	if state := st.retention.Load(); len(state.Tenants) == 0 && len(state.Purged) == 0 {
 		return 0, true
 	}

@@ -99,7 +99,7 @@ func checkRestoredPolicy(
 	if !ok {
 		return nil
 	}
-	return fmt.Errorf("%w: restore into a new cluster, because the restored policy of tenant %s "+
-		"needs deleted records: %s", errRetentionConflict, tenant.Name,
+	return fmt.Errorf("%w: the restored policy of tenant %s needs deleted records (%s): "+
+		"restore into a new cluster instead", errRetentionConflict, tenant.Name,
 		conflict.Faults[0].Message)
 }

@@ -152,7 +152,7 @@ func (s *deletedSubject) addEvent(key []byte, stored *storedEvent) {
 		s.keys = append(s.keys, dueKey(stored.retainedUntil, key))
 	}
 
-	// The age of a record is that of its newest event, even if that event changed no fact.
+	// Expiry is based on the record's newest timestamp, so the event must not be newer than that.
 	isCovered := retention.IsPlain(stored.event) && stored.at <= s.record.Newest()
 	s.isPlain = s.isPlain && isCovered && !isRetained
 	s.hasUndatedConsent = s.hasUndatedConsent || retention.IsUndatedConsent(stored.event)

@@ -33,9 +33,8 @@ func sizeInStream(field []byte) int64 {
 // bytesPerIterator is how much scanInSteps reads with one iterator.
 const bytesPerIterator = 1 << 20
 
-// scanInSteps is scan for a slow reader of a Pebble snapshot. A snapshot keeps only the values that
-// are overwritten. An iterator keeps all tables that compactions replace, so a single iterator
-// could double the ledger's disk space during a long transfer.
+// scanInSteps is like scan, but reopens its iterator periodically. An open iterator prevents the
+// deletion of compacted tables, which could double the ledger's disk usage during a slow transfer.
 func scanInSteps(from pebble.Reader, lower, upper []byte, f func(key, value []byte) error) error {
 	for {
 		var next []byte // the first key of the next step

@@ -62,7 +62,7 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		}
 	}()
 
-	// A short history is loaded now. Erased events and hashes of evidence rule a summary out.
+	// Load the history if it is short. A history with evidence hashes can't be summarized.
 	txn.loadTogether(4*txn.minSummarized, key)
 	if s.loaded || len(s.newHashes) > 0 || txn.hasHashes(key, s) {
 		return
@@ -129,7 +129,8 @@ func (b *summaryBuilder) add(
 		b.newest = b.newest[:0]
 	}
 
-	// A retraction that the builder doesn't expect may name an event that it has folded already.
+	// Give up on a retraction that newSummaryBuilder didn't account for, because its target may
+	// already be folded.
 	retracts := event.Kind == consent.Retracted
 	if retracts && !b.retracted[event.Retraction.Of] {
 		return false

@@ -145,12 +145,12 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 		txn.fail(txn.state.memory.Err()) // an evicted record may be unreadable instead of absent
 	}
 
-	// The other ids of a purged subject's group may be gone already.
+	// Treat a purged tenant's subject as absent, because its linked ids may already be deleted.
 	if txn.retention.IsPurged(consent.Record(words).Tenant()) {
 		words = nil
 	}
 
-	// The next subject reuses recordBuf. A record that doesn't fit into it is a copy already.
+	// Copy the record out of recordBuf, which is reused. Larger records are already allocated.
 	record := consent.Record(slices.Clip(words))
 	if len(words) <= len(txn.recordBuf) {
 		from := len(txn.wordBuf)

@@ -77,7 +77,7 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 // eraseLater schedules an incremental erasure that starts at the event key from. Its due key has a
 // value, unlike those of retained evidence.
 func (txn *entryTxn) eraseLater(from []byte) {
-	due := max(txn.dueBy-60*second, consent.MinTime) // a time that every clock has passed
+	due := max(txn.dueBy-60*second, consent.MinTime) // in the past, so it is due at once
 	txn.nextDue = min(txn.nextDue, due)
 	txn.set(dueKey(due, from), []byte{valueFormat})
 }
@@ -155,7 +155,7 @@ func (txn *entryTxn) publish() {
 		Tenants: txn.tenantsAfter(),
 	})
 
-	// Near caches may hold records from before a migration, which bypasses the log.
+	// Make near caches resynchronize, because a migration changes records without a log entry.
 	beginsTerm := txn.meta.term != st.meta.term
 	if beginsTerm && txn.agreement != Settled {
 		st.changes.forgetBefore(head)

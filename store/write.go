@@ -46,8 +46,8 @@ type pendingWrite struct {
 	original *storedEvent
 }
 
-// isRestored reports whether a restore writes the event again as it was recorded. An original
-// without a time of recording is written like a new event, as the last release's replicas do.
+// isRestored reports whether the write copies an event during a restore. For compatibility with the
+// last release, an event without a recording time is treated as a new write instead.
 func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.recordedAt != 0 }
 
 // writeEvents atomically folds a write's events into their subjects, and sets their timestamps. It

@@ -25,7 +25,7 @@ const ClusterHeader = "consentd-cluster"
 // restart, although its cluster id changes.
 const DevClusterPrefix = "dev-"
 
-// BoundHeader comes with ClusterHeader, and has that cluster's staleness bound, such as "1.5s".
+// BoundHeader accompanies ClusterHeader, and carries the cluster's staleness bound, such as "1.5s".
 // Only clients up to 0.6.0 read it.
 const BoundHeader = "consentd-bound"
 
@@ -40,9 +40,9 @@ const (
 // server's health, which includes every Go client and sidecar.
 const ClientsHeader = "consentd-clients"
 
-// ProbeHeader marks a health check that only tests a connection. Its response needn't name a
-// cluster, so a sidecar asks no replica. Otherwise slow misses would cause more calls to the
-// replicas.
+// ProbeHeader marks a health check that only tests the connection. A sidecar answers it without
+// fetching the cluster id from a replica, so that probes triggered by slow cache misses don't add
+// load on the replicas.
 const ProbeHeader = "consentd-probe"
 
 // LostWritesKey is the metadata key that marks a STALE error as consent.ErrLostWrites. There is no
@@ -151,7 +151,8 @@ var Table = []Error{
 	{consentv1.ErrorReason_FOREIGN_SITE, permissionDenied, nil, 0},
 }
 
-// Errors that package consent lacks. Package client describes those that it exports.
+// API errors that aren't defined in package consent. Package client re-exports and documents some
+// of them.
 var (
 	ErrUnreachable = WithText(consent.ErrNotReady, "no ready replica could be reached: try "+
 		"again, or run 'consentd cluster status'")
@@ -169,8 +170,8 @@ var (
 		"and server versions")
 	ErrInternal = errors.New("internal error: see the server's log")
 
-	// ErrFutureTime is returned for a row of an import with a grant, or another event that isn't a
-	// denial, in the future.
+	// ErrFutureTime is returned for an imported row with a future-dated event, unless that event is
+	// a blocking event.
 	ErrFutureTime = WithText(ErrInvalid, "only blocking events may be dated in the future: "+
 		"import the row again once its time has passed, or import its opt-outs separately")
 	// ErrUnknownService is returned by the health service for an unknown service.
@@ -192,7 +193,7 @@ func UnknownPermission(name string) error {
 		"name, or add it to the policy", name))
 }
 
-// Of returns the first error of the Table that an error wraps, or nil.
+// Of returns the first Table entry whose sentinel err wraps, or nil.
 func Of(err error) *Error {
 	for i := range Table {
 		if e := &Table[i]; e.Err != nil && errors.Is(err, e.Err) {
@@ -202,7 +203,7 @@ func Of(err error) *Error {
 	return nil
 }
 
-// For returns the error with a reason, or nil for a reason of a later version.
+// For returns the Table entry for a reason, or nil if this version doesn't know the reason.
 func For(reason consentv1.ErrorReason) *Error {
 	for i := range Table {
 		if Table[i].Reason == reason {
@@ -212,7 +213,7 @@ func For(reason consentv1.ErrorReason) *Error {
 	return nil
 }
 
-// Named is For with the reason of a google.rpc.ErrorInfo.
+// Named is like For, but takes the reason as a string, as found in google.rpc.ErrorInfo.
 func Named(reason string) *Error {
 	return For(consentv1.ErrorReason(consentv1.ErrorReason_value[reason]))
 }

@@ -10,7 +10,8 @@ var (
 	// stopped responding.
 	ErrSilent = errors.New("the replica isn't responding")
 	// ErrForeignServer is wrapped by the error that the SDK logs when it rejects a cloned replica,
-	// or a server of another cluster. The CLI detects a mixed --addr by it.
+	// or a server of another cluster. The CLI uses it to detect that --addr lists servers of
+	// different clusters.
 	ErrForeignServer = errors.New("the server is a clone, or belongs to another cluster")
 )
 

@@ -20,7 +20,7 @@ var ErrDirectory = errors.New("is a directory: specify a file")
 // maxLinks is the length of the longest chain of symbolic links, as in Linux.
 const maxLinks = 40
 
-// descriptors matches the directories of a process's open files, to which /dev/stdout leads.
+// descriptors matches file descriptor directories, such as /dev/fd and /proc/PID/fd.
 var descriptors = regexp.MustCompile(`^(/dev|/proc/\d+(/task/\d+)?)/fd$`)
 
 // Target is a resolved path.
@@ -100,7 +100,7 @@ func (t Target) HoldsData() bool {
 func (t Target) OpenStream() (*os.File, error) {
 	flags := os.O_WRONLY
 	if t.Info != nil && t.Info.Mode().IsRegular() {
-		flags |= os.O_APPEND // standard output may be a log
+		flags |= os.O_APPEND // stdout may be redirected to a log file
 	}
 	return os.OpenFile(t.Path, flags, 0)
 }
@@ -125,7 +125,8 @@ func (t Target) AwaitReader(timeout time.Duration) (release func(), err error) {
 	return nil, fmt.Errorf("timed out waiting for a reader on pipe %s", t.Path)
 }
 
-// Remove removes the regular file that a path leads to, if there is one. Links and streams stay.
+// Remove removes the regular file that path resolves to, if it exists. It never removes a symlink,
+// device, pipe or socket.
 func Remove(path string) error {
 	target, err := Resolve(path)
 	if err != nil || target.IsStream {

@@ -23,20 +23,20 @@ func Part(event consent.Event) (part consent.Event, found bool) {
 	return event, event.Attributes != consent.Attributes{}
 }
 
-// IsWhole reports whether an event equals its Part.
+// IsWhole reports whether an event is entirely blocking, so that Part returns it unchanged.
 func IsWhole(event *consent.Event) bool {
 	part, found := Part(*event)
 	return found && part.Attributes == event.Attributes
 }
 
-// AreWhole reports whether each event equals its Part.
+// AreWhole reports whether IsWhole is true for every event.
 func AreWhole(events []consent.SubjectEvent) bool {
 	return !slices.ContainsFunc(events, func(e consent.SubjectEvent) bool {
 		return !IsWhole(&e.Event)
 	})
 }
 
-// Parts returns a new list with the Part of each event that has one.
+// Parts returns the blocking part of each event, omitting events that block nothing.
 func Parts(events []consent.SubjectEvent) (parts []consent.SubjectEvent) {
 	for _, e := range events {
 		if part, found := Part(e.Event); found {

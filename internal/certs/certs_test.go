@@ -41,7 +41,7 @@ func TestRefusals(t *testing.T) {
 		{"another's key", func(f *testca.Files) error { f.Key = other.Key; return nil },
 			[]string{"don't match", other.Key, "its own key"}},
 		{"a key for all", func(f *testca.Files) error { return os.Chmod(f.Key, 0o644) },
-			[]string{"every user of this machine can read", "mode 0644", "chmod o= "}},
+			[]string{"is readable by every user", "mode 0644", "chmod o= "}},
 		{"no CA", func(f *testca.Files) error { return os.Remove(f.CA) },
 			[]string{"failed to read the CA", "ca.crt"}},
 		{"a key for a CA", func(f *testca.Files) error { f.CA = f.Key; return nil },

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Files name PEM files.
+// Files holds the paths of the PEM files.
 type Files struct {
 	Cert string // a certificate, followed by the intermediate ones
 	Key  string // the private key of Cert
@@ -86,13 +86,13 @@ func CheckPrivate(key string) error {
 		return fmt.Errorf("failed to read the private key: %w", err)
 	}
 	if mode := info.Mode().Perm(); mode&readableByAll != 0 && runtime.GOOS != "windows" {
-		return fmt.Errorf("every user of this machine can read the private key %s (mode %04o): "+
-			"run 'chmod o= %s'. If others had access, replace key and certificate", key, mode, key)
+		return fmt.Errorf("private key %s is readable by every user (mode %04o): run "+
+			"'chmod o= %s', and replace the key if it may have been exposed", key, mode, key)
 	}
 	return nil
 }
 
-// Verify returns nil if a chain currently leads to the CA.
+// Verify checks that a certificate chain is currently valid and signed by the CA.
 func (s *Set) Verify(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 	_, err := s.ValidUntil(chain, use)
 	return err
@@ -106,7 +106,7 @@ func (s *Set) ValidUntil(chain []*x509.Certificate, use x509.ExtKeyUsage) (time.
 		return latest, errors.New("no certificate")
 	}
 	if s.Authorities == nil {
-		return latest, errors.New("no CA certificate to verify it")
+		return latest, errors.New("can't verify the certificate: no CA certificate is configured")
 	}
 	intermediates := x509.NewCertPool()
 	for _, certificate := range chain[1:] {

@@ -8,9 +8,8 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// RefreshInterval is how often a Store has to be refreshed, and the certificates of open
-// connections to be verified again. It limits how long a connection outlives an expired certificate
-// or a removed CA.
+// RefreshInterval is how often callers must refresh a Store and reverify the certificates of open
+// connections. It limits how long a connection outlives an expired certificate or a removed CA.
 const RefreshInterval = 5 * time.Second
 
 // Expiry warnings start expiryNotice before a certificate expires, or in the last quarter of its
@@ -45,7 +44,7 @@ type Store struct {
 	current  *Set
 	check    func(*Set) error // additional validation; may be nil
 	contents contents         // the raw files of the current set
-	err      error            // why the newest content isn't in use; nil if it is
+	err      error            // error from the last reload, if any
 }
 
 // Ref lets a public type share its Store within this module without exporting a method. The type
@@ -87,7 +86,7 @@ func (s *Store) Current() *Set {
 	return s.current
 }
 
-// Err returns why the newest content of the files isn't in use, or nil if it is.
+// Err returns the error from the last reload, or nil if it succeeded.
 func (s *Store) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,8 +111,8 @@ func (s *Store) Refresh() {
 	notice := min(expiryNotice, expires.Sub(s.current.Chain[0].NotBefore)/expiryShare)
 	switch key := expires.String(); {
 	case left <= 0 && s.expiredLimiter.Allow(key):
-		s.o.Logger.Error("certificate has expired, connections fail", "hint", "replace the file; "+
-			"no restart needed", "file", s.o.Files.Cert, "expires", expires)
+		s.o.Logger.Error("certificate has expired, connections will fail", "hint",
+			"replace the file; no restart needed", "file", s.o.Files.Cert, "expires", expires)
 	case left > 0 && left <= notice && s.expiryLimiter.Allow(key):
 		s.o.Logger.Warn("certificate expires soon", "hint", "replace the file; no restart needed",
 			"file", s.o.Files.Cert, "expires", expires)
@@ -125,7 +124,7 @@ func (s *Store) reload() {
 	var (
 		known  = s.contents
 		newest contents
-		fresh  *Set // It stays nil if the files haven't changed.
+		fresh  *Set // nil if the files haven't changed
 		err    error
 	)
 	finished := s.reader.Run(s.o.Logger, s.o.Files.Cert, func() {

@@ -1,5 +1,5 @@
-// Package checkcore implements the check logic that replicas, sidecars and the SDK share, so that an
-// opt-out has the same effect in all of them.
+// Package checkcore implements the check logic that replicas, sidecars and the SDK share, so that
+// an opt-out has the same effect in all of them.
 package checkcore
 
 // Limits of the API.
@@ -12,7 +12,7 @@ const (
 	MaxQuestions = 10_000
 )
 
-// MaxListIDs is the size up to which a batch or a whole segment is a small list: online traffic,
-// such as the candidates of a ranking service. A small list fills caches, and doesn't wait behind
-// jobs. The limit is below the 5,000 ids of a job's chunk.
+// MaxListIDs is the maximum size of a batch or segment that is treated as online traffic (a "small
+// list"), such as a ranking service's candidates. Small lists fill caches, and don't queue behind
+// bulk jobs. The limit is below the 5,000 ids that bulk jobs send per chunk.
 const MaxListIDs = 2_000

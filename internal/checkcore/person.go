@@ -48,7 +48,7 @@ func CheckIDs(
 
 	n := 1
 	for i, id := range aliases {
-		if id == subjectid.HiddenDevice { // most iPhones send it, so no error text is built for it
+		if id == subjectid.HiddenDevice { // common on iPhones, so skip it without building an error
 			continue
 		}
 

@@ -13,12 +13,12 @@ import (
 var ErrNotCached = fmt.Errorf("ids with surrounding whitespace or in float notation aren't "+
 	"cached: ask a replica (%w)", consent.ErrNotReady)
 
-// Cache returns records with the View at which each is exact, and which is at least as new as any
-// View loaded before. If its tenant isn't t anymore, the tenant's policy has changed.
+// Cache returns each record with a View at which that record is current. The View is at least as
+// new as any loaded earlier. If the View's tenant differs from t, the policy has changed.
 type Cache interface {
 	// Held returns a record if it is cached.
 	Held(t *consent.Tenant, subject string) (v consent.View, r consent.Record, here bool)
-	// Look also requests a missing record.
+	// Look is like Held, but fetches the record on a cache miss.
 	Look(
 		ctx context.Context, t *consent.Tenant, subject string,
 	) (consent.View, consent.Record, error)
@@ -33,8 +33,8 @@ type Batcher interface{ NewBatch() Batch }
 // concurrent use.
 type Batch interface {
 	Cache
-	// Add records the subjects of a check, of which at least one isn't held. It returns false if
-	// they need Look.
+	// Add queues the subjects of a check that had a cache miss. It returns false if the caller must
+	// use Look instead.
 	Add(t *consent.Tenant, subjects []string) bool
 	// Fetch requests the added records, and waits for them until the context ends, or for a part of
 	// the staleness bound. Add fails from then on.
@@ -43,7 +43,7 @@ type Batch interface {
 	Reset()
 }
 
-// HeldAll is LookAll if all of the records are cached.
+// HeldAll is like LookAll, but never fetches. here is false if any record isn't cached.
 func HeldAll(
 	c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (first consent.View, here bool) {
@@ -86,7 +86,7 @@ func LookAll(
 		if v, here := HeldAll(c, t, subjects, records); here {
 			return v, nil
 		}
-		// The cache may not keep the requested records, so HeldAll might never find them.
+		// Use the fetched records directly, because the cache may not retain them.
 		if v, isExact, err := requestAll(ctx, c, t, subjects, records); isExact || err != nil {
 			return v, err
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// For returns nil after d, or the context's error if it ends before.
+// For sleeps for d. It returns the context's error if ctx is done first.
 func For(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()

@@ -13,7 +13,8 @@ import (
 func TestFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		if err := ctxsleep.For(t.Context(), time.Second); err != nil || time.Since(began) != time.Second {
+		if err := ctxsleep.For(t.Context(), time.Second); err != nil ||
+			time.Since(began) != time.Second {
 			t.Errorf("%v after %s", err, time.Since(began))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -75,7 +75,7 @@ const (
 // Spreadsheets store days as serial numbers of five digits, and many ids and postal codes have five
 // digits too. Such numbers are read as days only if the column holds nothing else.
 type Column struct {
-	// Stated is the order that applies if both fit.
+	// Stated is the user-specified order of day and month, used if the values are ambiguous.
 	Stated Order
 	// HasClock is set if a value has a time of day.
 	HasClock bool
@@ -303,14 +303,14 @@ func (c *Column) readNumber(n number) (Time, error) {
 	return read, nil
 }
 
-// part returns the fraction of a unit.
+// part converts the number's fractional digits to a duration in the given unit.
 func (n number) part(unit time.Duration) time.Duration {
 	part, _ := strconv.ParseFloat("0."+n.fraction, 64) // the fraction has only digits
 	return time.Duration(part * float64(unit))
 }
 
-// readSerial returns the time of a serial number: days, with the time of day as a fraction. The
-// fraction is rounded, so a whole second within the precision of its last digit is assumed.
+// readSerial converts a spreadsheet serial date, whose fraction is the time of day. Spreadsheets
+// round the fraction, so a time very close to a whole second or minute is snapped to it.
 func readSerial(n number) Time {
 	days, _ := strconv.Atoi(n.whole)
 	clock := serialEpoch.AddDate(0, 0, days)

@@ -289,8 +289,8 @@ func (p *parsedDate) addParts(field string) bool {
 	return true
 }
 
-// cutDatePart cuts a number or the name of a month off a string. Any other word has neither a
-// number nor digits.
+// cutDatePart parses a leading number or month name. It returns the zero datePart for any other
+// word.
 func cutDatePart(text string) (part datePart, rest string) {
 	part.number, part.digits, rest = cutDigits(text)
 	if part.digits > 0 {

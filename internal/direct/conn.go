@@ -11,8 +11,8 @@
 //     repeats the preface.
 //  3. Both ends send messages of StreamCheck, each after its length in four big-endian bytes.
 //
-// The connection has the credentials of its stream, and ends with it. So it needs no token, status
-// or health check: the stream has these.
+// The connection inherits the stream's credentials and lifetime, so it needs no authentication,
+// status or health check of its own.
 package direct
 
 import (
@@ -116,14 +116,14 @@ func (c *Conn) readUpTo(size int) error {
 	c.received = c.received[:arrived+n]
 
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		_ = c.socket.SetReadDeadline(time.Time{}) // the next read fails if this does
+		_ = c.socket.SetReadDeadline(time.Time{}) // an error surfaces on the next read
 		return ErrInterrupted
 	}
 	return err
 }
 
-// Interrupt ends the running RecvMsg, or else the next one that has to wait. Any goroutine may call
-// it. A deadline for each read would do the same, but setting a timer wakes another thread.
+// Interrupt unblocks the current RecvMsg, or else the next one that blocks. Any goroutine may call
+// it. It is cheaper than a deadline on each read, because setting a timer wakes another thread.
 func (c *Conn) Interrupt() {
-	_ = c.socket.SetReadDeadline(time.Unix(1, 0)) // a closed connection has no reader
+	_ = c.socket.SetReadDeadline(time.Unix(1, 0)) // fails only if the connection is closed
 }

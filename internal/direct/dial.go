@@ -19,7 +19,7 @@ const (
 	keyBytes = 32
 )
 
-var errPreface = errors.New("the other end doesn't accept a direct connection")
+var errPreface = errors.New("direct connection handshake failed")
 
 // RequestKey returns the context for a stream that asks its server for a key.
 func RequestKey(ctx context.Context) context.Context {

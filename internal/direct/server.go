@@ -106,7 +106,7 @@ func (d dispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInf
 	if err != nil {
 		return nil, nil, err
 	}
-	_ = raw.SetDeadline(time.Time{}) // the first read fails if this does
+	_ = raw.SetDeadline(time.Time{}) // an error surfaces on the first read
 	d.server.Go(func() { d.server.serve(ctx, raw) })
 	return nil, nil, credentials.ErrConnDispatched
 }

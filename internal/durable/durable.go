@@ -57,8 +57,8 @@ func MakeDir(disk vfs.FS, path string, mode os.FileMode) error {
 	}
 
 	for _, parent := range parents {
-		// An operator may have created the data directory in one that this process may not open, or
-		// that the file system can't sync.
+		// Tolerate a parent that can't be opened or synced if the directory already existed,
+		// because an operator may have created it there.
 		err := SyncDir(disk, parent)
 		cannotSync := errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) ||
 			errors.Is(err, syscall.EINVAL)

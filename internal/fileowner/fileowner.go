@@ -1,5 +1,5 @@
-// Package fileowner gives new files the right owner. Operators run commands as root, and the server,
-// which runs as another user, has to read the files.
+// Package fileowner sets the owner of new files, so that the server's user can read files that an
+// operator creates as root.
 package fileowner
 
 import (

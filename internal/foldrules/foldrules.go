@@ -1,6 +1,6 @@
-// Package foldrules names the last version of consent.Rules that changed the fold. Later versions
-// change only how commands are applied. No record names them, so an upgrade to them refolds
-// nothing.
+// Package foldrules defines the newest consent.Rules version that changed how events are folded
+// into records. Later versions change only how commands are applied, so upgrading to them doesn't
+// refold any record.
 package foldrules
 
 // Newest is the number of consent.EighthRules. It is untyped, because package consent imports it.

@@ -20,7 +20,7 @@ type Rounds struct {
 	ended bool
 }
 
-// Round is an attempt to prove that the state is the newest.
+// Round is one attempt to prove that the local state is up to date.
 type Round struct {
 	Done chan struct{}
 	Err  error // valid once Done is closed; nil on success
@@ -93,9 +93,9 @@ func (r *Rounds) Wait(ctx context.Context, wasProven func() bool) error {
 	}
 }
 
-// ProofError returns the error of a call that waited for a freshness proof until its context ended
-// with err. If the caller went away, it is err. Otherwise it is consent.ErrStale, or
-// consent.ErrNotReady if nothing was proven before, with the error of the last failed attempt.
+// ProofError returns the error for a call whose context ended with err while it waited for a
+// freshness proof. A cancellation is returned unchanged. A timeout becomes consent.ErrStale, or
+// consent.ErrNotReady if wasProven is false, and wraps failed, the last attempt's error.
 func ProofError(err, failed error, wasProven bool) error {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return err

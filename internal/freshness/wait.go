@@ -18,8 +18,7 @@ type Replicated interface {
 	MayMissRestore(r consent.Revision) bool
 	// Wait returns nil once the copy includes a revision.
 	Wait(ctx context.Context, r consent.Revision) error
-	// WaitProof returns nil once a proof that began after the call has shown that the copy is the
-	// newest state.
+	// WaitProof blocks until a freshness proof that started after the call succeeds.
 	WaitProof(ctx context.Context) error
 }
 

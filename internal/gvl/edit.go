@@ -21,8 +21,8 @@ const byteOrderMark = "\ufeff"
 var errLayout = errors.New("unsupported layout of the tcf key: write tcf and vendors as " +
 	"indented lines of key: value, with ordinary line breaks")
 
-// editor changes the lines of a valid policy. Encoding the whole document again would lose its
-// empty lines and move its comments, and the file is reviewed as a diff.
+// editor edits a valid policy line by line, to keep the diff small. Re-encoding the whole document
+// would drop blank lines and move comments.
 type editor struct {
 	lines []string // without line breaks
 }
@@ -37,7 +37,7 @@ func (p pair) indent() int { return p.key.Column - 1 }
 
 func (p pair) isInBraces() bool { return p.value.Style&yaml.FlowStyle != 0 }
 
-// edit returns a document with changed lines under tcf.vendors, and with the version of their list.
+// edit applies changes to tcf.vendors, and records the Global Vendor List version in a comment.
 func edit(document []byte, changes []Change, version int) ([]byte, error) {
 	text, hasMark := strings.CutPrefix(string(document), byteOrderMark)
 	newline := "\n"

@@ -52,9 +52,9 @@ func (l *List) Update(document []byte, selected Selection) (*Result, error) {
 
 	// A stale download would bring back purposes and vendors that are gone.
 	if noted := notedVersion(document); l.Version > 0 && l.Version < noted {
-		return nil, fmt.Errorf("the list has version %d, but the policy was updated from version "+
-			"%d: download the current list, or remove the comment after vendors to downgrade",
-			l.Version, noted)
+		return nil, fmt.Errorf("outdated vendor list: the file has version %d, but the policy "+
+			"uses version %d. Download the current list, or remove the policy's "+
+			"\"GVL version\" comment to downgrade", l.Version, noted)
 	}
 
 	before := entriesOf(policy)
@@ -147,9 +147,9 @@ func (l *List) changes(ids []int, inPolicy map[int]tcf.Registration) (changes []
 	return changes
 }
 
-// noteGains sets the versions of a vendor's new registration. A purpose or a flexibility that the
-// vendor had before keeps its version. Any other gets the version of the list, because older
-// strings were given without it.
+// noteGains records the list version in which a vendor registered each purpose, or made it
+// flexible. Existing registrations keep their version. New ones get listVersion, because older TC
+// strings don't cover them.
 func noteGains(before, after *tcf.Registration, listVersion int) {
 	version := uint16(listVersion) //nolint:gosec // Read has checked it
 	sameBasis := before.Consent&after.Consent | before.Interest&after.Interest

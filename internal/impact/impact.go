@@ -83,7 +83,7 @@ func New(from, to *consent.Policy) *Comparison {
 		}
 	}
 
-	// Only the permissions that the first policy lacks are still missing.
+	// Add the permissions that only the new policy declares.
 	if to != nil {
 		for i := range to.Permissions {
 			if name := to.Permissions[i].Name; from.Permission(name) == nil {

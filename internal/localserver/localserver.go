@@ -1,5 +1,5 @@
-// Package localserver runs servers on this machine for benchmarks, demos and tests. The program's own
-// servers don't use it.
+// Package localserver runs servers as child processes for benchmarks, demos and tests. It isn't
+// used in production.
 package localserver
 
 import (

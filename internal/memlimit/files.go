@@ -41,7 +41,7 @@ func readV2(root fs.FS, dir string) memoryGroup {
 		return memoryGroup{}
 	}
 
-	// The lists of file pages exclude tmpfs and shared memory, which can't be dropped.
+	// Count file pages as reclaimable. They exclude tmpfs and shared memory, which aren't.
 	stat := readStats(root, dir+"/memory.stat")
 	if len(stat) == 0 {
 		return memoryGroup{limit: limit}
@@ -51,8 +51,8 @@ func readV2(root fs.FS, dir string) memoryGroup {
 	return memoryGroup{limit: limit, usage: max(0, current-reclaimable)}
 }
 
-// readV1 reads a group of version 1. Its memory.usage_in_bytes includes the kernel's reclaimable
-// caches, and no file has their size. So the usage is the sum of what can't be dropped.
+// readV1 reads a cgroup v1 group. Usage is computed as RSS plus shared memory, because
+// memory.usage_in_bytes includes reclaimable kernel caches of unknown size.
 func readV1(root fs.FS, dir string) memoryGroup {
 	stat := readStats(root, dir+"/memory.stat")
 

@@ -79,18 +79,19 @@ func (h heapUsage) softLimit(limits []Limit) (bytes int64, cause Limit) {
 		var share int64
 		switch limit.Source {
 		case Machine:
-			// A neighbor that fills the machine for a moment must not slow down checks.
+			// Ignore the machine's limit, so that another process's memory spike doesn't trigger
+			// extra garbage collections here.
 			continue
 		case Cgroup:
 			share = limit.Bytes/10*usableTenths - limit.outsideHeap
 		case DataSize, AddressSpace:
-			// The heap's peak stays mapped, and is lost for records. So garbage gets only a part
-			// of the room, and none of the reserve.
+			// Go never unmaps its heap, so the heap's peak size is permanently unavailable for
+			// records. Limit the heap to a fraction of the space outside the reserve.
 			room := limit.Bytes - Reserve(limit.Bytes) - limit.outsideHeap
 			share = min(room/2, limit.Bytes/4)
 
-			// Pages that are mapped already cost nothing. The margin is for fragmentation, which
-			// would raise the peak with every adjustment.
+			// Let the heap reuse pages that are already mapped. Leave a quarter for fragmentation,
+			// or the peak would grow with every adjustment.
 			share = max(share, h.mapped/4*3)
 		}
 

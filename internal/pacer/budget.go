@@ -27,9 +27,9 @@ const (
 // cpuBudget keeps the process below its CPU quota by delaying bulk work. It is a token bucket of
 // CPU time, and is safe for concurrent use.
 //
-// The obvious way is to give each loop a duty cycle. But checks, gRPC and the garbage collector use
-// the same quota. So the bucket is charged with the CPU time of the whole process, and only bulk
-// work waits for it.
+// The bucket is charged with the CPU time of the whole process, but only bulk work waits for it. A
+// duty cycle per loop wouldn't account for checks, gRPC and the garbage collector, which share the
+// quota.
 type cpuBudget struct {
 	isActive atomic.Bool // there is a quota, and there were checks recently
 
@@ -113,7 +113,7 @@ func (b *cpuBudget) charge(now, work time.Duration, s scheduler) (delay time.Dur
 		b.paidUntil = now
 	}
 
-	// The kernel forgets the use of earlier periods, so more debt would only waste the quota.
+	// Cap the debt at one period's quota, because the kernel resets usage every period.
 	periodQuota := scale(b.quota.Period, b.quota.Cores)
 	b.debt = min(max(b.debt, -scale(periodQuota, burstShare)), periodQuota)
 

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// throttledWrite is the number of events in a write of a throttled import. No row has more.
+	// throttledWrite is the number of events per write of a throttled import. Any row fits in it.
 	throttledWrite = 64
 	// fullWrite is the usual number of events in a write of an import that isn't throttled.
 	fullWrite = 1000
@@ -19,7 +19,8 @@ const (
 	restFactor = 4
 	// maxRest caps the pause, so that an import makes progress on a slow disk.
 	maxRest = 10 * time.Millisecond
-	// compactionRestFactor is higher, because compactions run concurrently with an import's writes.
+	// compactionRestFactor is the restFactor for compactions. It is higher because they run
+	// concurrently with an import's writes.
 	compactionRestFactor = 9
 
 	// distantRoundTrip is the round-trip time above which network latency dominates a write.
@@ -39,8 +40,8 @@ const (
 	// CPUs are scarce if more than one in scarceShare scheduling waits is long. With only checks
 	// running, about one in 1,000 is.
 	scarceShare = 100
-	// scarceFor is how long CPUs then count as scarce. It is long, because throttling hides the
-	// symptom.
+	// scarceFor is how long CPUs count as scarce after long scheduling waits. It is generous,
+	// because throttling itself makes those waits disappear.
 	scarceFor = 5 * time.Second
 )
 
@@ -69,7 +70,8 @@ func (p *Pacer) throttlesImports() bool {
 	now := p.now()
 	switch {
 	case p.budget.allowsAtMost(now, importProcessors):
-		// Once a CPU quota is used up, even a single check waits for most of a period.
+		// Always throttle under a small CPU quota: exhausting it stalls checks until the next
+		// period.
 		return true
 	case max(p.checks.Load(), p.checksBefore.Load()) < manyChecks:
 		return false
@@ -85,7 +87,7 @@ func (p *Pacer) throttlesImports() bool {
 // makes samples longer, and must not loosen the throttle.
 func (p *Pacer) NoteRoundTrip(sample time.Duration) { p.imports.roundTrip.add(p.now(), sample) }
 
-// WriteSize returns how many events an import should write at once now, at most the given number.
+// WriteSize returns the number of events for an import's next write, up to most.
 func (p *Pacer) WriteSize(most int) int {
 	if !p.throttlesImports() {
 		return most
@@ -103,8 +105,8 @@ func (p *Pacer) WriteSize(most int) int {
 
 // BeginReplicatedWrite is like BeginWrite, for a write that waits for a quorum.
 //
-// Far from the leader or the quorum, such a write uses no CPU for most of its duration. So
-// these writes overlap, and only the rate at which they begin is limited.
+// With a high round-trip time, a write mostly waits for the network. Such writes may therefore
+// overlap, and only their start rate is limited.
 func (p *Pacer) BeginReplicatedWrite(ctx context.Context, events int) (end func(), err error) {
 	t := &p.imports
 	if !p.throttlesImports() || t.roundTrip.min() < distantRoundTrip {
@@ -166,9 +168,9 @@ func (p *Pacer) waitToWrite(ctx context.Context, events int) error {
 
 // ImportLoop returns the Loop for applying a log entry that contains only imported events.
 //
-// Withdrawals wait for all entries before them. If each import's entry were paced, a replica with
-// checks would fall seconds behind a leader without any. So the loop paces only one small entry for
-// each throttled write of this process. A withdrawal waits for at most one such entry.
+// Withdrawals wait for all earlier entries. If every import entry were paced, a replica that serves
+// checks could fall seconds behind an idle leader. So only one small entry is paced per throttled
+// write of this process, and a withdrawal waits for at most one paced entry.
 func (p *Pacer) ImportLoop(events int) Loop {
 	if p == nil || events > throttledWrite || !p.imports.mayPace.Swap(false) {
 		return Loop{}

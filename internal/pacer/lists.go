@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// A small list has the deadline of a check, so it must not queue behind jobs, and jobs yield to
-// it. But a bulk client may send any number of small lists at once. So lists have slots of their
-// own, which leave one CPU to single checks.
+// Small lists (see checkcore.MaxListIDs) are as latency-sensitive as checks, so they don't queue
+// behind bulk jobs. A client may send many at once, however, so their concurrency is limited
+// separately, leaving one CPU for single checks.
 //
-// A list isn't paced, because it is short, and on a busy machine each yield would cost it a whole
-// time slice. But a long queue of lists is bulk work: its lists yield and obey the CPU budget.
+// A small list normally doesn't yield, because on a busy machine each yield costs a whole time
+// slice. If many lists are queued, they are paced like bulk work.
 
 // listSlots limits the number of small lists that are decided at the same time.
 type listSlots struct {

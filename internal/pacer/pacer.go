@@ -1,8 +1,8 @@
 // Package pacer gives bulk work lower priority than checks. Bulk work includes segments, batches,
 // imports, snapshots, backups and full scans, which call Pace in their loops.
 //
-// The obvious way is to leave this to the schedulers. But a check passes through several goroutines
-// and threads, and a loop that never blocks can delay each of them by milliseconds:
+// The kernel and Go schedulers aren't enough. A check passes through several goroutines and
+// threads, and a loop that never blocks can delay each of them by milliseconds:
 //
 //   - Linux often queues a thread that wakes up behind the running one, for the rest of its time
 //     slice. So a loop yields its thread after each short step.
@@ -13,7 +13,7 @@
 //   - Under a CPU quota, the kernel stops all threads once a period's quota is used up, and an
 //     empty slot doesn't help. So a loop sleeps while the process is above its cpuBudget.
 //
-// Without checks, and without jobs that wait for a slot, Pace only loads three words.
+// When there are no checks and no waiting jobs, Pace costs only three atomic loads.
 //
 // Imports need additional throttling, because most of their cost is outside their loops: see
 // Pacer.BeginWrite, and Loop.Rest for compactions. Small lists aren't bulk work: see
@@ -134,8 +134,8 @@ func (p *Pacer) readLimits() {
 	p.resizeSlots(func() { p.processors.Store(int64(processors)) })
 }
 
-// resizeSlots makes a change, and then gives jobs a slot for each CPU, except one that is
-// kept for checks. It returns once jobs have passed on the slots that they may no longer use.
+// resizeSlots calls change under the lock, and then sets the number of job slots to one per CPU,
+// minus one if a CPU is reserved for checks. It blocks until surplus slots are released.
 func (p *Pacer) resizeSlots(change func()) {
 	p.resizing.Lock()
 	change()
@@ -204,7 +204,7 @@ func (p *Pacer) endChecks() {
 	p.resizeSlots(func() { p.keepsSlot = false })
 
 	p.hasChecks.Store(false)
-	if p.checks.Swap(0) > 0 { // this check came just now, and found hasChecks still set
+	if p.checks.Swap(0) > 0 { // a check raced with clearing hasChecks
 		p.NoteCheck()
 	}
 }
@@ -246,8 +246,8 @@ func (p *Pacer) Begin(ctx context.Context) (Loop, error) {
 		return Loop{}, err
 	}
 
-	// A short job ends before its loop charges the budget. The delay also comes before the caller
-	// takes its view of the data, which would age meanwhile.
+	// Charge the budget up front, because a short job ends before its loop does so. Waiting here
+	// also keeps the delay from aging the caller's view of the data.
 	if err := p.waitForBudget(ctx, chargeInterval); err != nil {
 		p.slots.Release(1)
 		return Loop{}, err
@@ -341,7 +341,7 @@ func (l *Loop) giveWay() {
 
 // chargeStep adds a step to the loop's work, and waits for the CPU budget if a charge is due.
 func (l *Loop) chargeStep(ended time.Duration) {
-	// A step that is longer than a turn has probably been blocked.
+	// Cap the charge, because a longer step probably spent its time blocked, not on the CPU.
 	l.uncharged += min(ended-l.stepBegan, turn)
 	if l.uncharged < chargeInterval || l.isUrgent {
 		return
@@ -353,7 +353,7 @@ func (l *Loop) chargeStep(ended time.Duration) {
 
 func (p *Pacer) yield(now time.Duration) {
 	hasChecks := p.hasChecks.Load()
-	sharesOnlyProcessor := hasChecks && p.processors.Load() == 1 // no slot can stay empty
+	sharesOnlyProcessor := hasChecks && p.processors.Load() == 1 // no CPU can be reserved
 	if sharesOnlyProcessor || now-time.Duration(p.polledAt.Load()) >= turn {
 		p.polledAt.Store(int64(now))
 		p.scheduler.yieldToNetwork()

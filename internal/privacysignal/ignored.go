@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// Ignored returns the request's signals that the policy doesn't enable for a permission. A string
-// that denies the permission anyway doesn't count as ignored. Ignored doesn't allocate.
+// Ignored returns the request's signals that the policy doesn't enable for a permission. A consent
+// string that denies the permission anyway doesn't count. Ignored doesn't allocate.
 func (a *Answers) Ignored(p *consent.Policy, permission *consent.Permission) (set wire.SignalSet) {
 	if a.gpc && !permission.HonoursGPC {
 		set |= wire.SignalGPC

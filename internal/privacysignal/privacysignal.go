@@ -1,5 +1,5 @@
-// Package privacysignal evaluates a request's privacy signals: TC strings, GPP strings and Global Privacy
-// Control. Replicas, sidecars and the SDK share it, so that their decisions agree.
+// Package privacysignal evaluates a request's privacy signals: TC strings, GPP strings and Global
+// Privacy Control. Replicas, sidecars and the SDK share it, so that their decisions agree.
 package privacysignal
 
 import (
@@ -70,8 +70,8 @@ type Answers struct {
 	vendors vendorList // empty unless the request lists vendors
 }
 
-// Decode reads the strings of a request. It doesn't allocate, unless the request names vendors out
-// of order. An unreadable string denies.
+// Decode parses a request's privacy signals. A malformed consent string results in a denial. Decode
+// doesn't allocate unless the request's vendors are unsorted.
 func Decode(s *wire.Signals) (a Answers) {
 	a.Decode(s)
 	return a
@@ -120,9 +120,8 @@ func (a *Answers) readStrings(r *wire.Signals) {
 
 	var gpp tcf.GPP
 	if r.GPP == "" {
-		// The answers for the EU may come in a separate TC string. If that is missing too, the
-		// request has no consent string, and the record decides as for a request without signals.
-		// Other sections have no such substitute, so they stay missing, and deny.
+		// A missing EU section isn't an error here, because the tc_string field can replace it. If
+		// that is empty too, the stored record decides. Any other missing section causes a denial.
 		missing &^= sectionsOf(tcf.SectionEU)
 	} else {
 		gpp, a.gppErr = tcf.ParseGPP(r.GPP)
@@ -180,7 +179,7 @@ func (a *Answers) readUSSection(id tcf.Section, text string) {
 		a.addOptOut(id, err)
 	}
 
-	// The other fields deny a request too, but they aren't the person's objection to ads.
+	// Only these fields count as an objection to ads. Other opt-outs deny just this request.
 	objects := optOuts.Sale || optOuts.Sharing || optOuts.TargetedAds || optOuts.GPC
 	if err == nil && objects && a.doNotSell == 0 {
 		a.doNotSell = id
@@ -258,8 +257,8 @@ func (a *Answers) findOwn(
 	return a.findOwnVendor(p, permission, now)
 }
 
-// findOwnVendor is find for the policy's own registration. If tcf.vendors lists that vendor, the
-// list versions of its entry apply.
+// findOwnVendor returns the verdict for the policy's own vendor. If tcf.vendors lists that vendor,
+// it also denies purposes registered after the TC string's vendor list version.
 func (a *Answers) findOwnVendor(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) verdict {
@@ -335,8 +334,8 @@ func readsOptOuts(permission *consent.Permission) bool {
 	return permission.TCF != 0 || permission.HonoursGPC
 }
 
-// findInTCStrings returns the verdict of the TC string, or the stronger opt-out of another one in
-// the GPP string.
+// findInTCStrings returns the TC string's verdict, unless the GPP string embeds a different TC
+// string with a stronger denial.
 func (a *Answers) findInTCStrings(
 	r *consent.TCF, permission *consent.Permission, now time.Time,
 ) verdict {

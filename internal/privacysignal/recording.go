@@ -64,8 +64,8 @@ func EvidenceOf(s *wire.Signals) (Evidence, error) {
 	}, nil
 }
 
-// DecodeTC is Decode for the TC strings of a request alone, so that no objection in the request
-// hides the person's answer to the dialog.
+// DecodeTC is like Decode, but reads only TC strings. This keeps Global Privacy Control and other
+// GPP sections from masking the person's choices in the consent dialog.
 func DecodeTC(s *wire.Signals) Answers {
 	strings := wire.Signals{TCString: s.TCString}
 	if applicable, _ := inForce(s.GPPSID); applicable.has(tcf.SectionEU) {

@@ -263,8 +263,7 @@ func TestRegisteredVendors(t *testing.T) {
 		{"unlisted", "ads", all, june2026, []uint32{12, 99}, []uint32{12},
 			"vendor 99 isn't listed under tcf.vendors in the policy"},
 		{"gained after the string", "ads", all, june2026, []uint32{12, 62}, []uint32{12},
-			"vendor 62 registered purpose 4, or its basis, after the version of the Global Vendor " +
-				"List that the string names"},
+			"the consent string predates vendor 62's current registration for purpose 4"},
 		{"the own vendor needs no entry", "ads", all, june2026, []uint32{755}, []uint32{755},
 			"the consent string grants consent"},
 		{"before the deletion", "ads", all, deletion.Add(-time.Millisecond), []uint32{52},

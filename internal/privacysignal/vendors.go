@@ -62,8 +62,8 @@ func (d *VendorDecision) Signal() consent.Signal {
 	return signal
 }
 
-// Reword corrects the failed conditions of a denial that is about a vendor. They would blame the
-// consent string, which may be fine.
+// Reword rewrites the failed conditions of a vendor-specific denial. Their default text blames the
+// consent string, which may be valid.
 func (d *VendorDecision) Reword(failed []consent.FailedCondition) {
 	remedy, advice := d.decided.vendorRemedy(d.about.Vendor)
 	if remedy == consent.RemedyNone {
@@ -111,8 +111,8 @@ type vendorGroup struct {
 // DecideVendors decides a permission for each vendor of the request. Vendors with the same signal
 // have the same answer, so the record is evaluated at most three times.
 //
-// No vendor is allowed if the policy's own vendor isn't, whether or not the request names that one.
-// Passing data on to others is its own processing (Art. 4(2) GDPR).
+// If the policy's own vendor is denied, all vendors are, even if the request doesn't list it.
+// Disclosing data to other vendors is itself processing (Art. 4(2) GDPR).
 func (a *Answers) DecideVendors(
 	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
 	times consent.Interval, latest time.Time,
@@ -189,7 +189,7 @@ func nextDeletion(p *consent.Policy, permission *consent.Permission, now time.Ti
 	return 0
 }
 
-// at returns the ids at some positions, or nil for none.
+// at returns the vendor ids at the given positions, or nil if there are none.
 func (l *vendorList) at(positions *tcf.Positions) []uint32 {
 	count := positions.Len()
 	if count == 0 {
@@ -281,14 +281,15 @@ var unanswered = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, ca
 func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 	switch {
 	case a.tc.given, a.hasCanada, permission.TCF != 0:
-		// A TC string and the Canadian section name vendors, and tcf demands one of them.
+		// TC strings and the Canadian section have per-vendor choices, and a permission with the
+		// tcf key requires one of the two.
 		return false
 	case a.hasUS:
 		// A US section names no vendors.
 		return true
 	default:
-		// The visitor is from a region without a section. A consent on record isn't a consent to
-		// other vendors, so the permission must not need one.
+		// No GPP section covers the visitor's region. Recorded consents don't extend to other
+		// vendors, so the answer is shared only if the permission doesn't require consent.
 		return a.noSectionApplies && !needsConsent(permission)
 	}
 }
@@ -377,7 +378,7 @@ func (s *tcString) allowedVendors(
 	}
 }
 
-// registeredFor returns the vendors that are registered for all of some purposes, on any basis.
+// registeredFor returns the vendors that are registered for all given purposes, on any basis.
 func (l *vendorList) registeredFor(
 	registry *tcf.Registry, purposes tcf.Purposes, now time.Time,
 ) (registered tcf.Positions) {
@@ -389,7 +390,8 @@ func (l *vendorList) registeredFor(
 	return registered
 }
 
-// findRegistration returns a vendor's registration, and a denial unless it covers some purposes.
+// findRegistration returns a vendor's registration. The verdict is a denial if the vendor is
+// unlisted, deleted, or not registered for all given purposes.
 func findRegistration(
 	registry *tcf.Registry, id int, purposes tcf.Purposes, now time.Time,
 ) (tcf.Vendor, verdict) {
@@ -456,8 +458,8 @@ func (a *Answers) findRegistered(
 	return a.withoutLaterGains(answer, &entry, permission)
 }
 
-// withoutLaterGains returns a denial instead of the answer if a string allows a purpose only by a
-// part of the vendor's registration that is newer than the string.
+// withoutLaterGains turns answer into a denial if it relies on a purpose or legal basis that the
+// vendor registered after the TC string's vendor list version.
 func (a *Answers) withoutLaterGains(
 	answer verdict, entry *tcf.Registration, permission *consent.Permission,
 ) verdict {

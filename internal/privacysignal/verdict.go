@@ -100,9 +100,9 @@ func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time
 // deviceAccess is the framework's purpose of storing and reading information on a device.
 const deviceAccess = 1
 
-// readDeviceRefusal returns the person's refusal of access to the device, or no verdict. It is for
-// permissions without tcf. The policy doesn't say which purposes they need, so no string allows
-// them.
+// readDeviceRefusal returns a denial if the person refused device access, and otherwise the zero
+// verdict. It is used for permissions without the tcf key, which a TC string can deny but never
+// allow.
 func (s *tcString) readDeviceRefusal(r *consent.TCF) verdict {
 	refusal := verdict{signal: consent.Signal{Kind: consent.SignalRefused}, cause: notAllowed,
 		purpose: deviceAccess, basis: tcf.Refused}
@@ -235,7 +235,7 @@ func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 	return basis
 }
 
-// limit applies the age and the validity of the TC string to an answer without an opt-out.
+// limit adjusts a non-denying verdict for the TC string's age and validity.
 func (s *tcString) limit(answer verdict, now time.Time) verdict {
 	dates := s.datesAt(now)
 	updated, err := dates.updated, dates.invalid
@@ -249,8 +249,8 @@ func (s *tcString) limit(answer verdict, now time.Time) verdict {
 			answer.signal.Until = consent.TimeOf(updated.Add(-tcf.MaxLead))
 		}
 	case answer.signal.Kind == consent.SignalGiven && updated.After(now):
-		// The clock that made the string was ahead. The answer may be older than it says, and must
-		// not override an opt-out that came after it.
+		// The TC string is dated in the future, so its clock was ahead. Backdate the consent, so
+		// that it can't override an opt-out that actually came later.
 		answer.signal.At = consent.TimeOf(updated.Add(-tcf.MaxLead))
 		answer.signal.Until = consent.TimeOf(updated)
 	case answer.signal.Kind == consent.SignalGiven:
@@ -295,8 +295,8 @@ func (f *verdict) describe(r *consent.TCF) string {
 	case unlisted:
 		return fmt.Sprintf("vendor %d isn't listed under tcf.vendors in the policy", r.Vendor)
 	case gainedLater:
-		return fmt.Sprintf("vendor %d registered purpose %d, or its basis, after the version of "+
-			"the Global Vendor List that the string names", r.Vendor, f.purpose)
+		return fmt.Sprintf("the consent string predates vendor %d's current registration for "+
+			"purpose %d", r.Vendor, f.purpose)
 	case deleted:
 		return fmt.Sprintf("vendor %d is deleted from the Global Vendor List", r.Vendor)
 	default:

@@ -4,6 +4,6 @@ package rawconn
 
 import "net"
 
-// Wrap returns the connection unchanged. Only Linux has stable raw system calls, and the race
-// detector learns from the ordinary ones that a write happens before its read.
+// Wrap returns the connection unchanged. Raw system calls are stable only on Linux, and they would
+// hide the ordering of writes and reads from the race detector.
 func Wrap(c net.Conn) net.Conn { return c }

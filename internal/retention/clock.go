@@ -10,9 +10,9 @@ const (
 	probation = 30 * day
 )
 
-// Clock is the time by which a tenant's records expire. A deletion is final, and a single replica
-// has no other clock to compare its own with. So a Clock skips a jump ahead, and lags by that much
-// until the jump has lasted for a month.
+// Clock is the time source for record expiry. Deletions are irreversible, and a single replica
+// can't verify its clock. Clock therefore ignores a forward jump of the cluster time until the new
+// time has been stable for 30 days.
 //
 // Trade-off: a long downtime or the restore of an old backup looks like a jump, so records stay
 // longer for that month.

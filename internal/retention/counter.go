@@ -2,8 +2,8 @@ package retention
 
 import "github.com/consentd/consentd/consent"
 
-// Counter counts the records that a policy would delete. It reads no histories, so it can't tell
-// which of them have an event that keeps them.
+// Counter counts the records that a policy would delete. It may overcount, because it doesn't read
+// histories, in which some events prevent a deletion.
 type Counter struct {
 	Deleted int64 // the records that have expired
 	Kept    int64 // the records beyond the longest forget_after that have to stay
@@ -31,8 +31,9 @@ func (c *Counter) Add(record consent.Record) {
 	}
 }
 
-// showsUndatedConsent reports whether a record certainly has an undated consent. A stamped consent
-// without a reference yields to opt-outs too, but doesn't keep its id.
+// showsUndatedConsent reports whether the record alone proves that the id has an undated consent.
+// Consents without a reference are ignored, because they may merely have been timestamped on
+// arrival, which doesn't prevent deletion.
 func (c *Counter) showsUndatedConsent(record consent.Record) bool {
 	for untimed := range record.UntimedConsents(c.rules.tenant.Policy) {
 		if untimed.YieldsToOptOuts && untimed.Form != 0 {

@@ -16,8 +16,8 @@ func (t Tenant) CheckKeyStays(next *consent.Tenant) error {
 	for _, trace := range t.Traces {
 		for _, p := range affectedBy(policy, trace.subject(names)) {
 			if p.ForgetAfter == 0 {
-				return fmt.Errorf("%w: %s has to keep forget_after until the upgrade of the "+
-					"cluster is complete. To stop deleting now, set it to 100y",
+				return fmt.Errorf("%w: can't remove forget_after from %s until the cluster "+
+					"upgrade is complete. To stop deleting now, set it to 100y",
 					consent.ErrUpgrade, p.Name)
 			}
 		}
@@ -40,7 +40,8 @@ func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Ti
 			return true
 		}
 
-		// A consent that old has expired, unless the clock was ahead when the records were deleted.
+		// A consent as old as the deleted records should have expired. If it hasn't, the clock was
+		// ahead during the deletion, so reject it.
 		isThatOld := deletedUpTo != 0 && e.OccurredAt <= deletedUpTo+consent.MaxClockSkew
 		if isThatOld && (p == nil || e.OccurredAt+consent.Time(p.ExpiresAfter) > now) {
 			return true

@@ -82,8 +82,8 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 
 	switch {
 	case !slices.Equal(p.Bases, []consent.Basis{consent.BasisConsent}):
-		return fmt.Sprintf("%s can only rest on consent, because %s. Another basis would allow "+
-			"people who had opted out: remove it", p.Name, because)
+		return fmt.Sprintf("%s can't use a basis other than consent, because %s, and people who "+
+			"had opted out would be allowed: remove the other bases", p.Name, because)
 	case p.ExpiresAfter == 0:
 		return fmt.Sprintf("%s needs expires_after, because %s, and a replay or a restore would "+
 			"revive their consents: add it, or use a new purpose", p.Name, because)
@@ -98,9 +98,9 @@ func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Po
 		return fmt.Sprintf("%s has to require proof, because %s, and a consent without proof "+
 			"would override them: remove proof_required", p.Name, ofOptOuts)
 	case isLonger && expiredFrom > t.Clock.Trusted:
-		return fmt.Sprintf("this expires_after would revive consents to %s up to %s, and %s. "+
-			"Raise or remove forget_after now, and raise expires_after from %s on", p.Name,
-			dateOf(trace.Newest), because, dateOf(expiredFrom+2*day))
+		return fmt.Sprintf("can't raise expires_after yet: it would revive consents to %s up to "+
+			"%s, and %s. Raise or remove forget_after now, then raise expires_after on or after %s",
+			p.Name, dateOf(trace.Newest), because, dateOf(expiredFrom+2*day))
 	default:
 		return ""
 	}

@@ -11,7 +11,7 @@ import (
 func TestCheckPolicy(t *testing.T) {
 	const (
 		accepted = ""
-		basis    = "news/email can only rest on consent"
+		basis    = "news/email can't use a basis other than consent"
 		fortyish = "bases: [consent], expires_after: 39d, forget_after: 39d"
 		long     = "bases: [consent], expires_after: 60d, forget_after: 60d"
 		endless  = "forget_after: none, expires_after: none"
@@ -35,7 +35,7 @@ func TestCheckPolicy(t *testing.T) {
 		{"no key, long", refused, news("bases: [consent], expires_after: 1y", byMail), "revive"},
 		{"no expiry", refused, news("bases: [consent]", byMail), "needs expires_after"},
 		{"longer, but expired", refused, news(fortyish, byMail), accepted},
-		{"longer", refused, news(long, byMail), "expires_after from 2025-03-28 on"},
+		{"longer", refused, news(long, byMail), "expires_after on or after 2025-03-28"},
 		{
 			"only a longer forget_after", refused,
 			news("bases: [consent], expires_after: 30d, forget_after: 100y", byMail), accepted,
@@ -49,7 +49,7 @@ func TestCheckPolicy(t *testing.T) {
 
 		{"renamed", refused, news(forgets, renamed), accepted},
 		{"renamed and longer", refused, news(long, renamed), "would revive consents to news/mail"},
-		{"renamed with a basis", refused, news(customers, renamed), "news/mail can only rest"},
+		{"renamed with a basis", refused, news(customers, renamed), "news/mail can't use a basis"},
 		{"new channel", refused, news(forgets, withSMS), accepted},
 		{
 			"new channel of a refused purpose", refusal("news/email", 10, ofPurpose),
@@ -58,7 +58,7 @@ func TestCheckPolicy(t *testing.T) {
 		{
 			"other advertising", refused,
 			append(news(forgets, byMail), purpose("offers", customers, byMail)),
-			"line 5: purposes.offers: offers/email can only rest on consent",
+			"line 5: purposes.offers: offers/email can't use a basis other than consent",
 		},
 		{
 			"other advertising after a consent", consented,
@@ -100,7 +100,7 @@ func TestCheckPolicyAfterKeyIsRemoved(t *testing.T) {
 		keyless + ", proof_required: false":    "to require proof",
 		"bases: [consent], expires_after: 60d": "would revive",
 		"bases: [consent]":                     "needs expires_after",
-		contract:                               "can only rest on consent",
+		contract:                               "can't use a basis other than consent",
 	} {
 		next := withPolicy(t, tenant, purpose("ads", settings))
 		requireFault(t, state.CheckPolicy(next, nil, tenant.Policy), want)
@@ -115,7 +115,7 @@ func TestCheckPolicyNamesOneDate(t *testing.T) {
 
 	longer := purpose("ads", "bases: [consent], expires_after: 60d, forget_after: 60d")
 	err := state.CheckPolicy(withPolicy(t, tenant, longer), nil, tenant.Policy)
-	requireFault(t, err, "expires_after from 2025-03-28 on")
+	requireFault(t, err, "expires_after on or after 2025-03-28")
 	if refused, ok := errors.AsType[*consent.PolicyError](err); ok && len(refused.Faults) > 1 {
 		t.Errorf("got %v, want one fault", refused.Faults)
 	}

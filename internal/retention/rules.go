@@ -84,7 +84,8 @@ func (r *Rules) Expired(record consent.Record) *consent.Footprint {
 	return f
 }
 
-// period returns how long after its last event a record stays because of one of its names.
+// period returns how long a record that mentions the given permission or purpose must be kept after
+// its last event.
 func (r *Rules) period(of ruleKey) consent.Time {
 	if period, isKnown := r.periods[of]; isKnown {
 		return period
@@ -128,10 +129,10 @@ func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
 		proofPeriod(p))
 }
 
-// keyThatNeedsOldForms returns a key of a permission under which later events may name an expired
-// consent by its reference, or "". Without that consent, they would apply to a newer one. Anna
-// subscribes and leaves. Years later somebody enters her address again, and a click in her old mail
-// must not confirm the new form.
+// keyThatNeedsOldForms returns the policy key that requires keeping a permission's expired
+// consents, or "". Under such a key, later events refer to a consent by its reference, and would
+// apply to a newer consent if the old one were deleted. For example, a click in an old double
+// opt-in email must not confirm a new signup.
 func keyThatNeedsOldForms(p *consent.Permission) string {
 	switch {
 	case p.DoubleOptIn:

@@ -11,8 +11,8 @@ import (
 type State struct {
 	// Tenants has the tenants that have forget_after, or have had records deleted by it.
 	Tenants map[uint32]Tenant
-	// Purged has each purged tenant, so that its number isn't used again. The value is its name
-	// while records are left, and "" afterwards.
+	// Purged lists purged tenants, so that their numbers are never reused. The value is the
+	// tenant's name while the purge runs, and "" afterward.
 	Purged map[uint32]string
 }
 
@@ -37,8 +37,8 @@ func (s *State) Purging() map[uint32]string {
 	return purging
 }
 
-// IsPurging reports whether a tenant of some name has records left to purge. A new tenant of that
-// name would have the same pseudonyms, so it has to wait.
+// IsPurging reports whether the named tenant is still being purged. The name can't be reused until
+// the purge ends, because a new tenant would get the same pseudonyms.
 func (s *State) IsPurging(name string) bool {
 	for _, purging := range s.Purged {
 		if purging != "" && purging == name {

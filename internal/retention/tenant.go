@@ -23,10 +23,10 @@ type Trace struct {
 	Kind     consent.NameKind
 	Name     string
 	IsOptOut bool         // the records had an opt-out under the name, and not a consent
-	Newest   consent.Time // no consent up to this time may allow again
+	Newest   consent.Time // consents up to this time must stay expired
 }
 
-// subject returns the trace's name among a tenant's names.
+// subject returns the trace's ruleKey, looking up its name in the tenant's name table.
 func (t Trace) subject(names *consent.Names) ruleKey {
 	return ruleKey{names.ID(t.Kind, t.Name), t.IsOptOut}
 }
@@ -80,8 +80,8 @@ func withTrace(traces []Trace, added Trace) []Trace {
 	return traces
 }
 
-// Merge returns the state of a restored tenant. t is the state that the restore replaces: the
-// backup may have consents whose opt-outs were deleted since. t has the more recent clock too.
+// Merge combines the current state t with a backup's state during a restore. It keeps t's clock and
+// the traces of both, because the backup may contain consents whose opt-outs were deleted since.
 func (t Tenant) Merge(backup Tenant) Tenant {
 	if backup.FirstDeletion != 0 {
 		t.FirstDeletion = min(cmp.Or(t.FirstDeletion, consent.MaxTime), backup.FirstDeletion)

@@ -49,8 +49,8 @@ func readEscape(text string) (char byte, size int) {
 	return code[0], urlSize
 }
 
-// mayEncodeAt reports whether decoding a string, once or more often, may give an @. The escapes of
-// Base64, such as %3D, give neither an @ nor a part of another escape.
+// mayEncodeAt reports whether unescaping text, possibly repeatedly, could produce an @. It returns
+// false for URL-escaped Base64, whose escapes (such as %3D) never can.
 func mayEncodeAt(text string) bool {
 	if strings.IndexByte(text, '&') >= 0 {
 		return true

@@ -31,8 +31,8 @@ func templateIn(id string) string {
 	return ""
 }
 
-// mayBeTemplate reports whether a mark may be part of a match of template. It is true for at least
-// one mark of each match.
+// mayBeTemplate reports whether a punctuation mark could be part of a match of the template regexp.
+// Every match contains at least one mark for which it returns true.
 func mayBeTemplate(before string, mark byte, after string) bool {
 	switch mark {
 	case '{':

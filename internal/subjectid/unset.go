@@ -6,9 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// unsetValue returns the value of an unset variable at the end of an id, possibly in brackets or
-// quotes, or "". The tests compare it with an equivalent regexp, which is too slow for real ids
-// with a similar ending, such as anil and brennan.
+// unsetValue returns the placeholder at the end of an id, such as "null", or "". It ignores
+// surrounding brackets and quotes. It is hand-written because the equivalent regexp in the tests is
+// too slow for real ids with similar endings, such as "anil" and "brennan".
 func unsetValue(id string) string {
 	text := closerOrSpace.trimRight(id)
 	bare := openerOrSpace.trimLeft(text)
@@ -49,8 +49,8 @@ func undefinedName(address string) string {
 	return ""
 }
 
-// unsetNumber returns -1, infinity, a number of zeros, or the UUID of zeros, which may also follow
-// a prefix. bare is the text without the brackets and quotes at its start.
+// unsetNumber returns the numeric placeholder in an id, or "": -1, infinity, all zeros, or the
+// all-zero UUID with an optional prefix. bare is text without leading brackets and quotes.
 func unsetNumber(text, bare string) string {
 	unsigned := strings.TrimPrefix(bare, "-")
 	isZero := strings.HasPrefix(unsigned, "0") && strings.HasSuffix(unsigned, "0") &&
@@ -134,7 +134,7 @@ func isKind(word string) bool {
 		"id", "kunde", "member", "person", "phone", "subscriber", "uid", "user", "visitor")
 }
 
-// isAnyOf reports whether a word is one of some lowercase words, in any case.
+// isAnyOf reports whether word equals one of the given lowercase words, ignoring case.
 func isAnyOf(word string, words ...string) bool {
 	if word == "" {
 		return false

@@ -15,8 +15,8 @@ var (
 		"unexpected text after a closing quote: quotes inside a cell must be doubled")
 )
 
-// maxSharedBytes is the size up to which a row's cells share the memory of its line. A job keeps
-// thousands of ids, and each would keep a longer line from being freed.
+// maxSharedBytes is the maximum row size at which cells are substrings of their line. Cells of
+// longer rows are copied, so that retaining an id doesn't keep the whole line in memory.
 const maxSharedBytes = 1 << 10
 
 // Whitespace is a delimiter that matches any run of spaces and tabs. Leading and trailing runs are

@@ -1,8 +1,8 @@
 // Package unlinkmode encodes what an unlink does to the links of its id.
 //
-// Three releases gave an unlink three meanings, and a stored unlink keeps the meaning that it was
-// written with. The stored event has no field for that. Instead its list of ids has the event's own
-// id up to twice. Only this package knows that encoding.
+// The meaning of an unlink changed twice between releases, and a stored unlink keeps its original
+// meaning. Events have no field for the mode, so it is encoded by listing the event's own id zero,
+// one or two times in its linked ids.
 package unlinkmode
 
 import "slices"

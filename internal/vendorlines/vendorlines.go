@@ -66,7 +66,7 @@ func Format(r tcf.Registration) string {
 	return "{" + strings.Join(fields, ", ") + "}"
 }
 
-// Versions has a version of the list for each purpose, or 0.
+// Versions maps each purpose to a Global Vendor List version, or 0.
 type Versions = [LastPurpose + 1]uint16
 
 // appendVersions appends a field with the versions, unless there are none.
@@ -237,7 +237,7 @@ func (s *scanner) purposes(start string) (set tcf.Purposes) {
 	return set
 }
 
-// versions reads an optional field with a version for each of some different purposes.
+// versions reads an optional field that maps distinct purposes to list versions.
 func (s *scanner) versions(start string) (versions Versions) {
 	if !s.field(start) {
 		return versions
@@ -266,7 +266,7 @@ func (s *scanner) date(start string) time.Time {
 	return date
 }
 
-// ParseDate returns the start of the day of a deletion, in UTC. The framework began in 2018.
+// ParseDate parses a vendor's deletion date as midnight UTC. It rejects years before 2000.
 func ParseDate(text string) (time.Time, bool) {
 	date, err := time.Parse(time.DateOnly, text)
 	return date, err == nil && date.Year() >= 2000

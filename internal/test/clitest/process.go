@@ -66,8 +66,8 @@ func buildPlain() (string, error) {
 	return path, err
 }
 
-// Command returns a command of the binary. It skips the test if the first release can't be built
-// without its sources.
+// Command returns an exec.Cmd for the binary. It skips the test if an old release can't be built
+// because the Git history is missing.
 func (p Program) Command(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	path, err := p()

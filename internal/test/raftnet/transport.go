@@ -107,7 +107,7 @@ func (t *Transport) Handle(command any, reader io.Reader, timeout time.Duration)
 
 	select {
 	case answer := <-answers:
-		// Everything that the replica has stored since its crash is lost.
+		// Drop the response if the replica crashed meanwhile, because its writes may be lost.
 		if t.open.Err() != nil {
 			return nil, ErrRefused
 		}

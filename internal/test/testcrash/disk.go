@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Disk is a disk in memory that may lose power at any time. Three methods of vfs.MemFS take its
-// read lock twice, and deadlock with a CrashClone in between. So they exclude CrashClone here.
+// Disk is an in-memory file system that can simulate a power loss. Three vfs.MemFS methods take its
+// read lock twice and can deadlock with CrashClone, so Disk serializes them with CrashClone.
 type Disk struct {
 	*vfs.MemFS
 	mu sync.Mutex

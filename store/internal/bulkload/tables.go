@@ -1,8 +1,8 @@
 // Package bulkload fills an empty Pebble database with tables that are written in their final form.
 //
-// The obvious way is to commit batches. But each pair then goes through the write-ahead log, a
-// memtable and several compactions, and the number of compactions grows with the database. Ingested
-// tables that don't overlap go straight to the lowest level.
+// This is faster than committing batches, which sends each pair through the write-ahead log, a
+// memtable and a growing number of compactions. Ingested tables that don't overlap go straight to
+// the lowest level.
 package bulkload
 
 import (

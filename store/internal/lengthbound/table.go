@@ -1,9 +1,9 @@
 // Package lengthbound keeps upper bounds on the lengths of short histories, so that the cost of a
 // write can be estimated without a scan of the ledger.
 //
-// A counter for each id would be exact, but its memory would grow with the ids. So ids share the
-// slots of a fixed table, and a slot's bound holds for all its ids. A bound never falls. Once it
-// exceeds Max, the caller has to count the events of the slot's ids.
+// To keep memory use constant, ids share the slots of a fixed-size table, and a slot's bound
+// applies to all of its ids. Bounds never decrease. Once a bound exceeds Max, the caller has to
+// count the id's events.
 package lengthbound
 
 import "github.com/consentd/consentd/consent"

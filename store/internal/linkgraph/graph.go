@@ -97,7 +97,7 @@ type group struct {
 // AppendLinks appends the links of an id in Compare order. Two ids are linked until either leaves.
 // If that happened more than once, the latest time applies.
 func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
-	// An id that has left is alone in its current period.
+	// Skip single-id groups, such as the one that an id is in after it was unlinked.
 	isAlone := func(found *group) bool { return len(found.lastEnds) == 1 }
 	groups := slices.DeleteFunc(g.groupsOf(key), isAlone)
 
@@ -109,7 +109,7 @@ func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
 		leftAt := found.lastEnds[own].Until
 
 		for _, other := range found.lastEnds {
-			// The time is zero after an unlink of an older release, which shares nothing.
+			// Unlinks written by older releases have a zero time and share no events.
 			if until := min(leftAt, other.Until); other.Key != key && until != 0 {
 				all = append(all, Link{other.Key, until})
 			}
@@ -351,8 +351,8 @@ func (g *Graph) stretchOf(s *set, n *node) *stretch {
 // them had left. Anna's phone and laptop were once in a group with the family's tablet, and both
 // were unlinked. A new link of phone and laptop must not bring the tablet back.
 //
-// Each history must show the same link as its first since the unlink. Ambiguous cases don't count
-// as a reunion, so the ids share more blocking events.
+// A reunion requires the same link to be the first one after the unlink in every id's history.
+// Ambiguous cases aren't reunions, which errs toward sharing more blocking events.
 func (g *Graph) reunionsOf(s *set) (times []consent.Time) {
 	// An id that has never left rules out any reunion. That is the usual case.
 	hasNeverLeft := func(key Key) bool { return len(g.idOf(key).periods) == 1 }

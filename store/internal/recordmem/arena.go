@@ -12,7 +12,7 @@ const (
 	locationBits = 34
 	maxChunks    = 1 << (locationBits - chunkBits)
 
-	// reservedWords is the unused cache line at the start: location 0 means none.
+	// reservedWords keeps the first cache line unused, so that location 0 can act as nil.
 	reservedWords = 8
 
 	// minRunWords is the smallest leftover region that is added to the free list.
@@ -187,8 +187,8 @@ func (a *arena) markDead(r region) {
 	a.dead.Add(n)
 }
 
-// pushRun marks r as dead and lists it, unless r is in the chunk being swept: the sweep may have
-// passed it already.
+// pushRun marks r as dead and adds it to the free list. A region in the chunk being swept isn't
+// added, because the sweep could miss a block allocated there.
 func (a *arena) pushRun(r region) {
 	a.markDead(r)
 	if r.at.chunk() != a.sweeping {

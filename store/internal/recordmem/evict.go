@@ -9,9 +9,9 @@ import (
 // A replica that installs a snapshot may lack the memory for two states. So it evicts the old
 // records before it loads the new ones, and reads the old records from the disk meanwhile.
 //
-// The obvious way is to drop the memory, and to refuse reads. But an absent record may allow what
-// an opt-out forbids, so every reader would need that test. And the garbage collector would free
-// the chunks only after the slowest reader, which may be a scan of all records.
+// Dropping the memory and refusing reads would be riskier: every reader would have to check for
+// that state, because a missing record can allow what an opt-out forbids. The garbage collector
+// would also free the chunks only after the slowest reader, which may be a full scan.
 //
 // Evict sets the source before it empties a shard, and Reload clears the source after it has filled
 // all shards. A reader that finds no record loads the source before it loads the version again. So
@@ -35,7 +35,7 @@ type eviction struct {
 // Evict returns the memory of all records to the operating system. From then on, all reads go to
 // source, including those in progress. Err reports the source's errors.
 func (m *Memory) Evict(source Source) {
-	// Freeing takes time in proportion to the records, so puts don't wait for it.
+	// Free the chunks outside the lock, so that puts aren't blocked meanwhile.
 	for _, c := range m.detachChunks(source) {
 		freeChunk(c)
 	}

@@ -16,8 +16,8 @@ type Loader struct {
 const (
 	// loaderWords is the number of words that a loader allocates at once.
 	loaderWords = 4096
-	// maxSharedWords is the largest block in such an allocation. The space after the last block is
-	// wasted, so with larger blocks a restart would increase memory use.
+	// maxSharedWords is the largest block that is placed in a loaderWords allocation. It limits the
+	// space wasted at the end of each allocation.
 	maxSharedWords = loaderWords / 64
 )
 
@@ -62,8 +62,8 @@ func (l *Loader) finishShard() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// The table gets the size that it would have reached by puts. The last of these puts would have
-	// found count-1 records.
+	// Size the table as if the records had been added with Put, which checks for growth before
+	// inserting (hence count-1).
 	count := uint64(len(l.keys))
 	var sized tableRef
 	for sized.shouldGrow(count - 1) {

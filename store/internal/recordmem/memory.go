@@ -70,10 +70,9 @@ const (
 // loads are equal, the copy is, by 1, one published record. The same holds for an absent record. If
 // the loads differ, the reader tries again.
 //
-// This is a seqlock without its odd half. A publication is one store, so there is no intermediate
-// state to exclude, and a writer that is preempted during a put delays no reader. A reader retries
-// only when a whole put into its shard completed while it copied a record. After maxReadTries
-// attempts it takes the mutex that the shard's writers hold.
+// This is a seqlock without a write-in-progress state. A publication is a single store, so a writer
+// that is preempted during a put delays no reader. A reader retries only if a put into its shard
+// completed while it copied a record. After maxReadTries attempts, it takes the shard's mutex.
 type Memory struct {
 	arena   *arena
 	evicted atomic.Pointer[eviction] // nil while all records are in the arena

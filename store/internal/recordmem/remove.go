@@ -7,9 +7,8 @@ import (
 // Remove removes the records of the given keys, which must be in ascending order. Missing keys are
 // ignored.
 //
-// It builds a new table for each of their shards, as growing does. So tables need no tombstones,
-// and readers need no further test. Trade-off: the time depends on the size of these shards, so a
-// caller should pass all keys of a shard at once.
+// It rebuilds the table of each affected shard, which avoids tombstones. The cost depends on the
+// size of those shards, so callers should pass all keys of a shard at once.
 func (m *Memory) Remove(keys []Key) {
 	for len(keys) > 0 {
 		end := 1

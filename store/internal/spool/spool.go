@@ -89,7 +89,7 @@ func (s *Spool) End() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// After a failure, a successful write would clear s.err.
+	// Skip the write after a failure, because completeChunk would overwrite s.err.
 	if len(s.tail) > 0 && s.err == nil {
 		s.completeChunk()
 	}

@@ -7,8 +7,8 @@
 // if the customer turns out to be unrelated. It can be skipped only if no id of the tenant has had
 // an overriding event since Monday.
 //
-// Watermarks are upper bounds, and aren't replicated. One that is too late costs a write. One that
-// is too early loses an opt-out.
+// Watermarks are upper bounds, and aren't replicated. A watermark that is too late only causes a
+// redundant write, but a watermark that is too early loses an opt-out.
 package watermark
 
 import (
@@ -54,7 +54,7 @@ func New(start consent.Time) *Watermarks {
 func (w *Watermarks) Observe(tenant string, e *consent.Event) {
 	switch {
 	case e.Kind == consent.Granted && !e.IsDenial():
-		// A consent without a proof or a confirmation is included, because both may follow.
+		// Include consents that lack a proof or a confirmation, because either may be added later.
 		for _, permission := range e.Scope.Permissions {
 			w.raise(key{tenant, classOfConsent(e), permission}, e.OccurredAt)
 		}
@@ -131,8 +131,8 @@ func (w *Watermarks) Last(
 	return last
 }
 
-// optOutApplies reports whether an opt-out of one permission may deny a permission: the same one,
-// or advertising without consent at the same address.
+// optOutApplies reports whether opting out of optedOut may deny p. It may if they are the same
+// permission, or if p is advertising that is sent to the same address without consent.
 func optOutApplies(optedOut, p *consent.Permission) bool {
 	isOptedOut := func(s consent.ScopeID) bool {
 		return s.ID == optedOut.ID || s.ID == optedOut.PurposeID
