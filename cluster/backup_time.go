@@ -19,7 +19,8 @@ type backupTime struct {
 	dir *datadir.Dir
 	log *slog.Logger
 
-	// at is read without the lock, because freshness proofs need reports and can't wait for a disk.
+	// at is atomic so that status reports, which freshness proofs depend on, never block on the
+	// disk write in record.
 	at     atomic.Pointer[time.Time]
 	saving sync.Mutex // serializes updates of at and its file
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// logBudget returns how many bytes of retained entries the disk has space for: half of the sum of
-// the log's size and the free space above the floor. So the log never takes more than it leaves
-// free, and shrinks long before writes are refused.
+// logBudget returns the maximum size of the retained log: half of the space available to it, which
+// is its current size plus the free space above the minimum. The log therefore shrinks long before
+// the disk is full enough to reject writes.
 func (n *Node) logBudget(maxBytes uint64) uint64 {
 	free := n.space.Free()
 	if free < 0 { // free space isn't monitored
@@ -29,8 +29,8 @@ const (
 // shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
 // entries as Raft does after each snapshot, but no more than fit into maxBytes.
 //
-// On a nearly full disk, the remaining space is needed for blocking events. Raft wouldn't free any
-// soon: it takes a snapshot only after 1,024 entries, and few are written now.
+// On a nearly full disk, the remaining space is needed for blocking events. Raft's own truncation
+// would come too late: it needs 1,024 new entries, and most writes are being rejected.
 func (n *Node) shrinkLog(ctx context.Context, maxBytes uint64) error {
 	fitting := n.logs.NewestWithin(maxBytes)
 	if first, last := n.logs.Bounds(); last-first < fitting {

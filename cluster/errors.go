@@ -31,7 +31,7 @@ var (
 	// ErrOutdatedPeer is returned by New, Start, Open and Join when a running member of the cluster
 	// is older than the last release. The message contains advice.
 	ErrOutdatedPeer = bootstrap.ErrOutdatedPeer
-	// ErrRemoved is the fatal error of a replica that was removed from its cluster, or that the
-	// cluster was bootstrapped without.
+	// ErrRemoved is the fatal error of a replica that was removed from its cluster, or was left out
+	// when the cluster was bootstrapped.
 	ErrRemoved = membership.ErrRemoved
 )

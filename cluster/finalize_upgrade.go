@@ -13,9 +13,9 @@ import (
 // finalizeInterval is how often FinalizeUpgrade polls the members.
 const finalizeInterval = 100 * time.Millisecond
 
-// FinalizeUpgrade releases Options.HoldUpgrade for the version that the replicas run, after which
-// they can't be rolled back. It returns once all reachable members have saved that, and is
-// idempotent. It returns consent.ErrUpgrade while a member is older or doesn't respond.
+// FinalizeUpgrade completes an upgrade that Options.HoldUpgrade is holding back. Afterwards the
+// replicas can't be rolled back. It is idempotent, and returns once all reachable members have
+// persisted the change. It returns consent.ErrUpgrade if a member is older or doesn't respond.
 func (n *Node) FinalizeUpgrade(ctx context.Context) error {
 	if err := n.checkRunning(); err != nil {
 		return err
@@ -24,7 +24,7 @@ func (n *Node) FinalizeUpgrade(ctx context.Context) error {
 		return err
 	}
 
-	// The other members find the final rules in this replica's report, which they poll.
+	// The other members learn the finalized rules version by polling this replica. Wait for them.
 	isBehind := func(m health.Member) bool {
 		return m.Report != nil && consent.Rules(m.Report.GetFinalRules()) < n.hold.Final()
 	}

@@ -17,15 +17,16 @@ import (
 // cluster has a quorum.
 type forceNewAdvice struct {
 	survivor string // the id of the voter to run force-new on
-	text     string // the advice, worded to follow the survivor's id
+	// text is the advice. It is printed after the survivor's id, as the rest of the sentence.
+	text string
 
 	// onlyWay is true if too many voters have stopped permanently for the quorum to return.
 	onlyWay bool
 }
 
-// adviseForceNew recommends the responding voter with the newest log if there is no quorum.
-// Permanently stopped voters can't rejoin and follow that log: each side may have an opt-out that
-// the other lacks.
+// adviseForceNew recommends a replica to run force-new on if the quorum is lost: the reachable
+// voter with the newest log. Permanently stopped voters don't count as able to rejoin, because
+// their logs and the survivor's may each contain opt-outs that the other lacks.
 func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 	var answering, silent, stoppedForGood []health.Member
 	for _, m := range h.Voters() {
@@ -44,7 +45,7 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 		return forceNewAdvice{}
 	}
 
-	// Applied indexes would mislead: after a crash they are low until there is a leader.
+	// Compare logs, not applied indexes, which lag after a crash until a leader is elected.
 	survivor := slices.MaxFunc(answering, func(a, b health.Member) int {
 		return compareLogs(a.Report, b.Report)
 	})
@@ -75,7 +76,7 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 				"permanently lost, %s", newest, health.JoinIDs(silent, " or "), steps),
 		}
 	default:
-		// There is a leader, so it reaches the voters that this replica doesn't.
+		// A leader exists, so there is a quorum, even though this replica can't reach it.
 		return forceNewAdvice{}
 	}
 }

@@ -19,8 +19,8 @@ import (
 // make this replica diverge.
 var errStopped = errors.New("this replica has stopped applying the log")
 
-// errRestoring refuses a snapshot while a backup is being restored through the log: after a crash,
-// the restore is replayed from there.
+// errRestoring rejects snapshots during a restore. A snapshot would truncate log entries that are
+// needed to replay the restore after a crash.
 var errRestoring = errors.New("a backup is being restored: take the snapshot when the restore " +
 	"has finished")
 
@@ -34,8 +34,8 @@ type fsm struct {
 	stopped  bool               // true after an entry that couldn't be applied
 }
 
-// slowEntryFile describes the entry that is being applied, if that takes longer than slowEntry. So
-// the next start can tell why the process was killed.
+// If applying an entry takes longer than slowEntry, a description of the entry is written to
+// slowEntryFile. If the process is killed, the next start reports the entry as the likely cause.
 const (
 	slowEntryFile = "slow-entry"
 	slowEntry     = 250 * time.Millisecond
@@ -71,8 +71,8 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	return results
 }
 
-// noteSlow writes slowEntryFile after slowEntry, unless applied is called before. Only a message
-// depends on the file, so its errors are ignored.
+// noteSlow starts a timer that writes slowEntryFile. The returned function cancels the timer or
+// removes the file. Errors are ignored, because the file is only used for diagnostics.
 func (f *fsm) noteSlow(index uint64) (applied func()) {
 	written := make(chan struct{})
 	timer := time.AfterFunc(slowEntry, func() {
@@ -101,7 +101,8 @@ func (f *fsm) halt(err error) error {
 	return err
 }
 
-// Snapshot takes no time: the state is in the ledger already, and only has to be synced.
+// Snapshot implements raft.FSM. It is cheap, because the ledger already contains the state and only
+// needs to be synced.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	switch {
 	case f.stopped:

@@ -33,7 +33,8 @@ func (n *Node) HandOver(ctx context.Context) error {
 		if epoch.IsRemote() {
 			return nil
 		}
-		// After a transfer this replica doesn't lead either, but waits to know its successor.
+		// A follower has nothing to hand over. After a transfer, though, keep waiting until the new
+		// leader is known.
 		if !transferred && n.raft.State() != raft.Leader {
 			return nil
 		}
@@ -43,7 +44,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 			return nil
 		}
 		successor, err := all.Successor()
-		// A replica that hasn't started its term, or has transferred already, only waits.
+		// Skip the transfer if this replica's term hasn't started yet or has already ended.
 		if err == nil && epoch.Local() != nil {
 			err = n.changer.Transfer(ctx, successor)
 			transferred = err == nil

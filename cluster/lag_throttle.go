@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// lagCheckInterval is how long the leader works between waits. It bounds follower lag without a
-	// round trip for each entry.
+	// lagCheckInterval is how often the leader pauses for followers to catch up. It bounds their
+	// lag without a round trip for each entry.
 	lagCheckInterval = 200 * time.Millisecond
 
 	// maxLagWait limits one wait. A follower that applies nothing in that time is skipped for the
@@ -29,16 +29,16 @@ type followerSet[F comparable] interface {
 	Applied(ctx context.Context, of F) (uint64, error)
 }
 
-// lagThrottle paces a leader's series of expensive entries by its slowest follower. An entry is
-// committed once it is stored, not once it is applied, so a slow follower would otherwise fall
-// ever further behind and answer checks with STALE. It isn't safe for concurrent use.
+// lagThrottle slows bulk work on the leader to the pace of the slowest follower. Commits don't wait
+// for followers to apply entries, so a slow follower would otherwise fall behind and answer checks
+// with STALE. It isn't safe for concurrent use.
 type lagThrottle[F comparable] struct {
 	cluster     followerSet[F]
 	waitedAt    time.Time // the end of the last wait
 	exemptUntil map[F]time.Time
 }
 
-// newLagThrottle returns a throttle for a series that begins now.
+// newLagThrottle returns a lagThrottle whose first interval starts now.
 func newLagThrottle[F comparable](cluster followerSet[F]) *lagThrottle[F] {
 	return &lagThrottle[F]{cluster: cluster, waitedAt: time.Now(), exemptUntil: map[F]time.Time{}}
 }

@@ -40,8 +40,8 @@ func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (stor
 		"recorded", refused, permission)
 }
 
-// needsOwnTime returns a permission whose consent in write the previous release would drop for lack
-// of an explicit time, or "".
+// needsOwnTime looks for a consent in write that the previous release would drop because it has no
+// explicit time. It returns that consent's permission, or "".
 func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
 	tenant := n.store.Head().Tenants[write.Tenant]
 	if tenant == nil {
@@ -56,10 +56,10 @@ func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
 	return ""
 }
 
-// commitBlockingEvents commits only the blocking events and attributes of a rejected write. They
-// get a new request id, because the caller's id stands for all events.
+// commitBlockingEvents commits only the blocking events and attributes of a rejected write. It uses
+// a new request id, so that the caller can still retry the full write with the original id.
 func (n *Node) commitBlockingEvents(ctx context.Context, write store.WriteCommand) (err error) {
-	// An import itself resubmits the blocking events of a rejected row.
+	// The importer resubmits a rejected row's blocking events itself.
 	if write.Import {
 		return nil
 	}
@@ -83,9 +83,10 @@ func (n *Node) commitBlockingEvents(ctx context.Context, write store.WriteComman
 	return err
 }
 
-// checkNoneDropped returns consent.ErrUpgrade if a committed write has lost a consent that
-// needsOwnTime didn't foresee, for example because the policy has just changed. Such a consent is
-// superseded in the result, but a preview by the newest rules applies it.
+// checkNoneDropped returns consent.ErrUpgrade if the previous release's rules dropped a consent
+// from a committed write. needsOwnTime can miss this, for example after a concurrent policy change.
+// A consent was dropped if it is reported as superseded, but would be applied under the newest
+// rules.
 func (n *Node) checkNoneDropped(
 	ctx context.Context, write *store.WriteCommand, result *store.Result,
 ) error {

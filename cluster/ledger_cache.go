@@ -16,9 +16,9 @@ func (n *Node) resizeLedgerCache(context.Context) error {
 	return err
 }
 
-// spareForCache returns the memory that the cache may take, or has to give back if it is negative.
-// The cache is back at its smallest size before the process reaches the reserve at which writes are
-// rejected. A limit of 0 is unknown.
+// spareForCache returns how many bytes the ledger cache may grow by, or a negative number if it
+// must shrink. The margin ensures that it shrinks fully before low memory causes rejected writes. A
+// limit of 0 means that the memory limit is unknown.
 func spareForCache(used, limit int64) int {
 	if limit <= 0 {
 		return math.MaxInt

@@ -193,14 +193,14 @@ func (n *Node) clusterHealth(ctx context.Context) health.Cluster {
 	// Also close the connections to members that were removed or have moved.
 	n.peers.Keep(raftconf.Peers(servers))
 
-	// This is the lowest staleness bound that the election timeout allows. An election fits into
-	// it, so a normal failover doesn't mark members as unhealthy.
+	// Allow enough time for an election, so that a normal failover doesn't mark members as
+	// unhealthy.
 	maxSilence := electionsPerBound * n.options.tuning.electionTimeout
 	return health.Collect(ctx, servers, leader, maxSilence, n.memberReport)
 }
 
-// memberReport returns the report of a member, which may be this replica. It records the reports of
-// other members in the notes, and their memory in the gate.
+// memberReport returns a member's status report. For a remote member, it also updates the stored
+// peer state and memory usage.
 func (n *Node) memberReport(ctx context.Context, of Peer) (*peerv1.ReportResponse, error) {
 	if of.ID == n.dir.NodeID() {
 		return n.Report(ctx)

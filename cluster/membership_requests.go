@@ -44,8 +44,8 @@ func (n *Node) remove(
 		return nil, err
 	}
 
-	// Refresh the notes from the other members. The leader checks for a last copy too, but its
-	// response doesn't tell the caller which writes are being abandoned.
+	// Fetch the latest stop notices and check them here. The leader checks too, but its response
+	// doesn't tell the caller which writes are being abandoned.
 	n.clusterHealth(ctx)
 	if err := n.notes.CheckLastCopy(id); err != nil {
 		if !goneForGood {
@@ -130,7 +130,8 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	ctx, cancel := freshness.WithReplyMargin(ctx, membership.ChangeTimeout)
 	defer cancel()
 
-	// A replica without data must not build its state from the entries of an older version.
+	// Make a new replica start from a snapshot, because replaying an older version's log entries
+	// could produce a different state.
 	addsEmptyReplica := c.GetChange() == peerv1.MembershipChange_MEMBERSHIP_CHANGE_ADD &&
 		!c.GetBound()
 	if addsEmptyReplica {
@@ -144,7 +145,7 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 		return err
 	}
 
-	// The change takes this replica's vote away, so the next leader has to make it.
+	// This replica is being removed or demoted, so forward the change to the new leader.
 	if _, err := n.waitNextLeader(ctx, n.dir.NodeID()); err != nil {
 		return err
 	}
@@ -200,10 +201,10 @@ func (n *Node) sendChange(
 	switch {
 	case err == nil,
 		nodeerr.IsAny(err, consent.ErrNoLeader, consent.ErrUnknownMember, consent.ErrMembership):
-		// This is the leader's own answer.
+		// The leader responded, so return its result unchanged.
 		return err
 	case errors.Is(err, consent.ErrUnreached):
-		// The request can't have arrived.
+		// The request was never delivered, so it is safe to retry.
 		return fmt.Errorf("%w (%w)", consent.ErrNoLeader, err)
 	default:
 		return nodeerr.Refuse("leader %s didn't confirm the change (%w): check 'consentd cluster "+
@@ -211,7 +212,7 @@ func (n *Node) sendChange(
 	}
 }
 
-// waitNextLeader waits until another replica than former leads, and returns its id.
+// waitNextLeader waits until a replica other than former is the leader, and returns its id.
 func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error) {
 	// This replica stores the new term before it knows the new leader, so a slow disk adds time.
 	perElection := n.options.tuning.electionTimeout + n.logs.SyncTime()

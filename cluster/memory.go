@@ -28,8 +28,8 @@ const (
 	topicMemoryExhausted = "memory is exhausted, rejecting all writes"
 )
 
-// memoryWatch connects a replica to the admission control for memory: see package memgate. Every
-// replica keeps its gate current, so a new leader knows the members' memory from its first write.
+// memoryWatch feeds memory usage into the memgate.Gate that admits writes. It runs on followers
+// too, so that a new leader has current data from its first write.
 type memoryWatch struct {
 	self     string
 	measure  func() (used, limit int64) // Options.Memory; may be nil
@@ -61,7 +61,8 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 		OnlyBlocking: mayUseReserve(write),
 	}, w.records())
 	if errors.Is(err, memgate.ErrBusy) {
-		return nil, proposal.NotWritten(err) // makes Commit retry, also on a replica that forwards
+		// ErrNotWritten makes Commit retry, including on a forwarding replica.
+		return nil, proposal.NotWritten(err)
 	}
 	return release, err
 }
@@ -101,7 +102,7 @@ func (w *memoryWatch) measureUsage() memgate.Usage {
 
 // check measures this replica's memory, and updates the gate and the warnings.
 func (w *memoryWatch) check(members []raft.Server, leads bool) {
-	// The gate ignores a member that has applied nothing, but this replica's value is exact.
+	// The gate ignores reports with an applied index of 0, so use at least 1 for the local report.
 	own := w.measureUsage()
 	own.Applied = max(own.Applied, 1)
 	w.gate.Observe(w.self, own)
@@ -122,7 +123,7 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	w.show(slog.LevelWarn, topicNoRestore, w.forecast.NoRestore)
 	w.show(slog.LevelWarn, topicMemoryLow, w.forecast.Low)
 
-	// Only the leader's verdict has an effect.
+	// Only the leader rejects writes, so followers don't show these warnings.
 	switch {
 	case !leads:
 		full, exhausted = "", ""
@@ -134,8 +135,8 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 	w.show(slog.LevelError, topicMemoryExhausted, exhausted)
 }
 
-// show keeps a warning in the cluster status current, and logs its start and its end. An empty
-// text ends it.
+// show sets a cluster status warning, or clears it if text is empty. It logs when the warning is
+// raised or cleared.
 func (w *memoryWatch) show(level slog.Level, topic, text string) {
 	if text == "" {
 		if wasShown := w.warnings.End(topic); wasShown {

@@ -16,9 +16,9 @@ type Peer = struct {
 	Address string // the host:port of its peer port
 }
 
-// Peers calls the other replicas, foreverything but Raft itself. The package server implements it
-// over gRPC, on connections of Options.Wire. On the other side the methods of Node with the same
-// names answer. A refusal is returned as an error with the remote message.
+// Peers makes all calls to other replicas except Raft's. Package server implements it with gRPC
+// over Options.Wire. Each call is handled by the remote Node's method of the same name, and a
+// rejection is returned as an error with the remote message.
 type Peers interface {
 	// Term returns a replica's current Raft term, read from its stable store after the call.
 	Term(ctx context.Context, of Peer) (uint64, error)
@@ -26,8 +26,8 @@ type Peers interface {
 	// Node.ReadIndex answers it.
 	Cover(ctx context.Context, leader Peer) (uint64, error)
 	// Propose sends encoded commands to the leader and returns their results. consent.ErrUnreached
-	// means that the call can't have arrived; after any other error it may have. The context there
-	// has the same consent.CallersOf.
+	// means that the call wasn't delivered; after any other error it may have been. The caller
+	// names in ctx (consent.CallersOf) are passed on to the leader.
 	Propose(ctx context.Context, leader Peer, commands [][]byte) (outcomes [][]byte, err error)
 	// Report returns a replica's state, from which its health is evaluated.
 	Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error)

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// maxPassInterval is the longest time between the starts of two passes. The retention clock
-	// treats a gap of more than twice that as a clock jump.
+	// maxPassInterval is the maximum interval between scans for expired records. The retention
+	// clock treats a gap of more than twice that as a clock jump.
 	maxPassInterval = 24 * time.Hour
-	// minPassInterval is the time before a retry, and the interval for the shortest forget_after.
+	// minPassInterval is the minimum interval between scheduled scans, and the retry delay.
 	minPassInterval = time.Minute
-	// restFactor limits passes to 1/restFactor of the time, even if policies change often.
+	// restFactor limits scanning to 1/restFactor of the time, even if policies change often.
 	restFactor = 10
 )
 
@@ -24,7 +24,7 @@ const (
 type reaperLeader interface {
 	Leads() bool
 	Plan() store.RetentionPlan
-	// DeleteExpired makes one pass, and returns the number of deleted ids.
+	// DeleteExpired scans for expired records once, and returns the number deleted.
 	DeleteExpired(context.Context) (deleted int, err error)
 }
 
@@ -55,7 +55,7 @@ func (r *reaper) LastPass() time.Time {
 	return time.Time{}
 }
 
-// Check makes a pass if one is due.
+// Check scans for expired records if a scan is due.
 func (r *reaper) Check(ctx context.Context) {
 	var plan store.RetentionPlan
 	if r.leader.Leads() {
@@ -91,7 +91,8 @@ func (r *reaper) Check(ctx context.Context) {
 	r.report(deleted, took)
 }
 
-// passInterval returns the interval between passes, by which a record may outlive forget_after.
+// passInterval returns the interval between scans, which is also how long an expired record may
+// remain.
 func passInterval(plan store.RetentionPlan) time.Duration {
 	if plan.Shortest == 0 {
 		return maxPassInterval

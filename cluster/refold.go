@@ -14,7 +14,7 @@ const (
 	refoldInterval    = 5 * time.Second  // the interval between attempts
 	refoldLogInterval = 10 * time.Second // the interval between log lines about the progress
 
-	// refoldWarning is the topic of the progress in Node.warnings.
+	// refoldWarning is the key in Node.warnings for the record upgrade's progress message.
 	refoldWarning = "upgrade of records"
 )
 
@@ -22,7 +22,7 @@ const (
 // only once every member supports the newest rules. After an error, the next call or the next
 // leader continues with the remaining records.
 func (n *Node) refold(ctx context.Context) {
-	// The count reads all records, so it is skipped once the store knows that none is left.
+	// Check MayNeedRefold first, because RecordsToRefold scans all records.
 	if !n.leads() || !n.store.MayNeedRefold() || n.rules.Allow(consent.NewestRules) != nil {
 		return
 	}
@@ -86,7 +86,8 @@ func (r *refoldRun) commitAll(ctx context.Context) error {
 		r.done += len(command.Subjects)
 		r.report()
 
-		// The followers may still apply this command while the leader prepares the next.
+		// Wait only for the previous command, so that followers apply this one while the next is
+		// prepared.
 		throttle.Wait(ctx, previous)
 		previous = result.Revision.Index
 	}

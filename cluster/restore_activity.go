@@ -11,13 +11,13 @@ import (
 // client gives up if the progress stops.
 type restoreActivity struct {
 	stage atomic.Pointer[string]
-	work  atomic.Uint64 // the bytes that were verified, read or written before the first step
+	work  atomic.Uint64 // bytes processed while preparing the restore
 }
 
 // setStage describes the current stage. The empty string means idle.
 func (a *restoreActivity) setStage(stage string) { a.stage.Store(&stage) }
 
-// Write counts bytes as work. It never fails.
+// Write adds len(p) to the progress counter. It never fails.
 func (a *restoreActivity) Write(p []byte) (int, error) {
 	a.work.Add(uint64(len(p)))
 	return len(p), nil

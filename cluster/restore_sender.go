@@ -22,8 +22,8 @@ const (
 	// restoreChunk is the size of the log entries that carry a backup: well below the maximum of an
 	// entry, and large enough that the cost per entry doesn't matter.
 	restoreChunk = 512 << 10
-	// restoreWindow is how many committed pieces a member may have left to apply. It bounds how far
-	// that member's checks lag.
+	// restoreWindow is the maximum number of committed backup chunks that a member may have left to
+	// apply. It bounds that member's lag.
 	restoreWindow = 4
 	// restoreKeepAlive is the interval of keep-alive entries while the sender has no data to send.
 	restoreKeepAlive = time.Second
@@ -56,7 +56,8 @@ func newRestoreSender(
 
 func (s *restoreSender) close() { s.members.Close() }
 
-// send sends a stream whose checksum is in the command, and replaces the state by it.
+// send replicates a backup stream and switches the cluster to it. s.command.Sum must be the
+// stream's checksum.
 func (s *restoreSender) send(ctx context.Context, stream io.Reader) (consent.Revision, error) {
 	if err := s.sendPieces(ctx, stream); err != nil {
 		return consent.Revision{}, err
@@ -97,7 +98,8 @@ func readPiece(stream io.Reader) ([]byte, error) {
 	piece := make([]byte, restoreChunk) // Raft retains the buffer, so it can't be reused
 	n, err := io.ReadFull(stream, piece)
 
-	// The error for a truncated backup wraps io.ErrUnexpectedEOF too.
+	// Distinguish a short final chunk from a truncated backup, which also wraps
+	// io.ErrUnexpectedEOF.
 	isEnd := nodeerr.IsAny(err, io.EOF, io.ErrUnexpectedEOF) && !errors.Is(err, consent.ErrBackup)
 	if err != nil && !isEnd {
 		return nil, err
@@ -105,8 +107,8 @@ func readPiece(stream io.Reader) ([]byte, error) {
 	return piece[:n:n], nil
 }
 
-// finish replaces the state by the pieces that were sent. It proposes the last step once the
-// members have built the new state, so that none of them has to wait in its apply loop.
+// finish switches the cluster to the restored state. It first waits for the members to build that
+// state, so that the switch doesn't block their apply loops.
 func (s *restoreSender) finish(ctx context.Context) (consent.Revision, error) {
 	verified, err := s.step(ctx, store.RestoreVerify, nil)
 	if err != nil {
@@ -133,7 +135,7 @@ func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err er
 		return err
 	}
 
-	// The report has scanned all records, and a member may have fallen behind meanwhile.
+	// Wait again, because a member may have fallen behind while ReportRestore scanned all records.
 	stragglers, err := s.waitBuilt(ctx, build)
 	for _, member := range stragglers {
 		s.node.log.Warn("finishing the restore without waiting for a member", "member", member.ID,
@@ -142,8 +144,8 @@ func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err er
 	return err
 }
 
-// waitBuilt returns once the members have built the new state, and returns the members that are
-// down or stalled instead. It returns an error if the restore can't end without one of them.
+// waitBuilt waits for the members to build the restored state, and returns those that are down or
+// stalled. It returns an error if the restore can't finish without one of them.
 func (s *restoreSender) waitBuilt(
 	ctx context.Context, build restore.Build,
 ) ([]restore.Straggler, error) {
@@ -153,8 +155,9 @@ func (s *restoreSender) waitBuilt(
 	}
 
 	for _, member := range stragglers {
-		// A stalled leader would block all opt-outs, and the report needs this replica's state. A
-		// leader that is down will be replaced, or else the last step fails.
+		// Two members can't be skipped: this replica, whose state ReportRestore reads, and a
+		// stalled leader, which would block all opt-outs. A leader that is down is replaced by an
+		// election.
 		isEssential := member.ID == s.node.dir.NodeID() || member.Leads && !member.IsDown
 		if isEssential {
 			return nil, apierrors.WithText(consent.ErrNotWritten, fmt.Sprintf("the restore was "+
@@ -192,8 +195,8 @@ func (s *restoreSender) keepAlive(ctx context.Context, wait func(context.Context
 	}
 }
 
-// abort lets writes continue at once, even if the context has ended. If it fails, the restore
-// expires by itself.
+// abort cancels the restore so that writes resume immediately, even if ctx is done. If that fails,
+// the restore eventually times out.
 func (s *restoreSender) abort(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreKeepAlive)
 	defer cancel()

@@ -25,13 +25,13 @@ const (
 // admitRestore returns consent.ErrStorageFull unless a restore fits every member that responds.
 // stored is the size of the upload on this replica's disk.
 //
-// A member that doesn't respond is only named in the log. Rejecting the restore would let one dead
-// machine block a disaster recovery. Trade-off: that member may run out of memory when it returns.
+// Unreachable members are logged and skipped, so that one dead machine can't block disaster
+// recovery. Such a member may run out of memory when it returns.
 func (n *Node) admitRestore(ctx context.Context, size restore.Size, stored int64) error {
 	unchecked, err := n.checkFit(ctx, size, stored)
 	if err != nil {
-		// A migration or an aborted restore may have just freed its space. The members measure
-		// their disks at intervals.
+		// Retry after the members' next disk measurement, in case a migration or an aborted restore
+		// has just freed space.
 		if err := ctxsleep.For(ctx, 2*diskwatch.CheckInterval); err != nil {
 			return err
 		}
@@ -105,16 +105,16 @@ func (n *Node) reportsOf(
 	})
 }
 
-// logReclaimer removes the pieces of a restore from this replica's log once the restore has ended.
-// Raft's next snapshot may be hours away in an idle cluster, and the log retains entries beyond it.
+// logReclaimer removes backup data from the Raft log after a restore. On an idle cluster, regular
+// truncation could take hours.
 type logReclaimer struct {
 	node       *Node
 	wasPending bool   // a restore was pending at the last check
-	endedBy    uint64 // an index by which the restore had ended; 0 if there is nothing to reclaim
+	endedBy    uint64 // applied index after the restore; 0 if there is nothing to reclaim
 }
 
-// check notices the end of a restore, and reclaims the log in the next call. By then the other
-// members have applied the end too.
+// check detects the end of a restore, and truncates the log one call later, which gives the other
+// members time to catch up.
 func (r *logReclaimer) check(ctx context.Context) error {
 	_, isPending := r.node.store.RestoreProgress()
 	wasPending := r.wasPending
@@ -130,7 +130,7 @@ func (r *logReclaimer) check(ctx context.Context) error {
 		return nil
 	}
 
-	// After an error, Raft's next snapshot truncates the log.
+	// Don't retry on error: Raft's next snapshot truncates the log anyway.
 	endedBy := r.endedBy
 	r.endedBy = 0
 	return r.reclaim(ctx, endedBy)
@@ -153,7 +153,8 @@ func (r *logReclaimer) reclaim(ctx context.Context, before uint64) error {
 func (r *logReclaimer) storedByAll(ctx context.Context) uint64 {
 	stored := uint64(math.MaxUint64)
 	for _, report := range r.node.reportsOf(ctx, r.node.servers(), fitReportTimeout) {
-		// Entries that aren't applied may be replaced. A snapshot may be applied beyond its index.
+		// Take the lower index: unapplied entries may still be overwritten, and the applied index
+		// may be ahead of the log after a snapshot.
 		stored = min(stored, report.GetApplied(), report.GetLastIndex())
 	}
 	return stored

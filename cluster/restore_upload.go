@@ -21,17 +21,17 @@ type storedBackup struct {
 	file *restore.Spool // compressed
 	info *BackupInfo
 	size restore.Size
-	// sum is the SHA-256 of the stream that was verified. The members compare it with the pieces,
-	// because the disk may return other data.
+	// sum is the SHA-256 of the verified stream. Members check the replicated data against it, to
+	// detect corruption of the spooled file.
 	sum [sha256.Size]byte
 }
 
 // discard removes the rest of the file. If that fails, the next start removes it.
 func (b *storedBackup) discard() { _ = b.file.Close() }
 
-// prepareBackup stores and verifies an upload, and checks that it fits every member. It migrates a
-// backup of an older release: if each replica did, replicas of two versions would come to different
-// states. The caller must discard the result.
+// prepareBackup stores and verifies an upload, and checks that it fits on every member. A backup
+// from an older release is migrated here, once, because replicas of different versions would
+// migrate it differently. The caller must discard the result.
 func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBackup, error) {
 	defer n.restoreActivity.setStage("")
 
@@ -58,7 +58,7 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 		return nil, err
 	}
 
-	// A migration builds the state on this replica, and so needs no more than the restore.
+	// This check also covers the migration below, which needs no more resources than the restore.
 	if err := n.admitRestore(ctx, backup.size, backup.file.Size()); err != nil {
 		backup.discard()
 		return nil, err
@@ -74,7 +74,7 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 		return nil, fmt.Errorf("migrating the backup of an older version: %w", err)
 	}
 
-	// The migration may have taken long, and has changed the records.
+	// Check capacity again, because the backup's size and the free resources may have changed.
 	runtime.GC() // frees the records of the migration
 	if err := n.admitRestore(ctx, migrated.size, migrated.file.Size()); err != nil {
 		migrated.discard()
@@ -121,7 +121,7 @@ func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, 
 	return backup, compressed.Close()
 }
 
-// verifyUpload reads an upload to its end, and describes it in backup if it can be restored here.
+// verifyUpload reads and verifies an upload, and fills in the info, sum and size fields of backup.
 func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 	reader, err := backups.NewReader(upload)
 	if err != nil {

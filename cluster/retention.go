@@ -23,7 +23,7 @@ const (
 	maxPurgeWait = 5 * time.Second
 )
 
-// deleter commits the leader's deletions. It implements reaper.Leader.
+// deleter commits the leader's deletions. It implements reaperLeader.
 type deleter struct{ node *Node }
 
 func (d deleter) Leads() bool { return d.node.leads() }
@@ -74,9 +74,9 @@ func (n *Node) CheckPolicy(tenant string, policy *consent.Policy, document []byt
 	return n.store.CheckPolicy(tenant, policy, document)
 }
 
-// PurgeTenant deletes a tenant with all its data, or with ValidateOnly counts its records. The
-// tenant is gone with the first call. The leader then deletes its records, even if the caller gives
-// up, and each call waits a few seconds for the end.
+// PurgeTenant deletes a tenant and all its data, or only counts its records if ValidateOnly is set.
+// The first call removes the tenant, and the leader then deletes its records in the background.
+// Each call waits a few seconds for that to finish.
 func (n *Node) PurgeTenant(
 	ctx context.Context, r *consentv1.PurgeTenantRequest,
 ) (*consentv1.PurgeTenantResponse, error) {
@@ -125,8 +125,8 @@ func (n *Node) waitPurged(ctx context.Context, tenant store.TenantRef) bool {
 	}
 }
 
-// tenantToPurge returns the tenant of a request. With a token, that is never a newer tenant of the
-// same name, which an application may have created meanwhile.
+// tenantToPurge resolves the tenant to purge. The request's token, if any, ensures that a tenant
+// recreated under the same name isn't purged by mistake.
 func (n *Node) tenantToPurge(r *consentv1.PurgeTenantRequest) (store.TenantRef, error) {
 	current, err := n.store.FindTenant(r.GetTenant())
 	if r.GetToken() == "" || (err == nil && r.GetToken() == purgeToken(current)) {

@@ -6,8 +6,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// SampleRecords is EachRecord for a random sample, which grows until shouldStop reports true. It
-// returns the sample's fraction of the tenant's records: above 0, and 1 for all.
+// SampleRecords is like EachRecord, but visits a random sample until shouldStop returns true. It
+// returns the fraction of the tenant's records that were sampled, in (0, 1].
 func (n *Node) SampleRecords(
 	ctx context.Context, tenant *consent.Tenant, shouldStop func() bool,
 	visit func(consent.Record) error,

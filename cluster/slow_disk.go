@@ -8,9 +8,8 @@ import (
 // diskCheckInterval is the interval between checks for a hanging or a full disk.
 const diskCheckInterval = 100 * time.Millisecond
 
-// checkLeaderDisk has the other voters elect another leader when this replica leads and its disk
-// hangs, unless a majority is as slow. slowDiskHandover can't do it: it needs Raft, which waits for
-// the disk.
+// checkLeaderDisk gives up leadership if the local disk is hung and a majority has faster disks. A
+// regular leadership transfer doesn't work then, because Raft is blocked on the disk.
 func (n *Node) checkLeaderDisk(ctx context.Context) {
 	epoch := n.leader.Current()
 
@@ -19,13 +18,13 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 	isStalled := epoch.IsRemote() && n.logSyncHangs()
 	n.stallCanceller.Set(!isStalled)
 
-	// Raft doesn't announce the next leader before the disk answers, so the election.Tracker is
-	// woken here. This replica then forwards its writes to that leader.
+	// Raft can't report a new leader while it is blocked on the disk. Wake the election.Tracker
+	// directly, so that writes are forwarded to that leader.
 	if next := n.otherLeader(); next.ID != "" && next != epoch.Remote() {
 		n.leader.Recheck()
 	}
 
-	// Only a leader's hanging disk holds up all writes.
+	// The rest applies only to a leader with a hung disk, which blocks all writes.
 	if epoch.Local() == nil || !n.logSyncHangs() {
 		return
 	}

@@ -143,7 +143,7 @@ func (n *Node) warnOfSlowEntry() {
 	n.warnOnce("killed while applying an entry", fmt.Sprintf("the last process was killed while "+
 		"applying %s. Retrying the entry. If this happens again, start this replica with more "+
 		"memory", entry))
-	_ = n.dir.Remove(slowEntryFile) // the next start would only repeat the warning
+	_ = n.dir.Remove(slowEntryFile) // best effort: at worst, the warning repeats
 }
 
 // Start runs the node. With a new data directory it bootstraps a cluster, alone or with other
@@ -152,7 +152,7 @@ func (n *Node) warnOfSlowEntry() {
 func (n *Node) Start(ctx context.Context) error {
 	err := n.start(ctx)
 
-	// The other members learn of a failure, but not of a canceled start.
+	// Notify the other members of the failure, unless startup was canceled.
 	if err != nil && ctx.Err() == nil {
 		n.announceStop(err)
 	}
@@ -199,14 +199,14 @@ func (n *Node) openState(ctx context.Context) error {
 		return datadir.Explain(err)
 	}
 
-	// checkDatabases may install a snapshot.
+	// Let ctx interrupt checkDatabases, which may install a snapshot.
 	stopWatching := context.AfterFunc(ctx, n.snapshots.Interrupt)
 	defer stopWatching()
 	if err := n.checkDatabases(); err != nil {
 		return datadir.Explain(err)
 	}
 
-	// The first leader sets the check value at the start of its term.
+	// Verify the pseudonym key. There is no check value until the cluster has had a leader.
 	if check, isSet := n.store.KeyCheck(); isSet && check != n.pseudonyms.CheckValue() {
 		return fmt.Errorf("%w: %s isn't the key of this cluster: copy the key file from another "+
 			"replica or from your key backup", ErrPseudonymKey, n.options.PseudonymKeyFile)
@@ -322,7 +322,8 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c.SnapshotThreshold = o.tuning.snapshotEntries
 	c.TrailingLogs = o.tuning.trailingLogs
 
-	// The ledger holds the state already, including the snapshot: see checkDatabases.
+	// Skip the restore at startup: checkDatabases has already brought the ledger up to the
+	// snapshot.
 	c.NoSnapshotRestoreOnStart = true
 	return c
 }
@@ -335,8 +336,8 @@ func (n *Node) startRaft(ctx context.Context) error {
 		store: n.store, warnings: &n.warnings, log: n.log,
 	}
 
-	// Record the start late, so that a crash loop doesn't evict the start id that the other members
-	// remember.
+	// Record the start id as late as possible. The history is bounded, so a crash loop could evict
+	// the id that other members use for the clone check.
 	if err := n.dir.AddStart(n.instance[:]); err != nil {
 		return err
 	}

@@ -20,19 +20,19 @@ import (
 // replicas then switch at the same index, including those that are down or run the previous
 // release. Blocking events are still accepted meanwhile.
 //
-// After an upgrade from an outdated release, any record may differ, so replicas answer no check
-// until the switch. During an upgrade from the previous release, only its writes under outdated
-// rules differ, and checks continue.
+// After an upgrade that skips a release, any record may differ, so checks are unavailable until the
+// switch. During an upgrade from the previous release, only records written under outdated rules
+// differ, and checks continue.
 
 const (
 	// agreementInterval is how often a replica checks whether a state transfer is needed.
 	agreementInterval = 100 * time.Millisecond
-	// settleDelay is the pause before a follower sends its state, and after a failure. The leader
-	// goes first, because its old version has most likely applied the whole log.
+	// settleDelay is how long a follower waits before sending its state, and the retry delay. The
+	// leader gets a head start, because it most likely applied the whole log before the upgrade.
 	settleDelay = 3 * time.Second
 	// minSenderPatience is the initial timeout for a stalled transfer while checks are unavailable.
 	minSenderPatience = 5 * restoreKeepAlive
-	// settleTopic is the topic of the warning about a state that doesn't fit.
+	// settleTopic is the warning topic for a state transfer that lacks memory or disk space.
 	settleTopic = "settle"
 )
 
@@ -40,9 +40,9 @@ var errMigrating = apierrors.WithText(consent.ErrStale, "the replicas were upgra
 	"older release, and checks are unavailable until their records are synchronized: try again "+
 	"later")
 
-// Migrating returns a consent.ErrStale while this replica answers no check, because it might allow
-// what another replica denies. That happens once, after an upgrade from a release before the last.
-// The replica is Ready meanwhile, so that opt-outs reach it.
+// Migrating returns a consent.ErrStale while checks are unavailable because the replicas' records
+// may differ. That happens once, after an upgrade that skips a release. The replica stays Ready, so
+// that it still receives opt-outs.
 func (n *Node) Migrating() error {
 	// isMigrating needs the store and Raft, which exist only after the start.
 	if n.started.Load() && n.isMigrating() {
@@ -51,7 +51,8 @@ func (n *Node) Migrating() error {
 	return nil
 }
 
-// isMigrating is false in a single-replica cluster, which has no other replica to differ from.
+// isMigrating reports whether a state transfer is required after an upgrade. A single-replica
+// cluster never needs one.
 func (n *Node) isMigrating() bool {
 	return n.store.Agreement() == store.Migrated && len(n.servers()) > 1
 }
@@ -72,7 +73,7 @@ type stateSettler struct {
 	hasFailed bool      // whether the last attempt has failed
 }
 
-// check sends this replica's state if that is due, and if it is this replica's turn.
+// check starts a state transfer if one is needed. Followers wait for settleDelay first.
 func (s *stateSettler) check(ctx context.Context) {
 	n := s.node
 	if n.store.Agreement() == store.Settled {
@@ -115,7 +116,8 @@ func (s *stateSettler) check(ctx context.Context) {
 // the current state has all blocking events that were written meanwhile.
 type senderWatch struct {
 	node *Node
-	// patience doubles with each abort, so that a sender that is only slow succeeds in the end.
+	// patience is the stall timeout. It doubles after each abort, so that a slow sender eventually
+	// succeeds.
 	patience time.Duration
 
 	step   store.RestoreActivity // the newest step that this leader has seen
@@ -132,7 +134,8 @@ func (w *senderWatch) check(ctx context.Context) {
 		return
 	}
 
-	// The log may have further steps that this replica has yet to apply.
+	// Commit an empty entry as a barrier, in case newer transfer steps are in the log but not yet
+	// applied.
 	if err := n.proposeEmpty(); err != nil || w.hasNewStep() {
 		return
 	}
@@ -147,7 +150,8 @@ func (w *senderWatch) check(ctx context.Context) {
 	w.patience = min(2*w.patience, restoreStepTimeout)
 }
 
-// hasNewStep reports whether the restore has had a step since the last call, or none is pending.
+// hasNewStep reports whether the transfer has progressed since the last call. It also returns true
+// if no transfer is pending.
 func (w *senderWatch) hasNewStep() bool {
 	step, isPending := w.node.store.RestoreActivity()
 	if isPending && step == w.step {
@@ -159,9 +163,10 @@ func (w *senderWatch) hasNewStep() bool {
 	return true
 }
 
-// settleState gives all replicas the state of this replica, unless another replica is faster.
+// settleState sends this replica's state to all replicas, unless another replica does so first.
 func (n *Node) settleState(ctx context.Context) error {
-	// The rest of the log may have further outdated commands, or the state of another replica.
+	// Catch up first: the log may contain more outdated commands, or another replica's state
+	// transfer.
 	if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
 		return err
 	}
@@ -169,11 +174,12 @@ func (n *Node) settleState(ctx context.Context) error {
 		return nil
 	}
 	if len(n.servers()) == 1 {
-		// A later member gets a snapshot of this state: see withholdOutdatedLog.
+		// No transfer is needed. Members that join later get a snapshot: see withholdOutdatedLog.
 		return n.store.SetAgreement(store.Settled)
 	}
 
-	// Without the memory for both states, every replica would crash at each start.
+	// Check capacity first. A replica without memory for both states would crash, and crash again
+	// on every log replay.
 	stats := n.store.Stats()
 	ledgerBytes := int64(stats.DiskBytes) //nolint:gosec // a size
 	size := restore.Size{
@@ -183,8 +189,7 @@ func (n *Node) settleState(ctx context.Context) error {
 		return err
 	}
 
-	// The members report their progress only if the stream has a size. It isn't known before its
-	// end, so this is a generous estimate.
+	// Progress reporting needs a total size. The exact size isn't known yet, so overestimate it.
 	began := time.Now()
 	command := store.RestoreCommand{Epoch: randomEpoch(), Replace: true}
 	command.Size = uint64(2*size.Ledger + size.Records) //nolint:gosec // a size
@@ -195,7 +200,7 @@ func (n *Node) settleState(ctx context.Context) error {
 	if err != nil {
 		sender.abort(ctx)
 		if errors.Is(err, consent.ErrRestoring) {
-			return nil // another replica was faster
+			return nil // another replica started a transfer first
 		}
 		return err
 	}
@@ -205,8 +210,9 @@ func (n *Node) settleState(ctx context.Context) error {
 	return nil
 }
 
-// sendOwnState begins a restore, and then sends the state that the restore replaces. So no write
-// falls between the two. It returns consent.ErrRestoring if another replica was faster.
+// sendOwnState replicates this replica's state as a restore. It begins the restore before reading
+// the state, so that no write is missed. It returns consent.ErrRestoring if another replica started
+// a transfer first.
 func (s *restoreSender) sendOwnState(ctx context.Context) (consent.Revision, error) {
 	n := s.node
 	first, err := s.step(ctx, store.RestorePiece, nil)
@@ -260,7 +266,7 @@ func (n *Node) withholdOutdatedLog(ctx context.Context) error {
 		return nil // a new member gets a snapshot anyway
 	}
 
-	// A long log isn't searched to its end, because a snapshot is the faster way then anyway.
+	// Limit the scan to a second. For a longer log, a snapshot is faster than replay anyway.
 	giveUp := time.Now().Add(time.Second)
 	errFound := errors.New("the log may have an outdated entry")
 	err := n.logs.Verify(1, func(entry *raft.Log) error {

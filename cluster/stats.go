@@ -86,8 +86,8 @@ type Stats struct {
 	// It is zero without TLS.
 	CertificateExpires time.Time
 
-	// Stopped says for each member's id whether the member has stopped by itself. LastCopy says
-	// whether it may have the last copy of acknowledged writes.
+	// Stopped and LastCopy are keyed by member id. Stopped is true if the member stopped after a
+	// fatal error. LastCopy is true if it may hold the only copy of acknowledged writes.
 	Stopped, LastCopy map[string]bool
 
 	Warnings []string // topics of this replica's warnings in the cluster status, up to 20
@@ -100,7 +100,7 @@ const maxWarningTopics = 20
 func (n *Node) Stats() Stats {
 	stats := Stats{NodeID: n.dir.NodeID()}
 
-	// The applied index is read before Raft's indexes, so that it doesn't overtake them.
+	// Read the applied index first, so that it never appears to be ahead of the commit index.
 	n.fillStoreStats(&stats)
 	n.fillRaftStats(&stats)
 	stats.setProposals(n.proposals.Stats())
@@ -207,7 +207,7 @@ func (n *Node) fillMemberStats(stats *Stats) {
 		}
 	}
 
-	// After force-new, the replica with the last copy is no longer a member.
+	// Include former members: after force-new, a non-member may still hold lost writes.
 	for _, id := range n.notes.LastCopies() {
 		stats.LastCopy[id] = true
 	}

@@ -58,8 +58,8 @@ func (n *Node) Status(ctx context.Context) (*consentv1.GetClusterStatusResponse,
 	return status, nil
 }
 
-// memberStatus returns the status of one member of a cluster. If the member has stopped, it also
-// sets m.unhealthy to the reason.
+// memberStatus returns one member's status. If the member has stopped, it also sets m.Unhealthy to
+// the reason.
 func (n *Node) memberStatus(
 	cluster *health.Cluster, m *health.Member, advice forceNewAdvice,
 ) *consentv1.Member {
@@ -74,7 +74,8 @@ func (n *Node) memberStatus(
 		n.clockMonitor.ProblemOf(m.ID),
 	}
 
-	// The running members lack the lost writes. An unreachable member may have them.
+	// Flag only reachable members as lacking the lost writes, because an unreachable one may have
+	// them.
 	if m.Report != nil && n.LostWrites() != nil {
 		flaws = append(flaws, "lacks acknowledged writes")
 	}
@@ -86,7 +87,7 @@ func (n *Node) memberStatus(
 	status.Stopped = stop
 	status.AwaitsPromotion = !m.Voter && !n.store.StaysLearner(m.ID)
 
-	// Only the leader watches the members all the time.
+	// Take UnhealthySince from the leader, the only replica that monitors health continuously.
 	if leader := cluster.Find(cluster.Leader); leader != nil && m.Unhealthy != "" {
 		status.UnhealthySince = health.Timestamp(leader.Report.GetUnhealthySinceS()[m.ID])
 	}
@@ -106,14 +107,15 @@ func (n *Node) shownStop(
 	stop = proto.CloneOf(stop)
 	stop.Commands = cluster.Addressed(stop.GetCommands())
 
-	// A removal needs a leader, and the cluster after force-new has no such member.
+	// Omit the remove command if force-new is required: it can't run without a leader, and
+	// force-new removes the member anyway.
 	if advice.onlyWay {
 		stop.Commands = withoutRemoval(stop.GetCommands())
 	}
 	return stop
 }
 
-// ReportLoad makes the load of this replica's API a part of its reports.
+// ReportLoad sets the function that supplies the API load for this replica's status reports.
 func (n *Node) ReportLoad(load func() *consentv1.MemberLoad) { n.load.Store(&load) }
 
 // withoutRemoval drops the last recovery command, which removes the member.

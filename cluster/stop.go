@@ -13,7 +13,7 @@ import (
 
 // announceStop tells the other members why this replica stops.
 func (n *Node) announceStop(err error) {
-	// New may have failed to open the data directory.
+	// n.stops is nil if New failed to open the data directory.
 	if n.stops != nil {
 		n.stops.Announce(err, *n.lastMembers.Load())
 	}
@@ -25,8 +25,8 @@ func (n *Node) stopWithLastCopy(stop *stopnotice.Error) {
 	n.failStop.Report(n.stops.MarkLastCopy(stop, n.logs, n.store.Applied()))
 }
 
-// confirmStart asks the other members to remember this start. If they find that this replica's data
-// is a copy, it returns a fatal error, which all later starts return too.
+// confirmStart runs the clone check against the other members. If the data directory is a clone or
+// was rolled back, it returns a fatal error, which also prevents later starts.
 func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	switch err := n.copies.Confirm(ctx, members); {
 	case err == nil:
@@ -39,7 +39,7 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	}
 }
 
-// keepConfirming calls confirmStart until the replica stops.
+// keepConfirming repeats the clone check until the replica stops.
 func (n *Node) keepConfirming(ctx context.Context) {
 	wait := election.MinBackoff
 	for ctxsleep.For(ctx, wait) == nil {
@@ -48,7 +48,7 @@ func (n *Node) keepConfirming(ctx context.Context) {
 			return
 		}
 
-		// Elections may depend on the confirmation, so the attempts are frequent until then.
+		// Retry quickly until the clone check passes, because elections may be waiting for it.
 		wait = election.MaxBackoff
 		if n.copies.IsConfirmed() {
 			wait = n.options.tuning.registerInterval

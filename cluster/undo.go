@@ -27,7 +27,7 @@ const (
 // only blocking events are accepted.
 func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error) {
 	if number != 0 {
-		// The import may have begun at another replica a moment ago.
+		// Catch up first, because the import may have just been started on another replica.
 		if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
 			return 0, err
 		}
@@ -39,7 +39,7 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 		}
 	}
 
-	// The number of an import is the stamp of the entry that begins it.
+	// An import's number is the timestamp of the log entry that starts it.
 	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{Tenant: tenant}})
 
 	// Continue without a number, because the import may contain opt-outs, which must not be lost.
@@ -49,8 +49,8 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 	return uint64(result.Stamp), err //nolint:gosec // a stamp is never negative
 }
 
-// Imports returns up to limit imports of a tenant in descending order, starting at number newest.
-// The read is fully consistent. most caps the subject count of each import.
+// Imports returns up to limit imports of a tenant in descending order, starting at import number
+// newest. The read is fully consistent. The most argument caps each import's subject count.
 func (n *Node) Imports(
 	ctx context.Context, tenant string, newest uint64, limit, most int,
 ) ([]consent.ListedImport, error) {
@@ -69,9 +69,8 @@ func (n *Node) PreviewUndo(
 	return err
 }
 
-// SampleUndo is PreviewUndo for a random sample of the import's subjects, which grows until
-// shouldStop reports true. It returns the number of subjects in the sample, and its fraction of all
-// subjects: above 0, and 1 for all.
+// SampleUndo is like PreviewUndo, but visits a random sample of the import's subjects until
+// shouldStop returns true. It returns the sample size, and the fraction sampled, in (0, 1].
 func (n *Node) SampleUndo(
 	ctx context.Context, tenant string, number uint64, shouldStop func() bool,
 	visit func(consent.RecordChange),
@@ -89,7 +88,7 @@ func (n *Node) SampleUndo(
 			return sampled, 1, err
 		}
 
-		// Keys are uniform, so the subjects before a key are a random sample.
+		// Keys are uniformly distributed, so any prefix of the key space is a random sample.
 		if after != nil && shouldStop() {
 			return sampled, float64(subjects[0].Key[0]) / (1 << 64), nil
 		}
@@ -111,7 +110,7 @@ type undoPreview struct {
 	outsiders map[store.Key]bool
 }
 
-// visitPage visits the changed records of some subjects, and of the outsiders linked with them.
+// visitPage visits the changed records of the given subjects, and of linked ids outside the import.
 func (p *undoPreview) visitPage(subjects []store.Key) error {
 	n := p.node
 	command := store.ImportCommand{Tenant: p.tenant, Number: p.number, Subjects: subjects}
@@ -120,7 +119,7 @@ func (p *undoPreview) visitPage(subjects []store.Key) error {
 		return err
 	}
 
-	// A record with the same facts afterwards answers all checks as before.
+	// Skip records whose facts don't change, because no check would be affected.
 	maps.DeleteFunc(records, func(_ store.Key, change consent.RecordChange) bool {
 		return change.Before.EqualFacts(change.After)
 	})
@@ -208,11 +207,12 @@ type importUndo struct {
 // beginPage waits until the local state has all subjects of the import, and returns its revision.
 func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revision, error) {
 	if isFirst {
-		// An undo without subjects blocks further writes of the import, so the pages miss none.
+		// Commit an empty undo first. It closes the import to further writes, so that paging misses
+		// no subject.
 		return u.commit(ctx, nil)
 	}
 
-	// Another replica may have served the earlier pages.
+	// Catch up first, because another replica may have served the earlier pages.
 	view, err := u.node.View(ctx, consent.Consistency{Full: true})
 	if err != nil {
 		return consent.Revision{}, err
@@ -254,7 +254,7 @@ var errUndoIncomplete = apierrors.WithText(consent.ErrLongHistory, "import partl
 // nextPage returns the token of the page after some undone subjects, or "" if the undo is complete.
 func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (string, error) {
 	if len(subjects) < limit {
-		// This was the last page. Subjects that the import still has were left out.
+		// This was the last page, so any subjects still listed for the import were skipped.
 		leftOut, err := u.node.store.ImportedSubjects(u.tenant, u.number, nil, 1)
 		if err != nil || len(leftOut) == 0 {
 			return "", err
@@ -283,7 +283,7 @@ func (u importUndo) undoAndDescribe(
 		return revision, err
 	}
 
-	// Only a subject that still has events can have later events than the import.
+	// Look for events recorded after the import, skipping subjects that have no events left.
 	var withEvents []int // indexes into keys
 	for i, key := range keys {
 		undone[i].After = u.node.copyRecord(key)
@@ -301,8 +301,8 @@ func (u importUndo) undoAndDescribe(
 	return revision, err
 }
 
-// commit undoes the import for some subjects, and waits until the local state has that. It leaves
-// out the subjects whose histories are too long.
+// commit undoes the import for the given subjects, and waits until that is applied locally. It
+// skips subjects whose histories are too long.
 func (u importUndo) commit(ctx context.Context, subjects []store.Key) (consent.Revision, error) {
 	command := &store.ImportCommand{Tenant: u.tenant, Number: u.number, Subjects: subjects}
 	result, err := u.node.commit(ctx, store.Command{Import: command})
@@ -319,8 +319,8 @@ func (u importUndo) commit(ctx context.Context, subjects []store.Key) (consent.R
 	return result.Revision, err
 }
 
-// commitInHalves undoes the import for subjects whose histories are too long for one command. A
-// single such subject is left out: its first half is empty, and only yields a revision.
+// commitInHalves splits an undo that reads too much history into two commands. A single subject
+// can't be split, so it is skipped, and an empty command is committed to obtain a revision.
 func (u importUndo) commitInHalves(
 	ctx context.Context, subjects []store.Key,
 ) (consent.Revision, error) {

@@ -105,7 +105,7 @@ func (n components) StartTerm(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 
-	// A refusal is fatal, as for a replica with the pseudonym key of another cluster.
+	// A rejected TermStart is fatal. It happens, for example, with another cluster's pseudonym key.
 	if err := results[0].Err; err != nil {
 		err = fmt.Errorf("beginning term %d: %w", term, err)
 		n.failStop.Report(err)
@@ -114,9 +114,8 @@ func (n components) StartTerm(ctx context.Context) (uint64, error) {
 	return term, nil
 }
 
-// Resign makes another voter the leader, because this replica can't start its term. No member is
-// healthy then, since none can prove to be fresh. So Resign tries all voters that respond, and
-// begins with the newest state.
+// Resign transfers leadership when this replica can't start its term. Without a working leader no
+// member counts as healthy, so it tries every reachable voter, least lagging first.
 func (n components) Resign() error {
 	ctx, cancel := context.WithTimeout(context.Background(), membership.HandOverTimeout)
 	defer cancel()
@@ -150,7 +149,8 @@ func (n components) WaitApplied(ctx context.Context, index uint64) error {
 	return n.store.WaitApplied(ctx, index)
 }
 
-// ProofIndex also waits for the first clock comparison, because the proof enables checks.
+// ProofIndex returns the read index for a freshness proof. It also waits for the first clock
+// comparison, so that checks don't rely on an unverified clock.
 func (n components) ProofIndex(ctx context.Context) (uint64, error) {
 	index, err := n.readIndex.Query(ctx)
 	if err != nil {
@@ -172,12 +172,14 @@ func (n components) WarnHigherBound() {
 
 // The following methods are for package proposal.
 
-// NewestKnownRules finalizes the rules before the leader uses them, so that a later --hold-upgrade
-// doesn't suggest that a rollback is still possible.
+// NewestKnownRules returns the newest rules version that all members support. The leader finalizes
+// that version before using it, so that a later --hold-upgrade doesn't suggest that a rollback is
+// still possible.
 func (n components) NewestKnownRules() consent.Rules {
 	rules := n.rules.NewestKnown()
 	if rules > n.hold.Final() && n.leads() && n.hold.Advance(rules) != nil {
-		return n.hold.Final() // the next command retries it
+		// Saving the version failed, so use the old one. The next command tries again.
+		return n.hold.Final()
 	}
 	return rules
 }
@@ -213,13 +215,13 @@ func (n components) HasEntries() bool {
 }
 
 func (n components) WriteFirstEntry(members []raft.Server) error {
-	// A new cluster has no earlier version to roll back to.
+	// Finalize the newest rules, because a new cluster has no earlier version to roll back to.
 	if err := n.hold.Advance(n.options.tuning.rules.Newest); err != nil {
 		return err
 	}
 
-	// Raft writes the term before the first entry, and refuses to bootstrap if there is a term. A
-	// crash may have interrupted an earlier attempt between the two.
+	// Clear any term left by a crashed bootstrap attempt. Raft writes the term before the first
+	// entry, and refuses to bootstrap if a term exists.
 	if err := n.logs.ResetTerm(); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 // workerGroup starts goroutines that all end with one context.
 type workerGroup struct {
 	ctx     context.Context
-	began   time.Time // the origin of all intervals
+	began   time.Time // the reference time to which ticks are aligned
 	running *sync.WaitGroup
 	log     *slog.Logger
 }
@@ -35,15 +35,15 @@ func (g workerGroup) every(interval time.Duration, work func(context.Context)) {
 	})
 }
 
-// untilNext returns the interval, rounded so that all workers that are due run together. Waking an
-// idle process takes more CPU time than most of their work.
+// untilNext returns the delay until the next tick. Ticks are aligned across workers, because waking
+// an idle process costs more CPU time than most of their work.
 func (g workerGroup) untilNext(interval time.Duration) time.Duration {
 	elapsed := time.Since(g.began)
 	return (elapsed + interval).Round(interval) - elapsed
 }
 
-// tryEvery is like every, for work that may fail. It logs each error with the message failure,
-// except during the shutdown.
+// tryEvery runs work periodically and logs its errors, except during shutdown. failure is the log
+// message.
 func (g workerGroup) tryEvery(
 	interval time.Duration, failure string, work func(context.Context) error,
 ) {
@@ -68,7 +68,7 @@ func (n *Node) startWorkers() {
 	workers := workerGroup{ctx: ctx, began: time.Now(), running: &n.workers, log: n.log}
 	n.reaper = newReaper(deleter{n}, n.log)
 	checkMemory := func(context.Context) { n.memory.check(n.servers(), n.leads()) }
-	checkMemory(ctx) // before the first write
+	checkMemory(ctx) // measure once before admitting writes
 	workers.every(memoryInterval, checkMemory)
 	n.startClusterWorkers(workers)
 	n.proposals.Start(&n.workers)
@@ -100,7 +100,7 @@ func (n *Node) startClusterWorkers(workers workerGroup) {
 	})
 }
 
-// startDiskWorkers starts the workers that watch the disk, and write to it by a schedule.
+// startDiskWorkers starts the disk monitoring, log maintenance and backup workers.
 func (n *Node) startDiskWorkers(workers workerGroup) {
 	workers.run(n.stopOnStoreFailure)
 	workers.every(diskCheckInterval, n.checkLeaderDisk)
@@ -141,7 +141,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 	workers.every(settleInterval, (&boundSettler{node: n}).check)
 	workers.every(24*time.Hour, n.proposals.ClearWarnings)
 
-	// Without a summary, the next event of an id would wait until its long history is read.
+	// Summarize long histories in the background, so that writes don't have to read them in full.
 	if !n.options.tuning.skipSummaries {
 		workers.tryEvery(summaryInterval, "failed to summarize long histories",
 			n.store.BuildSummaries)
@@ -149,7 +149,7 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 
 	states := &stateChecker{node: n}
 	workers.every(n.options.tuning.stateInterval, func(ctx context.Context) {
-		// The entry gives all members a checksum to compare. A single replica doesn't need it.
+		// An empty entry makes all members compute a checksum at the same index.
 		if len(n.servers()) > 1 {
 			n.probeDisks()
 		}

@@ -14,9 +14,9 @@ import (
 // is known, and contains no write that began after the answer. Near caches report Upto, so mostly
 // only one state is possible.
 //
-// For an epoch that ended with a restore, only the acknowledged writes are known. Subjects that may
-// have other writes are skipped. So is the policy, because the order of two versions in one entry
-// is no longer known.
+// For an epoch that ended with a restore, only the acknowledged writes are known, so subjects that
+// may have other writes are skipped. PolicySubject is skipped too, because the order of two policy
+// versions within one entry is no longer known.
 func CheckExact(h *History) error {
 	v := &violations{checker: "exactness"}
 	timelines := h.timelines()
@@ -62,7 +62,8 @@ func (t *timeline) lastIndexFor(check *Op) uint64 {
 
 // hadState reports whether the consent was given, or not given, at any index from first to last.
 func (t *timeline) hadState(granted bool, first, last uint64) bool {
-	// Each change ends a state. An imaginary last change ends the final state.
+	// The loop examines the state before each change, so append a sentinel to cover the final
+	// state.
 	state := false
 	for _, c := range append(slices.Clone(t.changes), change{index: math.MaxUint64}) {
 		if state == granted && c.index > first {
@@ -138,8 +139,8 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 
 // addByReply adds a write to the timeline of an epoch that has ended.
 func (t *timeline) addByReply(write *Op, epoch uint64) {
-	// Any other write may also have been applied in this epoch, unacknowledged. Responses don't
-	// reveal the order of two policy versions in one entry.
+	// A write that wasn't acknowledged in this epoch may still have been applied in it. Policy
+	// writes are always uncertain, because responses don't reveal their order within an entry.
 	isAcknowledgedHere := write.Outcome == Done && write.Revision.Epoch == epoch
 	if isAcknowledgedHere && write.Subject != PolicySubject {
 		t.changes = append(t.changes, change{write.Revision.Index, write.Stamp, write})
@@ -148,9 +149,8 @@ func (t *timeline) addByReply(write *Op, epoch uint64) {
 	}
 }
 
-// keepDecidingChanges sorts the changes, and keeps the latest change of each index. Of a withdrawal
-// and a grant with the same time, the withdrawal applies. Of two versions of the policy in one
-// entry, the version that was recorded last applies.
+// keepDecidingChanges sorts the changes and keeps only the latest change at each index. On a tie, a
+// withdrawal wins over a grant. For policy versions, the version recorded last wins.
 func (t *timeline) keepDecidingChanges(subject string) {
 	// CompactFunc keeps the first change of an index, so the deciding change has to come first.
 	slices.Reverse(t.changes)

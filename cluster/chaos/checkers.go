@@ -136,10 +136,10 @@ func bySubject(ops []Op) map[string][]*Op {
 // not at all. A write that was reported as not done isn't there, and neither are any other events.
 // All replicas have the same events.
 //
-// Of the writes that were acknowledged before a restore, the backup has to contain those that were
-// acknowledged before it began, and can't contain those that began after it was complete, except
-// withdrawals during the restore. A late copy of a request may have been written again after the
-// restore, because the backup doesn't know its request id.
+// If there was a restore, the backup must contain every write acknowledged before the backup began.
+// It must not contain writes that began after the backup ended, except withdrawals made during the
+// restore. A delayed duplicate of a request may be executed again after the restore, because its
+// request id isn't in the backup.
 func CheckWrites(h *History) error {
 	v := &violations{checker: "writes"}
 	replicas := slices.Sorted(maps.Keys(h.Recorded))
@@ -182,7 +182,7 @@ func (h *History) checkReplicaWrites(v *violations, replica string, first consen
 		case len(found) > 1:
 			v.fault("%s was executed %d times on %s", write, len(found), replica)
 		case write.Outcome == Done && h.Restore.before(write):
-			// The restore drops the writes after its backup on purpose, so this write may be
+			// A restore intentionally discards writes made after the backup, so this write may be
 			// missing.
 			isInBackup := len(found) > 0 && found[0].Revision.Index == first.Index
 			h.Restore.checkEarlierWrite(v, replica, write, found, isInBackup)

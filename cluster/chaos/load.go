@@ -15,7 +15,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// ErrNotDone means that a write certainly wasn't done. After any other error it may have been.
+// ErrNotDone means that a write was definitely not applied. Any other error leaves the outcome
+// unknown.
 var ErrNotDone = errors.New("not done")
 
 // Write is a write of one event.
@@ -67,11 +68,12 @@ type Load struct {
 	Recorder  *Recorder
 
 	mu sync.Mutex // guards the maps during Run
-	// Callers retry writes with an unknown outcome until calm is done.
+	// calm limits how long callers keep retrying writes with an unknown outcome.
 	calm context.Context
 }
 
-// One in abandonOneIn writes with an unknown outcome isn't retried, so its outcome stays unknown.
+// A write with an unknown outcome is abandoned with probability 1/abandonOneIn after each attempt,
+// so that histories include unresolved writes.
 const abandonOneIn = 5
 
 // Run makes calls until ctx ends. It then retries writes with an unknown outcome until calm ends,
@@ -166,7 +168,7 @@ func (c *caller) write(context.Context) {
 	for {
 		var replica Replica
 		o.Replica, replica = c.anyReplica()
-		// The end of the load doesn't cancel a write, because it may have been done already.
+		// Let the write finish even if the load is stopping, because it may already be applied.
 		ctx, cancel := context.WithTimeout(context.Background(), c.WriteWait)
 		reply, err := replica.Write(ctx, w)
 		cancel()

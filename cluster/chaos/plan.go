@@ -26,7 +26,8 @@ type Step struct {
 // Plan is the faults of a run, in the order in which they begin. They may overlap.
 type Plan []Step
 
-// NewPlan returns the plan of a seed: count random faults that begin at random times in a window.
+// NewPlan generates count random faults that start within window. The same seed gives the same
+// plan.
 func NewPlan(seed uint64, faults []string, count int, window time.Duration) Plan {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	plan := make(Plan, count)
@@ -53,9 +54,8 @@ func (p Plan) String() string {
 // Random returns the random number generator for a step's parameters.
 func (s Step) Random() *rand.Rand { return rand.New(rand.NewPCG(s.Dice, 2)) }
 
-// Play runs a plan. It calls begin at the time of each step, and the function that begin returned,
-// unless that is nil, when the step ends. All calls are made one at a time, from the goroutine of
-// the caller.
+// Play runs a plan. It calls begin when each step starts. If begin returns a non-nil function, Play
+// calls that function when the step ends. All calls run on the caller's goroutine.
 func Play(plan Plan, begin func(Step) (end func())) {
 	began := time.Now()
 	type ending struct {
@@ -104,7 +104,7 @@ func Runs(tb testing.TB, runs int) int {
 	return envNumber(tb, "CHAOSRUNS", runs)
 }
 
-// envNumber returns the number in an environment variable, or usual if it isn't set.
+// envNumber parses an environment variable as a number. usual is the default value.
 func envNumber[T int | uint64](tb testing.TB, name string, usual T) T {
 	tb.Helper()
 	number, err := strconv.ParseUint(cmp.Or(os.Getenv(name), fmt.Sprint(usual)), 10, 64)

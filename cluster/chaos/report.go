@@ -30,7 +30,7 @@ type RunReport struct {
 	Refused Refusals
 	// Took counts how often each fault of the plan had an effect; nil if it wasn't measured.
 	Took map[string]int
-	// Judged is true once the checkers of the history have finished, whatever they have found.
+	// Judged is true once the history checkers have run, regardless of their result.
 	Judged bool
 
 	clean    bool
@@ -68,7 +68,7 @@ func (r *Report) Begin(tb testing.TB, seed uint64, plan Plan) *RunReport {
 	return run
 }
 
-// logf writes a line.
+// logf writes a line to the test log and to the CHAOSOUT file, if any.
 func (r *Report) logf(tb testing.TB, format string, args ...any) {
 	tb.Helper()
 	line := fmt.Sprintf(format, args...)

@@ -20,14 +20,14 @@ type Restore struct {
 	Revision consent.Revision
 }
 
-// Never is the time of an acknowledgement that never came.
+// Never is the value of Restore.Return for a restore that was never acknowledged.
 const Never = time.Duration(math.MaxInt64)
 
 // before reports whether a reply belongs to the era before the restore.
 func (r *Restore) before(o *Op) bool { return r != nil && o.Revision.Epoch != r.Revision.Epoch }
 
-// keeps reports whether a write is a withdrawal during the restore. Those are written to the
-// restored state too, and may share the log entry of its last step.
+// keeps reports whether o is a withdrawal made during the restore. Such withdrawals are also
+// applied to the restored state, and may share a log entry with the last restore step.
 func (r *Restore) keeps(o *Op) bool { return o.Kind == Withdraw && o.Return > r.Call }
 
 // firstRecorded returns the lowest revision of the recorded events. After a restore, all events
@@ -66,8 +66,8 @@ func (h *History) eras() []*History {
 	}
 }
 
-// eraBeforeRestore returns the first era. A write that was acknowledged in the second era may also
-// have been done in the first, without an acknowledgement.
+// eraBeforeRestore returns the part of the history before the restore. A write acknowledged after
+// the restore may also have been applied before it, so it is included with an unknown outcome.
 func (h *History) eraBeforeRestore() *History {
 	era := &History{Bound: h.Bound}
 	for _, op := range h.Ops {
@@ -82,8 +82,8 @@ func (h *History) eraBeforeRestore() *History {
 	return era
 }
 
-// eraAfterRestore returns the second era, which begins with the last event of each subject in the
-// backup.
+// eraAfterRestore returns the part of the history after the restore. Each subject's initial state
+// is set by its last event in the backup.
 func (h *History) eraAfterRestore() *History {
 	restored := h.firstRecorded().Index
 	byReference := map[string]Event{}
@@ -117,8 +117,8 @@ func (h *History) eraAfterRestore() *History {
 			op.Outcome = Done
 			op.Call, op.Return = -2, -1
 		case op.Outcome != Done || h.Restore.before(&op):
-			// The write was done in this era at an unknown time. If it was acknowledged in the
-			// first era, a late copy of its request was written again.
+			// The write was applied at an unknown time after the restore. If it was acknowledged
+			// before the restore, a delayed duplicate of the request was executed again.
 			op.Outcome = Unknown
 		}
 		era.Ops = append(era.Ops, op)
@@ -182,8 +182,8 @@ func (r *Restore) checkOldReply(v *violations, op *Op, bound time.Duration) {
 
 	switch {
 	case hasNewIndex && !sharesLastStep:
-		// The old state ends at the index of the acknowledgement, if there was one. Only a
-		// withdrawal in that very entry is still answered in the old epoch.
+		// The old epoch ends at the restore's acknowledged index. Only a withdrawal in that same
+		// log entry may still return the old epoch.
 		v.fault("%s has the old epoch, but follows the restore at index %d", op,
 			r.Revision.Index)
 	case op.Kind == Check && op.Call-bound > r.Return:

@@ -15,8 +15,8 @@ import (
 // the transfer began. Unlike a restore, it loses no write, so the other checkers treat these epochs
 // as one era.
 //
-// All replicas switch at one index. So the checks of an index have one epoch, and an epoch that has
-// ended never returns.
+// All replicas switch epochs at the same index, so all checks at an index must report the same
+// epoch, and an epoch must not reappear after it has ended.
 func CheckSettling(h *History) error {
 	if !h.MaySettle {
 		return nil
@@ -35,7 +35,7 @@ func CheckSettling(h *History) error {
 			continue
 		}
 
-		// Either an epoch has returned, or one index has two epochs.
+		// It is a violation if an ended epoch reappears, or if one index has two epochs.
 		if hasEnded[o.Revision.Epoch] || o.Revision.Index == before.Revision.Index {
 			v.fault("the epoch of %s overlaps with the epoch of %s", o, before)
 		}
@@ -79,8 +79,8 @@ func (h *History) writesAcrossSettling() map[*Op]bool {
 	return across
 }
 
-// withoutUnrecorded returns the history without the writes of unknown outcome that turned out not
-// to be done. A migration leaves hundreds of them, and each can double the search of CheckLinear.
+// withoutUnrecorded returns the history without writes that had an unknown outcome and were never
+// applied. A migration produces hundreds of these, and each can double CheckLinear's search space.
 func (h *History) withoutUnrecorded() *History {
 	isRecorded := map[string]bool{} // by reference
 	for _, events := range h.anyRecorded() {

@@ -109,7 +109,7 @@ func (d *decompressor) detectFormat() error {
 		return nil
 	}
 
-	// With one block at a time the decoder starts no goroutines, and needn't be closed.
+	// With a concurrency of 1, the decoder starts no goroutines and doesn't need to be closed.
 	d.plain, err = zstd.NewReader(buffered, zstd.WithDecoderConcurrency(1),
 		zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
 	if err != nil {

@@ -20,9 +20,9 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// WriteFile writes a backup to the file part, compressed, syncs it, verifies it, and renames it to
-// path. After an error, it has removed part and left path alone. A replica passes its pacer, and
-// other programs nil.
+// WriteFile writes a compressed backup to the temporary file named by part, syncs and verifies it,
+// and renames it to path. If that fails, it removes the temporary file and leaves path unchanged.
+// pace throttles the work, and may be nil.
 func WriteFile(
 	ctx context.Context, pace *pacer.Pacer, path, part string, write func(io.Writer) error,
 ) (*Info, error) {

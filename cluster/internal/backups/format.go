@@ -78,7 +78,7 @@ func readHeader(r io.Reader) (header, error) {
 		return header{}, err
 	}
 
-	// The fields of fixed size end with the length of the cluster id.
+	// The last fixed-size field is the length of the cluster id.
 	fixed := make([]byte, idOffset)
 	if _, err := io.ReadFull(r, fixed); err != nil {
 		return header{}, readError(err)
@@ -151,8 +151,8 @@ type Origin struct {
 	NodeID    string // the source replica of an offline backup; otherwise empty
 }
 
-// Write writes an uncompressed backup of a store, for a client that supports rules up to version
-// reader. It stops when the context ends.
+// Write writes an uncompressed backup of s to w. reader is the newest rules version that the client
+// supports. Write stops when ctx is done.
 func Write(
 	ctx context.Context, s *store.Store, origin Origin, reader consent.Rules, w io.Writer,
 ) (err error) {

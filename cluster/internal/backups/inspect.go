@@ -18,8 +18,8 @@ type Info struct {
 	Bytes    int64 // the number of bytes read, before decompression
 }
 
-// Inspect reads and verifies a whole backup, compressed or not. It returns consent.ErrBackup, or
-// the error of r. A replica passes its pacer, and other programs nil.
+// Inspect reads and verifies a whole backup, which may be compressed. It returns consent.ErrBackup
+// for an invalid backup, and passes read errors through. p throttles the work, and may be nil.
 func Inspect(r io.Reader, p *pacer.Pacer) (*Info, error) {
 	backup, err := NewReader(r)
 	if err != nil {
@@ -28,7 +28,8 @@ func Inspect(r io.Reader, p *pacer.Pacer) (*Info, error) {
 	return backup.Verify(nil, p)
 }
 
-// Reader verifies a backup in two steps, so that a caller can refuse it by its header.
+// Reader verifies a backup in two steps, so that the caller can reject it after reading only the
+// header.
 type Reader struct {
 	source *countingReader
 	plain  io.Reader
@@ -74,14 +75,15 @@ func (r *Reader) inspectStream(tap io.Writer, p *pacer.Pacer) (store.Contents, e
 		stream = ahead
 	}
 
-	// The decompressor's error has the remedy already, and store.Inspect would add another.
+	// Capture the decompressor's error before store.Inspect wraps it with duplicate advice.
 	plain := &countingReader{from: stream}
 	contents, err := store.Inspect(p.Reader(bufio.NewReaderSize(plain, 1<<16)))
 	if err != nil {
 		return contents, backupError(plain.orElse(err))
 	}
 
-	// Each part has its own checksum, so only these fields show that the two belong together.
+	// The header and the stream have separate checksums, so compare their shared fields to verify
+	// that they come from the same backup.
 	if contents.Index != r.head.index || contents.Epoch != r.head.epoch ||
 		contents.KeyCheck != r.head.keyCheck {
 		return contents, backupError(errors.New("the header belongs to another backup: use " +

@@ -2,7 +2,7 @@ package backups
 
 import "io"
 
-// The goroutine is at most 1 MiB ahead, so a paced consumer paces it too.
+// Read-ahead is limited to 1 MiB, so throttling the consumer also throttles the background reads.
 const (
 	readAheadBytes   = 256 << 10
 	readAheadBuffers = 4
@@ -41,7 +41,7 @@ func (r *ReadAhead) fill(from io.Reader) {
 	for r.err == nil {
 		select {
 		case buffer := <-r.empty:
-			// One read for each buffer, so that the bytes of a slow upload aren't held back.
+			// Don't wait to fill the buffer, which would delay the data of a slow upload.
 			var n int
 			n, r.err = from.Read(buffer[:cap(buffer)])
 			r.filled <- buffer[:n] // never blocks: the channel can hold all readAheadBuffers

@@ -21,15 +21,16 @@ import (
 // Only intact backups of this cluster count toward the retention limit, and only they are deleted.
 // Verifying them all would take as long as creating them, after every restart and failover.
 //
-// So a verified file gets a mark: its modification time is set to the time in its name. Any later
-// write removes the mark, and every replica that shares the directory can see it. Files of older
-// releases, copies and changed files have no mark. A few of them are read with each backup, the
-// newest first. The rest is judged by the header, unless the directory is known to have damage.
+// Instead, a verified file is marked by setting its modification time to the timestamp in its name.
+// Any later write clears the mark, and every replica that shares the directory can see it. Files
+// from older releases, copies and modified files are unmarked. After each backup, a few unmarked
+// files are verified, newest first. The rest count as intact if their header is valid, unless a
+// damaged file was found in the directory.
 //
 // Trade-off: damage that the file system doesn't notice, such as a flipped bit, stays unknown.
 
 const (
-	// readsPerBackup is the number of files without a mark that are read after each backup.
+	// readsPerBackup is the number of unverified backup files to verify after each new backup.
 	readsPerBackup = 2
 	// headerReadBytes limits each read of a header, to avoid reading much of the data after it.
 	headerReadBytes = 1 << 10
@@ -100,7 +101,7 @@ func (s *Scheduler) intactBackups(ctx context.Context, names []string) ([]string
 		}
 	}
 
-	// Whatever has damaged one file may have damaged the unread ones too.
+	// If any file is damaged, don't trust the unverified files either.
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		state, exists := states[name]
 		isTrusted := state == backupVerified || state == backupUnread && !hasDamage
@@ -145,8 +146,8 @@ func (s *Scheduler) verify(ctx context.Context, name string) (backupState, error
 	})
 }
 
-// read decodes a file, and records and returns its state. The state is the value of passed if
-// decode succeeds and returns this cluster's id.
+// read runs decode on a file, and records and returns the file's state. The passed argument is the
+// state to use if the file decodes successfully and belongs to this cluster.
 func (s *Scheduler) read(
 	ctx context.Context, name string, passed backupState,
 	decode func(io.Reader) (clusterID string, err error),
@@ -184,8 +185,8 @@ func (s *Scheduler) read(
 	return state, nil
 }
 
-// markVerified marks a file that was read to its end. Where the modification time can't be set,
-// only this process remembers the file.
+// markVerified marks a file as verified by setting its modification time. If that fails, it caches
+// the result in memory instead.
 func (s *Scheduler) markVerified(file os.FileInfo) {
 	path := filepath.Join(s.dir, file.Name())
 	mark := s.timeOf(file.Name())
@@ -239,7 +240,8 @@ func isVolumeFull(err error) bool { return nodeerr.IsAny(err, syscall.ENOSPC, sy
 func (s *Scheduler) writeWithRoom(
 	ctx context.Context, now time.Time, write func() error,
 ) error {
-	// A backup runs out of space only near its end, so free space first if the volume was full.
+	// If the volume was full last time, free space first, to avoid writing most of a backup only to
+	// fail.
 	if s.isShortOfSpace && s.lacksRoom() {
 		if _, err := s.makeRoom(ctx, now, 1); err != nil {
 			return err

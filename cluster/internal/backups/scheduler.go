@@ -52,7 +52,7 @@ type Scheduler struct {
 	// isShortOfSpace is set when the volume fills up, and cleared once it holds keep backups.
 	isShortOfSpace bool
 
-	// hangTimer calls warnHang after a minute in which a check has made no progress.
+	// hangTimer calls warnHang if a backup or directory scan makes no progress for a minute.
 	hangTimer *time.Timer
 }
 
@@ -113,7 +113,7 @@ type progressContext struct {
 }
 
 func (c progressContext) Err() error {
-	// After the end of the context the check may be over, and its timer has to stay stopped.
+	// Don't restart the timer once the context is done, because Run may already have stopped it.
 	if err := c.Context.Err(); err != nil {
 		return err
 	}
@@ -134,8 +134,8 @@ func (s *Scheduler) Run(ctx context.Context) {
 			return
 		}
 
-		// After a failure, leaderChanged stays nil. An election doesn't fix this replica's
-		// directory, so it doesn't end the pause.
+		// After a failure, leave leaderChanged nil so that an election doesn't cut the backoff
+		// short: a new leader doesn't fix the local backup directory.
 		var pause time.Duration
 		var leaderChanged <-chan struct{}
 		if err == nil {
@@ -143,7 +143,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 			pause = min(untilDue, backupPoll)
 			leaderChanged = epoch.Ended().Done()
 
-			// The first success shows that the directory exists.
+			// Compare the disks after the first success, when the directory is known to exist.
 			if !diskCompared {
 				s.warnIfSameDisk()
 				diskCompared = true
@@ -221,8 +221,8 @@ func (s *Scheduler) timeUntilDue(names []string, now time.Time) time.Duration {
 	for _, name := range slices.Backward(names) {
 		age := now.Sub(s.timeOf(name))
 
-		// A backup from the future was named by a wrong clock, and must not delay the next one.
-		// The tolerance is for the clock of an earlier leader, which may be a little ahead.
+		// Ignore backups dated in the future by a wrong clock, which would delay the next backup.
+		// Tolerate a small skew, because the previous leader's clock may be slightly ahead.
 		if age > -backupPoll {
 			return max(s.every-age, 0)
 		}

@@ -20,8 +20,8 @@ const (
 	driftDivisor = 1000
 )
 
-// reading is the offset of a replica's clock from this replica's. A measurement over the network
-// gives only bounds: the other clock is at least lower and at most upper ahead.
+// reading is the offset of another replica's clock from the local clock. Network latency makes it
+// inexact, so it is stored as the range [lower, upper].
 type reading struct {
 	at           time.Time // this replica's clock at the measurement, with its monotonic reading
 	lower, upper time.Duration
@@ -96,7 +96,8 @@ type comparison struct {
 	// plausible is the range of clocks that checks use. It is nil if this replica is the only
 	// voter.
 	plausible *consent.Clocks
-	// problems describes each wrong clock by replica id. The text is worded to follow that id.
+	// problems maps replica ids to descriptions of their clock errors, such as "has a clock that is
+	// 2s behind ...".
 	problems map[string]string
 }
 
@@ -116,8 +117,7 @@ func compareClocks(
 		return nil
 	}
 
-	// A majority of the clocks has reached the time of the quorum-th clock, counted from the
-	// latest.
+	// Find the latest time that a quorum of clocks has reached: for a quorum of n, the nth latest.
 	lower, upper := sortedBounds(ofVoters)
 	nth := len(ofVoters) - quorum
 	c := &comparison{
@@ -228,8 +228,7 @@ func (c *comparison) majorityTime(now time.Time) time.Time {
 	return wallOnly(now).Add(correction)
 }
 
-// slowestTime returns a time that the slowest voter's clock has reached when this replica's clock
-// reads now.
+// slowestTime converts the local time now to a lower bound on the slowest voter's clock.
 func (c *comparison) slowestTime(now time.Time) time.Time {
 	slowest := reading{at: c.at, lower: c.slowest, upper: c.slowest}
 	return wallOnly(now).Add(slowest.extrapolate(now).lower)

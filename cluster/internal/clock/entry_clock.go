@@ -11,15 +11,15 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// ErrWrong is returned in place of an entry's times while this machine's clock is certainly wrong.
+// ErrWrong is returned when an entry can't be timestamped because the system clock is invalid.
 var ErrWrong = errors.New("invalid system clock")
 
 const (
-	// maxStamp is the latest time that an EntryClock accepts. The margin up to consent.MaxTime lets
-	// the state machine advance the stamp of a leader that doesn't know the last stamp.
+	// maxStamp is the latest time that an EntryClock accepts. It leaves a margin below
+	// consent.MaxTime, because the state machine may increase a timestamp to keep entries in order.
 	maxStamp = consent.MaxTime - consent.Time(24*time.Hour/time.Millisecond)
-	// maxAhead is how far stamps may be ahead of the clock before entries contain both times:
-	// leaders' clocks always differ a little.
+	// maxAhead is the tolerated clock skew between leaders. If an entry's timestamp is further
+	// ahead of the clock, the entry also records the current time.
 	maxAhead = consent.Time(time.Second / time.Millisecond)
 	// maxClockStep is the largest clock jump that is trusted without confirmation by other clocks.
 	maxClockStep = consent.Time(5 * time.Minute / time.Millisecond)
@@ -53,7 +53,7 @@ type EntryClock struct {
 	version string // the version of the program
 	log     *slog.Logger
 
-	// These two fields describe the same moment: see steadyTime.
+	// startTime and startMonotonic are read together at startup, for use by steadyTime.
 	startTime      time.Time // the quorum's time at startup
 	startMonotonic time.Time // this machine's monotonic clock at the start
 
@@ -67,7 +67,8 @@ type EntryClock struct {
 // EntryTimes are the times of an entry.
 type EntryTimes struct {
 	store.EntryTimes
-	clocked bool   // whether the times differ, so that the entry has to contain each of them
+	// clocked selects the entry format that stores Stamp, Now and DueBy separately.
+	clocked bool
 	version string // the version of the program that writes the entry
 }
 
@@ -131,7 +132,8 @@ func (c *EntryClock) noteStampsAhead(times EntryTimes) {
 		return
 	}
 
-	// If most clocks agree, an earlier clock was ahead. Otherwise this clock may be slow.
+	// If a quorum of clocks agrees, the future timestamp came from a clock that was fast at the
+	// time. Otherwise, the local clock may be slow.
 	if c.clocks.Agreed() {
 		c.log.Info("last log entry has a future timestamp, using the quorum's clock",
 			"clock", times.Now, "newest_entry", times.Stamp)
@@ -142,9 +144,9 @@ func (c *EntryClock) noteStampsAhead(times EntryTimes) {
 		"hint", "check the clocks of all replicas", "clock", times.Now, "newest_entry", times.Stamp)
 }
 
-// WaitForClock waits until the next stamp isn't ahead of the clock, as it would be for entries
-// within the same millisecond. Without it, stamps would move into the future under load. It waits
-// for a millisecond at most: a clock that was set back takes longer.
+// WaitForClock waits for the clock to pass the last entry's timestamp. Each entry needs its own
+// millisecond, so timestamps would otherwise drift into the future under load. The wait is capped
+// at a millisecond, so that a clock that was set back doesn't stall writes.
 func (c *EntryClock) WaitForClock() {
 	c.mu.Lock()
 	ahead := (c.lastStamp + 1).Std().Sub(c.clocks.Time())
@@ -178,8 +180,9 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	now = advancePast(now, c.lastNow)
 	now = advancePast(now, head.Now)
 
-	// Expired evidence is deleted permanently, so every plausible clock must have reached dueBy.
-	// After an unconfirmed jump, that includes the clock as it ran before the jump.
+	// dueBy is the cutoff for permanently deleting expired evidence, so use the slowest clock. If
+	// the clock has jumped and no quorum confirms the new time, also consider the time without the
+	// jump.
 	dueBy := min(now, consent.TimeOf(c.clocks.Slowest()))
 	unconfirmedStep := !agreed && (now-steady).Abs() > maxClockStep
 	if unconfirmedStep {

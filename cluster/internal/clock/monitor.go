@@ -127,7 +127,7 @@ func (m *Monitor) compare(ctx context.Context) (allAnswered bool) {
 		close(m.compared)
 	}
 
-	// A comparison from before enough voters have answered could blame the wrong clock.
+	// Log problems only once enough voters have responded, or a correct clock could be blamed.
 	if newest != nil && m.hasCompared() {
 		m.logProblems(newest)
 	}
@@ -145,7 +145,7 @@ func heardEnough(newest *comparison, answeredVoters, voters int) bool {
 	case answeredVoters == voters:
 		return true
 	case disagree:
-		// Two of three clocks may disagree. Then the third clock is worth waiting for.
+		// The clocks seen so far disagree, so wait for the remaining voters to break the tie.
 		return false
 	default:
 		return answeredVoters >= quorumSize(voters)
@@ -291,6 +291,6 @@ func (m *Monitor) Plausible() *consent.Clocks { return m.newest.Load().plausible
 // if the clock is behind.
 func (m *Monitor) Offset() time.Duration { return m.newest.Load().distance(reading{}) }
 
-// ProblemOf describes a member's clock error, worded to follow the member's id. It returns "" if
-// the clock is correct or unknown.
+// ProblemOf describes a member's clock error as a phrase to print after the member's id. It returns
+// "" if the clock is correct or unknown.
 func (m *Monitor) ProblemOf(id string) string { return m.newest.Load().problems[id] }

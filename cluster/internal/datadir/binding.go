@@ -16,8 +16,8 @@ const (
 	// StateJoining is the state of a replica that is bound to a cluster and has acknowledged
 	// nothing in it. It may run Raft, and its log may be empty.
 	StateJoining State = "joining"
-	// StateMember is the state of a replica that has acknowledged something, if only a vote. If it
-	// loses its log, its node id can't be used again.
+	// StateMember is the state of a replica that has voted or acknowledged a log entry. If it loses
+	// its log, its node id can't be reused.
 	StateMember State = "member"
 )
 
@@ -65,7 +65,7 @@ func parseBinding(lines string) (b Binding, ok bool) {
 		return b, false
 	}
 
-	// Bind records the cluster together with the first state after "new".
+	// Every state except StateNew requires a cluster id.
 	switch b.State {
 	case StateNew:
 		return b, b.ClusterID == ""
@@ -95,14 +95,15 @@ func (d *Dir) Bind(clusterID, founder string) error {
 	case d.bound.State == StateNew:
 		return d.setBinding(wanted)
 	case d.bound == wanted:
-		// A founder retries its request until all replicas have promised.
+		// Accept duplicates: the bootstrapping replica retries until all replicas have agreed.
 		return nil
 	default:
 		return d.bound.RefuseOther(d.nodeID)
 	}
 }
 
-// BecomeMember records durably that this replica is about to acknowledge something.
+// BecomeMember persists StateMember. It must be called before this replica votes or acknowledges a
+// log entry.
 func (d *Dir) BecomeMember() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

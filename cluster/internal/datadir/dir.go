@@ -55,7 +55,7 @@ const (
 	maxStarts  = 1 << 12 // the maximum number of stored start ids
 )
 
-// checksumName begins the last line of FORMAT, and of each file of WriteChecked.
+// checksumName is the prefix of the checksum line that WriteChecked appends to a file.
 const checksumName = "checksum: "
 
 // formatTitle is the beginning of FORMAT. The number of the format follows.
@@ -88,8 +88,8 @@ type Dir struct {
 	saveErr error // error of the first failed write of a binding
 }
 
-// Open opens or creates a data directory. An empty nodeID stands for the recorded one, or
-// for a random one in a new directory.
+// Open opens or creates a data directory. If nodeID is empty, Open uses the stored node id, or
+// generates one for a new directory.
 func Open(fs vfs.FS, path, nodeID string) (*Dir, error) {
 	fs = durable.KeepOwner(fs, path)
 	if err := durable.MakeDir(fs, path, 0o750); err != nil {
@@ -113,7 +113,7 @@ func lockError(path string, err error) error {
 	_, failedToOpen := errors.AsType[*os.PathError](err)
 	switch {
 	case failedToOpen:
-		// The lock wasn't even tried, so the cause is the disk or the permissions.
+		// The lock file couldn't be opened, which indicates a disk or permission problem.
 		return Explain(err)
 	case nodeerr.IsAny(err, syscall.ENOLCK, errors.ErrUnsupported):
 		return fmt.Errorf("%w: the file system of %s can't lock files (%w), so a second "+
@@ -252,8 +252,8 @@ func (d *Dir) create(nodeID string) error {
 		}
 	}
 
-	// Open has just created the lock, and a crash may have left the temporary FORMAT. An
-	// operator may bring the key, and the root of a file system has lost+found.
+	// A new directory may contain the lock file, a temporary FORMAT file left by a crash, a key
+	// provided by the operator, and lost+found if it is a mount point.
 	expected := []string{lockFile, formatFile + durable.TemporarySuffix, KeyFile, "lost+found"}
 	for _, name := range names {
 		if !slices.Contains(expected, name) {

@@ -52,8 +52,8 @@ func ReadKey(path string, log *slog.Logger) (key [16]byte, err error) {
 			"another replica or from your key backup", ErrKeyUnusable, err)
 	}
 
-	// A file that other users can read isn't an error, because orchestrators mount secrets like
-	// this. A group gets no warning: Kubernetes gives a container its secrets through the group.
+	// Only warn about a world-readable file, because orchestrators often mount secrets that way.
+	// Group access is fine: Kubernetes uses it to give containers their secrets.
 	if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o007 != 0 {
 		log.Warn("pseudonym key is readable by other users", "hint", "chmod 600",
 			"file", path, "mode", info.Mode().Perm().String())
@@ -79,7 +79,7 @@ func ParseKey(path, text string) (key [16]byte, err error) {
 		"replica or from your key backup", ErrKeyUnusable, path)
 }
 
-// writeTo writes a key to a new file, or to a stream such as /dev/stdout.
+// writeKeyTo writes a key to a new file, or to a stream such as /dev/stdout.
 func writeKeyTo(path string, key [16]byte) error {
 	target, err := atomicfile.Resolve(path)
 	switch {
@@ -137,7 +137,7 @@ func placeWithoutReplacing(fs vfs.FS, temp, path string) error {
 		return nil
 	}
 
-	// The file system may have no hard links. Then an empty file reserves the name.
+	// Hard links may be unsupported, so reserve the name with an empty file and rename over it.
 	//nolint:gosec // the operator names the file
 	empty, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -146,7 +146,7 @@ func placeWithoutReplacing(fs vfs.FS, temp, path string) error {
 	closeErr := empty.Close()
 
 	if err := fs.Rename(temp, path); err != nil {
-		// The next attempt would take the empty file for a key.
+		// Remove the empty file, or the next attempt would mistake it for an existing key.
 		return errors.Join(closeErr, err, fs.Remove(path))
 	}
 	return closeErr

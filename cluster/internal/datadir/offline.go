@@ -25,12 +25,13 @@ import (
 // replaces the originals atomically or is deleted. Immutable files are hard-linked, which saves
 // time and space.
 //
-// The switch happens when FORMAT has the number exchangeFormat and the id of the new cluster.
-// Versions without support for it refuse to start then; other versions complete the exchange first.
-// Before the switch the directory is unchanged.
+// The replacement is committed by writing exchangeFormat and the new cluster id to FORMAT. Until
+// then, the original databases are unchanged. After that, a restart completes the replacement, or
+// fails if its version doesn't support exchangeFormat.
 const OfflineDir = "offline"
 
-// exchangeFormat is a reserved format number that marks an exchange in progress.
+// exchangeFormat is a reserved format number that marks a directory whose databases are being
+// replaced by Dir.Exchange.
 const exchangeFormat = "65535"
 
 // databases are the directories of a replica's state.
@@ -189,8 +190,8 @@ func (d *Dir) RemoveOffline() error {
 	return d.fs.RemoveAll(d.Join(OfflineDir))
 }
 
-// CheckExists returns ErrUnusable unless a replica has used a directory. Open would create
-// a new data directory at a mistyped path.
+// CheckExists returns ErrUnusable unless path is an existing data directory. Call it before Open to
+// avoid creating a new directory at a mistyped path.
 func CheckExists(fs vfs.FS, path string) error {
 	// A directory with databases but no formatFile passes, so that Open reports the missing file.
 	isOfReplica := func(name string) bool {

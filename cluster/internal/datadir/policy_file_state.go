@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// policyNotesFile is in the data directory. Versions that don't know the file ignore it.
+// policyNotesFile stores each tenant's PolicyNote in the data directory. Older versions ignore it.
 const policyNotesFile = "policy-files"
 
 const policyNotesTitle = "consentd policy files, format 1\n"
@@ -16,11 +16,12 @@ const policyNotesTitle = "consentd policy files, format 1\n"
 // PolicyNote records the policy file with which a replica last started, for one tenant.
 type PolicyNote struct {
 	Sum     [sha256.Size]byte // SHA-256 of the file
-	Version int64             // the tenant's newest policy version at the end of that start
+	Version int64             // the tenant's latest policy version after startup
 }
 
-// PolicyNote returns the note of the last start for a tenant. found is false if there is none, as
-// in a data directory of an earlier version. It returns an error if the file can't be read.
+// PolicyNote returns the policy file state saved for a tenant at the last startup. found is false
+// if none was saved, for example by an older version. It returns an error if the file can't be
+// read.
 func (d *Dir) PolicyNote(tenant string) (note PolicyNote, found bool, err error) {
 	notes, err := d.policyNotes()
 	note, found = notes[tenant]

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// LoadStarts reads the ids of earlier starts.
+// LoadStarts reads the start history, which contains a random id for each time the replica started.
 func (d *Dir) LoadStarts() error {
 	text, err := d.Read(startsFile)
 
@@ -47,14 +47,14 @@ func (d *Dir) Start() []byte {
 // Lacks reports whether a start that a peer remembers is missing from this directory's history.
 // remembered is an earlier result of Start.
 func (d *Dir) Lacks(remembered []byte) bool {
-	// A start of a former directory with the same node id says nothing about this directory.
+	// Ignore start ids from a previous data directory that used the same node id.
 	newest, isOfThisDir := bytes.CutPrefix(remembered, d.FirstStart())
 	return isOfThisDir && !bytes.Contains(d.starts, newest)
 }
 
-// LacksStarts reports whether only releases before 0.4.0 have run in a member's directory. Those
-// releases recorded no starts. This version records one before a replica becomes a member, so a
-// founder that has lost power isn't mistaken for them.
+// LacksStarts reports whether a member's directory has no start history, which means that only
+// releases before 0.4.0 have used it. This version records a start before becoming a member, so a
+// crash during bootstrap can't cause a false positive.
 func (d *Dir) LacksStarts() bool {
 	return d.Binding().State == StateMember && d.Start() == nil
 }

@@ -24,9 +24,9 @@ func ReportHangs(
 	return watched, closer.Close
 }
 
-// hangingDisk distinguishes a disk that hangs from a process that was suspended during an
-// operation, as with its virtual machine. After such a pause the operation looks old, and ends
-// within moments. So an operation hangs if Pebble reports it again, which it does every 2 s.
+// hangingDisk distinguishes a hung disk from a suspended process, such as a paused VM. After a
+// suspension, a pending operation appears slow but finishes promptly. Pebble reports slow
+// operations every 2 s, so an operation counts as hung only when it is reported twice.
 type hangingDisk struct {
 	mu         sync.Mutex
 	operations map[string]hangingOperation // by path

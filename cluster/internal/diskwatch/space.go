@@ -20,9 +20,9 @@ import (
 // Space refuses writes before the disk is full. Pebble can't compact on a full disk. With some
 // free space the replica can still be read, and accepts writes again once there is enough.
 //
-// If Anna's opt-out is refused, she continues getting the newsletter. So the space below the floor
-// is reserved for blocking events, and only below blockingFloor are they refused too. The rest is
-// for compactions.
+// Rejecting an opt-out would leave the consent in effect, so blocking events are still accepted
+// when free space is between floor and blockingFloor. The space below blockingFloor is reserved for
+// compactions.
 //
 // The ballast is a file that only reserves space. If the disk fills up anyway, it is deleted, so
 // that blocking events, compactions or the next start have room. It is created again when there is
@@ -37,8 +37,8 @@ type Space struct {
 	ballast       uint64 // size of the ballast file in bytes
 	log           *slog.Logger
 
-	full       atomic.Bool  // less than the floor is free
-	exhausted  atomic.Bool  // less than blockingFloor is free
+	full       atomic.Bool  // free space is below floor
+	exhausted  atomic.Bool  // free space is below blockingFloor
 	free       atomic.Int64 // free bytes at the last check; -1 before the first
 	hasBallast bool         // the ballast file exists
 
@@ -109,7 +109,8 @@ func (s *Space) publish(free uint64) {
 
 	switch {
 	case exhausted:
-		// Another replica may still take blocking events, so the leader looks for one again.
+		// Make the leader look for a successor again: another replica may still have space for
+		// blocking events.
 		s.noSuccessor.Store(nil)
 		s.log.Error("disk nearly full, refusing all writes", "free_bytes", free,
 			"needed_bytes", s.floor, "needed_bytes_for_denials", s.blockingFloor)
@@ -121,7 +122,7 @@ func (s *Space) publish(free uint64) {
 	}
 }
 
-// Err returns consent.ErrStorageFull while less than the floor is free.
+// Err returns consent.ErrStorageFull while free space is below the minimum.
 func (s *Space) Err() error {
 	if s.full.Load() {
 		return consent.ErrStorageFull
@@ -129,7 +130,7 @@ func (s *Space) Err() error {
 	return nil
 }
 
-// IsFull reports whether less than the floor is free, so that only blocking events are accepted.
+// IsFull reports whether free space is below the minimum for writes other than blocking events.
 func (s *Space) IsFull() bool { return s.full.Load() }
 
 // IsExhausted reports whether the disk is too full even for blocking events.
@@ -138,10 +139,10 @@ func (s *Space) IsExhausted() bool { return s.exhausted.Load() }
 // Free returns the free bytes at the last check, or -1 if they aren't monitored.
 func (s *Space) Free() int64 { return s.free.Load() }
 
-// Floor returns the free bytes below which the disk is full.
+// Floor returns the minimum free space for ordinary writes, in bytes.
 func (s *Space) Floor() uint64 { return s.floor }
 
-// BlockingFloor returns the free bytes below which the disk is exhausted.
+// BlockingFloor returns the minimum free space for blocking events, in bytes.
 func (s *Space) BlockingFloor() uint64 { return s.blockingFloor }
 
 // NoSuccessor returns why no other replica can take over leadership, or nil if unknown. Check
@@ -167,7 +168,8 @@ func (s *Space) measure() (uint64, error) {
 func (s *Space) adjustBallast(free uint64) (adjusted bool, err error) {
 	switch {
 	case s.hasBallast && free < s.ballast:
-		// This limit is far below the limit for creating the file, so the two don't alternate.
+		// The threshold for deleting the ballast is far below that for creating it, to avoid
+		// flapping.
 		if err := s.fs.Remove(s.ballastPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return false, fmt.Errorf("removing the ballast file: %w", err)
 		}
@@ -176,7 +178,7 @@ func (s *Space) adjustBallast(free uint64) (adjusted bool, err error) {
 		return true, nil
 
 	case !s.hasBallast && free >= s.floor+s.ballast:
-		// The floor stays free, so the ballast never causes a write to fail.
+		// Creating the ballast leaves the minimum free space, so it never causes rejected writes.
 		if err := s.createBallast(); err != nil {
 			return false, fmt.Errorf("creating the ballast file: %w", err)
 		}
@@ -188,15 +190,15 @@ func (s *Space) adjustBallast(free uint64) (adjusted bool, err error) {
 	}
 }
 
-// createBallast creates the ballast file. It removes a file whose space it has failed to reserve.
+// createBallast creates and preallocates the ballast file, and removes it again on failure.
 func (s *Space) createBallast() error {
 	file, err := s.fs.Create(s.ballastPath(), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
 
-	// Some file systems can't reserve space, like NFS before 4.2 and many on FUSE. POSIX allows
-	// EINVAL for it. Then the file stays empty, and only the floor applies.
+	// Some file systems, such as NFS before 4.2 and many FUSE drivers, don't support preallocation
+	// and may return EINVAL. Leave the ballast file empty on those.
 	reserveErr := file.Preallocate(0, int64(s.ballast))
 	if nodeerr.IsAny(reserveErr, errors.ErrUnsupported, vfs.ErrUnsupported, syscall.EINVAL) {
 		reserveErr = nil

@@ -59,8 +59,8 @@ func (e *Epoch) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 	return e.period.Limit(ctx)
 }
 
-// NotesAsOf returns the time of the last SetNotesAsOf, or nil. Each epoch begins without one, so a
-// new leader's notes are always fetched anew.
+// NotesAsOf returns the time set by SetNotesAsOf, or nil. It is nil in a new epoch, so the records
+// of stopped members are fetched again after every leader change.
 func (e *Epoch) NotesAsOf() *time.Time { return e.notesAsOf.Load() }
 
 // SetNotesAsOf records when this replica last fetched the leader's notes about stopped members. On

@@ -20,12 +20,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Tracker follows Raft's notifications of won and lost leadership, and starts each term with
-// a command. Only when that is applied has this replica applied everything that earlier leaders
-// acknowledged: Raft's own first entry, a no-op, never reaches the state machine.
+// Tracker tracks the current leader. When this replica wins an election, the Tracker proposes a
+// TermStart command and waits for it to be applied, which guarantees that all writes acknowledged
+// by earlier leaders are applied too. Raft's own no-op entry can't serve this purpose, because it
+// never reaches the state machine.
 //
-// When this replica loses leadership, Raft clears the leader without an observation. Only the
-// notification reports that.
+// Tracker reads Raft's NotifyCh in addition to observing it, because Raft sends no
+// LeaderObservation when this replica loses leadership.
 type Tracker struct {
 	replica       Replica
 	notifications chan bool // true for won leadership; Raft blocks until it is read
@@ -34,7 +35,7 @@ type Tracker struct {
 
 	observations chan raft.Observation // signals that OtherLeader may have changed
 	current      atomic.Pointer[Epoch] // never nil after NewTracker
-	starts       sync.WaitGroup        // the running term starts
+	starts       sync.WaitGroup        // tracks the beginTerm and resignWhileLate goroutines
 	changes      atomic.Uint64         // the number of epochs with a leader
 
 	// Only Run uses the following fields.
@@ -121,14 +122,15 @@ func (t *Tracker) WaitLeader(ctx context.Context) (*Epoch, error) {
 	}
 }
 
-// termStart is the outcome of a term start, with the number of the notification that caused it.
+// termStart is the result of Replica.StartTerm, with the sequence number of the leadership
+// notification that triggered the call.
 type termStart struct {
 	notification int
 	term         uint64
 	err          error
 }
 
-// Run tracks the leader until the context ends. It returns when Raft has answered all term starts.
+// Run tracks the leader until ctx is done, and then waits for pending StartTerm calls to return.
 func (t *Tracker) Run(ctx context.Context) {
 	defer t.starts.Wait()
 
@@ -147,7 +149,7 @@ func (t *Tracker) Run(ctx context.Context) {
 
 		select {
 		case isElected := <-t.notifications:
-			// Even after an election, this replica leads only once its term start is applied.
+			// Winning the election isn't enough: lead stays nil until StartTerm succeeds.
 			notification++
 			lead = nil
 			if isElected {
@@ -164,13 +166,14 @@ func (t *Tracker) Run(ctx context.Context) {
 				"hint", "the cluster may have lost its quorum: run 'consentd cluster status'")
 
 		case start := <-started:
-			// A term start is void if Raft has sent another notification since.
+			// Ignore the result if leadership has changed since StartTerm was called.
 			if start.err == nil && start.notification == notification {
 				lead = &Leadership{Term: start.term, Since: time.Now()}
 			}
 
 		case <-ctx.Done():
-			// The last epoch ends at once, so that no call waits for another leader.
+			// Publish a final, already ended epoch to unblock callers that are waiting for a
+			// leader.
 			last := newEpoch(nil, raftconf.Peer{})
 			last.closing = true
 			t.setLeader(last)
@@ -187,7 +190,8 @@ func (t *Tracker) setLeader(next *Epoch) {
 
 	if !next.NoLeader() {
 		t.changes.Add(1)
-		t.proofs.Request() // the last proof has aged while there was no leader
+		// Renew the freshness proof, which wasn't possible without a leader.
+		t.proofs.Request()
 
 		t.overdue = nil
 		if t.warned {
@@ -208,10 +212,11 @@ func (t *Tracker) setLeader(next *Epoch) {
 	}
 }
 
-// termStartRetry is the pause before a term start that couldn't be proposed is tried again.
+// termStartRetry is the delay between a new leader's attempts to propose its TermStart command.
 const termStartRetry = 50 * time.Millisecond
 
-// termStartTimeout is how long a leader may take to start its term. Writes wait for it.
+// termStartTimeout is how long a new leader may take to apply its TermStart command before it
+// resigns. Writes are blocked in the meantime.
 const termStartTimeout = 10 * time.Second
 
 // beginTerm starts this replica's term and sends the result to started. It retries while the clock
@@ -236,9 +241,9 @@ func (t *Tracker) beginTerm(ctx context.Context, notification int, started chan<
 	}
 }
 
-// resignWhileLate tries to transfer the leadership after each termStartTimeout, until the context
-// of the term start ends. Another replica has to lead if this replica can't start its term, as with
-// a wrong clock.
+// resignWhileLate tries to transfer leadership every termStartTimeout until the context is
+// canceled. This lets another replica take over if StartTerm is stuck, for example because of a
+// wrong clock.
 func (t *Tracker) resignWhileLate(starting context.Context) {
 	for ctxsleep.For(starting, termStartTimeout) == nil {
 		if err := t.replica.Resign(); err != nil {

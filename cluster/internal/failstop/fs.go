@@ -21,9 +21,9 @@ type FSOptions struct {
 	OnSync func(took time.Duration)   // called after each sync; may be nil
 }
 
-// Wrap returns a file system for a database. It keeps disk errors away from Pebble, which
-// handles them differently for each operation: with a panic (holding locks that it no longer has),
-// with endless retries, or not at all.
+// Wrap returns a file system that handles disk errors before Pebble sees them. Pebble's own
+// handling is inconsistent: depending on the operation, it panics, retries forever or ignores the
+// error.
 //
 // A failed write ends the process, because the state on disk is unknown then, and a later
 // successful sync would prove nothing. After a restart the databases recover everything that they
@@ -100,8 +100,8 @@ func (s *guardedFS) ReuseForWrite(
 	return s.wrap(f, to), s.checkWrite("renaming "+from+" to", to, err)
 }
 
-// Link implements vfs.FS. Pebble copies a file that it can't link, except after an EPERM, which is
-// how Linux says that a file system has no hard links.
+// Link implements vfs.FS. Linux returns EPERM if the file system doesn't support hard links. Link
+// converts that to vfs.ErrUnsupported, so that Pebble falls back to copying the file.
 func (s *guardedFS) Link(from, to string) error {
 	err := s.FS.Link(from, to)
 	if errors.Is(err, syscall.EPERM) {
@@ -155,8 +155,8 @@ type guardedFile struct {
 // fills the disk, this space lets writes continue until the ballast is deleted.
 const fullReserve = 1 << 20
 
-// Preallocate implements vfs.File. On a nearly full disk it reserves less: Pebble asks for 18 MB
-// whenever it begins a log, and that is space for a hundred thousand blocking events.
+// Preallocate implements vfs.File. It caps the allocation on a nearly full disk, because the 18 MB
+// that Pebble requests for each WAL could hold 100,000 blocking events.
 func (f *guardedFile) Preallocate(offset, length int64) error {
 	if f.fs.options.Space.IsFull() {
 		length = min(length, fullReserve)

@@ -14,13 +14,13 @@ import (
 // Guard keeps the first fatal error of a replica. It is safe for concurrent use.
 type Guard struct {
 	log  *slog.Logger
-	stop func(error) // see New
+	stop func(error) // called once, with the first fatal error
 
 	first   atomic.Pointer[error]
 	stopped chan struct{} // closed once stop has returned
 	fatal   chan error    // receives the first error
 
-	// limiter is needed because a failing database retries, and fails, without a delay.
+	// limiter rate-limits error logs, because a failing database retries in a tight loop.
 	limiter *logs.Limiter
 }
 
@@ -33,8 +33,9 @@ func New(log *slog.Logger, stop func(error)) *Guard {
 	}
 }
 
-// Report records a fatal error, and stops the replica. Later errors are only logged, each message
-// at most once per 10 s. All calls return after the stop, because the process may end then.
+// Report records a fatal error and stops the replica. Later errors are only logged, each message at
+// most once per 10 s. Every call blocks until the replica has stopped, because the caller may exit
+// the process next.
 func (g *Guard) Report(err error) {
 	if g.first.CompareAndSwap(nil, &err) {
 		g.stop(err)
@@ -43,7 +44,7 @@ func (g *Guard) Report(err error) {
 	}
 	<-g.stopped
 
-	// Logging comes last, because the log may be on the disk that hangs.
+	// Log last, because logging may block if the disk is hung.
 	if g.limiter.Allow(err.Error()) {
 		g.log.Error("replica failed, stopping", "error", err)
 	}

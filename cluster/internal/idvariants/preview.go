@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// RecordChanges returns the records of a preview: see consent.WriteResult. changed has the records
-// that the write concerns, by pseudonym.
+// RecordChanges returns the before and after records of a previewed write, for consent.WriteResult.
+// changed holds the affected records by pseudonym.
 func (m *Mapper) RecordChanges(
 	w consent.Write, changed map[store.Key]consent.RecordChange,
 ) ([]consent.RecordChange, error) {
@@ -68,7 +68,7 @@ func (m *Mapper) changeOfAllSpellings(
 		key := m.pseudonyms.Of(tenant.Name, spelling)
 		other, isChanged := changed[key]
 		if !isChanged {
-			// A check reads this record too, although the write leaves it as it is.
+			// The write doesn't change this record, but checks read it, so include it in the merge.
 			var buffer consent.Buffer
 			record, err := m.store.RecordOf(tenant, key, &buffer)
 			if err != nil {

@@ -56,9 +56,9 @@ func Merge(
 ) consent.Record {
 	bothExist := len(record) > 0 && len(other) > 0
 	if bothExist && subjectid.RestoredForm(subject) != "" {
-		// A consent that is replayed under 16.0 mustn't undo an opt-out under 16, or vice versa.
-		// Only mangled ids need this: the first release's spellings get no new consents, and checks
-		// reject an id with text around its address.
+		// A tool may mangle an id, such as 16 into 16.0. A consent replayed under one form must not
+		// undo an opt-out under the other. Other spellings don't need this: legacy spellings get no
+		// new consents, and checks reject ids like "Bo Li <bo@example.com>".
 		record, other = record.WithDenialsOf(other, tenant), other.WithDenialsOf(record, tenant)
 	}
 	return record.Merge(other, tenant.Names)

@@ -25,9 +25,9 @@ func (m *Mapper) Command(w consent.Write) *store.WriteCommand {
 	return m.commandOf(w, copyNewConsents)
 }
 
-// RetryCommand is Command for a request that may have been executed before. It also has the copies
-// of consents that Command leaves out because of an opt-out. The caller may only send it under a
-// request id that the store has reported as used.
+// RetryCommand is like Command, but rebuilds a request that may already have been executed. It
+// includes the consent copies that Command omits after an opt-out. Use it only with a request id
+// that the store has reported as used.
 func (m *Mapper) RetryCommand(w consent.Write) *store.WriteCommand {
 	return m.commandOf(w, copyAllConsents)
 }
@@ -57,8 +57,8 @@ func (m *Mapper) pseudonymize(w consent.Write) *store.WriteCommand {
 		write.Events[i] = store.KeyedEvent{Key: key, Event: w.Events[i].Event}
 	}
 
-	// A link applies only if it is in the histories of both ends. So each of its ids gets the
-	// event.
+	// A link applies only if both ids have it in their history, so copy the event to each linked
+	// id.
 	for i := range w.Events {
 		if w.Events[i].Event.Kind != consent.Linked {
 			continue
@@ -88,10 +88,10 @@ func (m *Mapper) linkedPseudonyms(tenant string, link *consent.SubjectEvent) []s
 	return slices.Compact(keys)
 }
 
-// pseudonymsOf returns the pseudonyms under which a subject's events may be. The first is its own.
-// The address in its text, or the id before a tool changed it, is always included. Other spellings
-// of an address are included if they have a record, which may have blocking events of the first
-// release.
+// pseudonymsOf returns the pseudonyms under which a subject's events may be stored, starting with
+// the subject's own. An address embedded in the id, and the original form of a mangled id, are
+// always included. Other spellings are included only if they have a record, which may hold blocking
+// events written by the first release.
 func (m *Mapper) pseudonymsOf(tenantName, subject string) []store.Key {
 	keys := []store.Key{m.pseudonyms.Of(tenantName, subject)}
 
@@ -115,7 +115,7 @@ func (m *Mapper) copyToSpellings(
 	copies copyMode,
 ) {
 	if event.Kind == consent.Linked {
-		// The copies of a link come from pseudonymize.
+		// pseudonymize has already copied link events.
 		return
 	}
 	if original := subjectid.RestoredForm(subject); original != "" {
@@ -123,8 +123,8 @@ func (m *Mapper) copyToSpellings(
 		return
 	}
 
-	// A tool may have sent the id under changed spellings. Their records hold copies of its events,
-	// which would live on after a retraction or an erasure.
+	// Records of mangled forms of the id, such as 16.0 for 16, may hold copies of its events.
+	// Retractions and erasures must apply to those copies too.
 	if event.Kind == consent.Retracted || event.Kind == consent.Erased {
 		m.copyToExisting(write, subjectid.CommonChanges(subject), event)
 	}
@@ -134,9 +134,9 @@ func (m *Mapper) copyToSpellings(
 		return
 	}
 
-	// The events that outlive an erasure are the blocking events, the events that revoke them, and
-	// the changes of links. Only the first release has created records under these spellings, so a
-	// spelling without a record needs no copy.
+	// Copy blocking events, their revocations and link changes, which is the set that
+	// OutlivesErasure selects. Only the first release created records under the other spellings, so
+	// spellings without a record are skipped.
 	if event.OutlivesErasure() {
 		m.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), event)
 	}
@@ -144,8 +144,9 @@ func (m *Mapper) copyToSpellings(
 
 // copyToOriginalID appends a copy of a mangled id's event for the original id.
 //
-// A shop sends Anna's consent under 16.0 each night, without its date. She has opted out under 16.
-// That record has never seen the consent, and would take it for a new consent. So it isn't copied.
+// An undated consent isn't copied if the original id has an opt-out. For example, a shop resends a
+// consent under 16.0 every night, and the person has opted out under 16. The record for 16 wouldn't
+// recognize the consent as a replay, so the copy would override the opt-out.
 func (m *Mapper) copyToOriginalID(
 	write *store.WriteCommand, original string, event *consent.Event, copies copyMode,
 ) {
@@ -182,9 +183,9 @@ func (m *Mapper) hasRecord(key store.Key) bool {
 	return m.store.Record(key, &buffer) != nil
 }
 
-// copyRestrictingPart extends a write by the restricting part of an event, for each address in the
-// event's id. The address needs no record yet: an opt-out of "Bo Li <bo@example.com>" has to reach
-// later checks of bo@example.com.
+// copyRestrictingPart copies the part of an event that removes permissions to each address embedded
+// in the event's id. It does so even if the address has no record yet, because an opt-out for "Bo
+// Li <bo@example.com>" must apply to later checks of bo@example.com.
 func (m *Mapper) copyRestrictingPart(
 	write *store.WriteCommand, addresses []string, event *consent.Event,
 ) {
@@ -197,9 +198,9 @@ func (m *Mapper) copyRestrictingPart(
 	}
 }
 
-// restrictingPart returns the part of an event that takes permissions away from the subject of a
-// record, or false if there is none. The result stays the same once the record has it, because a
-// retry must have the same events.
+// restrictingPart returns the part of an event that removes permissions, or false if there is none.
+// It returns the same result before and after that part is applied to record, because a retry must
+// produce the same events.
 func restrictingPart(event consent.Event, record consent.Record) (consent.Event, bool) {
 	// Only attributes can both allow and restrict. Any other event is copied whole if it is a
 	// blocking event, and else not at all.
@@ -219,7 +220,7 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 		attributes.BirthDate = nil
 	}
 
-	// A country is copied in any case, and applies as the newest country. Its removal isn't copied.
+	// Always copy a new country, but never the removal of a country.
 	if attributes.Country != nil && *attributes.Country == "" {
 		attributes.Country = nil
 	}
@@ -228,7 +229,7 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 		attributes.Relationship = consent.RelationshipUnknown
 	}
 
-	// The day of a sale may allow advertising to a customer.
+	// Don't copy the date of the last sale, because it may permit advertising.
 	attributes.LastSale = nil
 
 	return event, *attributes != (consent.Attributes{})
@@ -262,15 +263,15 @@ func mayMakeOlder(born, known consent.Date) bool {
 func relationshipRestricts(stated, known consent.Relationship) bool {
 	switch {
 	case stated == consent.RelationshipCustomer:
-		// Being a customer allows the most.
+		// The customer relationship is the most permissive.
 		return false
 	case known == consent.RelationshipCustomer:
-		// Any other relationship takes away what only a customer may get.
+		// Changing from customer to any other relationship removes permissions.
 		return true
 	default:
-		// Neither is a customer, and a policy may list either relationship for a permission. So a
-		// change isn't copied. An equal relationship is, because the record may have got it from
-		// the first attempt of this request.
+		// A policy may favor either non-customer relationship, so a change might add permissions.
+		// An unchanged value counts as restricting, so that a retry produces the same events as the
+		// attempt that stored the value.
 		return stated == known
 	}
 }

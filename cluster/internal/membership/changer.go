@@ -5,7 +5,7 @@
 // [SpaceHandover] moves it away from a full disk. All three act on the leader only. The [RulesGate]
 // keeps commands out of the log that a member couldn't apply.
 //
-// Subpackages track the members: health evaluates their reports, membernotes persists their last
+// Subpackages track the members: health evaluates their reports, peerstate persists their last
 // known state, and bootstrap adds a new replica to a cluster.
 package membership
 
@@ -35,9 +35,9 @@ import (
 // Raft's prevIndex can't make a change conditional on the checked configuration, because
 // raft.GetConfiguration returns no index.
 //
-// The preference that a member stays a learner is written to the log before the change that it
-// belongs to. So the promoter can't undo a demotion. If the change itself fails, the remaining
-// preference has no effect on a voter.
+// A member's StaysLearner setting is committed before the configuration change, so that the
+// Promoter can't undo a demotion. If the change then fails, the leftover setting has no effect on a
+// voter.
 type Changer struct {
 	self          string
 	replica       Replica
@@ -115,8 +115,8 @@ func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRe
 				return c.transferToBest(ctx, all)
 			}
 		case peerv1.MembershipChange_MEMBERSHIP_CHANGE_REMOVE:
-			// A former member may have left a note, which blocks checks if it is about lost writes.
-			// So it can be removed too.
+			// Also allow removing a former member that still has a stop notice, because a notice
+			// about lost writes blocks checks until it is deleted.
 			if target != nil || c.notes.StopOf(id) != nil {
 				return c.remove(ctx, all, request)
 			}
@@ -141,14 +141,14 @@ func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRe
 	})
 }
 
-// remove removes a member, and the note about its stop. After force-new, or after a leader has
-// failed halfway, only the note is left to remove.
+// remove removes a member and deletes its stop notice. After force-new or an interrupted removal,
+// only the notice may be left.
 func (c *Changer) remove(
 	ctx context.Context, all *health.Cluster, request *peerv1.ChangeMembershipRequest,
 ) error {
 	id := request.GetNodeId()
 	if !request.GetGoneForGood() {
-		// Removing the last copy of some writes loses them, so the operator must confirm it.
+		// Require confirmation if the member holds the only copy of acknowledged writes.
 		if err := c.notes.CheckLastCopy(id); err != nil {
 			return err
 		}
@@ -242,7 +242,7 @@ func (c *Changer) add(
 			Address: address})
 	}
 
-	// An existing note with this id belongs to a former member.
+	// Delete any stop notice left by a former member with the same id.
 	if c.notes.StopOf(id) != nil {
 		c.notes.Forget(id)
 	}
@@ -294,8 +294,8 @@ func (c *Changer) freeAddress(
 	}
 	holder := all.Members[i].Peer
 
-	// A new replica can't be called before it is in the cluster, so nothing would show that the
-	// holder has left the address.
+	// Only an existing member can be called to verify that it now owns the address, so reject new
+	// replicas.
 	if all.Find(claimant.ID) == nil || !c.replica.AnswersAt(ctx, claimant) {
 		return nodeerr.Refuse("%s is the address of %s: give each replica its own --advertise, "+
 			"or remove %s if this replica replaces it", address, holder.ID, holder.ID)
@@ -337,7 +337,7 @@ func (c *Changer) releaseVoter(
 // promote makes a learner a voter, and deletes its learner preference.
 func (c *Changer) promote(ctx context.Context, all *health.Cluster, target *health.Member) error {
 	if target.Voter {
-		// A demotion that has failed halfway may have left the preference.
+		// Clear the StaysLearner setting that an interrupted demotion may have left behind.
 		return c.setLearnerPreference(ctx, target.ID, false)
 	}
 
@@ -452,10 +452,9 @@ func AddRequest(
 
 // checkAdd returns nil if a replica may be added. existing is the member with the same id, or nil.
 //
-// A voter that has lost its data may not return under its id: it has forgotten its votes, and could
-// vote twice in a term. A member's id without its cluster id (Bound) shows that the data was lost,
-// even at the member's old address. A learner may return without its data, because candidates don't
-// ask it for votes.
+// A voter that has lost its data must not rejoin under the same id, because it could vote twice in
+// a term. A request with an existing member's id but without Bound set indicates such a loss. A
+// learner may rejoin without its data, because it doesn't vote.
 func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) error {
 	switch {
 	case existing == nil && add.GetBound():

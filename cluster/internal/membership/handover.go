@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 )
 
-// HandOverTimeout limits how long a replica tries to hand over its leadership. An election
-// takes no longer.
+// HandOverTimeout limits leadership transfer attempts. Beyond it, a regular election would be just
+// as fast.
 const HandOverTimeout = 3 * time.Second
 
 // SpaceHandover transfers leadership when the leader's disk is nearly full.
@@ -25,16 +25,15 @@ const HandOverTimeout = 3 * time.Second
 // Other writes wait during the transfer, as in an election. They fail once no other voter can take
 // over.
 //
-// If no voter has space, and the leader's disk is too full even for blocking events, another voter
-// may still take these events. Reports don't say which voter, because they only have one bit for
-// the disk. So the leader transfers its leadership to the next voter in the order of ids, which
-// does the same if it can't take blocking events either. Each voter does this once in
-// passOnInterval, so leadership ends its round where it began.
+// If all voters are low on space and the leader can't even store blocking events, another voter may
+// still be able to. Status reports don't distinguish these two levels, so leadership is passed to
+// the next voter in id order, which passes it on if necessary. Each voter does so at most once per
+// passOnInterval, so the rotation stops after one cycle.
 type SpaceHandover struct {
 	changer *Changer
 	space   *diskwatch.Space
 
-	fullSince time.Time // when this replica was first found leading without space
+	fullSince time.Time // when this replica began leading with a nearly full disk
 	cooldown  cooldown
 	passedOn  time.Time // last attempt to transfer leadership to a voter without space
 }
@@ -73,7 +72,8 @@ func (h *SpaceHandover) handOver(ctx context.Context) {
 	}
 
 	all := c.replica.Health(ctx)
-	next, _ := all.Successor() // the error's advice applies only to membership changes
+	// Ignore the error, whose message is specific to membership changes.
+	next, _ := all.Successor()
 	if next == nil && h.mayPassOn() {
 		h.passedOn = time.Now()
 		all = c.waitHealthy(ctx) // the next voter may need a moment after an election
@@ -92,8 +92,8 @@ func (h *SpaceHandover) handOver(ctx context.Context) {
 		return
 	}
 
-	// Right after an election all members may be unhealthy for a moment. So if another voter has
-	// space, writes wait for the next attempts, until the members have had time to settle.
+	// Members may look unhealthy right after an election. If another voter has space, keep writes
+	// waiting for up to settleTimeout instead of failing them.
 	otherHasSpace := slices.ContainsFunc(all.Answering(c.self), func(m health.Member) bool {
 		return !m.Report.GetStorageFull()
 	})
@@ -156,7 +156,7 @@ func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
 		return
 	}
 
-	// The cooldown also follows a failure, because writes wait during each attempt.
+	// Start the cooldown even if the transfer fails, because every attempt stalls writes.
 	h.slow = 0
 	h.cooldown.start()
 
@@ -172,9 +172,8 @@ func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
 		"log_sync", leader.LogSync(), "replica_log_sync", next.LogSync())
 }
 
-// cooldown limits how often a replica transfers its leadership for the same reason. Two voters with
-// free space close to the floor, or with disks that are slow in turn, would pass leadership back
-// and forth. So the interval between transfers doubles, up to maxCooldown.
+// cooldown is an exponential backoff for leadership transfers. It keeps leadership from bouncing
+// between two voters whose disks are intermittently full or slow.
 type cooldown struct {
 	last time.Time     // last transfer
 	wait time.Duration // minimum time between the last transfer and the next one

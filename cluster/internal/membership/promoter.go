@@ -10,18 +10,17 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 )
 
-// Promoter promotes learners that stay healthy, unless they are to stay learners. It never removes
-// a dead member, because it can't distinguish a dead member from an unreachable member.
+// Promoter promotes healthy learners, except those configured as permanent learners. It never
+// removes members, because a dead member can't be distinguished from an unreachable one.
 //
-// It is the leader's regular check of the members' health. So it also publishes statistics about
-// that health, and looks for a slow disk.
+// Because it polls the members on the leader, it also publishes health statistics and detects slow
+// disks.
 type Promoter struct {
 	changer  *Changer
 	interval time.Duration // the interval between checks of the members' health
 	slowDisk slowDiskHandover
 
-	// These are the results of FailuresTolerated and WhyNoSpace of health.Cluster at the last
-	// check. They are -1 and nil while this replica doesn't lead.
+	// Results of the last health check. They are -1 and nil unless this replica is the leader.
 	failuresTolerated atomic.Int64
 	whyNoSpace        atomic.Pointer[string]
 
@@ -37,8 +36,8 @@ func NewPromoter(c *Changer, interval time.Duration) *Promoter {
 	return p
 }
 
-// Run promotes learners while this replica leads, until the context ends. leads reports whether it
-// does, and returns a channel that is closed when this may have changed.
+// Run promotes learners until ctx is done. The leads callback reports whether this replica is the
+// leader, and returns a channel that is closed when that may have changed.
 func (p *Promoter) Run(ctx context.Context, leads func() (isLeader bool, changed <-chan struct{})) {
 	ticks := time.Tick(p.interval)
 	var healthyLearners []string

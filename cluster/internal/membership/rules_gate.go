@@ -10,12 +10,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// RulesGate keeps entries out of the log that a member couldn't apply, because such an entry stops
-// that replica.
+// RulesGate rejects commands that need a newer rules version than some member supports, because
+// that member would stop on reaching the log entry.
 //
-// It remembers the last report of each member, including dead ones: a dead member returns with the
-// same version, or a newer one. If it is started with an older version, its first error explains
-// that. A member that holds the upgrade counts as an older member: see UpgradeHold.
+// For a member that is down, it uses the last reported version, assuming that the member won't be
+// downgraded. A member running with --hold-upgrade counts as not yet upgraded: see UpgradeHold.
 type RulesGate struct {
 	self    string
 	hold    *UpgradeHold // provides the rules that this replica supports and accepts
@@ -29,7 +28,7 @@ type Configuration interface {
 	Servers() []raft.Server
 }
 
-// NewRulesGate returns the gate of the replica self.
+// NewRulesGate returns a RulesGate. self is the local node id.
 func NewRulesGate(
 	self string, hold *UpgradeHold, members Configuration, notes *peerstate.Notes,
 ) *RulesGate {
@@ -40,7 +39,8 @@ func NewRulesGate(
 // Otherwise it returns consent.ErrUpgrade with the members that can't.
 func (g *RulesGate) Allow(rules consent.Rules) error {
 	if rules <= consent.OldestRules {
-		return nil // a replica refuses to start while an older member is running
+		// Every member supports these rules: this version won't start alongside one that doesn't.
+		return nil
 	}
 	if rules > g.hold.known {
 		return fmt.Errorf("%w: %s is too old: upgrade it", consent.ErrUpgrade, g.self)

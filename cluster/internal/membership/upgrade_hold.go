@@ -13,15 +13,16 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// finalRulesFile is in the data directory. Versions that don't know the file ignore it.
+// finalRulesFile stores the finalized rules version in the data directory. Older versions ignore
+// it.
 const finalRulesFile = "final.rules"
 
 // UpgradeHold keeps a cluster at its current rules until an operator finalizes the upgrade, so that
 // every replica can still be rolled back.
 //
-// A replica that holds upgrades reports only the cluster's final rules, as if it had the older
-// version. So the RulesGate of every other member stays closed, also after a leader failover and
-// while that replica is down.
+// With --hold-upgrade, a replica reports the cluster's finalized rules version instead of the
+// newest one that it supports. Every member's RulesGate then rejects newer rules, even after a
+// failover or while that replica is down.
 //
 // The final rules are the newest rules version that the cluster has used or an operator has
 // finalized. They never decrease. Each replica persists them, and adopts newer ones from peer
@@ -31,12 +32,12 @@ type UpgradeHold struct {
 	known consent.Rules // the newest rules that this replica knows
 	isSet bool          // whether --hold-upgrade is set
 
-	final  atomic.Uint32 // the final rules, once they are on disk
+	final  atomic.Uint32 // the finalized rules version; updated after it is persisted
 	saving sync.Mutex
 }
 
-// OpenUpgradeHold reads the final rules in a data directory. Without a valid file, they are the
-// rules of the last release, until another member reports newer ones.
+// OpenUpgradeHold loads the finalized rules version from a data directory. If the file is missing
+// or invalid, it uses consent.OldestRules until another member reports a newer version.
 func OpenUpgradeHold(dir *datadir.Dir, known consent.Rules, isSet bool) *UpgradeHold {
 	text, _ := dir.ReadChecked(finalRulesFile)
 	saved, _ := strconv.ParseUint(strings.TrimSpace(text), 10, 32) // 0 without the file
@@ -46,7 +47,7 @@ func OpenUpgradeHold(dir *datadir.Dir, known consent.Rules, isSet bool) *Upgrade
 	return h
 }
 
-// Final returns the cluster's final rules, as far as this replica knows.
+// Final returns the newest rules version that the cluster is known to have finalized.
 func (h *UpgradeHold) Final() consent.Rules { return consent.Rules(h.final.Load()) }
 
 // Accepted returns the newest rules that this replica lets the cluster use.
@@ -82,15 +83,16 @@ func (h *UpgradeHold) FillReport(report *peerv1.ReportResponse) {
 	}
 }
 
-// Observe adopts the final rules in another member's report. If that member still holds rules that
-// are final, Observe corrects the report, so that a new or lagging member doesn't close the gate.
+// Observe adopts the finalized rules version from another member's report. If that member is still
+// holding back a version that is already finalized, Observe raises report.Rules, so that the member
+// doesn't cause the RulesGate to reject writes.
 func (h *UpgradeHold) Observe(report *peerv1.ReportResponse) {
-	_ = h.Advance(consent.Rules(report.GetFinalRules())) // the next report retries it
+	_ = h.Advance(consent.Rules(report.GetFinalRules())) // retried with the next report
 	report.Rules = max(report.GetRules(), min(report.GetHeldRules(), uint32(h.Final())))
 }
 
-// Finalize makes the newest rules of any member final. It returns consent.ErrUpgrade if a member
-// doesn't support them, or is unreachable.
+// Finalize finalizes the newest rules version that any member supports. It returns
+// consent.ErrUpgrade if another member doesn't support that version or is unreachable.
 func (h *UpgradeHold) Finalize(members []health.Member) error {
 	newest := h.known
 	for i := range members {
@@ -116,7 +118,7 @@ func (h *UpgradeHold) Finalize(members []health.Member) error {
 	return h.Advance(newest)
 }
 
-// knownRules returns the newest rules that a member knows, whether it holds them or not.
+// knownRules returns the newest rules version that a member supports, ignoring --hold-upgrade.
 func knownRules(report *peerv1.ReportResponse) consent.Rules {
 	return consent.Rules(max(report.GetRules(), report.GetHeldRules()))
 }

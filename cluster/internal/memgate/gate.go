@@ -5,20 +5,19 @@
 // data are rejected once any member, also a learner, has only its reserve left (memlimit.Reserve).
 //
 // Blocking events may use the reserve. They are rejected only when a quorum of the voters is about
-// to run out of memory: that would stop all checks, and the replicas might not start again. A
-// minority that runs out exits, and so fails closed, while the quorum keeps Anna's opt-out.
+// to run out of memory, which would stop all checks and might prevent restarts. If only a minority
+// runs out, those replicas exit, and the quorum still stores the opt-out.
 //
-// # Between two reports
+// # Estimating usage between reports
 //
-// The obvious way compares each member's last report with its limit. But a report is up to a second
-// old, its member may lag behind or be restarting, and an import adds records all the while. The
-// records take the same memory on every member, and the leader can read their size at any time. So
-// the gate adds to each report how much the leader's records have grown since the index that the
-// member had applied.
+// A member's last report understates its usage: the report is up to a second old, the member may be
+// lagging or restarting, and an import may be adding records. Records take the same amount of
+// memory on every member, so the gate adds the growth of the leader's records since the member's
+// applied index.
 //
-// Writes that are admitted but not yet applied are in no measurement. Each bulk write is therefore
-// charged with a pessimistic estimate while it is in flight, and further bulk writes wait once the
-// charges exceed the room. Near the limit, an import proceeds one batch at a time.
+// Measurements don't include writes that are admitted but not yet applied. Each bulk write
+// therefore reserves a pessimistic estimate while in flight, and further bulk writes wait once the
+// reservations exceed the available memory. Near the limit, an import runs one batch at a time.
 package memgate
 
 import (
@@ -41,20 +40,19 @@ const (
 	// Writes resume only once an extra 1/resumeShare of the reserve is free. This hysteresis keeps
 	// measurement noise from toggling them.
 	resumeShare = 4
-	// floorShare is the fraction of the reserve that blocking events leave free.
+	// Blocking events may use all but 1/floorShare of the memory reserve.
 	floorShare = 3
 
 	// silentAfter is the report age after which a member no longer counts toward a quorum.
 	silentAfter = 5 * time.Second
-	// forgetAfter is the age after which a report is ignored. Until then its member may be
-	// restarting, and has to find room for the records added meanwhile. A dead member mustn't block
-	// writes permanently.
+	// forgetAfter is the age after which a report is ignored. It is long enough to protect a
+	// restarting member, but keeps a dead member from blocking writes forever.
 	forgetAfter = 5 * time.Minute
 
-	// bulkEvents is the minimum number of events for which a write is charged while in flight.
+	// bulkEvents is the minimum size, in events, of a write that reserves memory while in flight.
 	bulkEvents = 16
-	// eventCharge is the estimated growth for one event: a new record with the permissions of a
-	// very large policy. Most records take a hundredth of it.
+	// eventCharge is the memory reserved per event. It assumes a new record under a very large
+	// policy, which is about 100 times the typical size.
 	eventCharge = 16 << 10
 )
 
@@ -83,13 +81,14 @@ type Write struct {
 // methods are safe for concurrent use.
 type Gate struct {
 	verdict  atomic.Pointer[verdict] // nil if a report has arrived since the last evaluation
-	inflight atomic.Int64            // the charges of the bulk writes in flight
+	inflight atomic.Int64            // bytes reserved by bulk writes in flight
 
 	mu      sync.Mutex
 	voters  map[string]bool // all members by id; false for learners
 	reports map[string]report
 	growth  growth
-	// exhaustedAt is the size of the records when the quorum reached its floor; nil above it.
+	// exhaustedAt is the size of the records when the quorum ran out of memory for blocking events.
+	// It is nil while memory is available.
 	exhaustedAt *int64
 }
 
@@ -100,7 +99,7 @@ type report struct {
 	isFull   bool // set when the reserve is reached, until usage falls to the resume level
 }
 
-// verdict is the result of an evaluation. It is valid while the records keep their size.
+// verdict caches the result of evaluate. It is valid until the size of the records changes.
 type verdict struct {
 	recordBytes    int64
 	data, blocking allowance
@@ -124,9 +123,9 @@ func (g *Gate) Observe(id string, usage Usage) {
 	g.verdict.Store(nil)
 }
 
-// Update sets the members, and returns why writes that add data are rejected and why blocking
-// events are. A message is empty while those writes are admitted. voters has every member by id,
-// with false for a learner. Reports expire only if Update is called regularly.
+// Update sets the members, and returns the current rejection messages for ordinary writes and for
+// blocking events. An empty message means that those writes are admitted. voters maps each member
+// id to whether it is a voter. Update must be called regularly to expire old reports.
 func (g *Gate) Update(voters map[string]bool, records Records) (data, blocking string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -162,7 +161,8 @@ func (g *Gate) Admit(write Write, records Records) (release func(), err error) {
 		return nil, nil
 	}
 
-	// A write's own charge doesn't count against it, so a write of any size gets its turn.
+	// Count only the other writes' reservations, so that even a very large write is eventually
+	// admitted.
 	charge := int64(write.Events) * eventCharge
 	if others := g.inflight.Add(charge) - charge; others > max(allowed.room, 0) {
 		g.inflight.Add(-charge)
@@ -171,8 +171,8 @@ func (g *Gate) Admit(write Write, records Records) (release func(), err error) {
 	return func() { g.inflight.Add(-charge) }, nil
 }
 
-// rejectionError returns the error of a rejected write. It is the error of a full disk with another
-// message, so that servers and clients of every release handle both alike.
+// rejectionError returns the error for a rejected write. It wraps consent.ErrStorageFull, so that
+// servers and clients of every release handle it like a full disk.
 func (v *verdict) rejectionError() error {
 	text := v.data.rejection + ". Until then only blocking events such as withdrawals are written"
 	if v.blocking.rejection != "" {
@@ -206,8 +206,8 @@ func (g *Gate) evaluate(records Records) *verdict {
 
 	var members []projection
 	for _, id := range slices.Sorted(maps.Keys(g.voters)) {
-		// A member that has applied nothing is receiving its first snapshot. Its usage includes an
-		// unknown part of the records.
+		// Skip members that are still receiving their first snapshot, because it is unknown how
+		// many records their usage includes.
 		if r, hasReported := g.reports[id]; hasReported && r.Applied > 0 {
 			members = append(members, projection{
 				id:      id,
@@ -227,8 +227,8 @@ func (g *Gate) evaluate(records Records) *verdict {
 	return current
 }
 
-// allowData returns the allowance of the member with the least room for data, and notes which
-// members are full.
+// allowData returns the memory available to ordinary writes, which is limited by the fullest
+// member. It also updates each report's isFull flag.
 func (g *Gate) allowData(members []projection) allowance {
 	least := allowance{room: math.MaxInt64}
 	for _, m := range members {
@@ -265,7 +265,8 @@ func (p projection) describeFull(resumeBelow int64) string {
 		cause, p.silence.Round(time.Second), forgetAfter, p.id)
 }
 
-// allowBlocking returns the allowance of the quorum with the most room for blocking events.
+// allowBlocking returns the memory available to blocking events, which only need to fit on a quorum
+// of the voters.
 func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance {
 	weakest := g.weakestOfQuorum(members)
 	room := weakest.blockingRoom()
@@ -274,8 +275,8 @@ func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance 
 		return allowance{room: room}
 	}
 
-	// The cause may be a burst of requests or another process, and rejecting opt-outs wouldn't
-	// help. So they are accepted as long as they fit into the memory already allocated for records.
+	// The shortage may be due to a request burst or another process, which rejecting opt-outs
+	// wouldn't fix. Keep accepting them until the records need more memory.
 	if g.exhaustedAt == nil {
 		g.exhaustedAt = &recordBytes
 	}
@@ -329,8 +330,8 @@ func (g *growth) add(current Records) {
 	case current.At.Epoch == last.At.Epoch && current.At.Index < last.At.Index:
 		// A concurrent caller has already added a newer measurement.
 	case current.At.Epoch != last.At.Epoch, current.Bytes < last.Bytes:
-		// A restore or a snapshot has replaced the records. That is no growth: members build the
-		// new records beforehand, so their reports include them.
+		// A restore or snapshot has replaced the records, so start over. Members build the new
+		// records before switching, so their reported usage already includes them.
 		*g = growth{current}
 	case current.Bytes > last.Bytes:
 		*g = append(*g, current)

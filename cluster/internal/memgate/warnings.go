@@ -7,22 +7,24 @@ import (
 	"github.com/consentd/consentd/internal/memlimit"
 )
 
-// clearShare is the fraction of the reserve by which the headroom has to recover before a warning
-// ends. Without it, the noise of the measurements would fill the log.
+// A warning is cleared only once an extra 1/clearShare of the reserve is free. This hysteresis
+// keeps measurement noise from flooding the log.
 const clearShare = 8
 
-// streamPerRecordByte is the size of a typical backup's stream, relative to its records.
+// streamPerRecordByte is the typical ratio of a backup's uncompressed size to the in-memory size of
+// its records.
 const streamPerRecordByte = 4
 
 // Forecast warns about low memory on this replica before writes are rejected. The zero value has no
 // warning. It isn't safe for concurrent use.
 type Forecast struct {
-	// NoRestore is set while the records don't fit twice, and Low while less than one and a half
-	// reserves are free. Each has the sizes and the remedy, or is empty.
+	// NoRestore warns that there isn't enough memory for the second copy of the records that a
+	// restore needs. Low warns that free memory is below 1.5 times the reserve. Each is empty if it
+	// doesn't apply.
 	NoRestore, Low string
 }
 
-// Update sets the warnings for a usage, of which recordBytes are records.
+// Update recomputes the warnings. recordBytes is the part of usage.Used that records occupy.
 func (f *Forecast) Update(usage Usage, recordBytes int64) {
 	if usage.Limit <= 0 {
 		*f = Forecast{}

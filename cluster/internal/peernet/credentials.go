@@ -72,12 +72,12 @@ func (m *Mux) CheckNodeID(nodeID string) error {
 		return nil
 	}
 
-	// A replica both accepts and dials, so its certificate needs both uses.
+	// A replica acts as both TLS server and client, so its certificate needs both key usages.
 	err := m.certs.Require(func(own *certs.Set) error {
 		asServer := own.Verify(own.Chain, x509.ExtKeyUsageServerAuth)
 		asClient := own.Verify(own.Chain, x509.ExtKeyUsageClientAuth)
 		if asServer != nil && asClient != nil && asServer.Error() == asClient.Error() {
-			asClient = nil // one message is enough
+			asClient = nil // avoid a duplicate message
 		}
 		return errors.Join(checkName(own.Chain[0], nodeID), asServer, asClient)
 	})

@@ -16,7 +16,7 @@ func (m *Mux) DialPeer(ctx context.Context, id, address string) (net.Conn, error
 	return m.dial(ctx, kindGRPC, id, address)
 }
 
-// dialPrefix begins every error of dial. The node, ": " and the cause follow.
+// dialPrefix starts every dial error, which has the form "connecting to node ID: CAUSE".
 const dialPrefix = "connecting to node "
 
 // DialCause returns the cause of the DialPeer failure that err reports, or "" for other errors. It
@@ -89,7 +89,7 @@ func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn,
 		return nil, ErrPlaintext
 	}
 
-	// Reads and writes take no context. A deadline in the past interrupts them when it ends.
+	// Interrupt blocked I/O when ctx is done, by setting a deadline in the past.
 	stopWatching := context.AfterFunc(ctx, func() {
 		raw.SetDeadline(time.Unix(1, 0)) //nolint:errcheck // a closed connection needs none
 	})
@@ -126,8 +126,8 @@ func (m *Mux) exchangePreface(ctx context.Context, raw net.Conn, p preface) (net
 	return conn, readResponse(conn)
 }
 
-// DialAs lets a replica that doesn't run yet call the members of a cluster. Their connections are
-// refused until SetIdentity.
+// DialAs sets the identity for outgoing connections only, so that a replica can call its peers
+// during startup. Incoming connections are rejected until SetIdentity is called.
 func (m *Mux) DialAs(clusterID, nodeID string) {
 	m.identity.Store(&identity{clusterID: clusterID, nodeID: nodeID, onlyDials: true})
 }

@@ -40,7 +40,7 @@ type Options struct {
 	// Logger receives the mux's messages. Without it they are discarded.
 	Logger *slog.Logger
 
-	// Tests replace the time limit of a handshake, and the clock for the validity of certificates.
+	// Test hooks for the handshake timeout and the clock used to validate certificates.
 	handshakeTimeout time.Duration
 	now              func() time.Time
 }
@@ -86,7 +86,7 @@ type Mux struct {
 	mu         sync.Mutex
 	conns      map[net.Conn]*connInfo // all connections
 	handshakes []net.Conn             // connections with an incomplete handshake, oldest first
-	redirects  map[endpoint]string    // see Redirect
+	redirects  map[endpoint]string    // address overrides set by Redirect
 }
 
 // endpoint is a node and its address in the cluster's configuration.
@@ -215,7 +215,7 @@ func (m *Mux) PeerListener() net.Listener { return m.peers }
 
 // Close closes all connections, and returns when all goroutines of the mux have ended.
 func (m *Mux) Close() error {
-	// The context ends under the lock, so track adds no connection afterwards.
+	// Cancel while holding the lock, so that track can't add connections afterwards.
 	m.mu.Lock()
 	isOpen := m.ctx.Err() == nil
 	m.cancel()

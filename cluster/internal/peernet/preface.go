@@ -41,12 +41,11 @@ func (p preface) encode() []byte {
 	return sent
 }
 
-// readPreface reads a preface and no byte beyond it. Its errors are sent to the peer, and worded
-// for it.
+// readPreface reads exactly one preface. Its error messages are sent to the peer.
 func readPreface(r io.Reader) (preface, error) {
 	var head [len(prefaceMagic) + 2]byte
 	if n, err := io.ReadFull(r, head[:]); err != nil {
-		// A connection that ends before its first byte is a port probe, and keeps its io.EOF.
+		// Return io.EOF unchanged if nothing was sent, so that the caller can ignore port probes.
 		if n > 0 && errors.Is(err, io.ErrUnexpectedEOF) {
 			return preface{}, errNotReplica
 		}
@@ -100,7 +99,7 @@ func ReadEnds(r io.Reader) (from, to string, err error) {
 	return p.from, p.to, err
 }
 
-// nodeIDs match the ids of nodes and clusters.
+// nodeIDs matches valid node and cluster ids.
 var nodeIDs = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
 // ValidNodeID reports whether a string can be the id of a node: 1 to 64 letters, digits, dots,
@@ -118,9 +117,9 @@ func readText(r io.Reader) (string, error) {
 	return string(text), err
 }
 
-// writeResponse responds to a preface. It accepts the preface if there is no reason to refuse it.
+// writeResponse responds to a preface. An empty reason accepts the connection.
 func writeResponse(w io.Writer, reason string) error {
-	// A long reason is cut off between two characters.
+	// Truncate at a UTF-8 character boundary.
 	for len(reason) > maxReason {
 		_, size := utf8.DecodeLastRuneInString(reason)
 		reason = reason[:len(reason)-size]

@@ -121,7 +121,8 @@ func isStaleConn(err error) bool {
 	return false
 }
 
-// snapshotPrefix marks the target of a snapshot. Ids contain no colon.
+// snapshotPrefix marks a dial target as a snapshot connection. It is unambiguous, because node ids
+// can't contain a colon.
 const snapshotPrefix = "snapshot:"
 
 // target returns the name under which streamLayer dials a replica.
@@ -157,10 +158,9 @@ func (s streamLayer) Close() error {
 	return err
 }
 
-// snapshotConn carries a snapshot. Raft sets one deadline for the transfer and the installation, in
-// proportion to the size. snapshotConn limits only the time without progress during the transfer,
-// so a link may be arbitrarily slow. The installation shows no progress to the sender, and gets all
-// of Raft's time: 8 s for each MiB.
+// snapshotConn is a connection for sending a snapshot. Raft sets a single deadline, 8 s per MiB,
+// for both transfer and installation. snapshotConn instead uses an idle timeout for the transfer,
+// so that slow links work, and applies Raft's full timeout to the installation.
 type snapshotConn struct {
 	net.Conn
 	installTimeout time.Duration

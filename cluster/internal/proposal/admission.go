@@ -16,9 +16,9 @@ import (
 type admission struct {
 	// ordinary counts the events that commands may read from histories of normal length.
 	ordinary *semaphore.Weighted
-	// long works like a read-write lock. A command that may read a long history holds all of it, so
-	// that its dry run stays true. Commands that only add blocking events to such a history share
-	// it.
+	// long acts as a read-write lock on long histories. A command that may read one holds it
+	// exclusively, so that the history can't change between its dry run and its execution. Commands
+	// that only append blocking events hold it shared.
 	long *semaphore.Weighted
 }
 
@@ -28,12 +28,12 @@ const (
 
 	// admissionWait is how long a command waits for admission before it is retried.
 	admissionWait = time.Second
-	// ForwardedAdmissionWait is that time for a command from another replica. It is shorter,
+	// ForwardedAdmissionWait is how long a forwarded command waits for admission. It is short,
 	// because the command delays the rest of its batch.
 	ForwardedAdmissionWait = 100 * time.Millisecond
 
-	// blockingWait is the age of a request after which its blocking events skip the queue, and are
-	// dated by their arrival. An import keeps waiting.
+	// blockingWait is the request age after which blocking events bypass admission, using their
+	// arrival time as their timestamp. It doesn't apply to imports.
 	blockingWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
@@ -57,8 +57,8 @@ func (p permit) release() {
 	p.admission.ordinary.Release(p.ordinary)
 }
 
-// Admit waits until a command may be proposed. It returns the command, whose write it may have
-// changed to fit the store's budget. until is the deadline for access to long histories. The caller
+// Admit waits until a command may be proposed, and returns it, possibly modified to limit how much
+// history it reads. The until argument is the deadline for access to long histories. The caller
 // must call release once the command is applied or dropped.
 func (p *Pipeline) Admit(
 	ctx context.Context, command store.Command, until time.Time,
@@ -77,7 +77,7 @@ func (p *Pipeline) Admit(
 	}
 
 	if asApplied.IsDivisible() && cost.Events > admittedEvents {
-		// The sender splits the command, and sends the halves.
+		// This error tells the sender to split the command and retry each half.
 		return command, nil, consent.ErrLongHistory
 	}
 
@@ -123,7 +123,8 @@ func (p *Pipeline) admitLong(
 		// The command reads no long history, so it fits the budget as it is.
 		return command.Write, nil
 	case maySkipQueue(command.Write, cost, now):
-		// Dated by their arrival, blocking events sort last, so no history has to be read.
+		// Use the arrival time as the timestamp. The events then sort last, and can be applied
+		// without reading the history.
 		return command.Write.WithArrivalTimes(cost), nil
 	default:
 		return nil, err
@@ -156,7 +157,7 @@ func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) 
 		// An import must keep its timestamps, so it is retried instead.
 		return false
 	default:
-		// Skipping replaces the events' timestamps, so retry for blockingWait first.
+		// Bypassing the queue overwrites the events' timestamps, so do it only after blockingWait.
 		return (now - RequestTime(write.RequestID)).Abs() >= blockingWait
 	}
 }

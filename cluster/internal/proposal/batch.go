@@ -17,11 +17,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Limits of batching. A batch of commands is one log entry on the leader, and one Propose call on
-// other replicas. The last command of a batch may exceed maxBatchBytes. Two entries are in flight,
-// because with one the disk would be idle while the entry is applied. More make the batches smaller
-// and the writes no faster: with 256 writers, an entry carries 129 writes with one in flight, 80
-// with two, 69 with three and 59 with four.
+// Batching limits. A batch is one log entry on the leader, or one Propose call on a follower. Its
+// last command may exceed maxBatchBytes. Two entries in flight keep the disk busy while an entry is
+// applied. More only shrink the batches without improving throughput: with 256 writers, one to four
+// entries in flight carry 129, 80, 69 and 59 writes each.
 const (
 	maxBatchBytes      = 1 << 20
 	maxBatchCommands   = 4096
@@ -137,8 +136,8 @@ func (b *batcher) enqueue(
 	return nil, consent.ErrOverloaded
 }
 
-// lastResults is how long a command waits for its result after this replica has stopped leading.
-// Raft answers all commands at once then, unless it still waits for the disk.
+// lastResults is the grace period for results after this replica loses leadership. Raft normally
+// resolves all pending commands immediately, unless it is blocked on the disk.
 const lastResults = 100 * time.Millisecond
 
 // Wait returns the command's result. It gives up when the context ends, or lastResults after
@@ -181,7 +180,7 @@ func (b *batcher) run() {
 	defer b.inflight.Wait()
 
 	for first := range b.queue {
-		// The commands that arrive during these two waits join the batch.
+		// Wait before collecting, so that commands arriving in the meantime join the batch.
 		b.slots <- struct{}{}
 		b.throttle()
 
@@ -332,7 +331,7 @@ func waitResults(future raft.ApplyFuture, commands int) ([]store.Result, error) 
 	}
 }
 
-// classifyRaftError adds to Raft's error for an entry whether the entry may be in a log.
+// classifyRaftError wraps a Raft error as ErrNotWritten or ErrOutcomeUnknown.
 func classifyRaftError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):

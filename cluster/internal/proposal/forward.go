@@ -12,7 +12,8 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// submitRemote sends a batch of commands to the replica that leads. It is the forwarder's submit.
+// submitRemote sends a batch of commands to the leader. It implements batcher.submit for the
+// forwarder.
 func (p *Pipeline) submitRemote(batch []*Pending) (wait func() ([]store.Result, error)) {
 	epoch := p.leader.Current()
 	if !epoch.IsRemote() {

@@ -20,7 +20,7 @@ import (
 // outcome ([OutcomeUnknown]). An uncertain outcome is never reported as certain: a response that
 // can't be decoded is unknown.
 
-// NotWritten returns the error of a command that can't be in any log.
+// NotWritten wraps cause as consent.ErrNotWritten: the command definitely didn't reach the log.
 func NotWritten(cause error) error { return fmt.Errorf("%w (%w)", consent.ErrNotWritten, cause) }
 
 // OutcomeUnknown returns the error of a command that may have been executed, or may still be.
@@ -38,11 +38,11 @@ const (
 
 	// outcomeWrite has the revision, the stamp, and an effect in each remaining byte.
 	outcomeWrite = 1
-	// outcomePolicy has the revision, the stamp, and whether the policy has changed. The policy's
-	// version, the time and the revision of its put, and its ETag follow.
+	// outcomePolicy contains the revision, the timestamp and a changed flag, followed by the
+	// policy's Version, PutAt, Revision and ETag.
 	outcomePolicy = 2
-	// outcomeError has the count and the codes of the known errors that the error wraps, the count
-	// and the fields of a policy's faults, and the error's message.
+	// outcomeError contains a length-prefixed list of error codes, a length-prefixed list of policy
+	// validation errors, and the error message.
 	outcomeError = 3
 )
 
@@ -60,8 +60,8 @@ var peerErrors = map[uint64]error{
 	36: raft.ErrLeadershipTransferInProgress,
 }
 
-// firstReasonCode is the first code of the errors that only give a reason. The errors with lower
-// codes say whether the command was executed, and so does consent.ErrLongHistory.
+// firstReasonCode divides the error codes. Lower codes determine whether the command was executed.
+// Codes from here on only describe the cause, except for consent.ErrLongHistory.
 const firstReasonCode = 32
 
 // errorByCode returns the error with a code, or nil for a code of a later version.
@@ -70,7 +70,8 @@ func errorByCode(code uint64) error {
 		return err
 	}
 
-	// The enum has 32 bits, so the conversion may turn an unknown code into a known code.
+	// Compare the code again after the lookup, because converting to the 32-bit enum may truncate
+	// it.
 	known := apierrors.For(consentv1.ErrorReason(code))
 	if known == nil || uint64(known.Reason) != code {
 		return nil
@@ -197,8 +198,7 @@ func DecodeOutcome(encoded []byte, command *store.Command) (store.Result, error)
 	case remoteErr != nil:
 		return store.Result{}, remoteErr
 	case isPolicy != (result.Policy != nil):
-		// A result has to be of its command's kind: PutPolicy relies on result.Policy. An error
-		// fits any command.
+		// The result type must match the command, because PutPolicy dereferences result.Policy.
 		return store.Result{}, OutcomeUnknown(errWrongOutcome)
 	}
 

@@ -27,18 +27,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Pipeline takes commands into the log: through its proposer while this replica leads, and through
-// its forwarder while another replica does.
+// Pipeline submits commands to the Raft log. It proposes them directly on the leader, and forwards
+// them to the leader otherwise.
 //
 // The leader executes all commands. It may be another replica, and may change while a command is in
 // flight. So a command is sent again, with the same request id, to the current leader until its
 // outcome is certain: the state machine executes a request once, and answers a retry with the
 // first result.
 //
-// An uncertain outcome is never reported as certain. An attempt whose response was lost may be in a
-// log already, or get there later. After such an attempt, only a success is certain. A refusal
-// isn't, since the state machine doesn't remember refusals: the lost attempt may be applied later,
-// and not be refused.
+// If an attempt's response is lost, the command may already be in the log or may still reach it.
+// From then on, only a success resolves the outcome. A rejected retry doesn't, because the state
+// machine doesn't record rejections, and might still accept the earlier attempt.
 type Pipeline struct {
 	proposer  *proposer // batches commands into log entries
 	forwarder *batcher  // batches commands into calls to the leader
@@ -257,7 +256,7 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 		// because they must not be lost, and uncertain commands until their outcome is known.
 		return OnlyBlocks(write) || isUncertain
 	case errors.Is(err, clock.ErrWrong):
-		// A wrong clock stays wrong until somebody sets it.
+		// Don't retry: a wrong clock needs an operator.
 		return false
 	default:
 		// ErrNotWritten is transient. All other errors are final, such as a rejection by the state
@@ -269,8 +268,8 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 // OnlyBlocks reports whether a write has nothing but blocking events. It is false for nil.
 func OnlyBlocks(write *store.WriteCommand) bool { return write != nil && write.OnlyDenies() }
 
-// explainRestoring adds the progress of a restore to its refusal of a command, and what the caller
-// can do. write is nil unless the command is a write.
+// explainRestoring adds the restore's progress and advice to an ErrRestoring. write is nil unless
+// the command is a write.
 func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) error {
 	// A restore rejects blocking events only after it has buffered too many of them.
 	if OnlyBlocks(write) {
@@ -313,13 +312,14 @@ func (p *Pipeline) ProposeLocal(ctx context.Context, command store.Command) (sto
 	return queued.Wait(epoch.Ended().Done())
 }
 
-// Propose queues a command for the next log entry, or returns why this replica can't execute it.
-// sent is the command's encoding if another replica has sent it. until ends the wait for admission.
+// Propose queues a command for the next log entry, or returns an error if this replica can't
+// execute it. sent is the encoded command if it was forwarded by another replica. The until
+// argument is the deadline for admission.
 func (p *Pipeline) Propose(
 	ctx context.Context, command store.Command, sent []byte, until time.Time,
 ) (*Pending, error) {
 	if p.failStop.Err() != nil {
-		// The cause is in this replica's log, and is of no use to the caller.
+		// Don't expose the fatal error, which is already logged and is of no use to the caller.
 		return nil, NotWritten(consent.ErrNotReady)
 	}
 	if p.leader.Current().Local() == nil {
@@ -345,7 +345,7 @@ func (p *Pipeline) Propose(
 		return nil, err
 	}
 	if command.Write != original {
-		// Admission or the limit of names has changed the write, so it is encoded again.
+		// Admit or limitNames modified the write, so discard the forwarded encoding.
 		sent = nil
 	}
 
@@ -354,7 +354,7 @@ func (p *Pipeline) Propose(
 	}
 	encoded := p.encodeForMembers(ctx, command, sent)
 
-	// These checks come last, because the reports of the members may have taken a while.
+	// Run these checks last, because AllowAfterReport may have waited for other members.
 	if err := p.replica.CheckSpace(command.Write); err != nil {
 		return nil, err
 	}
@@ -410,9 +410,9 @@ func (p *Pipeline) Preview(ctx context.Context, write *store.WriteCommand) (stor
 	return result, cmp.Or(err, result.Err)
 }
 
-// encodeForMembers encodes a command for the log. sent is its encoding if another replica has sent
-// it. A write, a policy, and a step of a restore or an undo get the newest rules that every member
-// knows. A write or a policy also gets the name of its caller, from the context.
+// encodeForMembers encodes a command for the log. sent is the existing encoding of a forwarded
+// command, or nil. Writes, policies, restores and undos are tagged with the newest rules version
+// that all members support. Writes and policies also record the caller's name from ctx.
 func (p *Pipeline) encodeForMembers(
 	ctx context.Context, command store.Command, sent []byte,
 ) []byte {
@@ -422,7 +422,7 @@ func (p *Pipeline) encodeForMembers(
 	}
 
 	caller := ""
-	// A write that names its caller keeps that name. Other commands record no caller.
+	// Only writes and policies record a caller. Don't overwrite one that is already set.
 	isUnnamedWrite := command.Write != nil && command.Write.Caller == ""
 	if isUnnamedWrite || command.Policy != nil {
 		caller = consent.CallerOf(ctx)
@@ -435,7 +435,7 @@ func (p *Pipeline) encodeForMembers(
 		command.Writer = p.version
 		return encodeWithCaller(command, caller)
 	case caller != "":
-		// WithCaller replaces the rules too, so this case includes the next one.
+		// WithCaller also sets the rules version, so WithRules isn't needed.
 		return store.WithCaller(sent, caller, rules, p.version)
 	case rules > command.Rules:
 		return store.WithRules(sent, rules, p.version)
@@ -470,16 +470,15 @@ func encodeWithCaller(command store.Command, caller string) []byte {
 	return store.EncodeCommand(command)
 }
 
-// maxRequestSkew is how far a request id's time may differ from an unconfirmed clock. Callers time
-// out sooner than that.
+// maxRequestSkew is how far a request id's timestamp may differ from the current time when no
+// quorum of clocks agrees. It exceeds the callers' timeouts.
 const maxRequestSkew = consent.Time(10 * time.Second / time.Millisecond)
 
 // checkReplay rejects a command that may be a replay of a request whose id has expired.
 //
-// Stamps that are far ahead of the clock mean that the clock is slow, or that an earlier clock was
-// ahead. If no majority of clocks decides which, a slow clock may make old ids look new. The replay
-// of an old consent would then be applied after a later blocking event, so only new requests are
-// accepted.
+// If log timestamps are far ahead of the clock and no quorum of clocks agrees, the clock may be
+// slow, which makes expired request ids look valid. A replayed consent could then override a later
+// blocking event, so only just-created request ids are accepted.
 func (p *Pipeline) checkReplay(command *store.Command) error {
 	var id consent.RequestID
 	switch {
@@ -492,13 +491,13 @@ func (p *Pipeline) checkReplay(command *store.Command) error {
 		return nil
 	}
 
-	// With agreeing clocks, the state machine refuses an old id by itself. If the id can't have
-	// been forgotten, the state machine recognizes a replay.
+	// The state machine handles both of these cases: it rejects expired ids if the clock is
+	// reliable, and deduplicates ids that it still stores.
 	if p.clockMonitor.Agreed() || !p.store.MayHaveForgotten(id) {
 		return nil
 	}
 
-	// Only an id that was made within moments of the present time is accepted as a new request.
+	// Accept the request only if its id was created within maxRequestSkew of now.
 	ahead := RequestTime(id) - consent.TimeOf(p.clockMonitor.Time())
 	switch {
 	case ahead > maxRequestSkew:

@@ -16,8 +16,8 @@ import (
 // minutes of it, so a caller with a wrong clock is rejected. That must not happen to a write of
 // blocking events, so such a write gets a substitute id with a valid time.
 //
-// The substitute is derived from the original id and the current time step, so a retry gets the
-// same id. If the step ends in between, the events are written twice, which is harmless. Other
+// The substitute is derived from the original id and the current five-minute interval, so a retry
+// gets the same id. A retry in the next interval writes the events twice, which is harmless. Other
 // writes get no substitute: a replayed consent could override a later blocking event, and a
 // replayed erasure would remove everything recorded since.
 //
@@ -25,8 +25,8 @@ import (
 // subject's, and so be reused for the subject's next blocking event. Treating that event as a retry
 // would lose it.
 
-// derivedIDStep is how long a retry gets the same derived id. The id is valid for at least as long
-// after the step.
+// derivedIDStep is the length of the intervals within which DeriveRequestID returns the same id.
+// The id remains valid for at least one more interval.
 const derivedIDStep = consent.Time(5 * time.Minute / time.Millisecond)
 
 // NewRequestID returns a random request id with the given timestamp.

@@ -64,7 +64,7 @@ func (l timedLog) StoreLogs(entries []*raft.Log) error {
 
 // batchTrace records the steps of a batch for its traced commands. It is empty for most batches.
 type batchTrace struct {
-	// recorders has no duplicates, although the commands from another replica share a recorder.
+	// recorders is deduplicated, because commands forwarded in one call share a recorder.
 	recorders []*writetrace.Recorder
 	submitted time.Time
 }

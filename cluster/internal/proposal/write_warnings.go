@@ -27,8 +27,8 @@ type busySubjects struct {
 	events map[store.Key]int
 }
 
-// ClearWarnings removes the counts of events and all warnings of the last day. Lasting problems
-// renew their warnings.
+// ClearWarnings resets the daily event counts and removes all warnings. Warnings for ongoing
+// problems are raised again.
 func (p *Pipeline) ClearWarnings(context.Context) {
 	p.busy.mu.Lock()
 	defer p.busy.mu.Unlock()
@@ -74,9 +74,9 @@ func describeCaller(ctx context.Context) string {
 }
 
 const (
-	// maxEventNames is the size of a tenant's name table beyond which events can't add names. The
-	// rest of the 65,535 is reserved for policies. Writes in flight may use a little of the
-	// reserve.
+	// maxEventNames is the number of permission, purpose and channel names per tenant beyond which
+	// events can't add more. The rest of the 65,535 are reserved for policies. Concurrent writes
+	// may exceed the limit slightly.
 	maxEventNames = 1 << 15
 	// manyNames is the warning threshold. Even a large policy needs fewer names.
 	manyNames = 10_000
@@ -111,7 +111,7 @@ func (p *Pipeline) limitNames(
 			return nil, consent.ErrTooManyNames
 		}
 
-		// An opt-out must not get lost. With an empty scope, it applies to everything.
+		// Never reject an opt-out. Clear its scope instead, so that it applies to everything.
 		if limited == write {
 			limited = new(*write)
 			limited.Events = slices.Clone(write.Events)
@@ -127,8 +127,8 @@ func (p *Pipeline) limitNames(
 	return limited, nil
 }
 
-// addEventNames adds the names of an event's scope to names. fits is false if that would use the
-// reserve. A scope without new names always fits, even if policies have used the reserve.
+// addEventNames adds the names in an event's scope to names. fits is false if that would exceed
+// maxEventNames. A scope without new names always fits.
 func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent.Names, fits bool) {
 	extended, err := names.AddScope(scope)
 	if err != nil {
@@ -137,8 +137,8 @@ func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent
 	return extended, extended == names || extended.Len() <= maxEventNames
 }
 
-// warnOfNames shows in the cluster status that events use up a tenant's names. It logs that only
-// if the status had no such warning.
+// warnOfNames adds a cluster status warning that a tenant is approaching its name limit. It also
+// logs the warning the first time.
 func (p *Pipeline) warnOfNames(ctx context.Context, tenant string, names int) {
 	text := fmt.Sprintf("tenant %s has %d permission, purpose and channel names, most recently "+
 		"from %s: send only names that the policy declares. Beyond %d names, an opt-out with a "+

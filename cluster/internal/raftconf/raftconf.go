@@ -22,7 +22,7 @@ func Peers(servers []raft.Server) []Peer {
 	return peers
 }
 
-// Voter returns the entry of a voter.
+// Voter returns the Raft configuration entry for a voting member.
 func Voter(id string, address raft.ServerAddress) raft.Server {
 	return raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: address}
 }
@@ -40,8 +40,8 @@ func Split(members []raft.Server, id string) (entry raft.Server, others []raft.S
 	return entry, others
 }
 
-// IsVoter reports whether an entry from Split is a voter. The zero entry has the
-// suffrage raft.Voter too.
+// IsVoter reports whether an entry returned by Split is a voter. It also checks the id, because
+// raft.Voter is the zero value of Suffrage.
 func IsVoter(entry raft.Server) bool {
 	return entry.ID != "" && entry.Suffrage == raft.Voter
 }

@@ -14,12 +14,11 @@ import (
 // replicationBackoff is a transport that returns a failed replication call to Raft only when the
 // follower is reachable again.
 //
-// After each failure Raft waits longer before it tries again, up to 10 s. A follower that returns
-// after an outage would get no entries for that long, and answer STALE. Heartbeats are never
-// further apart than half their timeout. So a failed call blocks here until a heartbeat succeeds:
-// Raft counts the whole outage as one failure, and tries again after 10 ms. This type sends nothing
-// again and returns only real results, and a blocked call is no contact with the
-// follower.
+// Raft backs off for up to 10 s after failures, so a recovered follower would get no entries for
+// that long and answer STALE. Heartbeats are retried much sooner, so a failed call blocks here
+// until a heartbeat succeeds. Raft then counts the whole outage as one failure, and retries after
+// 10 ms. This is safe because results are only delayed, never altered, and a blocked call doesn't
+// count as contact with the follower.
 //
 // https://github.com/hashicorp/raft/pull/494 limits the backoff only for heartbeats, and
 // https://github.com/hashicorp/raft/issues/73 covers rejected requests. The delay of up to 10 s
@@ -77,7 +76,8 @@ func (b *replicationBackoff) InstallSnapshot(
 ) error {
 	b.noteTerm(request.Term)
 
-	// Raft's interface doesn't tell a stream its receiver, which it needs to report its progress.
+	// Pass the follower's id to the stream for progress reporting. Raft's interface doesn't provide
+	// it.
 	if stream, ok := data.(interface{ SetReceiver(id string) }); ok {
 		stream.SetReceiver(string(id))
 	}
@@ -153,8 +153,8 @@ func (b *replicationBackoff) isBlocked(id raft.ServerID) bool {
 	return b.blocked[id] != nil
 }
 
-// waitForHeartbeat blocks until a follower answers a heartbeat, as long as this replica's Raft
-// leads in a term and replicates to the follower at that address.
+// waitForHeartbeat blocks until the follower responds to a heartbeat, or until replicatesTo returns
+// false.
 func (b *replicationBackoff) waitForHeartbeat(
 	id raft.ServerID, address raft.ServerAddress, term uint64,
 ) {
@@ -175,8 +175,8 @@ func (b *replicationBackoff) waitForHeartbeat(
 	}
 }
 
-// replicatesTo reports whether this replica still leads in a term, and has a follower at an
-// address.
+// replicatesTo reports whether this replica is still the leader in the given term, and the follower
+// is still a member at the given address.
 func (b *replicationBackoff) replicatesTo(
 	id raft.ServerID, address raft.ServerAddress, term uint64,
 ) bool {

@@ -39,8 +39,8 @@ type commitNotifier struct {
 	mu     sync.Mutex
 	closed bool
 	commit raft.Log // the newest committed entry; only its index and term are set
-	// header has the fields that all of Raft's requests share in the newest term in which it has
-	// led: the leader and its term. followers has the replication state in that term.
+	// header holds the leader id and term from Raft's latest outgoing requests. followers holds the
+	// replication state for that term.
 	header    raft.AppendEntriesRequest
 	followers map[raft.ServerID]*followerProgress
 	abdicated uint64 // the newest term in which this replica has given up its leadership
@@ -69,7 +69,7 @@ func (f notifyingFSM) ApplyBatch(logs []*raft.Log) []any {
 	return f.BatchingFSM.ApplyBatch(logs)
 }
 
-// onCommit notifies the followers of a committed entry of the term in which this replica leads.
+// onCommit records a committed entry and, on the leader, sends its index to the followers.
 func (c *commitNotifier) onCommit(entry *raft.Log) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,7 +99,8 @@ func (c *commitNotifier) AppendEntries(
 	return nil
 }
 
-// InstallSnapshot implements raft.Transport. It tells the log where the follower continues.
+// InstallSnapshot implements raft.Transport. On success, it reports the follower's new position to
+// the log, so that the entries after the snapshot are retained.
 func (c *commitNotifier) InstallSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader,
@@ -158,10 +159,10 @@ func (c *commitNotifier) recordRequest(
 	case request.Term <= c.abdicated:
 		return errAbdicated
 	case request.Term < c.header.Term:
-		// A late request of an earlier term says nothing about the followers in this term.
+		// Don't track delayed requests from an earlier term.
 		return nil
 	case request.Term > c.header.Term:
-		// This replica leads in a new term, and knows nothing about its followers yet.
+		// A new term has begun, so reset the replication state.
 		c.header = raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Term: request.Term}
 		c.followers = map[raft.ServerID]*followerProgress{}
 	}
@@ -186,8 +187,7 @@ func (c *commitNotifier) abdicate(term uint64) bool {
 	return term > before
 }
 
-// recordResponse records how much of the log a follower has, and notifies the follower if that part
-// was committed before.
+// recordResponse updates a follower's match index, and sends it the commit index if needed.
 func (c *commitNotifier) recordResponse(
 	id raft.ServerID, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse,
 ) {
@@ -236,8 +236,8 @@ func (c *commitNotifier) progressOf(id raft.ServerID) (progress followerProgress
 	return progress, 0
 }
 
-// timeoutNow makes a follower start an election at once, in the name of the newest term's leader.
-// The channel gets one error or nil.
+// timeoutNow sends a TimeoutNow request, which makes a follower start an election immediately. The
+// returned channel receives the result.
 func (c *commitNotifier) timeoutNow(id raft.ServerID, address raft.ServerAddress) <-chan error {
 	result := make(chan error, 1)
 	c.mu.Lock()
@@ -287,10 +287,10 @@ func (c *commitNotifier) sendCommits(id raft.ServerID, follower *followerProgres
 func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bool {
 	switch {
 	case c.closed, term != c.header.Term, term <= c.abdicated:
-		// This replica sends nothing more in that term.
+		// The notifier is closed, or this replica no longer leads in that term.
 		return false
 	case c.commit.Term != term:
-		// Only a leader's own entries are announced. A later leader may have sent this entry.
+		// Announce only entries from this term. Others may have come from a newer leader.
 		return false
 	case follower.sentCommit >= c.commit.Index:
 		// The index is in flight already.
@@ -299,11 +299,11 @@ func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bo
 		// The follower lacks the entry. recordResponse notifies it once it has the entry.
 		return false
 	case !c.raft.is(raft.Leader):
-		// Raft has stepped down. The header keeps its term until this replica leads again.
+		// Raft has stepped down, which c.header doesn't reflect.
 		return false
 	default:
-		// If there are later entries, Raft sends the index with them, or their own commit follows
-		// soon.
+		// Skip the message if there are newer entries, because replicating or committing them
+		// delivers the commit index anyway.
 		return c.raft.Load().LastIndex() == c.commit.Index
 	}
 }

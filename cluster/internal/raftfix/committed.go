@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrCommittedLost is returned when another replica's log differs from this replica's at an entry
-// that is applied here. A majority had stored that entry, so a replica has lost a part of its log,
-// as after an old copy of its disk was put back.
+// ErrCommittedLost is returned when the leader's log conflicts with an entry that this replica has
+// applied. A quorum had stored that entry, so some replica must have lost part of its log, for
+// example because its disk was restored from an old image.
 //
 // Raft doesn't notice this. It deletes applied entries, and treats new entries with the same
 // indexes as applied. Not reported upstream yet: AppendEntries should refuse to replace committed
@@ -24,13 +24,14 @@ var ErrCommittedLost = errors.New("the cluster has lost acknowledged writes")
 
 // Ledger is the state that Raft's log is applied to.
 type Ledger struct {
-	// Applied returns the index of the last entry that is applied, or was before the last start.
+	// Applied returns the index of the last applied entry, including entries applied before a
+	// restart.
 	Applied func() uint64
-	// Lost receives an error that wraps ErrCommittedLost. The replica has to stop: requests of that
-	// leader are refused.
+	// Lost is called with an error that wraps ErrCommittedLost. It must stop the replica, which can
+	// no longer follow the leader.
 	Lost func(error)
-	// Failed receives the error of a received snapshot that is stored, but wasn't restored. The
-	// replica has to stop, and to restore it at the next start: no more requests are answered.
+	// Failed is called if a received snapshot was stored but couldn't be installed. It must stop
+	// the replica, which handles no more requests until a restart installs the snapshot.
 	Failed func(error)
 	// MayVote reports whether this replica may give its vote to another replica, or ask for that
 	// replica's vote. Nil means always.
@@ -47,13 +48,15 @@ func (f *requestFilter) applied() uint64 {
 	return applied
 }
 
-// checkAppend returns an error if a request replaces an applied entry. It compares the term and the
-// contents of each entry, because a term may be used twice: a majority of old copies may elect a
-// leader of a term that another replica knows already. Requests with applied entries are rare.
+// checkAppend returns an error if a request would overwrite an applied entry with a different one.
+//
+// It compares contents as well as terms. If a majority of the replicas was restored from old disk
+// images, they can elect a second leader for a past term, so equal terms don't imply equal entries.
+// The cost is low, because requests rarely contain applied entries.
 func (f *requestFilter) checkAppend(request *raft.AppendEntriesRequest) error {
-	// filterAppend has just tried resetLastEntry in the term of this request. If the reset is still
-	// pending, Raft has refused that term, and will refuse this request too. Nor is there an entry
-	// to replace: the installation has emptied the log.
+	// There is nothing to overwrite, because a snapshot has just emptied the log. Raft will reject
+	// this request anyway: f.installed is only still set if it rejected resetLastEntry's request,
+	// which had the same term.
 	if f.installed != nil {
 		return nil
 	}
@@ -81,15 +84,15 @@ func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntri
 	err := f.logs.GetLog(entry.Index, &own)
 	switch {
 	case errors.Is(err, raft.ErrLogNotFound):
-		// The entry was truncated, or is still to come.
+		// The entry was truncated or hasn't been received yet.
 		return nil
 	case err != nil:
 		return err
 	case own.Type == raft.LogNoop && own.AppendedAt.IsZero():
-		// resetLastEntry has stored this entry, without the real contents.
+		// This is a placeholder written by resetLastEntry, so there are no contents to compare.
 		return nil
 	case own.Term != entry.Term:
-		// checkCommitted accepted the mismatch, so this is a former leader, which Raft rejects.
+		// checkCommitted allows a term mismatch only from a deposed leader, which Raft will reject.
 		return nil
 	case own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data):
 		return f.reportLost(request.Term, "entry %d of term %d differs from the entry on %s",
@@ -99,8 +102,8 @@ func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntri
 	}
 }
 
-// checkCommitted returns an error if a leader's entry has another term than the entry that is
-// applied here at its index.
+// checkCommitted returns an error if the leader's entry at index has a different term than the
+// entry that this replica has applied.
 func (f *requestFilter) checkCommitted(
 	index, term uint64, leader raft.RPCHeader, leaderTerm uint64,
 ) error {
@@ -109,9 +112,9 @@ func (f *requestFilter) checkCommitted(
 		return nil
 	}
 
-	// While a reset is pending, only the requests of snapshots come here: see checkAppend. The skip
-	// isn't needed for them, and only delays the report of a loss. A snapshot that this replica's
-	// snapshot covers isn't installed, and its leader's next AppendEntries completes the reset.
+	// Skip the check while resetLastEntry is pending. Only InstallSnapshot requests get here,
+	// because checkAppend returns earlier. At worst this delays detecting lost writes: a redundant
+	// snapshot isn't installed, and the leader's next AppendEntries completes the reset.
 	if f.installed != nil {
 		return nil
 	}
@@ -129,12 +132,13 @@ func (f *requestFilter) checkCommitted(
 	case !errors.Is(err, raft.ErrLogNotFound):
 		return err
 	case index > snapshot.Index:
-		// The installed state is ahead of its snapshot's index, and the entry hasn't arrived yet.
+		// A received snapshot already included this entry's effects, but the entry isn't in the log
+		// yet.
 		return nil
 	case index == snapshot.Index:
 		ownTerm = snapshot.Term
 	default:
-		// The entry is gone. Its term is unknown, but isn't newer than the snapshot's.
+		// The entry was truncated. All that is known is that its term is at most the snapshot's.
 		ownTerm = min(term, snapshot.Term)
 	}
 
@@ -145,10 +149,10 @@ func (f *requestFilter) checkCommitted(
 		"entry from term %d", index, ownTerm, leader.ID, term)
 }
 
-// reportLost reports and returns an ErrCommittedLost, unless the request comes from a former
-// leader. A former leader may have other entries, and Raft refuses them.
+// reportLost reports and returns an ErrCommittedLost. It returns nil for a request from a deposed
+// leader, whose log may legitimately conflict, and which Raft rejects anyway.
 func (f *requestFilter) reportLost(leaderTerm uint64, reason string, args ...any) error {
-	// The term is read last, because this replica may have begun to lead meanwhile.
+	// Read the term after comparing the entries, because this replica may have just been elected.
 	currentTerm, err := f.logs.GetUint64(raftlog.CurrentTermKey)
 	if err != nil {
 		return err

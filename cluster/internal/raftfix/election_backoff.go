@@ -29,12 +29,13 @@ type electionBackoff struct {
 	mu      sync.Mutex
 	term    uint64        // the newest term in which this replica has requested votes
 	growth  time.Duration // the backed-off timeout; reset once there is a leader
-	slowest time.Duration // the longest time that a voter took to answer since then
+	slowest time.Duration // the slowest vote response since the last reset
 }
 
 const (
 	maxBlindGrowth = 4
-	// maxElectionTimeout limits the wait after a voter was suspended, and answers long afterwards.
+	// maxElectionTimeout caps the timeout, so that one very late response from a suspended voter
+	// doesn't stall elections.
 	maxElectionTimeout = 30 * time.Second
 	// syncsPerVote is how many times a voter writes to its disk for a vote: the term, the term of
 	// the vote, and the candidate.
@@ -46,8 +47,8 @@ func (b *electionBackoff) start(r *raft.Raft) {
 	b.usual = r.ReloadableConfig().ElectionTimeout
 	b.growth = b.usual
 
-	// The backoff ends as soon as there is a leader. The observer has no channel: its filter does
-	// the work, and lets nothing pass.
+	// Reset the backoff once a leader is known. The filter function serves as a callback, so the
+	// observer needs no channel.
 	r.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		if leader, ok := o.Data.(raft.LeaderObservation); ok && leader.LeaderID != "" {
 			b.reset()
@@ -66,9 +67,9 @@ func (b *electionBackoff) reset() {
 	b.setTimeout(b.usual)
 }
 
-// RequestVote implements raft.Transport. It retries a request without an answer while this replica
-// is a candidate in that term: the transport gives up before a slow disk has stored the vote, and a
-// voter gives a candidate the same vote again.
+// RequestVote implements raft.Transport. It retries timed-out requests while this replica is still
+// a candidate in that term, because a slow disk may take longer than the RPC timeout to store a
+// vote. Vote requests are idempotent.
 func (b *electionBackoff) RequestVote(
 	id raft.ServerID, address raft.ServerAddress, request *raft.RequestVoteRequest,
 	response *raft.RequestVoteResponse,
@@ -83,7 +84,7 @@ func (b *electionBackoff) RequestVote(
 				return nil
 			}
 
-			// A quick failure isn't caused by a slow disk.
+			// Retry only slow failures, which may be due to the voter's disk.
 			if time.Since(began) < b.usual || !b.isCandidateIn(request.Term) {
 				return err
 			}

@@ -12,10 +12,10 @@ import (
 // accepts no new entries, waits until the other voter has all existing entries, and makes that
 // voter start an election at once.
 //
-// Raft's own transfer isn't used. It leaves a message behind for a voter that accepts no entries,
-// the next attempt waits until that message is read, and Raft refuses all entries during that wait:
-// forever, if leadership was lost meanwhile (https://github.com/hashicorp/raft/issues/696). Here
-// no attempt takes longer than two election timeouts, unless this replica's disk is slow.
+// Raft's built-in transfer can deadlock. A transfer to an unresponsive voter leaves an unread
+// message in a channel, and the next attempt blocks on that channel while Raft rejects all entries
+// (https://github.com/hashicorp/raft/issues/696). This implementation takes at most two election
+// timeouts, unless the local disk is slow.
 type LeaderTransfer struct {
 	raft     *raft.Raft
 	notifier *commitNotifier
@@ -32,7 +32,8 @@ const transferPoll = 2 * time.Millisecond
 // Apply passes an entry to Raft, unless leadership is being transferred. The caller has to wait for
 // the future.
 func (l *LeaderTransfer) Apply(entry []byte) raft.ApplyFuture {
-	// The entry is counted first. So either a transfer waits for it, or it sees the transfer.
+	// Increment pending before checking running, so that a concurrent transfer can't miss this
+	// entry.
 	l.pending.Add(1)
 	future := &pendingEntry{transfer: l}
 	if !l.running.Load() {
@@ -75,8 +76,8 @@ func (l *LeaderTransfer) To(target, address string) error {
 		return raft.ErrNotLeader
 	}
 
-	// The entries that are pending should be answered first. If this replica's disk hangs, they
-	// aren't, and it is enough that the target has all entries that are stored here.
+	// Wait for pending entries to complete. If they don't, because the local disk is hung, proceed
+	// as long as the target has every entry stored so far.
 	id := raft.ServerID(target)
 	term := l.raft.CurrentTerm()
 	hasStored := func() bool {
@@ -117,8 +118,8 @@ func (l *LeaderTransfer) handOver(target raft.ServerID, address raft.ServerAddre
 	return nil
 }
 
-// syncsBeforeVote is how many times Raft may store entries before it reads the next request: once
-// for the write that is running, and once more for entries that wait already.
+// syncsBeforeVote is the number of log syncs that can delay Raft's handling of a vote request: one
+// in progress, and one for entries that are already queued.
 const syncsBeforeVote = 2
 
 // wait blocks until condition holds or this replica loses leadership. It returns false after an

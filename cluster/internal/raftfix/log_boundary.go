@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft makes four mistakes at the boundary between log and snapshot. They affect followers with
+// hashicorp/raft has four bugs at the boundary between log and snapshot. They affect followers with
 // conflicting entries, such as a partitioned former leader. The first two keep such a follower from
 // catching up, while the leader sends it snapshots endlessly.
 //
@@ -27,19 +27,19 @@ import (
 func (f *requestFilter) adjustAppend(
 	request *raft.AppendEntriesRequest,
 ) *raft.AppendEntriesRequest {
-	// Only the entries that this request compares may be committed: see mistake 3.
+	// Cap the commit index at the last entry that this request verifies (bug 3 above).
 	adjusted := *request
 	entries := uint64(len(request.Entries))
 	adjusted.LeaderCommitIndex = min(request.LeaderCommitIndex, request.PrevLogEntry+entries)
 
-	// After the snapshot, Raft compares with its log correctly.
+	// Raft's own consistency check works for entries after the snapshot.
 	snapshot, err := f.snapshot()
 	if err != nil || request.PrevLogEntry > snapshot.Index {
 		return &adjusted
 	}
 
-	// A leader that has lost writes may have other entries where the snapshot is, and must get no
-	// majority for them. So entries are skipped only if it has committed as much.
+	// Skip entries only if the leader's commit index has reached the snapshot. Otherwise the leader
+	// may have lost writes, and acknowledging its entries unchecked could commit conflicting ones.
 	if request.PrevLogEntry < snapshot.Index && request.LeaderCommitIndex < snapshot.Index {
 		return &adjusted
 	}
@@ -64,12 +64,10 @@ func fitsSnapshot(index, term uint64, snapshot *raft.SnapshotMeta) bool {
 	return term == snapshot.Term || (term < snapshot.Term && index < snapshot.Index)
 }
 
-// checkGap returns an error if Raft would store entries from before this replica's snapshot without
-// a comparison: see mistake 4. Such a request is late, because a leader that knows of the snapshot
-// sends later entries.
+// checkGap rejects a request that would make Raft store entries already covered by the snapshot,
+// leaving a gap in the log (bug 4 above). Only delayed requests do this.
 func (f *requestFilter) checkGap(adjusted *raft.AppendEntriesRequest) error {
-	// Raft compares a request with a previous entry by itself, and a request without entries stores
-	// nothing.
+	// The bug only affects requests that have entries but no previous entry to check.
 	if adjusted.PrevLogEntry > 0 || len(adjusted.Entries) == 0 {
 		return nil
 	}
@@ -94,13 +92,13 @@ func (f *requestFilter) snapshot() (raft.SnapshotMeta, error) {
 	return *all[0], err
 }
 
-// resetLastEntry replaces Raft's stale cached last entry with the last entry of the snapshot
-// f.installed: see mistake 2. It sends Raft that entry. Because of SetPhantomEntry, Raft finds a
-// conflict at that index and overwrites it. The entry is never replicated: a follower that lacks it
-// also lacks earlier entries.
+// resetLastEntry fixes Raft's cached last log entry, which is stale after a snapshot is installed
+// (bug 2 above). It sends Raft a synthetic AppendEntries with a placeholder at the snapshot's index
+// and term. SetPhantomEntry makes Raft see a conflict at that index and store the placeholder. The
+// placeholder is never replicated, because a follower that far behind needs a snapshot.
 //
-// Raft accepts this only from the leader of its term, which may have changed by the time the
-// snapshot is installed: so it is tried for each leader that sends entries, until it succeeds.
+// Raft rejects the request if the term has since changed, so filterAppend retries it before each
+// AppendEntries until it succeeds.
 func (f *requestFilter) resetLastEntry(leader raft.RPCHeader, term uint64) {
 	if f.installed == nil {
 		return

@@ -11,10 +11,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// requestFilter answers an InstallSnapshot in Raft's place if this replica already has everything
-// in the snapshot, as with a request that was delayed. Raft checks only the term: it would go back
-// to the snapshot and drop its whole log, with the entries that it has acknowledged since. There is
-// no report yet: installSnapshot should ignore a snapshot that the log or the last snapshot covers.
+// requestFilter validates and adjusts incoming requests before Raft sees them.
+//
+// It responds to redundant InstallSnapshot requests itself. Raft checks only their term, so a
+// delayed request would make it revert to the snapshot and discard entries that it has acknowledged
+// since. Not reported upstream: installSnapshot should ignore a snapshot that the log or the last
+// snapshot covers.
 //
 // Raft gets one request at a time, so that a snapshot is checked against the effects of all earlier
 // requests.
@@ -35,7 +37,7 @@ type requestFilter struct {
 
 	// installed is the snapshot that resetLastEntry still has to handle, or nil. Only run uses it.
 	installed *raft.InstallSnapshotRequest
-	// nextLeader is the newest leader whose heartbeat had to wait for Raft's main loop; may be nil.
+	// nextLeader is the sender of the highest-term heartbeat queued for Raft's main loop, or nil.
 	nextLeader atomic.Pointer[waitingLeader]
 }
 
@@ -118,7 +120,7 @@ func (f *requestFilter) filterAppend(
 
 // installSnapshot has Raft install a received snapshot, if it is still needed.
 func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
-	// Entries may have arrived while the snapshot was received.
+	// Check again, because the log may have caught up during the transfer.
 	snapshot := receiver.snapshot
 	if answer := f.redundantResponse(snapshot); answer != nil {
 		receiver.cancel(errUnneeded)
@@ -126,7 +128,7 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 		return
 	}
 
-	// The installation empties the log, so this is decided before.
+	// Check this first, because installing the snapshot empties the log.
 	needsReset := f.remembersLaterEntry(snapshot.LastLogIndex)
 
 	answer, answered := f.offerToRaft(receiver)
@@ -156,14 +158,13 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 // remembersLaterEntry reports whether Raft's cached last entry may be at or after index. If so,
 // installing a snapshot at that index requires resetLastEntry.
 func (f *requestFilter) remembersLaterEntry(index uint64) bool {
-	// If the log can't be read, Raft fails too.
+	// A read error can be ignored, because Raft will hit it too.
 	last, err := f.logs.LastIndex()
 	resetIsPending := f.installed != nil
 	return resetIsPending || (err == nil && last >= index)
 }
 
-// offerToRaft has Raft install a snapshot from the sink that is filled already. It returns the
-// results of callRaft.
+// offerToRaft asks Raft to install a fully received snapshot, and returns the results of callRaft.
 func (f *requestFilter) offerToRaft(receiver *snapshotReceiver) (raft.RPCResponse, bool) {
 	install := *receiver.snapshot
 	install.Size = 0 // Raft has nothing left to read
@@ -172,7 +173,7 @@ func (f *requestFilter) offerToRaft(receiver *snapshotReceiver) (raft.RPCRespons
 	answer, answered := f.callRaft(raft.RPC{Command: &install, Reader: strings.NewReader("")})
 	f.snapshots.offered.Store(nil)
 
-	// This does nothing if Raft has taken the sink.
+	// Discard the snapshot, unless Raft has taken ownership of it.
 	receiver.cancel(errUnneeded)
 	return answer, answered
 }
@@ -202,10 +203,9 @@ func (f *requestFilter) callRaft(request raft.RPC) (answer raft.RPCResponse, don
 	}
 }
 
-// redundantResponse returns the response to a snapshot that isn't needed, and nil for a snapshot
-// that is. A success only means that this replica has the snapshot's contents durably, which is
-// true. An error, for example from SnapshotStore.Create, would make the leader send the snapshot
-// again forever if the response to an earlier success was lost.
+// redundantResponse returns the response for a snapshot that shouldn't be installed, or nil if it
+// should. If this replica already has the contents, the response is a success, because an error
+// would make the leader resend the snapshot forever.
 func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest) *raft.RPCResponse {
 	err := f.checkCommitted(
 		snapshot.LastLogIndex, snapshot.LastLogTerm, snapshot.RPCHeader, snapshot.Term,
@@ -232,13 +232,12 @@ func (f *requestFilter) redundantResponse(snapshot *raft.InstallSnapshotRequest)
 	}}
 }
 
-// covered reports whether this replica has everything in a snapshot: in its own snapshot, or in its
-// log, which equals the leader's up to an entry of the same index and term. The ledger's
-// index proves less: the log may end before it, if a stream covered more than its snapshot's index,
-// and may have later entries that aren't applied yet.
+// covered reports whether the local log or snapshot already contains everything in the given
+// snapshot. It doesn't use the ledger's applied index, which can be ahead of the log after a
+// received snapshot, or behind it while entries wait to be applied.
 func (f *requestFilter) covered(snapshot *raft.InstallSnapshotRequest) (bool, error) {
-	// The log is read first. A snapshot of this replica may remove the entry from it meanwhile, but
-	// is the newest snapshot by then.
+	// Check the log before the snapshot, so that a concurrent truncation can't hide the entry from
+	// both checks.
 	var entry raft.Log
 	err := f.logs.GetLog(snapshot.LastLogIndex, &entry)
 	if err == nil && entry.Term == snapshot.LastLogTerm {

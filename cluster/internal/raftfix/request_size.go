@@ -20,9 +20,8 @@ const (
 	targetDuration = 1500 * time.Millisecond
 )
 
-// sendWindow is the size in bytes up to which the requests to one follower are extended. It adapts
-// to the link, because Raft retries a request that has timed out: with a fixed size, a follower on
-// a slow link would never catch up.
+// sendWindow is the target size, in bytes, of AppendEntries requests to one follower. It adapts to
+// the bandwidth, because fixed-size requests could time out forever on a slow link.
 type sendWindow int
 
 // after returns the new window, given a request's outcome and duration.
@@ -38,7 +37,8 @@ func (w sendWindow) after(
 		return 0
 	}
 
-	// Part of the duration is latency, so the duration grows more slowly than the size.
+	// Scale the window to targetDuration. Growth is conservative, because took includes fixed
+	// latency.
 	growth := min(float64(targetDuration)/float64(max(took, 1)), maxWindowGrowth)
 	fitting := sendWindow(min(float64(requestBytes(request))*growth, maxExtendedBytes))
 	if growth < 1 {
@@ -51,9 +51,8 @@ func (w sendWindow) after(
 // request in place: Raft looks at the request afterwards to see which entries were sent, and
 // continues after them.
 //
-// Raft has two requests in flight to a follower, and only one while the follower catches up. An
-// entry has a hundred bytes or a million. So MaxAppendEntries small entries are too few for a
-// round trip to another region, and as many large entries are too many for a timeout.
+// Raft keeps at most two requests in flight per follower, and entries range from 100 bytes to 1 MB.
+// With a fixed entry count, small entries underuse a high-latency link, and large entries time out.
 //
 // Raft's own settings don't solve this. A higher MaxAppendEntries has Raft read up to a gigabyte
 // for each request. A higher MaxRPCsInFlight doesn't apply to a follower that catches up, and
@@ -91,7 +90,7 @@ func (s requestSizer) extend(request *raft.AppendEntriesRequest, room int) {
 	entries := request.Entries
 	last := r.LastIndex()
 	for index := entries[len(entries)-1].Index + 1; index <= last && room > 0; index++ {
-		// Raft handles an entry that can't be read, when it builds its next request.
+		// On a read error, stop here. Raft handles the error when it builds its next request.
 		entry := new(raft.Log)
 		if s.logs.GetLog(index, entry) != nil {
 			break
@@ -103,9 +102,8 @@ func (s requestSizer) extend(request *raft.AppendEntriesRequest, room int) {
 		}
 	}
 
-	// A later leader may have replaced entries while they were read. Its entries must not follow
-	// this leader's in any log. Raft enters a term before it stores that term's entries, so the
-	// term is checked last.
+	// Discard the extra entries if the term has changed, because they may come from a newer leader.
+	// Checking after the reads is sufficient: Raft updates its term before storing such entries.
 	if r.CurrentTerm() == request.Term {
 		request.Entries = entries
 	}

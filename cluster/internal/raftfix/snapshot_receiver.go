@@ -39,8 +39,8 @@ type snapshotReceiver struct {
 	err  error // the reason why the sink accepts no more data
 }
 
-// receiveSnapshot starts receiving a snapshot, unless it isn't needed. It cancels the previous
-// snapshot, whose sender has sent this snapshot instead, or doesn't lead any more.
+// receiveSnapshot starts receiving a snapshot, unless it is redundant. It cancels any transfer in
+// progress, which the new snapshot supersedes.
 func (f *requestFilter) receiveSnapshot(request raft.RPC, snapshot *raft.InstallSnapshotRequest) {
 	if answer := f.redundantResponse(snapshot); answer != nil {
 		f.answerAfterStream(request, *answer)
@@ -53,7 +53,7 @@ func (f *requestFilter) receiveSnapshot(request raft.RPC, snapshot *raft.Install
 		return
 	}
 
-	// Raft's interface doesn't tell a sink its size, which it needs to report its progress.
+	// Pass the total size to the sink for progress reporting. Raft's interface doesn't provide it.
 	if sized, ok := sink.(interface{ SetSize(bytes int64) }); ok {
 		sized.SetSize(snapshot.Size)
 	}
@@ -145,7 +145,7 @@ func (r *snapshotReceiver) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// cancel gives up a snapshot and frees its disk space, unless Raft has it.
+// cancel discards the snapshot, unless Raft is already installing it.
 func (r *snapshotReceiver) cancel(why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,7 +155,7 @@ func (r *snapshotReceiver) cancel(why error) {
 	}
 }
 
-// ErrInstalling is the reason why a sink accepts no more data once Raft has it.
+// ErrInstalling is returned for writes to a snapshot that Raft is already installing.
 var ErrInstalling = errors.New("the snapshot is being installed")
 
 // receivedSnapshots is a snapshot store that gives Raft the received snapshots.
@@ -174,9 +174,9 @@ func (s *receivedSnapshots) setReceiving(r *snapshotReceiver) {
 	}
 }
 
-// Create implements raft.SnapshotStore. Raft calls it to install a snapshot, and to take a snapshot
-// of its own. Index and term distinguish the two: a replica that can take a snapshot there needs
-// none from another replica.
+// Create implements raft.SnapshotStore. If index and term match the snapshot being installed, it
+// returns that snapshot's already filled sink. Otherwise Raft is taking a local snapshot. The two
+// can't collide, because a replica that has reached that index doesn't install the snapshot.
 func (s *receivedSnapshots) Create(
 	version raft.SnapshotVersion, index, term uint64,
 	members raft.Configuration, membersIndex uint64, t raft.Transport,
@@ -188,7 +188,7 @@ func (s *receivedSnapshots) Create(
 		return s.SnapshotStore.Create(version, index, term, members, membersIndex, t)
 	}
 
-	// Raft takes the sink, unless it was canceled. With err set, cancel leaves the sink alone.
+	// Hand the sink to Raft, unless it was canceled. Setting err makes later cancel calls no-ops.
 	offered.mu.Lock()
 	defer offered.mu.Unlock()
 	if offered.err != nil {

@@ -26,14 +26,15 @@ type Log interface {
 	// SetPhantomEntry makes GetLog return an entry of term 0 for a missing index, until
 	// SetPhantomEntry(0).
 	SetPhantomEntry(index uint64)
-	// RunInTerm is raftlog.TermGuard.RunInTerm.
+	// RunInTerm returns false unless term is the current term. Otherwise it returns the result of
+	// f, and blocks term changes while f runs.
 	RunInTerm(term uint64, f func() bool) bool
 	// SyncTime returns the disk's current sync latency.
 	SyncTime() time.Duration
 	followerLog
 }
 
-// followerLog keeps the entries that followers need. Raft truncates its log without regard to them.
+// followerLog retains the entries that lagging followers need, which Raft would otherwise truncate.
 type followerLog interface {
 	// NoteReplicated is called when a follower has stored the entries up to match.
 	NoteReplicated(follower string, match, committed uint64)
@@ -93,11 +94,11 @@ func (t *Transport) SetTrailingLogs(entries uint64) error {
 	return t.raft.reload(func(c *raft.ReloadableConfig) { c.TrailingLogs = entries })
 }
 
-// Abdicate has the followers elect another leader, even while Raft waits for the disk: it stops
-// this replica's heartbeats in a term. Raft steps down when the disk has answered, because it lacks
-// contact to a majority by then. Abdicate reports whether it changed anything.
+// Abdicate stops this replica's heartbeats for the given term, so that the followers elect a new
+// leader even while Raft is blocked on the disk. Raft steps down once it is unblocked. Abdicate
+// returns false if the heartbeats were already stopped.
 //
-// Raft itself sends heartbeats while its log waits, and nothing can be written for as long:
+// Without it, a leader with a hung disk keeps sending heartbeats and blocks all writes:
 // https://github.com/hashicorp/raft/issues/503.
 func (t *Transport) Abdicate(term uint64) bool { return t.notifier.abdicate(term) }
 
@@ -138,7 +139,7 @@ type raftRef struct {
 	reloading sync.Mutex
 }
 
-// is reports whether Raft is in a state, in any term.
+// is reports whether Raft has started and is in the given state.
 func (r *raftRef) is(state raft.RaftState) bool {
 	current := r.Load()
 	return current != nil && current.State() == state

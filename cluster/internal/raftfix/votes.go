@@ -41,8 +41,8 @@ func (f *requestFilter) filterVote(
 	return &filtered, nil
 }
 
-// checkTimeoutNow returns an error if this replica may not follow a leader's request to start an
-// election. That election has no pre-vote. It would depose the leader, and then find no votes.
+// checkTimeoutNow rejects a TimeoutNow request while this replica isn't allowed to request votes.
+// The election would skip the pre-vote, so it would depose the leader and then fail.
 //
 // The request has no term, so a delayed request may come from a former leader. That costs an
 // election, but is safe: voters compare the logs as in any other election.
@@ -53,7 +53,7 @@ func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// voteOf returns the text that Raft shall store as the candidate of a vote: "id#term@address".
+// voteOf returns the candidate name for Raft to persist with a vote: "id#term@address".
 //
 // Raft stores the candidate's address alone. It grants the vote again if term and address are
 // equal, and doesn't compare the logs then. That goes wrong in two ways:
@@ -64,8 +64,8 @@ func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 //     candidate of an earlier term seems to have the new vote, although its log may lack committed
 //     entries: https://github.com/hashicorp/raft/issues/661.
 //
-// With the id and term in the stored name, a torn vote matches no request. Neither does a vote
-// stored by an earlier version. No candidate gets such a vote, so the term may have no leader.
+// With the id and term in the name, a partially written vote matches no candidate, and neither does
+// a vote stored by an earlier version. At worst, that term elects no leader.
 func voteOf(request *raft.RequestVoteRequest) []byte {
 	return fmt.Appendf(nil, "%s#%d@%s", request.ID, request.Term, request.Addr)
 }
@@ -78,14 +78,14 @@ func (f *requestFilter) DecodePeer(name []byte) raft.ServerAddress {
 	return f.Network.DecodePeer(name)
 }
 
-// knownVoter returns a candidate's id if this replica's configuration has such a voter, and else
-// the id of any voter. Raft uses the id of a request only to look it up there.
+// knownVoter returns candidate if it is a voter in the local configuration, and otherwise the id of
+// any voter. This bypasses Raft's membership check, which is Raft's only use of the id.
 //
-// Raft refuses a candidate that is no voter in its own configuration. But this replica may have
-// missed the candidate's promotion. If the candidate has the newest log, and needs this vote for a
-// majority, then nobody is elected. Raft's thesis (4.1) has servers vote without consulting their
-// configuration. A removed replica still wins no pre-vote, because its log lacks its removal. There
-// is no report yet: requestVote and requestPreVote should compare the logs alone.
+// That check can block elections: if this replica missed the promotion of the candidate with the
+// newest log, it withholds a vote that may be needed for a majority. The Raft thesis (4.1) has
+// servers vote without consulting their configuration. A removed replica still loses the pre-vote,
+// because its log is behind. Not reported upstream: requestVote and requestPreVote should only
+// compare the logs.
 func (f *requestFilter) knownVoter(candidate []byte) []byte {
 	r := f.raft.Load()
 	if r == nil {

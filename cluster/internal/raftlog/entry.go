@@ -13,8 +13,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// ErrDamaged is returned for an entry of the log that differs from the entry that was written.
-// Continuing after it would make replicas differ.
+// ErrDamaged is returned for a corrupt log entry. It is fatal, because continuing would make the
+// replicas diverge.
 var ErrDamaged = errors.New("the log is damaged")
 
 // An entry of the log on disk is
@@ -36,14 +36,15 @@ const compressedVersion = 0x80 | entryVersion
 // maxDecodedBytes limits the memory for the data of a compressed entry. Entries are far smaller.
 const maxDecodedBytes = 256 << 20
 
-// entryEncoder encodes entries, and compresses those with a piece of a restore. The pieces stay in
-// the log until the restore ends, and with Pebble's Snappy they take as much space as the ledger.
+// entryEncoder encodes log entries, and compresses those that carry backup data for a restore.
+// Those entries stay in the log until the restore ends, and with only Pebble's Snappy compression
+// they would take as much space as the ledger.
 //
-// The obvious way is zstd in Pebble's options. But then each compaction compresses the pieces
-// again, and ordinary entries cost CPU time too.
+// Enabling zstd in Pebble instead would recompress them in every compaction, and slow down ordinary
+// entries.
 type entryEncoder struct {
 	mu   sync.Mutex
-	zstd *zstd.Encoder // nil before the first piece
+	zstd *zstd.Encoder // created on first use
 }
 
 func (e *entryEncoder) append(dst []byte, entry *raft.Log) ([]byte, error) {
@@ -122,7 +123,7 @@ func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 		}
 	}
 
-	// Empty fields keep their zero values, as in the entry that Raft has stored.
+	// Leave empty fields at their zero values, so that entries round-trip exactly.
 	*entry = raft.Log{Index: index, Term: term, Type: raft.LogType(kind)}
 	if len(extensions) > 0 {
 		entry.Extensions = extensions

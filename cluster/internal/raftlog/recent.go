@@ -16,18 +16,17 @@ const MaxAppendBytes = 4 << 20
 // follower, and the next request.
 const recentBytes = 4 * MaxAppendBytes
 
-// recentEntries are the newest entries of the log, without a gap. Replication to each follower
-// reads every new entry. With each request it also reads the preceding entry, even for the empty
-// requests, a hundred times a second. Reading a large last entry from disk would cost an idle
-// leader a good part of a core: 0.7 ms for 1 MiB, instead of 30 ns from memory. raft.LogCache
-// counts entries and not bytes, and hides the kind of a log's error.
+// recentEntries caches a contiguous suffix of the log. Raft reads the preceding entry for every
+// request, even for the empty ones that it sends a hundred times a second. For a 1 MiB entry, that
+// takes 0.7 ms from disk and 30 ns from memory. raft.LogCache isn't used, because it has no byte
+// limit and doesn't preserve error types.
 type recentEntries struct {
 	mu      sync.RWMutex
 	entries []*raft.Log // the entries are immutable
 	bytes   int
 }
 
-// get copies the entry of an index, and returns false if it isn't here.
+// get copies the entry at index into entry. It returns false on a cache miss.
 func (r *recentEntries) get(index uint64, entry *raft.Log) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -11,10 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Retention keeps entries that a snapshot covers already, for replicas that were unreachable.
-// Raft limits the number of entries, but an entry has a hundred bytes or a million: 1,024 of them
-// are a second of one writer's work or a gigabyte. So Raft is configured to keep few, and the log
-// keeps more of them as long as they are young and fit in a number of bytes.
+// Retention configures how much of the log is kept after a snapshot, so that a replica can catch up
+// after an outage. Raft only supports a limit on the entry count, but entries range from 100 bytes
+// to 1 MB. Raft's limit is therefore set low, and the Store retains more by age and total size.
 type Retention struct {
 	MaxBytes uint64 // the limit on disk; 0 disables the extra retention
 	// DiskLimit lowers maxBytes to what the disk has space for. It may be nil.
@@ -27,18 +26,17 @@ const (
 	// MinTrailing is how many entries Raft keeps after a snapshot. On a nearly full disk, their
 	// total size is limited too.
 	MinTrailing = 256
-	// DefaultRetention holds minutes of writes under load, and is small compared with the disk
-	// space that such a cluster needs anyway.
+	// DefaultRetention is the default for Retention.MaxBytes: a few minutes of writes under load.
 	DefaultRetention = 256 << 20
 	// retentionAge is how long an entry is kept for an unreachable replica. Without it, a quiet
 	// cluster would keep erased data in its log for years.
 	retentionAge = time.Hour
 )
 
-// truncateAt returns the last index to remove when Raft removes lowest to highest. It spares the
-// entries that a follower needs to catch up, and the entries that retention keeps. With a
-// result below lowest, nothing is removed. It does a binary search over the entries' ages and
-// Pebble's size estimates, so that a start doesn't have to scan the log.
+// truncateAt returns the last index to delete when Raft asks to delete [lowest, highest]. It
+// excludes entries that a follower needs or that Retention keeps. A result below lowest means that
+// nothing is deleted. It uses binary search on entry ages and Pebble's size estimates, to avoid
+// scanning the log.
 func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 	// On a full disk, writes matter more than the replicas that lag behind.
 	retention := &s.options.Retention
@@ -55,8 +53,8 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 		return highest
 	}
 
-	// Old entries are removed in any case. Young entries stay as far as they fit. If the log is
-	// closed, the result doesn't matter, because the removal fails.
+	// Keep the entries newer than retentionAge that fit into keptBytes. Ignore errLogClosed, which
+	// the deletion will report.
 	firstYoung := searchIndex(lowest, highest, s.mayBeYoung)
 	_ = s.use(func() error {
 		highest = s.firstWithin(firstYoung, highest, keptBytes) - 1
@@ -65,8 +63,8 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 	return highest
 }
 
-// spareHeld returns the last index up to highest that no follower needs. The entries for followers
-// are limited neither by their age nor by MaxBytes, but only by the disk.
+// spareHeld lowers highest to exclude the entries that followers still need. Those entries are
+// limited only by disk space, not by age or MaxBytes.
 func (s *Store) spareHeld(lowest, highest uint64) uint64 {
 	unneeded := s.truncateLimit(highest)
 	diskLimit := s.options.Retention.DiskLimit
@@ -74,7 +72,7 @@ func (s *Store) spareHeld(lowest, highest uint64) uint64 {
 		return unneeded
 	}
 
-	// If the log is closed, the result doesn't matter, because the removal fails.
+	// Ignore errLogClosed, which the deletion will report.
 	budget := diskLimit(math.MaxInt64)
 	_ = s.use(func() error {
 		unneeded = s.firstWithin(max(lowest, unneeded+1), highest, budget) - 1
@@ -105,8 +103,8 @@ func (s *Store) NewestWithin(maxBytes uint64) (entries uint64) {
 // firstWithin returns the first index in [lowest, highest] from which the rest of the log fits into
 // maxBytes, or highest+1. The caller holds s.mu, and s.db must be open.
 //
-// Each probe adds up the sizes of tables, and reads at most an index block. Entries in the memtable
-// are in no table yet, so the recent entries have to fit by their size in memory too.
+// EstimateDiskUsage is cheap but ignores the memtable, so the size of the cached recent entries is
+// checked too.
 func (s *Store) firstWithin(lowest, highest, maxBytes uint64) uint64 {
 	lowest = min(max(lowest, s.recent.firstWithin(maxBytes)), highest+1)
 	return searchIndex(lowest, highest, func(index uint64) bool {
@@ -142,17 +140,18 @@ type logHold struct {
 func (h *logHold) hasExpired() bool { return !h.expires.IsZero() && time.Now().After(h.expires) }
 
 const (
-	// holdGrace is how long a hold outlives its snapshot stream, until NoteReplicated takes over.
+	// holdGrace is how long entries stay retained after a snapshot is sent, giving the follower
+	// time to resume replication.
 	holdGrace = 10 * time.Second
-	// backlogGrace is how long a follower may store no entries before it loses its hold.
+	// backlogGrace is how long entries stay retained for a follower that makes no progress.
 	backlogGrace = time.Minute
-	// minBacklog is the minimum lag, in entries, for which a follower gets a hold. Raft keeps
-	// enough entries for a smaller lag, so a healthy follower that fails leaves no hold behind.
+	// minBacklog is the lag, in entries, from which entries are retained for a follower. Raft's
+	// trailing entries cover a smaller lag.
 	minBacklog = MinTrailing / 2
 )
 
-// NoteReplicated records that a follower has advanced to the index match, while the log is
-// committed up to another index. The entries that it lacks are kept as long as it advances.
+// NoteReplicated records a follower's match index and the leader's commit index. If the follower is
+// lagging, the entries that it needs are retained as long as it makes progress.
 func (g *truncationGuard) NoteReplicated(follower string, match, committed uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -162,7 +161,7 @@ func (g *truncationGuard) NoteReplicated(follower string, match, committed uint6
 		return
 	}
 
-	// Raft reads the follower's last entry before it sends the next entry.
+	// Retain the entry at match too, because Raft reads its term to build the next request.
 	if g.backlogs == nil {
 		g.backlogs = map[string]logHold{}
 	}

@@ -44,7 +44,7 @@ const (
 // It implements raft.LogStore, raft.MonotonicLogStore and raft.StableStore.
 type Store struct {
 	options   Options
-	beforeAck func() error // see SetBeforeAck
+	beforeAck func() error // called after each write that Raft may acknowledge
 	saved     uint64       // the index that SaveApplied has stored last
 
 	encoder entryEncoder
@@ -54,7 +54,7 @@ type Store struct {
 
 	phantomIndex atomic.Uint64 // see SetPhantomEntry
 
-	commitMu sync.Mutex // serializes commits: see checkWAL
+	commitMu sync.Mutex // serializes commits, which checkWAL relies on
 	syncs    syncTimes
 
 	// mu is held for reading while db is in use, and for writing to close it and to change first
@@ -108,8 +108,8 @@ func databaseOptions(fs vfs.FS, logger pebble.Logger, onDamage func(error)) *peb
 		CacheSize:          logCacheBytes,
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 
-		// An entry is written, read once or never, and truncated: much of the log never has to
-		// leave the memtable.
+		// Entries are short-lived, so with a large memtable many are truncated before being
+		// flushed.
 		MemTableSize: logMemTableBytes,
 
 		EventListener: &pebble.EventListener{
@@ -264,8 +264,7 @@ func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
 func (s *Store) SaveApplied() error {
 	applied := s.options.Applied()
 
-	// While entries wait to be applied, a later call or the next entries store the index. That
-	// spares a busy log the extra sync.
+	// Skip the extra sync while the log is busy. StoreLogs or a later call will save the index.
 	if _, last := s.Bounds(); applied < last || applied == s.saved {
 		return nil
 	}
@@ -277,15 +276,15 @@ func (s *Store) SaveApplied() error {
 	return nil
 }
 
-// Applied returns the index up to which the log was applied when it last stored entries, or at the
-// last SaveApplied. A ledger that isn't synced may have lost a part of that in a power failure.
+// Applied returns the applied index last saved by StoreLogs or SaveApplied. After a power failure,
+// it may be ahead of the ledger, whose writes aren't synced.
 func (s *Store) Applied() (uint64, error) { return s.GetUint64(appliedKey) }
 
-// DeleteRange removes the entries from lowest to highest. A truncation of the front spares the
-// entries that are held or retained.
+// DeleteRange removes the entries in [lowest, highest]. When truncating the start of the log, it
+// keeps the entries that followers need or that Retention covers.
 func (s *Store) DeleteRange(lowest, highest uint64) error {
-	// Raft removes the front of the log only if a snapshot covers it. Conflicting entries at the
-	// end, and the whole log after an installed snapshot, have to go in any case.
+	// Retention applies only to truncation after a local snapshot. Deleting a conflicting suffix,
+	// or the whole log after installing a snapshot, is required for correctness.
 	first, last := s.Bounds()
 	if truncatesFront := lowest <= first && highest < last; truncatesFront {
 		highest = s.truncateAt(lowest, highest)
@@ -301,7 +300,7 @@ func (s *Store) Discard(lowest, highest uint64) error {
 	s.recent.remove(lowest, highest)
 
 	err := s.commit(func(batch *pebble.Batch) error {
-		// The end of the range is exclusive. With a zero byte, it is the first key after highest.
+		// The end key is exclusive, so append a zero byte to include highest.
 		return batch.DeleteRange(entryKey(lowest), append(entryKey(highest), 0), nil)
 	})
 	if err != nil {
@@ -353,7 +352,8 @@ func (s *Store) SetUint64(key []byte, value uint64) error {
 		if err != nil {
 			return err
 		}
-		// A new log has the term 0 without having written it.
+		// Skip the write if the term is unchanged, except for term 0, which a new log hasn't stored
+		// yet.
 		if onDisk && value != 0 {
 			return s.runBeforeAck()
 		}
@@ -362,14 +362,15 @@ func (s *Store) SetUint64(key []byte, value uint64) error {
 	set := func(batch *pebble.Batch) error {
 		return batch.Set(stableKey(key), binary.BigEndian.AppendUint64(nil, value), nil)
 	}
-	// The term 0, which Raft writes at its first start, acknowledges nothing to other replicas.
+	// Raft writes term 0 at its first start. That isn't acknowledged to peers, so skip beforeAck.
 	if value == 0 {
 		return s.commit(set)
 	}
 	return s.commitForAck(set)
 }
 
-// ResetTerm sets the term to 0, before this replica has acknowledged anything.
+// ResetTerm sets the term to 0. It is only safe before this replica has voted or acknowledged
+// entries.
 func (s *Store) ResetTerm() error {
 	s.current.Store(0)
 	return s.SetUint64(CurrentTermKey, 0)
@@ -388,8 +389,8 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(value), nil
 }
 
-// Verify reads all entries from an index on, and calls visit with each. It returns an error for the
-// first entry that is damaged or missing, at which Raft would panic. It stops at an error of visit.
+// Verify calls visit for each entry starting at from, and stops at the first error. It returns an
+// error for a corrupt or missing entry, which would make Raft panic.
 func (s *Store) Verify(from uint64, visit func(*raft.Log) error) error {
 	first, last := s.Bounds()
 	for index := max(from, first); index != 0 && index <= last; index++ {
@@ -500,7 +501,7 @@ func indexOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[1:]) }
 
 func stableKey(key []byte) []byte { return append([]byte{stablePrefix}, key...) }
 
-// Flush moves all entries from the memtable to the tables on disk, as Pebble does at times.
+// Flush flushes the memtable to disk.
 func (s *Store) Flush() error { return s.use(func() error { return s.db.Flush() }) }
 
 // measuredCommits is the sample size of SyncTime. The median of five ignores two slow commits.

@@ -14,16 +14,16 @@ import (
 // command under its successor's term, where the successor has another entry:
 // https://github.com/hashicorp/raft/issues/695.
 //
-// So only a heartbeat that changes nothing is handled outside the main loop: a heartbeat to a
-// follower that is in its term already (raftfix.Transport.SetHeartbeatHandler). While it is
-// handled, no other term is written, hence none is entered: Raft writes a term before it enters it.
+// To prevent that, heartbeats bypass the main loop only if the replica is already a follower in
+// their term (raftfix.Transport.SetHeartbeatHandler). TermGuard blocks writes of a new term while
+// such a heartbeat is handled. That suffices, because Raft persists a term before using it.
 type TermGuard struct {
 	mu      sync.RWMutex  // held for reading while a heartbeat is handled
 	current atomic.Uint64 // the term that was written last, or is being written
 }
 
-// RunInTerm returns the result of f if a term is the current term, and otherwise false. Raft enters
-// no other term before f has returned.
+// RunInTerm returns false unless term is the current term. Otherwise it returns the result of f,
+// and blocks term changes while f runs.
 func (g *TermGuard) RunInTerm(term uint64, f func() bool) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

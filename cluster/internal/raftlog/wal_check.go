@@ -18,15 +18,17 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// errDamagedWAL is returned for a file of the log's database that contains synced data which can't
-// be read any more.
+// errDamagedWAL is returned when synced data in Pebble's write-ahead log (WAL) is corrupt or
+// missing.
 var errDamagedWAL = errors.New("the log's newest writes are damaged")
 
-// Pebble first writes to its own log, one record for each commit, split into chunks that don't
-// cross blocks:
+// Pebble's WAL has one record per commit. Records are split into chunks that don't cross block
+// boundaries. A chunk has this layout, with sizes in bytes:
 //
-//	crc32c, rotated, over all from the type on: 4 bytes | length: 2 | type: 1
-//	| number of the file: 4 | in newer types, synced up to: 8 | data
+//	checksum (4) | length (2) | type (1) | file number (4) | sync offset (8) | data
+//
+// The checksum is a rotated CRC-32C of everything after the length. Only the newer chunk format has
+// the sync offset.
 const (
 	walBlock = 32 << 10
 
@@ -37,27 +39,26 @@ const (
 	walHeader     = walNumberAt + 4
 	walSyncHeader = walHeader + 8
 
-	// Each format has four consecutive types: a whole record, and its first, middle and last part.
+	// Each chunk format has four consecutive type codes: full, first, middle and last.
 	walTypesPerFormat = 4
-	walMiddle         = 2 // the types below this type begin a record
-	walOldFormat      = 5 // the first type of the format without "synced up to"
-	walSyncFormat     = 9 // the first type of the format with that field
+	walMiddle         = 2 // position of "middle"; lower positions start a record
+	walOldFormat      = 5 // first type code of the format without a sync offset
+	walSyncFormat     = 9 // first type code of the format with a sync offset
 
 	walChecksumDelta = 0xa282ead8
 )
 
-// checkWAL returns an error if a file of Pebble's log has been damaged before its end.
+// checkWAL returns an error if a Pebble WAL file is corrupt anywhere before its last record.
 //
-// Pebble itself takes a damaged chunk for the end of the log, and drops everything after it without
-// an error: always in its older chunk format, and within the last blocks in the newer format
-// (v2.1.7; the offsets that should reveal the damage lag behind). The dropped writes were
-// acknowledged. The log store knows more than Pebble: it commits one record at a time and waits for
-// the disk, so a crash can only tear the last record. A damaged chunk with the beginning of a
-// record after it is therefore no torn end. Two cases can't be distinguished from a torn end:
-// damage to the very last record, and a file that was cut off. Both lose the last writes that this
-// replica has acknowledged. Other replicas have them, but a single-replica cluster has lost them.
+// Pebble (v2.1.7) treats a corrupt chunk as the end of the WAL, and silently drops the acknowledged
+// writes after it. It always does so in the older chunk format, and within the last blocks in the
+// newer format. The Store syncs each record before writing the next, so a crash can only tear the
+// last one. A corrupt chunk followed by a valid record is therefore real corruption.
+//
+// A corrupt last record and a truncated file both look like a torn write, and go undetected. Other
+// replicas still have the affected writes, but a single-replica cluster loses them.
 func checkWAL(fs vfs.FS, dir string) error {
-	// A newer database may have other chunks.
+	// Check the format first, because a newer database may use unknown chunk types.
 	if err := store.CheckDatabaseFormat(fs, dir); err != nil {
 		return err
 	}
@@ -89,7 +90,7 @@ func checkWAL(fs vfs.FS, dir string) error {
 	return nil
 }
 
-// checkWALFile is checkWAL for the file with a number.
+// checkWALFile checks one WAL file. number is the file number from its name.
 func checkWALFile(fs vfs.FS, path string, number uint32) error {
 	contents, err := durable.ReadFile(fs, path)
 	if err != nil {
@@ -103,9 +104,8 @@ func checkWALFile(fs vfs.FS, path string, number uint32) error {
 
 // walKeepingFS keeps a database's last .log file until Pebble has created the next file.
 //
-// Pebble deletes its old files in the background while it opens a database, and may do so before it
-// creates the new file. A crash in between would leave tables without a .log file, as the loss of
-// acknowledged writes does, and checkWAL would refuse the log forever.
+// While opening a database, Pebble may delete the old WAL before creating the new one. A crash in
+// between would leave no WAL, which checkWAL would permanently report as data loss.
 type walKeepingFS struct {
 	vfs.FS
 	dir string
@@ -114,7 +114,8 @@ type walKeepingFS struct {
 	kept string // path of a file that was to be deleted
 }
 
-// Remove implements vfs.FS. It leaves the only .log file to removeKept.
+// Remove implements vfs.FS. It defers deleting the last remaining WAL file until removeKept is
+// called.
 func (f *walKeepingFS) Remove(path string) error {
 	if _, isWAL := walNumber(path); !isWAL {
 		return f.FS.Remove(path)
@@ -136,7 +137,7 @@ func (f *walKeepingFS) Remove(path string) error {
 	return nil
 }
 
-// removeKept deletes the kept file. The database has to be open.
+// removeKept performs the deletion that Remove deferred. Call it after the database is open.
 func (f *walKeepingFS) removeKept() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -195,7 +196,7 @@ func walChunk(file []byte, at int, number uint32) (size int, begins bool) {
 		return 0, false
 	}
 
-	// Pebble reuses its files, so a chunk with another number is left from an earlier use.
+	// Pebble recycles WAL files, so a chunk with a different file number is stale data.
 	if binary.LittleEndian.Uint32(chunk[walNumberAt:]) != number {
 		return 0, false
 	}

@@ -27,11 +27,11 @@ type Logger struct {
 	log          *slog.Logger
 	limiter      *logs.Limiter
 	outages      *outages
-	refusal      error // see New
+	refusal      error // the expected snapshot error, logged at debug level
 }
 
-// New returns a logger for Raft. snapshotRefusal is the error with which the state machine refuses
-// a snapshot on purpose, which is no reason for an error in the log.
+// New returns a logger for Raft. snapshotRefusal is the error that the state machine returns to
+// skip a snapshot intentionally. It is logged at debug level.
 func New(log *slog.Logger, snapshotRefusal error) *Logger {
 	return &Logger{
 		Logger: hclog.NewNullLogger(), log: log.With("component", "raft"),
@@ -132,7 +132,7 @@ func (l *Logger) isRoutineMessage(level hclog.Level, msg string, args []any) boo
 	}
 }
 
-// write logs a message. It gives Raft's keys and values the form that other messages use.
+// write logs a message, converting Raft's keys to snake_case and formatting its values.
 func (l *Logger) write(level slog.Level, msg string, args []any) {
 	if !l.log.Enabled(context.Background(), level) {
 		return

@@ -28,11 +28,10 @@ import (
 
 // Loop proves how fresh this replica's state is, in rounds.
 //
-// A round starts at a time t of this machine's clock. It first obtains a read index: a log index
-// that covers every write acknowledged before t. Once that index is applied here, the state is
-// fresh as of t. The read index rests on evidence gathered after t; responses that were in flight
-// before are ignored. So a fully consistent read can join a round that hasn't started yet, and
-// never a round that has. All waiting reads share the next round.
+// A round starts at local time t, and obtains a read index that covers every write acknowledged
+// before t. Once that index is applied locally, the state is fresh as of t. Only responses to
+// requests sent after t count. A fully consistent read therefore can't use a round in progress, and
+// waits for the next one, which all waiting reads share.
 //
 // The proof is published after the state that it covers, and read before it: a reader that loads
 // the proof and then the head sees a head at least as new as proven. No clock of another machine is
@@ -54,8 +53,8 @@ type Loop struct {
 type Proof struct {
 	asOf  time.Time
 	bound time.Duration
-	// duringLoss is true if lost writes were known at asOf. Their restore may be later than asOf,
-	// so the proof doesn't show that this replica has applied it.
+	// duringLoss is true if the cluster was known to have lost writes at asOf. The proof then
+	// doesn't guarantee that this replica has applied the restore that recovers them.
 	duringLoss bool
 	// migrating is true if the replicas had yet to agree on one state after an upgrade.
 	migrating bool
@@ -64,9 +63,9 @@ type Proof struct {
 // AsOf returns the time of the proof. The state includes every write acknowledged before it.
 func (p *Proof) AsOf() time.Time { return p.asOf }
 
-// Bound returns the maximum age of the proof under the current staleness bound. It is zero for a
-// state that may lack opt-outs, so that no check is answered from it. The end of a loss or of a
-// migration applies only with a later proof, which shows that this replica has the repaired state.
+// Bound returns the maximum age at which the proof is valid, given the current staleness bound. It
+// returns zero if the proof was made while writes were lost or a migration was running, because the
+// state may lack opt-outs. Checks then fail until a new proof covers the repaired state.
 func (p *Proof) Bound(current time.Duration) time.Duration {
 	if p.duringLoss || p.migrating {
 		return 0
@@ -74,9 +73,9 @@ func (p *Proof) Bound(current time.Duration) time.Duration {
 	return max(p.bound, current)
 }
 
-// A proof is renewed roundsPerBound times within the staleness bound, and a query for the read
-// index ends after 1/queryFraction of the bound. So a failed round, or a lost query, makes no check
-// stale. Applying the index may take longer, since a later round would have to wait as long.
+// The proof is renewed roundsPerBound times per staleness bound, and a read index query times out
+// after 1/queryFraction of the bound, so a single failure doesn't make checks stale. The shorter
+// timeout doesn't cover waiting for the index to be applied, because a retry wouldn't be faster.
 const (
 	roundsPerBound = 8
 	queryFraction  = 4
@@ -143,7 +142,8 @@ func (l *Loop) Run(ctx context.Context) {
 			continue
 		}
 
-		// The pause isn't left to the timer, because a request would cut that short.
+		// Sleep instead of using the timer, so that requests for a new round can't shorten the
+		// backoff.
 		if ctxsleep.For(ctx, retryDelay) != nil {
 			return
 		}
@@ -170,9 +170,10 @@ func (l *Loop) logStaleness(log *logs.Stale, roundErr error) {
 	}
 }
 
-// runRound runs the next round, and returns an error if it proves nothing.
+// runRound runs one round, and returns an error if it fails to produce a freshness proof.
 func (l *Loop) runRound(ctx context.Context) error {
-	// The round begins before any evidence is requested. Later reads wait for the next round.
+	// Begin the round before querying the leader, so that reads arriving later wait for the next
+	// one.
 	round := l.rounds.Begin()
 	err := l.prove(ctx)
 	round.End(err)
@@ -199,8 +200,7 @@ func (l *Loop) prove(ctx context.Context) error {
 		return err
 	}
 
-	// The bound is read again, as the applied entries may have changed it. It is no newer than the
-	// state that the readers of the proof see.
+	// Reread the staleness bound, because the entries just applied may have changed it.
 	return l.publish(Proof{
 		asOf:       began,
 		bound:      l.replica.StalenessBound(),
@@ -209,7 +209,7 @@ func (l *Loop) prove(ctx context.Context) error {
 	})
 }
 
-// publish makes a proof the basis of checks, unless the loop is closed.
+// publish stores a new proof for checks to use, unless the loop is closed.
 func (l *Loop) publish(proof Proof) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -247,8 +247,8 @@ func (l *Loop) Ready() error {
 		return fmt.Errorf("%w: data freshness isn't confirmed yet", consent.ErrNotReady)
 	}
 
-	// A view computes the age, so that readiness and checks use the same rule.
-	// A lowered bound applies from the next proof on: see Proof.
+	// Use a View to compute the age, so that readiness agrees with checks. Take the higher bound,
+	// because a lowered bound applies only from the next proof.
 	bound := max(proof.bound, l.replica.StalenessBound())
 	view := consent.View{Head: &consent.Head{}, FreshAsOf: proof.asOf, Bound: bound}
 	if age, fresh := view.Age(l.replica.Now()); !fresh {

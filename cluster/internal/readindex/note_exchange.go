@@ -11,25 +11,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A stopping replica tells only the members that it reaches. Another member may be cut off or
-// suspended then, and must not answer when it is back. So a proof of freshness also needs recent
-// notes, from the replicas that the proof rests on. A follower needs the notes of the leader, and
-// the leader needs the notes of a majority. They are fetched in the background, so that a proof
-// rarely waits for them.
+// A replica that detects lost writes notifies only the members that it can reach. A member that was
+// partitioned or suspended must learn of the loss before it answers checks again. A freshness proof
+// therefore also requires recently fetched stop notices (the "notes" of package peerstate):
+// followers fetch them from the leader, and the leader from a majority. This runs in the
+// background, so proofs rarely wait for it.
 
-// The notes are fetched exchangesPerBound times within the staleness bound. So a note gets from a
-// follower to the leader, and on to the other replicas and their sidecars, within the bound. A
-// proof needs notes that are no older than two of these intervals.
+// exchangesPerBound is how many times per staleness bound stop notices are fetched. It lets a
+// notice travel from a follower via the leader to all replicas and sidecars within the bound. A
+// freshness proof requires a fetch within the last two intervals.
 const exchangesPerBound = 4
 
-// ExchangeNotes keeps the notes recent until the context ends.
+// ExchangeNotes periodically fetches the other members' stop notices until ctx is done.
 func (q *Querier) ExchangeNotes(ctx context.Context) {
 	for ctx.Err() == nil {
 		interval := q.member.StalenessBound() / exchangesPerBound
 		round, cancel := context.WithTimeout(ctx, interval)
 
-		// The epoch's first proof makes the first exchange. Only then is a new leader known to have
-		// the notes of a quorum.
+		// After a leader change, leave the first fetch to the next freshness proof. Only after
+		// answering its query is the new leader known to have a quorum's stop notices.
 		if epoch := q.leader.Current(); epoch.NotesAsOf() != nil {
 			_ = q.fetchNotes(round, epoch) // on error, the next proof retries
 		}
@@ -39,11 +39,11 @@ func (q *Querier) ExchangeNotes(ctx context.Context) {
 	}
 }
 
-// requireRecentNotes returns nil once this replica has recent notes of an epoch's leader. The
-// leader itself needs recent notes of a majority.
+// requireRecentNotes fetches the other members' stop notices, unless they were fetched recently
+// under the same leader.
 func (q *Querier) requireRecentNotes(ctx context.Context, epoch *election.Epoch) error {
 	if asOf := epoch.NotesAsOf(); asOf != nil {
-		// Use a View, so that the age of notes is computed like the age of proofs.
+		// Use a View, so that the age is computed the same way as for a freshness proof.
 		maxAge := 2 * q.member.StalenessBound() / exchangesPerBound
 		notes := consent.View{Head: &consent.Head{}, FreshAsOf: *asOf, Bound: maxAge}
 		if _, recent := notes.Age(q.member.Now()); recent {
@@ -56,14 +56,15 @@ func (q *Querier) requireRecentNotes(ctx context.Context, epoch *election.Epoch)
 	return q.fetchNotes(ctx, epoch)
 }
 
-// fetchNotes requests the reports of the noteSources, which carry their notes. It returns once
-// enough voters have responded. The remaining calls continue until the context ends.
+// fetchNotes requests status reports, which include stop notices, from the members that noteSources
+// selects. It returns once enough voters have responded. The remaining calls continue until ctx is
+// done.
 func (q *Querier) fetchNotes(ctx context.Context, epoch *election.Epoch) error {
 	began := q.member.Now()
 	sources, needed := q.noteSources(epoch)
 
-	// Each call sends true if it received a voter's report. A learner's notes are merged too, but a
-	// learner doesn't count toward the quorum.
+	// Each call sends true if a voter responded. Learners are queried too, but don't count toward
+	// the quorum.
 	results := make(chan bool, len(sources))
 	for _, source := range sources {
 		go func() {
@@ -92,7 +93,7 @@ func (q *Querier) fetchNotes(ctx context.Context, epoch *election.Epoch) error {
 	return nil
 }
 
-// noteSources returns the members to ask for their notes, and how many voters have to answer.
+// noteSources returns the members to fetch stop notices from, and how many voters must respond.
 func (q *Querier) noteSources(epoch *election.Epoch) (sources []raft.Server, needed int) {
 	if epoch.IsRemote() {
 		leader := raftconf.Voter(epoch.Remote().ID, raft.ServerAddress(epoch.Remote().Address))

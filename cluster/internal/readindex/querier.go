@@ -40,7 +40,7 @@ type Member interface {
 	StoredTerm() (uint64, error)
 	// Applied returns the index up to which the store has applied the log.
 	Applied() uint64
-	// MemberReport asks a member for its report, and records the notes in it.
+	// MemberReport fetches a member's status report, and records the stop notices in it.
 	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
 }
 
@@ -85,7 +85,7 @@ func (q *Querier) Query(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 
-	// The query takes the same path as a write, to the leader and a quorum, but needs no disk.
+	// Time the query for the pacer. It measures a write's network latency without the disk.
 	asked := time.Now()
 	index, err := q.readIndexOf(ctx, epoch)
 	if err != nil {
@@ -93,7 +93,7 @@ func (q *Querier) Query(ctx context.Context) (uint64, error) {
 	}
 	q.pacer.NoteRoundTrip(time.Since(asked))
 
-	// The index enables checks, so this replica must first learn of any lost writes.
+	// Learn of any lost writes before returning an index that lets this replica answer checks.
 	if err := q.requireRecentNotes(ctx, epoch); err != nil {
 		return 0, err
 	}
@@ -115,10 +115,9 @@ func (q *Querier) readIndexOf(ctx context.Context, epoch *election.Epoch) (uint6
 // Answer returns a log index that covers every write acknowledged before the call, or
 // election.ErrNotLeading.
 //
-// It collects evidence in this order: a majority was still in our term after the call, so was this
-// voter, and it leads in that term. So no later leader has acknowledged anything before the call.
-// The writes of earlier leaders were in our log when our term start was committed, and our own
-// writes are committed by now.
+// It first confirms that a majority is still in this term, and then that this replica still leads,
+// so no newer leader can have acknowledged a write before the call. The commit index covers earlier
+// leaders' writes, because this term's TermStart command is already committed.
 func (q *Querier) Answer(ctx context.Context) (uint64, error) {
 	if err := q.member.CheckRunning(); err != nil {
 		return 0, err
@@ -136,12 +135,12 @@ func (q *Querier) Answer(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 
-	// A restored backup is applied without a commit index that covers it.
+	// After a restore, the applied index may be ahead of Raft's commit index.
 	return max(q.raft.CommitIndex(), q.member.Applied()), nil
 }
 
-// confirmLeadership returns nil if this replica's leadership in an epoch has lasted beyond the
-// call.
+// confirmLeadership verifies with a quorum that this replica was still the leader when the call
+// began.
 func (q *Querier) confirmLeadership(ctx context.Context, epoch *election.Epoch) error {
 	self := raft.ServerID(q.self)
 	err := confirmTerm(ctx, epoch.Local().Term, self, q.member.Servers(), q.peers.Term)
@@ -149,21 +148,21 @@ func (q *Querier) confirmLeadership(ctx context.Context, epoch *election.Epoch) 
 		return err
 	}
 
-	// Followers take their notes about lost writes from the leader, so its notes have to be recent.
+	// Followers learn of lost writes from the leader, so the leader must be up to date first.
 	if err := q.requireRecentNotes(ctx, epoch); err != nil {
 		return err
 	}
 	return q.stillLeads(epoch.Local())
 }
 
-// stillLeads returns nil if a leadership has lasted until now.
+// stillLeads returns nil if this replica is still the leader in the given term.
 func (q *Querier) stillLeads(lead *election.Leadership) error {
 	term, err := q.member.StoredTerm()
 	if err != nil {
 		return err
 	}
 
-	// Raft stores a later term before it acts on it. It may also step down within the term.
+	// Check both the stored term and the state, because Raft can step down without a term change.
 	raftLeads := term == lead.Term && q.raft.State() == raft.Leader
 	if !raftLeads || q.leader.Current().Local() != lead {
 		return election.ErrNotLeading
@@ -171,9 +170,9 @@ func (q *Querier) stillLeads(lead *election.Leadership) error {
 	return nil
 }
 
-// confirmTerm returns nil if a majority of the voters, including this voter, is still in a term.
-// Then no leader was elected in a later term before the call: that takes a majority that has left
-// the term, and Raft persists a term before acting on it.
+// confirmTerm returns nil if a majority of the voters, including this one, is still in the given
+// term. That proves that no newer leader was elected before the call, because an election requires
+// a majority to persist a higher term.
 //
 // Raft's own means don't prove this: VerifyLeader counts learners, and responses to requests that
 // were sent before the call, and the leader lease is only a timer.
@@ -181,7 +180,7 @@ func confirmTerm(
 	ctx context.Context, term uint64, self raft.ServerID, servers []raft.Server,
 	askTerm func(context.Context, raftconf.Peer) (uint64, error),
 ) error {
-	// The calls that are still open end once a majority has answered.
+	// Cancel the outstanding calls once a majority has responded.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 

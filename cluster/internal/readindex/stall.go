@@ -10,16 +10,16 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// StallCanceller cancels calls that wait for newer local state while this replica can't get any,
-// because its disk hangs and another replica leads. Otherwise the calls would wait until their
-// deadlines. So would writes: some need the newest policy before the leader gets them. The zero
-// value cancels nothing.
+// StallCanceller cancels calls that are waiting for new log entries while this follower's disk is
+// hung, so that they fail fast instead of timing out. That includes writes that need the latest
+// policy before being forwarded. The zero value cancels nothing.
 type StallCanceller struct {
-	// current is the last period in which newer state could arrive. It has ended during a stall.
+	// current is ended when the disk stalls, and replaced when it recovers.
 	current atomic.Pointer[async.Period]
 }
 
-// Set says whether newer state can arrive. It is called from one goroutine.
+// Set records whether this replica can currently apply new entries. It must not be called
+// concurrently.
 func (c *StallCanceller) Set(possible bool) {
 	current := c.current.Load()
 	isOpen := current != nil && current.Ended().Err() == nil
@@ -31,7 +31,7 @@ func (c *StallCanceller) Set(possible bool) {
 	}
 }
 
-// WhilePossible calls wait with a context that also ends when no newer state can arrive. Then it
+// WhilePossible calls wait with a context that is canceled if the disk stalls. In that case it
 // returns consent.ErrStale.
 func (c *StallCanceller) WhilePossible(
 	ctx context.Context, wait func(context.Context) error,

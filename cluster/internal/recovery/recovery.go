@@ -50,9 +50,9 @@ func Run(d Databases) (members []raft.Server, err error) {
 	return d.scanLog(newest)
 }
 
-// bringLedgerTo restores the newest snapshot if the ledger is behind it. That happens after a stop
-// between receiving a snapshot from another replica and restoring it. A snapshot without a stream
-// covers only what the ledger has on disk, so a ledger that is behind it has lost data.
+// bringLedgerTo installs the newest snapshot if the ledger is behind it, which happens after a
+// crash between receiving and installing a snapshot. If there is no snapshot file to install, the
+// ledger has lost data, and bringLedgerTo returns an error.
 func (d *Databases) bringLedgerTo(newest *snapshot.Info) error {
 	applied := d.Ledger.Applied()
 	if applied >= newest.Covers {
@@ -81,8 +81,7 @@ func (d *Databases) checkLogBounds(newest *snapshot.Info) error {
 		return fmt.Errorf("the Raft log in %s begins at %d, but the snapshot ends at %d",
 			d.Dir.Join(datadir.LogDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
-		// The stream of a received snapshot may cover more than the snapshot's index, so the ledger
-		// may be at Covers without any entry in the log.
+		// Covers is included because a received snapshot may contain state beyond its Raft index.
 		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
 			"entries after %d", applied, d.Dir.Join(datadir.LogDir), last)
 	default:
@@ -100,7 +99,7 @@ func (d *Databases) scanLog(newest *snapshot.Info) ([]raft.Server, error) {
 	from := min(newest.Meta.Index+1, max(last, 1))
 
 	err := d.Log.Verify(from, func(entry *raft.Log) error {
-		// Up to its index, the snapshot has the newest configuration already.
+		// Ignore configuration entries that the snapshot already covers.
 		if entry.Type != raft.LogConfiguration || entry.Index <= newest.Meta.Index {
 			return nil
 		}
@@ -119,7 +118,7 @@ func (d *Databases) scanLog(newest *snapshot.Info) ([]raft.Server, error) {
 // restart at term 0 after a snapshot: it could vote twice in one term, and would lack entries that
 // it acknowledged after the snapshot.
 func (d *Databases) checkLog(newest *snapshot.Info) error {
-	// Only a member has acknowledged anything.
+	// A replica that isn't a member yet has no votes or acknowledged entries to lose.
 	if d.Dir.Binding().State != datadir.StateMember {
 		return nil
 	}
@@ -160,17 +159,15 @@ func (d *Databases) checkLog(newest *snapshot.Info) error {
 		"can't be used", d.Dir.Join(datadir.LogDir), lost)
 }
 
-// dropReplaced deletes the log if the newest snapshot was received from another replica and
-// replaces it. Raft deletes the log only after restoring the state, and a crash may come before.
-// No other replica may have the remaining entries, and as a leader this replica would replicate
-// them. If the log contains the snapshot's last entry, log and snapshot agree, and the entries
-// after it are kept because they may have been acknowledged.
+// dropReplaced deletes a log that a received snapshot has superseded. Raft normally does this after
+// the installation, but a crash can intervene. The leftover entries may conflict with the cluster's
+// log, and would be replicated if this replica became leader. A log that contains the snapshot's
+// last entry is consistent with it and is kept, because later entries may have been acknowledged.
 func (d *Databases) dropReplaced(newest *snapshot.Info) error {
 	end := newest.Meta
 	first, last := d.Log.Bounds()
 
-	// A local snapshot is made of this log, and so agrees with it. A log that begins after a
-	// received snapshot was written after the installation.
+	// Only a received snapshot that overlaps the log can conflict with it.
 	hasCoveredEntries := first != 0 && first <= end.Index
 	if !newest.Streamed || !hasCoveredEntries {
 		return nil

@@ -10,10 +10,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A restore could propose each step as soon as the previous one is committed. But a commit only
-// says that a quorum has stored the step. A slower member's unapplied pieces pile up until its
-// checks are stale. At the last step its apply loop then waits until the state is built, and if
-// that member leads, all opt-outs wait too.
+// Pacing a restore by commits isn't enough, because a commit only means that a quorum has stored
+// the entry. A slow member would accumulate unapplied entries until its checks became stale. It
+// would then block at the last step while building the restored state, which on the leader would
+// also block all opt-outs.
 //
 // A restore is also used for disaster recovery, so no member may block it forever. The barrier
 // doesn't wait for a member that is unreachable or makes no progress. Such a member applies the
@@ -31,12 +31,12 @@ const (
 	// minBuildPatience is the minimum time allowed for building each percent of the restored state.
 	minBuildPatience = time.Minute
 
-	// The pause between two requests is a tenth of the wait so far, within these limits.
+	// The polling interval is a tenth of the time waited so far, clamped to this range.
 	minPause = 2 * time.Millisecond
 	maxPause = 200 * time.Millisecond
 )
 
-// Cluster is the cluster as the sender of a restore sees it.
+// Cluster is the interface that a Barrier needs to poll the members.
 type Cluster interface {
 	// Servers returns all members, including the sender.
 	Servers() []raft.Server
@@ -53,7 +53,8 @@ type Barrier struct {
 	members map[raft.ServerID]*member
 	waits   int // the number of waits so far, including the current one
 
-	// Requests outlive a wait, so that a member that is down delays only the first wait.
+	// Requests keep running between calls of wait, so that only the first call is delayed by a
+	// member that is down.
 	requests sync.WaitGroup
 	answers  chan answer
 	ctx      context.Context // cancels the requests
@@ -104,13 +105,13 @@ func (b *Barrier) WaitApplied(ctx context.Context, index uint64) error {
 	return b.wait(ctx, goal{index: index, since: time.Now()})
 }
 
-// Build describes the state that the members build.
+// Build identifies the restored state that each member builds from the backup.
 type Build struct {
 	Epoch uint64 // identifies the restore
 	Index uint64 // the entry that completes the stream
 }
 
-// Straggler is a member that hasn't built the state.
+// Straggler is a member that hasn't finished building the restored state.
 type Straggler struct {
 	ID     string
 	IsDown bool // true if unreachable, false if stalled
@@ -137,7 +138,7 @@ func (b *Barrier) WaitBuilt(ctx context.Context, build Build) ([]Straggler, erro
 	return stragglers, nil
 }
 
-// goal is the condition of one wait.
+// goal is the condition that Barrier.wait waits for each member to meet.
 type goal struct {
 	index uint64 // the index to apply
 	build *Build // nil if the index suffices
@@ -156,9 +157,9 @@ func (g goal) isReached(report *peerv1.ReportResponse) bool {
 	}
 }
 
-// hasProgressed reports whether a member has worked towards the goal between two reports. Entries
-// after the goal's index don't count, because a member whose build hangs continues applying them. A
-// restart counts, although the counters decrease.
+// hasProgressed reports whether a member made progress between two reports. It ignores entries
+// beyond the goal's index, because a member keeps applying those even if its restore is stuck.
+// Decreasing counters indicate a restart, which counts as progress.
 func (g goal) hasProgressed(before, after *peerv1.ReportResponse) bool {
 	return before == nil ||
 		min(before.GetApplied(), g.index) != min(after.GetApplied(), g.index) ||
@@ -170,7 +171,7 @@ func (b *Barrier) wait(ctx context.Context, g goal) error {
 	defer b.cluster.Awaiting(nil)
 	b.waits++
 
-	// Even a wait that returns at once requests reports, so that the next wait finds recent ones.
+	// Request reports even if the goal is already met, so that the next call has recent data.
 	b.collect(g)
 	b.askAll()
 
@@ -256,7 +257,7 @@ func (b *Barrier) record(a answer, g goal) {
 		return
 	}
 
-	// Before the wait, the member may have had nothing to do.
+	// Don't count idle time from before this wait, when the member may have had no work.
 	idle := min(time.Since(m.progressAt), time.Since(g.since))
 	if idle > b.patience(m, g) {
 		m.isStalled = true
@@ -269,7 +270,8 @@ func (b *Barrier) patience(m *member, g goal) time.Duration {
 		return applyPatience
 	}
 
-	// Each percent takes longer with more data, so a fixed timeout would limit the backup size.
+	// Scale the timeout with the duration of the restore, because larger backups progress more
+	// slowly.
 	return max(minBuildPatience, 2*m.progressAt.Sub(b.began))
 }
 

@@ -9,13 +9,13 @@ import (
 	"github.com/consentd/consentd/internal/memlimit"
 )
 
-// Until the last step, a member holds both the restored and the current state. It needs memory for
-// the restored records and a second ledger's buffers, and disk space for that ledger and the pieces
-// in the log.
+// During a restore, each member holds both the restored and the current state. It needs memory for
+// the restored records and a second ledger's buffers, and disk space for that ledger and for the
+// backup data in the Raft log.
 
 const (
-	// A restore needs working memory for the memtables and the cache of the second ledger, for the
-	// newest pieces, and for garbage. A small stream doesn't fill these buffers.
+	// Bounds on a restore's working memory: the second ledger's memtables and cache, recent log
+	// entries, and garbage. Small backups need less than the maximum.
 	minWorkingMemory = 16 << 20
 	maxWorkingMemory = 192 << 20
 
@@ -26,12 +26,13 @@ const (
 	// maxWorkingDisk is for write-ahead logs, and for the input of running compactions.
 	maxWorkingDisk = 96 << 20
 
-	// reserveShare is the fraction of the memory's reserve that a restore leaves free. Only
-	// blocking events are written meanwhile, and the working memory is freed afterwards. With the
-	// whole reserve, a nearly full cluster's backup wouldn't fit into replicas of the same size.
+	// A restore must leave 1/reserveShare of the memory reserve free. It may borrow the rest,
+	// because only blocking events are written meanwhile. Otherwise, a nearly full cluster's backup
+	// wouldn't fit into replicas of the same size.
 	reserveShare = 2
 
-	// compressedPercent is the size of the compressed pieces in the log, relative to the ledger.
+	// compressedPercent is the size of the backup data in the Raft log, as a percentage of the
+	// ledger size.
 	compressedPercent = 70
 )
 
@@ -53,7 +54,8 @@ type Resources struct {
 	MemoryLimit int64 // 0 if unknown
 
 	DiskKnown bool
-	DiskFree  int64 // includes the space of an upload, which is freed as its pieces are sent
+	// DiskFree includes the space used by the uploaded backup, which is freed during the restore.
+	DiskFree  int64
 	DiskFloor int64 // the free space below which the member rejects writes
 }
 

@@ -8,13 +8,13 @@ const (
 	blockBytes  = 16 << 10
 	sampleBytes = 8 * blockBytes
 
-	// ledgerPercent adds the ledger's indexes and filters, and a margin.
+	// ledgerPercent scales the estimate to allow for indexes, filters and a safety margin.
 	ledgerPercent = 115
 )
 
-// Meter estimates the size of the ledger that is built from the stream written to it. The stream's
-// length alone says little: large records of linked ids compress to a few percent, and proofs with
-// random references hardly at all. The zero value is ready for use.
+// Meter estimates the disk size of a restored ledger by compressing samples of the backup stream
+// written to it. The stream's length alone is a poor estimate, because compression ratios vary
+// widely. The zero value is ready for use.
 type Meter struct {
 	stream     int64 // the length so far
 	sampled    int64 // the length of the blocks that were compressed

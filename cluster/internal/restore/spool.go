@@ -28,11 +28,11 @@ type Spool struct {
 	removed int   // the number of leading segments removed
 
 	writing durable.Writer // the last segment, while it is open
-	reading vfs.File       // the first segment that isn't removed, or nil
+	reading vfs.File       // the segment being read, or nil
 }
 
-// NewSpool returns an empty file whose segments have paths that begin with a prefix. The caller
-// must close it.
+// NewSpool returns an empty Spool. prefix is the path prefix of its segment files. The caller must
+// close it.
 func NewSpool(fs vfs.FS, prefix string) *Spool {
 	return &Spool{fs: fs, prefix: prefix, segmentBytes: segmentBytes}
 }

@@ -8,7 +8,7 @@ import (
 const (
 	// progressInterval is the interval between log lines about a transfer.
 	progressInterval = 10 * time.Second
-	// progressStep is the number of bytes after which the clock is read.
+	// progressStep is the number of bytes between checks of whether to log progress.
 	progressStep = 64 << 10
 )
 

@@ -15,12 +15,12 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// The file of a received stream is compressedHeader, and then the whole stream in Snappy's format.
-// The files of 0.5.0 and earlier have the plain stream, and are read too.
+// A received snapshot is stored as compressedHeader followed by the Snappy-compressed stream.
+// Uncompressed files from 0.5.0 and earlier can still be read.
 const (
 	compressedMagic = streamMagicPrefix + "z"
 
-	// blockBytes and the algorithm are those of the ledger, so that the two have similar sizes.
+	// blockBytes matches the ledger's block size, so that the file size predicts the ledger size.
 	blockBytes = 16 << 10
 
 	// syncBytes is the amount after which the file is synced, and the free space checked. A single
@@ -68,7 +68,7 @@ func (s *sink) Write(p []byte) (int, error) {
 	// The verifier gets only the store's part of the stream, which follows the header.
 	inHeader := min(len(p), HeaderBytes-len(s.header))
 	s.header = append(s.header, p[:inHeader]...)
-	_, _ = s.check.Write(p[inHeader:]) // Close gets the errors from Err
+	_, _ = s.check.Write(p[inHeader:]) // errors are reported by check.Err in Close
 
 	n, err := s.compressor.Write(p)
 	s.info.Meta.Size += int64(n)
@@ -123,9 +123,9 @@ func (s *sink) syncStream() error {
 	return s.checkSpace()
 }
 
-// checkSpace returns ErrNoSpace unless the ledger for the stream so far fits on the disk. So a
-// stream is given up before it has taken half of the free space. A test before the transfer would
-// refuse snapshots that fit, because the announced size says little about the compressed size.
+// checkSpace returns ErrNoSpace if a ledger built from the data received so far wouldn't fit on the
+// disk. This aborts a transfer before it uses half of the free space. The check can't be made up
+// front, because only the uncompressed size is known then.
 func (s *sink) checkSpace() error {
 	usage, err := s.store.fs.GetDiskUsage(s.store.dir)
 	if errors.Is(err, vfs.ErrUnsupported) {
@@ -142,7 +142,7 @@ func (s *sink) checkSpace() error {
 		return nil
 	}
 
-	// The rest of the stream probably compresses like its beginning.
+	// Extrapolate the total size from the compression ratio so far.
 	received := s.info.Meta.Size
 	wholeFile := stored * float64(max(s.size, received)) / float64(max(received, 1))
 	needed := wholeFile*(100+ledgerPercent)/100 + reserve
@@ -162,8 +162,8 @@ func (s *sink) noteResult(err error) error {
 	return err
 }
 
-// Close makes the snapshot the newest, durably, if its stream is complete and undamaged: a stream
-// damaged in transit has to be sent again, and mustn't become this replica's state.
+// Close verifies the snapshot and publishes it durably. It rejects an incomplete or corrupt stream,
+// which the leader then resends.
 func (s *sink) Close() error {
 	if s.done {
 		return nil
@@ -205,7 +205,7 @@ func (s *sink) Cancel() error {
 	return errors.Join(s.file.File.Close(), s.store.fs.Remove(s.path()))
 }
 
-// path returns where the stream is until Publish.
+// path returns the temporary path of the stream, which Publish renames.
 func (s *sink) path() string {
 	return s.store.path(s.ID() + StreamSuffix + durable.TemporarySuffix)
 }
@@ -254,7 +254,8 @@ func (ss *Store) openReceived(info *Info) (io.ReadCloser, error) {
 	}, nil
 }
 
-// decompressed returns the stream in a file of either format. Its reads report all errors.
+// decompressed returns a reader for a snapshot file, which may be compressed. Errors are deferred
+// to Read.
 func decompressed(file io.Reader) io.Reader {
 	buffered := bufio.NewReaderSize(file, blockBytes)
 	if header, _ := buffered.Peek(HeaderBytes); !bytes.Equal(header, compressedHeader()) {

@@ -13,8 +13,8 @@ import (
 // outgoingStream is the current state in flight to a follower. It takes no disk space, except for
 // the values that are overwritten while the state is pinned.
 //
-// Raft announces the size of a stream before its first byte. A temporary file would give that size
-// too, but takes more space than the ledger, for each follower. So the pinned state is read twice.
+// Raft needs the size up front, so the state is read twice: once to measure it, and once to send
+// it. Writing a temporary file instead would take more space than the ledger for each follower.
 type outgoingStream struct {
 	size     int64
 	pipe     *io.PipeReader
@@ -24,8 +24,8 @@ type outgoingStream struct {
 	releaseLog func()
 }
 
-// openOutgoing pins the current state, which covers at least as much as a marker, and measures its
-// stream. The stream's Close calls releaseLog.
+// openOutgoing pins the current state and returns a stream of it. The state must be at least as new
+// as the given snapshot. Closing the stream calls releaseLog.
 func (ss *Store) openOutgoing(marker *Info, releaseLog func()) (*outgoingStream, error) {
 	state, err := ss.options.Source.Snapshot()
 	if err != nil {
@@ -52,7 +52,7 @@ func (ss *Store) openOutgoing(marker *Info, releaseLog func()) (*outgoingStream,
 	return stream, nil
 }
 
-// measure returns the size of the stream of a state that is sent for a marker.
+// measure returns the encoded size of state. It fails if state is older than the given snapshot.
 func (ss *Store) measure(state *store.Snapshot, marker *Info) (int64, error) {
 	if state.Index() < marker.Covers {
 		return 0, fmt.Errorf("the state is at index %d, behind its snapshot at index %d",
@@ -75,7 +75,7 @@ func (ss *Store) measure(state *store.Snapshot, marker *Info) (int64, error) {
 	return size, nil
 }
 
-// SetReceiver names the follower in the log. It is called before the first Read.
+// SetReceiver adds the follower's id to the progress logs. Call it before the first Read.
 func (s *outgoingStream) SetReceiver(id string) {
 	s.progress.log = s.progress.log.With("replica", id)
 	s.progress.report(s.progress.message)

@@ -24,18 +24,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// StreamSuffix ends the names of files with the stream of a snapshot from another replica.
+// StreamSuffix is the file extension of snapshot data received from another replica.
 const StreamSuffix = ".state"
 
 const (
-	markerSuffix   = ".snapshot" // ends the names of files with Raft's metadata of a snapshot
+	markerSuffix   = ".snapshot" // file extension of snapshot metadata
 	snapshotFormat = 1
 )
 
 // Store keeps the newest snapshot. It implements raft.SnapshotStore.
 //
-// A snapshot is only a marker, and a follower gets its stream straight from the ledger. A snapshot
-// from another replica also has a file with its stream, until the ledger has that state durably.
+// A local snapshot consists only of a metadata file, called a marker, because the data is streamed
+// to followers directly from the ledger. A received snapshot also has a data file until it is
+// installed.
 type Store struct {
 	fs      vfs.FS
 	dir     string
@@ -49,11 +50,10 @@ type Store struct {
 	created   atomic.Int64         // number of streams and snapshots so far, for unique names
 }
 
-// Info is the contents of a marker.
+// Info is a snapshot's metadata, as stored in its marker file.
 type Info struct {
 	Meta raft.SnapshotMeta
-	// Covers is the index up to which the store was durable, or the index of the state in the
-	// stream if that is higher.
+	// Covers is the last log index included in the snapshot's state. It may exceed Meta.Index.
 	Covers uint64
 	// Streamed is set if the snapshot was received from another replica.
 	Streamed bool
@@ -90,7 +90,7 @@ func OpenStore(o Options) (*Store, error) {
 	ss := &Store{fs: fs, dir: dir, options: o}
 	ss.sendCtx, ss.interrupt = context.WithCancel(context.Background())
 
-	// Temporary files were left by a crash.
+	// Remove temporary files left by a crash.
 	for _, name := range names {
 		if strings.HasSuffix(name, durable.TemporarySuffix) {
 			if err := fs.Remove(ss.path(name)); err != nil {
@@ -172,8 +172,8 @@ func (ss *Store) Create(
 	}}}, nil
 }
 
-// name returns an unused id for a snapshot. The counter begins anew with each start, so it may
-// produce the id of the snapshot from before.
+// name returns an unused snapshot id. It checks for a collision with the existing snapshot, because
+// the counter resets on restart.
 func (ss *Store) name(index, term uint64) string {
 	for {
 		id := fmt.Sprintf("%d-%d-%d", index, term, ss.created.Add(1))
@@ -205,7 +205,7 @@ func (ss *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 
 	release := func() {}
 	if info := ss.Latest(); info != nil && ss.options.RetainLog != nil {
-		// Raft reads the snapshot's last entry before it sends the next entry.
+		// Retain the snapshot's last entry too, because Raft reads it to build the next request.
 		release = ss.options.RetainLog(info.Meta.Index - 1)
 	}
 
@@ -234,7 +234,7 @@ func (ss *Store) HasStream(info *Info) bool {
 		return false
 	}
 
-	// After any other error, opening the file reports the cause.
+	// Assume that the file exists on other errors, so that opening it reports the cause.
 	_, err := ss.fs.Stat(ss.path(info.Meta.ID + StreamSuffix))
 	return !errors.Is(err, os.ErrNotExist)
 }
@@ -250,7 +250,7 @@ func (ss *Store) removeInstalled(info *Info) error {
 		return nil
 	}
 
-	// If the stream was skipped, the state comes from entries that may not be synced yet.
+	// Sync first: if the ledger caught up from the log instead, its state may not be durable yet.
 	synced, err := ss.options.Source.Sync()
 	if err != nil || synced < info.Covers {
 		return err
@@ -258,15 +258,14 @@ func (ss *Store) removeInstalled(info *Info) error {
 	return ss.remove(info.Meta.ID + StreamSuffix)
 }
 
-// ErrNewer is returned for a snapshot taken by this replica if a newer snapshot came from another
-// replica meanwhile. Raft has removed its log for the newer snapshot, so the older snapshot mustn't
-// replace it: the next start would take the log for lost.
+// ErrNewer is returned when a local snapshot is superseded by a newer one received from another
+// replica. Raft has already deleted its log for the newer snapshot, so publishing the older one
+// would look like data loss at the next start.
 //
-// That orders the markers, but not the index that Raft keeps in memory. Raft sets it after Publish
-// has returned, so a snapshot that is received in between can be overwritten by the older index.
-// This loses nothing. Raft then understates its log, but only by entries that a majority of other
-// voters has committed, and no candidate wins without these. Requests are compared with the marker,
-// and the next entry or snapshot corrects the index.
+// A race remains for Raft's in-memory snapshot index, which it sets after Publish returns, possibly
+// overwriting a newer value. That is harmless: Raft then underreports its log only by entries that
+// a majority of other voters has committed, and no candidate can win without those. Requests are
+// checked against the snapshot on disk, and the next entry or snapshot corrects the index.
 var ErrNewer = errors.New("superseded by a newer snapshot from another replica")
 
 // Publish makes a snapshot the newest, durably, and removes the previous snapshot. A snapshot taken
@@ -303,8 +302,8 @@ func (ss *Store) writeMarker(info *Info) error {
 	return ss.removeOld()
 }
 
-// keepStream durably gives a received stream its final name. The caller holds publishMu, or else
-// removeOld could take the stream for the stream of an old snapshot.
+// keepStream durably renames a received stream to its final name. The caller must hold publishMu,
+// so that removeOld can't delete the file as obsolete.
 func (ss *Store) keepStream(id string) error {
 	stream := ss.path(id + StreamSuffix)
 	err := ss.fs.Rename(stream+durable.TemporarySuffix, stream)
@@ -319,7 +318,8 @@ func (ss *Store) removeOld() error {
 	}
 	newest := ss.Latest()
 
-	// A marker is removed before its stream, so that a crash leaves no marker that lacks it.
+	// Sort so that metadata files are deleted before their data files, in case of a crash in
+	// between.
 	slices.Sort(names)
 	for _, name := range names {
 		isNewest := newest != nil && strings.HasPrefix(name, newest.Meta.ID+".")
@@ -358,7 +358,8 @@ func (s *Info) encode() []byte {
 	return codec.AppendChecksum(dst, 0, 0)
 }
 
-// decodeSnapshot returns an error if another version of consentd wrote a marker, or it is damaged.
+// decodeSnapshot decodes a snapshot metadata file. It returns an error if the file is corrupt or
+// has an unsupported format.
 func decodeSnapshot(contents []byte) (*Info, error) {
 	body, intact := codec.Verify(0, contents)
 	r := codec.Reader{Rest: body}

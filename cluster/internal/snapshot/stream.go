@@ -17,8 +17,8 @@ import (
 // New returns a snapshot of the state up to the applied index.
 func New(s *store.Store) raft.FSMSnapshot { return &marker{store: s, covers: s.Applied()} }
 
-// marker is a snapshot taken by this replica: only an index. The state up to it is in the ledger,
-// which only has to be synced.
+// marker implements raft.FSMSnapshot. It records only an index, because the state is already in the
+// ledger and just needs to be synced.
 //
 // A hash of the state would let replicas compare themselves at each snapshot, but costs a scan of
 // all records each time. Tests compare store.StateHash instead, and a streamed snapshot has
@@ -115,9 +115,9 @@ func writeState(state *store.Snapshot, w io.Writer) error {
 	return err
 }
 
-// Restore replaces the store's state by a stream's, unless the state already covers the stream:
-// Raft may deliver a stream late, and a replica that went back to it would have less than it has
-// proven to have. Both are states of the same log, so the newer state is right.
+// Restore replaces the store's state with a snapshot stream. It does nothing if the store is
+// already at least as new: Raft may deliver a snapshot late, and rolling back would invalidate
+// freshness proofs.
 func Restore(s *store.Store, stream io.Reader) error {
 	covers, err := ReadStreamHeader(stream)
 	if err != nil {

@@ -20,9 +20,9 @@ import (
 // silent, because the leader may be sending to an old address. This is also how a removed replica
 // learns of its removal: Raft doesn't notify it, and its leader just falls silent.
 //
-// If a majority of the members change their addresses at once, the configuration leads to none of
-// them, and no leader can be elected that would update it. So a replica that hears of no leader
-// looks the members up at Options.Join, and reaches them by id.
+// If a majority of the members change addresses at once, they can't reach each other to elect the
+// leader that would update the configuration. A replica without a leader therefore discovers the
+// members' new addresses through Options.Join.
 type AddressKeeper struct {
 	bootstrap  *Bootstrapper
 	member     Member
@@ -51,7 +51,7 @@ const (
 type Member interface {
 	// Servers returns the members in Raft's latest configuration.
 	Servers() []raft.Server
-	// ConfirmStart returns an error if this replica's data is a copy.
+	// ConfirmStart returns an error if the data directory is a clone or was rolled back.
 	ConfirmStart(context.Context) error
 	// ChangeMembership makes a change while this replica leads.
 	ChangeMembership(context.Context, *peerv1.ChangeMembershipRequest) error
@@ -68,8 +68,8 @@ func (b *Bootstrapper) NewAddressKeeper(
 	}
 }
 
-// Check registers this replica again if necessary, and stops it if it was removed. Raft's state
-// shows no removal, not even of a leader: ShutdownOnRemove is off.
+// Check re-registers this replica if necessary, and stops it if it was removed from the cluster.
+// Raft itself keeps running after a removal, because ShutdownOnRemove is off.
 func (k *AddressKeeper) Check(ctx context.Context) {
 	b := k.bootstrap
 
@@ -79,7 +79,7 @@ func (k *AddressKeeper) Check(ctx context.Context) {
 		return
 	}
 
-	// A copy of a member's data must not take over the address of its original.
+	// Run the clone check first, so that a clone can't replace the original member's address.
 	if err := k.member.ConfirmStart(ctx); err != nil {
 		b.failStop.Report(err)
 		return
@@ -112,7 +112,7 @@ func (k *AddressKeeper) needsRegistration() bool {
 		// is no address to compare then, and only the leader's silence reveals a removal.
 		return true
 	case k.raft.State() == raft.Leader:
-		// A leader gets no heartbeats, so the silence means nothing.
+		// A leader receives no heartbeats, so the time since the last contact is irrelevant.
 		return false
 	default:
 		return silence >= k.maxSilence

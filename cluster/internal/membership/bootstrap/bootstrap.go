@@ -3,8 +3,9 @@
 // A new replica probes the addresses that it was given. From the answers it decides to join an
 // existing cluster, to bootstrap one, or to wait. That decision is a pure function of the answers.
 //
-// A founder first gets a durable promise from each expected replica, and only then writes the first
-// log entry. A replica promises once, so two clusters never form from the same replicas.
+// The bootstrapping replica, or founder, writes the first log entry only after every expected
+// replica has durably promised to join. Each replica promises only once, so the same replicas can
+// never form two clusters.
 package bootstrap
 
 import (
@@ -122,8 +123,8 @@ func (b *Bootstrapper) WaitReason() string {
 const (
 	maxDiscoveryDelay = time.Second // maximum delay between two discoveries
 
-	// refusalTimeout is how long a replica retries after a cluster has refused it. Temporary
-	// reasons disappear within this time.
+	// refusalTimeout is how long a replica retries a rejected join request, in case the rejection
+	// is temporary.
 	refusalTimeout = 5 * time.Second
 )
 
@@ -193,7 +194,7 @@ func (b *Bootstrapper) discoverAndAct(ctx context.Context) (done bool, err error
 	case len(step.join) > 0:
 		wait, err = b.join(ctx, step.join)
 	case len(b.options.Join) == 0:
-		// Without addresses, no discovery can end the wait.
+		// There are no addresses to probe, so point the operator to the join command.
 		wait += ", or for 'consentd cluster join'"
 	}
 	if err != nil {
@@ -271,11 +272,11 @@ var protoStates = map[datadir.State]peerv1.NodeState{
 	datadir.StateMember:  peerv1.NodeState_NODE_STATE_MEMBER,
 }
 
-// becomeFounder records that this replica bootstraps a cluster, unless that is recorded already. It
-// returns false if Join or Promise has bound the replica since the bootstrap's step began. The
-// bootstrap is done then: it must not bootstrap a second cluster with the id of the first.
+// becomeFounder records that this replica is bootstrapping a cluster. It is idempotent. It returns
+// false if a concurrent Join or Promise has bound the replica to another cluster. The caller must
+// then stop, or it would create a second cluster with the same id.
 func (b *Bootstrapper) becomeFounder() (isFounder bool, err error) {
-	// A Join in progress ends first, because its cluster may have added this replica already.
+	// Wait for any Join in progress, because that cluster may already have added this replica.
 	b.bindMu.Lock()
 	defer b.bindMu.Unlock()
 
@@ -297,9 +298,8 @@ func (b *Bootstrapper) bootstrapAlone() error {
 	return b.bootstrapRaft(nil)
 }
 
-// bootstrapRaft writes the first log entry, the configuration of this replica and the others, and
-// records this replica as a member. A crash may have interrupted an earlier attempt after the
-// entry.
+// bootstrapRaft writes the initial configuration as the first log entry, and marks this replica as
+// a member. The entry may already exist if an earlier attempt crashed.
 func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
 	if !b.replica.HasEntries() {
 		self := raftconf.Voter(b.dir.NodeID(), b.options.Address)
@@ -308,8 +308,8 @@ func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
 		}
 	}
 
-	// A member without a recorded start would be mistaken for an outdated release: see
-	// Dir.LacksStarts. Only a founder becomes a member before startRaft records the start.
+	// Record a start id now, because startRaft hasn't run yet. Dir.LacksStarts would mistake a
+	// member without start ids for one last run by an outdated release.
 	if b.dir.Start() == nil {
 		if err := b.dir.AddStart(b.options.Instance); err != nil {
 			return err

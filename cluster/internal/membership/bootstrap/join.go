@@ -68,7 +68,7 @@ func (b *Bootstrapper) joinVia(
 		return "", nodeerr.Refuse("%w", err)
 	}
 
-	// The cluster adds the replica first. After a refusal it is still new, and may join another.
+	// Register before binding, so that a rejected replica remains free to join another cluster.
 	if err := b.registerVia(ctx, members, ""); err != nil {
 		return "", err
 	}
@@ -140,9 +140,8 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 // answer from a replica of the same cluster ends the wait.
 const clusterCheckTimeout = time.Second
 
-// WarnIgnoredOptions logs options that are ignored on a member and differ from its actual state,
-// for example because an option was missing at the first start. They aren't errors, so that the
-// same options can be used forevery start.
+// WarnIgnoredOptions warns about options that have no effect on an existing member and contradict
+// its state. They aren't errors, so that the same options can be used for every start.
 func (b *Bootstrapper) WarnIgnoredOptions(ctx context.Context, members []raft.Server) {
 	self, _ := raftconf.Split(members, b.dir.NodeID())
 	if b.options.Learner && raftconf.IsVoter(self) {
@@ -170,11 +169,11 @@ func (b *Bootstrapper) WarnIgnoredOptions(ctx context.Context, members []raft.Se
 	}
 }
 
-// CheckClusterID returns datadir.ErrUnusable if this replica is bound to one cluster, and
-// Options.Join names members of another. The data directory is then the wrong one, and writes to it
-// would never reach the intended cluster. If a replica of its own cluster answers too, the address
-// is wrong and not the directory; without any answer nothing is known. Neither case may keep a
-// member from starting.
+// CheckClusterID returns datadir.ErrUnusable if Options.Join points to a different cluster than the
+// data directory belongs to. Writes to this replica would never reach the intended cluster.
+//
+// It returns nil if no replica responds. It also returns nil if a replica of this cluster responds,
+// because the mistake is then in the address list, which must not prevent startup.
 func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 	own := b.dir.Binding().ClusterID
 	isOtherOfOwnCluster := func(answer peerInfo) bool {
@@ -183,7 +182,7 @@ func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 		return answer.err == nil && answer.GetClusterId() == own && !isSelf
 	}
 	isForeignMember := func(answer peerInfo) bool {
-		// A replica that is only joining doesn't show that its cluster exists.
+		// Count only full members: a joining replica's cluster may not exist yet.
 		isMember := answer.GetState() == peerv1.NodeState_NODE_STATE_MEMBER
 		return answer.err == nil && isMember && answer.GetClusterId() != own
 	}

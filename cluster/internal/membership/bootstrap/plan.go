@@ -56,8 +56,8 @@ func (d *discovery) foundingAction(isFounder bool) (action, error) {
 	bound := d.inState(peerv1.NodeState_NODE_STATE_JOINING)
 	switch {
 	case isFounder:
-		// An earlier attempt may have got promises. These replicas can't join any other cluster,
-		// so they come first. If they are enough, new replicas join later.
+		// Prefer replicas that promised to join in an earlier attempt, because they can't join any
+		// other cluster. If there are enough of them, the remaining replicas join after bootstrap.
 		promised := ofCluster(bound, d.self.GetClusterId())
 		if len(promised) >= expected-1 {
 			return bootstrapAction(d.self, promised[:expected-1])
@@ -87,8 +87,8 @@ func (d *discovery) foundingAction(isFounder bool) (action, error) {
 	}
 }
 
-// newCofounders returns the new replicas that expect as many replicas as this one, sorted by id.
-// Replicas that only join expect none, and are left out. Any other number is an error.
+// newCofounders returns the new replicas with the same --bootstrap-expect value, sorted by id. It
+// skips join-only replicas, and returns an error if a replica expects a different cluster size.
 func (d *discovery) newCofounders() ([]peerInfo, error) {
 	expected := d.self.GetBootstrapExpect()
 
@@ -105,12 +105,13 @@ func (d *discovery) newCofounders() ([]peerInfo, error) {
 	return cofounders, nil
 }
 
-// waitForFounder returns the action of a new replica that finds others bound to a cluster already.
-// It waits for that cluster, and bootstraps no second one.
+// waitForFounder makes a new replica wait for the cluster that other replicas are already joining,
+// instead of bootstrapping a second cluster.
 func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 	founder := bound[0].GetFounderId()
 	if founder == d.self.GetNodeId() {
-		// This replica was the founder, and has forgotten it. The wait would never end.
+		// The others are waiting for this replica, which began the bootstrap and then lost its
+		// data. Fail, because waiting would deadlock.
 		return action{}, formingError("%s agreed to join cluster %s, which %s started to "+
 			"create before its data directory was emptied: empty their data directories too, "+
 			"and start again", joinNames(bound), bound[0].GetClusterId(), founder)
@@ -124,8 +125,8 @@ func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 // replicas have the same id or address.
 func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
 	for i, replica := range others {
-		// newDiscovery has refused this replica's own id. Other replicas with equal ids end their
-		// own bootstrap in the same way if they find each other, so this replica only waits.
+		// If two other replicas share an id, just wait: they fail in newDiscovery when they find
+		// each other. A duplicate of this replica's own id was already rejected there.
 		hasID := func(other peerInfo) bool { return other.GetNodeId() == replica.GetNodeId() }
 		if first := slices.IndexFunc(others, hasID); first < i {
 			return action{wait: fmt.Sprintf("waiting for %s and %s to have distinct node ids",

@@ -6,14 +6,15 @@
 // that lacks these entries too. No code can prevent that, but this package detects most such
 // copies.
 //
-// Each start adds a random number to the data directory, and the replica asks the other members to
-// remember it. Each of them first calls the replica back, which reveals a clone beside its running
-// original. They also remember the highest index that each voter has applied. Data that lacks a
-// remembered start or index is a copy, and is refused permanently. The comparison continues while
-// the replica runs, because the member that knows more may be down.
+// At each startup, the replica adds a random start id to its data directory and announces it to the
+// other members. Before recording the id, each member calls the replica's known address, which
+// exposes a clone if the original is still running. Members also record the highest index that each
+// voter has applied. A directory that lacks a recorded start id or index is a copy, and is rejected
+// permanently. The check repeats while the replica runs, because the member with the evidence may
+// be down at first.
 //
-// Detection never prevents a quorum from electing a leader. Two replicas can vote for each other as
-// soon as each remembers the other's start, which needs no third replica.
+// The check never prevents a quorum from electing a leader: two replicas can vote for each other as
+// soon as each has recorded the other's start id.
 package clonecheck
 
 import (
@@ -40,7 +41,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrOldCopy stops a replica whose data is older than the other members remember it.
+// ErrOldCopy is the fatal error of a replica whose data is older than what it previously reported
+// to the other members.
 //
 // The text must not change: stopnotice matches it in datadir.LastCopyFile, which another version
 // may have written.
@@ -58,9 +60,9 @@ type Detector struct {
 	peers   Peers
 	dir     *datadir.Dir
 
-	// confirmed is true once a majority of the voters remembers the start.
+	// confirmed is true once a majority of the voters has recorded this process's start id.
 	confirmed atomic.Bool
-	// unaware holds the ids of the members that don't remember it. The first Confirm sets it.
+	// unaware lists the members that haven't recorded the start id. It is nil until Confirm runs.
 	unaware atomic.Pointer[[]string]
 	// cloneAddress is the address of the clone that copyWarning reports, or nil.
 	cloneAddress atomic.Pointer[string]
@@ -74,7 +76,7 @@ type Replica interface {
 	Servers() []raft.Server
 	// LastIndex returns the newest index that the log or the store has.
 	LastIndex() uint64
-	// PeerReport asks a member for its report, and records the notes in it.
+	// PeerReport fetches a member's status report and updates the stored peer state from it.
 	PeerReport(context.Context, raftconf.Peer) (*peerv1.ReportResponse, error)
 }
 
@@ -100,22 +102,22 @@ type Options struct {
 	Instance []byte             // distinguishes two processes with the same node id
 }
 
-// NewDetector returns the Detector of a replica whose start no member remembers yet.
+// NewDetector returns a Detector. Call Confirm to run the clone check.
 func NewDetector(o Options) *Detector {
 	return &Detector{options: o, replica: o.Replica, peers: o.Peers, dir: o.Dir}
 }
 
-// IsConfirmed reports whether a majority of the voters remembers this start.
+// IsConfirmed reports whether a majority of the voters has recorded this process's start id.
 func (d *Detector) IsConfirmed() bool { return d.confirmed.Load() }
 
-// MayVote reports whether this replica may vote for another replica, or request its vote. A replica
-// outside the local configuration can't be asked to remember a start, so it is exempt. Confirm must
-// be called first.
+// MayVote reports whether this replica may exchange votes with a peer. That requires the peer, or a
+// majority of the voters, to have recorded this process's start id. Peers outside the local
+// configuration can't be contacted, so they are exempt. Confirm must be called first.
 func (d *Detector) MayVote(with raft.ServerID) bool {
 	return d.confirmed.Load() || !slices.Contains(*d.unaware.Load(), string(with))
 }
 
-// record records which of the other members remember the start.
+// record updates unaware and confirmed, given the members that have recorded the start id.
 func (d *Detector) record(others []health.Member, remembering []string) {
 	var unaware []string
 	voters, awareVoters := 1, 1 // both include this replica
@@ -138,19 +140,18 @@ func (d *Detector) record(others []health.Member, remembering []string) {
 	}
 }
 
-// Confirm compares this replica's data with what the other members remember, and asks them to
-// remember this start. An error means that the data is a copy:
+// Confirm checks the local data against what the other members have recorded about this replica,
+// and announces this process's start id to them. An error means that the data directory is a copy:
 //
-//   - membership.ErrRemoved: it is a clone, whose original runs or has another address.
-//   - ErrOldCopy: it lacks what a member remembers, and no majority has accepted it.
-//   - raftfix.ErrCommittedLost: it is an old copy that has taken part, and may have writes of its
-//     own.
+//   - membership.ErrRemoved: it is a clone of a member that is running or has another address.
+//   - ErrOldCopy: it was rolled back, and a majority hasn't accepted it yet.
+//   - raftfix.ErrCommittedLost: it was rolled back, but has since participated in the cluster, so
+//     it may hold writes that the others lack.
 func (d *Detector) Confirm(ctx context.Context, members []raft.Server) error {
 	self, others := raftconf.Split(members, d.dir.NodeID())
 
-	// Every replica announces its start, because a learner may be a clone too. But only a voter
-	// continues comparing afterwards: the other members remember nothing of a learner, except
-	// perhaps the data of a removed voter with the same id.
+	// A learner needs to pass the check only once. Peers don't track a learner's start ids or
+	// applied index, so any state they have under its id belongs to a removed voter.
 	if d.confirmed.Load() && !raftconf.IsVoter(self) {
 		return nil
 	}
@@ -169,11 +170,11 @@ func (d *Detector) Confirm(ctx context.Context, members []raft.Server) error {
 	return nil
 }
 
-// checkCopy returns an error if another member remembers newer data of this replica, unless a
-// majority has accepted this start already.
+// checkCopy returns an error if another member has seen newer data on this replica than it has now,
+// unless a majority has already accepted this process's start id.
 func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error {
-	witness := ""  // the id of a member that remembers newer data
-	accepting := 1 // the voters that remember this start, and this replica
+	witness := ""  // a member that has seen newer data on this replica
+	accepting := 1 // voters that recorded the start id, including this replica
 	for _, m := range others.Members {
 		remembersStart := bytes.Equal(m.Report.GetOthersStarted()[d.dir.NodeID()], d.dir.Start())
 		switch {
@@ -184,8 +185,8 @@ func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error 
 		}
 	}
 
-	// A witness alone doesn't stop a replica that a majority has accepted. If the witness has
-	// applied writes that are lost, it finds that by itself: see raftfix.ErrCommittedLost.
+	// A majority's acceptance overrides a single member's evidence. If that member has applied
+	// writes that are now lost, it detects the loss itself: see raftfix.ErrCommittedLost.
 	if witness == "" || accepting >= raftconf.QuorumSize(len(others.Voters())+1) {
 		return nil
 	}
@@ -213,8 +214,8 @@ func (d *Detector) lacksMemoryOf(report *peerv1.ReportResponse) bool {
 		return true
 	}
 
-	// A member that has missed this replica's replacement remembers the index of the former data
-	// directory. Once a majority has accepted the new directory, that index proves nothing.
+	// If this replica's data directory was replaced while the peer was down, the peer still has the
+	// old directory's index. Ignore that index once a majority has accepted the new directory.
 	isOfThisDir := bytes.HasPrefix(start, d.dir.FirstStart())
 	if d.confirmed.Load() && !isOfThisDir {
 		return false
@@ -223,12 +224,12 @@ func (d *Detector) lacksMemoryOf(report *peerv1.ReportResponse) bool {
 	return report.GetOthersApplied()[d.dir.NodeID()] > d.replica.LastIndex()
 }
 
-// announceTimeout leaves a member time to call back at two addresses.
+// announceTimeout allows a peer enough time to call this replica at both its old and new address.
 const announceTimeout = 3 * health.ReportTimeout
 
-// announceStart asks the other members that have reported to remember a start, and returns the ids
-// of the members that do. An empty start says that this replica is a copy. It returns
-// membership.ErrRemoved if a member knows the original at another address.
+// announceStart sends a start id to the reachable members, and returns the members that recorded
+// it. With an empty start id, it only asks whether this replica is a clone. It returns
+// membership.ErrRemoved if a member knows the original replica at another address.
 func (d *Detector) announceStart(
 	ctx context.Context, others *health.Cluster, start []byte,
 ) (remembering []string, refusal error) {
@@ -251,14 +252,14 @@ func (d *Detector) announceStart(
 	return remembering, refusal
 }
 
-// announceStartTo asks one member to remember a start, and returns nil if it does.
+// announceStartTo sends a start id to one member, and returns nil if the member has recorded it.
 func (d *Detector) announceStartTo(ctx context.Context, m health.Member, start []byte) error {
 	switch {
 	case m.Report == nil:
-		// checkCopy hasn't seen what this member remembers, and the new start would overwrite it.
+		// Don't overwrite the member's recorded start id before checkCopy has compared it.
 		return consent.ErrUnreached
 	case start != nil && bytes.Equal(m.Report.GetOthersStarted()[d.dir.NodeID()], start):
-		// The member remembers the start already. An empty start is a query, and is always sent.
+		// The member already has this start id. An empty id is a clone query, and is always sent.
 		return nil
 	}
 

@@ -14,9 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Witness remembers the start of another member, if the calling process answers at the address
-// that it names. It returns consent.ErrUnknownMember if the caller is a copy of a running member,
-// or that has another address.
+// Witness records another member's start id, after verifying that the calling process responds at
+// its claimed address. It returns consent.ErrUnknownMember if the caller is a clone.
 func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipRequest) error {
 	id := notice.GetNodeId()
 	listed, _ := raftconf.Split(d.replica.Servers(), id)
@@ -30,8 +29,8 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 	}
 	moved := knownAddress != notice.GetAddress()
 
-	// A caller without a start has found out that it is a copy. It only asks whether it is a clone
-	// at another address, or an old copy in the original's place.
+	// An empty start id means that the caller already knows its data is outdated. It is asking
+	// whether it is a clone (different address) or the original after a rollback (same address).
 	if len(notice.GetStart()) == 0 {
 		if moved {
 			return d.refuseClone(notice, knownAddress)
@@ -39,9 +38,8 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 		return nil
 	}
 
-	// The known address comes first, because the original may run there, or be starting. An
-	// original that is starting answers consent.ErrNotReady. Only without an original is a caller
-	// at another address taken for a member that has moved.
+	// Call the known address first, in case the original is running or still starting there
+	// (consent.ErrNotReady). Assume that the member has moved only if the original is down.
 	report, err := d.callBack(ctx, raftconf.PeerOf(listed))
 	originalIsDown := err != nil && !errors.Is(err, consent.ErrNotReady)
 	if moved && originalIsDown {
@@ -54,13 +52,13 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 		return d.refuseClone(notice, knownAddress)
 	}
 
-	// There may be no leader that could update the address in the configuration.
+	// Redirect connections locally, because there may be no leader to update the configuration.
 	if moved && d.options.Mux != nil {
 		d.options.Mux.Redirect(id, string(listed.Address), notice.GetAddress())
 	}
 	d.endCloneWarning(notice.GetAddress())
 
-	// A learner may return without its data, so its starts aren't remembered.
+	// Don't record start ids for learners, which may rejoin with an empty data directory.
 	if listed.Suffrage != raft.Voter {
 		return nil
 	}
@@ -85,14 +83,15 @@ func (d *Detector) callBack(
 		return report, err
 	}
 
-	// A connection fails at once during its backoff, although the member may have started since.
-	// Only a new connection shows that the member is down, so the old connection is closed.
+	// Retry on a new connection. The existing one fails immediately during its reconnect backoff,
+	// even if the member is back up.
 	_, others := raftconf.Split(d.replica.Servers(), peer.ID)
 	d.peers.Keep(raftconf.Peers(others))
 	return d.peers.Report(ctx, peer)
 }
 
-// refuseClone returns the refusal of a clone's start, and shows it in the cluster status.
+// refuseClone reports a clone in the log and the cluster status, and returns the error to send to
+// it.
 func (d *Detector) refuseClone(
 	notice *peerv1.ChangeMembershipRequest, originalAddress string,
 ) error {

@@ -22,7 +22,8 @@ func (m *Member) LogSync() time.Duration {
 	return time.Duration(m.Report.GetLogSyncUs()) * time.Microsecond
 }
 
-// FasterDisk returns the healthy voter with the newest log among fasterDisks, or nil.
+// FasterDisk returns a healthy voter whose disk is much faster than the given member's, or nil. It
+// prefers the voter with the newest log.
 func (c *Cluster) FasterDisk(than *Member) *Member {
 	return newestLog(withoutUnhealthy(c.fasterDisks(than)))
 }
@@ -40,14 +41,14 @@ func (c *Cluster) fasterDisks(than *Member) []Member {
 }
 
 // MajorityFaster reports whether a majority of the voters is healthy and has much faster disks than
-// a member. With fewer of them, every write waits for a slow disk, whoever leads, and so does every
-// vote.
+// the given member. If not, changing the leader wouldn't help, because every quorum includes a slow
+// disk.
 func (c *Cluster) MajorityFaster(than *Member) bool {
 	return CountHealthy(c.fasterDisks(than)) >= raftconf.QuorumSize(len(c.Voters()))
 }
 
-// SlowDisk describes a member's slow disk, worded to follow the member's id. It returns "" if the
-// disk isn't slow. It works without a leader.
+// SlowDisk returns a phrase such as "has a slow disk: ..." to print after the member's id, or "" if
+// its disk isn't slow. It works without a leader.
 func (c *Cluster) SlowDisk(m *Member) string {
 	const precision = 100 * time.Microsecond
 	slow := fmt.Sprintf("has a slow disk: a log sync takes %s",

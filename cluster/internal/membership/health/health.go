@@ -34,13 +34,12 @@ type Member struct {
 	Report *peerv1.ReportResponse // nil if the member didn't answer
 	Lag    uint64                 // entries that the leader has applied and this member hasn't
 
-	// Unhealthy is the reason why the member is unhealthy, worded to follow its id. It is empty for
-	// a healthy member.
+	// Unhealthy is a phrase to print after the member's id, such as "can't be reached". It is empty
+	// if the member is healthy.
 	Unhealthy string
 }
 
-// maxLag is the maximum lag of a healthy member behind the leader, in log entries. An entry takes
-// at least a millisecond, so that such a member catches up within moments.
+// maxLag is the maximum number of log entries by which a healthy member may trail the leader.
 const maxLag = 256
 
 // ReportTimeout limits a report request. Requests run in parallel, so it also limits the whole
@@ -107,7 +106,7 @@ func (c *Cluster) evaluate(maxSilence time.Duration) {
 			continue // Collect has set the reason
 		}
 
-		// A member that has reported later than the leader may be ahead.
+		// Clamp at 0: a member that reported after the leader did may appear to be ahead.
 		m.Lag = applied - min(applied, m.Report.GetApplied())
 		m.Unhealthy = m.whyUnhealthy(c.Term, maxSilence)
 	}
@@ -129,7 +128,7 @@ func (m *Member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
 	case !m.Report.GetReady():
 		return "doesn't answer checks"
 	case m.Report.GetStorageFull():
-		// The disk comes last, so that fullDisk means that nothing else is wrong.
+		// Check the disk last, because NextWithFullDisk assumes that fullDisk is the only problem.
 		return fullDisk
 	default:
 		return ""
@@ -155,13 +154,13 @@ func (c *Cluster) Voters(except ...string) []Member {
 	})
 }
 
-// Answering returns the voters that have reported, except the voter with an id.
+// Answering returns the voters that responded, excluding the given id.
 func (c *Cluster) Answering(except string) []Member {
 	return slices.DeleteFunc(c.Voters(except), func(m Member) bool { return m.Report == nil })
 }
 
-// FailuresTolerated returns how many more voters may fail before writes stop. It is 0 if the leader
-// takes only blocking events already.
+// FailuresTolerated returns how many more voters can fail before writes stop. It is 0 if the
+// leader's disk is nearly full, because most writes are already being rejected.
 func (c *Cluster) FailuresTolerated() int {
 	if leader := c.Find(c.Leader); leader != nil && leader.Report.GetStorageFull() {
 		return 0
@@ -170,9 +169,9 @@ func (c *Cluster) FailuresTolerated() int {
 	return max(0, CountHealthy(voters)-raftconf.QuorumSize(len(voters)))
 }
 
-// WhyNoSpace returns why no majority of the voters has disk space, or nil if a majority has. A
-// voter that doesn't respond stores nothing, and so is counted as without space. The leader's disk
-// is ignored: each write checks it.
+// WhyNoSpace returns an explanation if too few voters have disk space to form a quorum, and
+// otherwise nil. Unreachable voters count as having no space. The leader counts as having space,
+// because its disk is checked separately on every write.
 func (c *Cluster) WhyNoSpace() *string {
 	others := c.Voters(c.Leader)
 	withSpace := 1 // the leader

@@ -10,8 +10,8 @@ import (
 // StateComparison is the result of comparing a member's records with the records of the others.
 type StateComparison struct {
 	Differing []Member // the members whose records differ
-	Index     uint64   // the newest entry after which a difference was found
-	Compared  uint64   // the newest entry after which any records were compared; 0 for none
+	Index     uint64   // the highest log index at which the records differ
+	Compared  uint64   // the highest log index that was compared, or 0
 
 	// Majority holds the differing voters that agree with each other, if they are a quorum.
 	Majority []Member
@@ -29,8 +29,8 @@ func (c *Cluster) CompareStates(of *Member) StateComparison {
 	return result
 }
 
-// otherStates returns the members whose state differs from than's, and the highest index at which a
-// difference was found.
+// otherStates returns the members whose state differs from the given member's, and the highest
+// index at which a difference was found.
 func (c *Cluster) otherStates(than *Member) (differing []Member, index uint64) {
 	for _, m := range c.Members {
 		if m.Report.GetVersion() != than.Report.GetVersion() {
@@ -57,8 +57,8 @@ func (c *Cluster) newestCompared(than *Member) (index uint64) {
 	return index
 }
 
-// differsFrom compares the states of two members after the newest entry for which both have a
-// checksum, and returns that entry's index. Without such an entry they don't differ.
+// differsFrom compares two members' checksums at the highest index that both have reported. It
+// returns 0 and false if they have no index in common.
 func (m *Member) differsFrom(other *Member) (index uint64, differs bool) {
 	for _, own := range slices.Backward(m.Report.GetChecksums()) {
 		if sum, ok := other.checksumAt(own.GetIndex()); ok {
@@ -96,8 +96,8 @@ func (m *Member) checksumAt(index uint64) (sum uint64, ok bool) {
 	return 0, false
 }
 
-// DifferentState describes how a member's state diverges from the others, worded to follow its id.
-// It returns "" if the member agrees with a quorum.
+// DifferentState describes how a member's state diverges, as a phrase to print after its id. It
+// returns "" if the member agrees with a quorum.
 func (c *Cluster) DifferentState(m *Member) string {
 	differing, index := c.otherStates(m)
 	if len(differing) == 0 {

@@ -11,8 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// Status converts a member to its API message. Flaws, such as a slow disk or a wrong clock, make a
-// member unhealthy only here: it can still vote and lead. Empty flaws are ignored.
+// Status converts a member to its API message. flaws lists additional problems, such as a slow disk
+// or a wrong clock. They mark the member as unhealthy in the message, but don't keep it from voting
+// or leading. Empty strings are ignored.
 func (m *Member) Status(leader string, flaws ...string) *consentv1.Member {
 	reasons := append([]string{m.Unhealthy}, flaws...)
 	reasons = slices.DeleteFunc(reasons, func(reason string) bool { return reason == "" })

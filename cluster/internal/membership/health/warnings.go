@@ -16,7 +16,7 @@ func (w *Warnings) Show(topic, text string) (isNew bool) {
 	return !wasShown
 }
 
-// ShowOnce is like Show, but keeps the text of a topic that isn't new.
+// ShowOnce is like Show, but doesn't replace an existing warning.
 func (w *Warnings) ShowOnce(topic, text string) (isNew bool) {
 	_, wasShown := w.texts.LoadOrStore(topic, text)
 	return !wasShown

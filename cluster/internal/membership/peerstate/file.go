@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// stoppedLine begins a note in datadir.NotesFile. That file holds the notes as lines of the forms
-// "id rules version address start" and "stopped note", and a checksum. A note is a StoppedMember in
-// base64.
+// stoppedLine is the prefix of a stop notice in datadir.NotesFile. It is followed by a
+// base64-encoded StoppedMember. The file also has an "id rules version address start" line for each
+// member, and ends with a checksum.
 const stoppedLine = "stopped "
 
 // writeFile replaces datadir.NotesFile.
@@ -67,8 +67,8 @@ func readFile(d *datadir.Dir) (
 	return reported, stopped
 }
 
-// parseStoppedLine returns the note in a line of datadir.NotesFile, or nil for another line. The
-// prefix alone doesn't tell, because a member may have the id "stopped".
+// parseStoppedLine decodes a stop notice from a line of datadir.NotesFile. It returns nil for other
+// lines, including that of a member whose id happens to be "stopped".
 func parseStoppedLine(line string) *peerv1.StoppedMember {
 	encoded, ok := strings.CutPrefix(line, stoppedLine)
 	if !ok {

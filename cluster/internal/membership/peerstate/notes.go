@@ -5,8 +5,8 @@
 // leader. They are in a file of the data directory, and travel with the members' reports. Of two
 // notes about a stop, the newer one wins, so all replicas converge.
 //
-// A note about lost writes ([IsLoss]) ends only by a restore of these writes ([Notes.NoteRestore]),
-// or when an operator gives them up ([Notes.Forget]).
+// A note that reports lost writes ([IsLoss]) is cleared only when the writes are restored
+// ([Notes.NoteRestore]) or an operator abandons them ([Notes.Forget]).
 package peerstate
 
 import (
@@ -39,11 +39,11 @@ type Notes struct {
 	// mu guards the maps, whose keys are member ids. Only reported and stopped are saved.
 	mu       sync.Mutex
 	reported map[string]memberFacts
-	stopped  map[string]*peerv1.StoppedMember  // a note is replaced, never changed
+	stopped  map[string]*peerv1.StoppedMember  // stop notices; values are immutable
 	reports  map[string]*peerv1.ReportResponse // each member's last report since startup
 	applied  map[string]uint64                 // the highest index in each member's reports
 
-	loss   atomic.Pointer[error] // the lossError of stopped; nil for none
+	loss   atomic.Pointer[error] // cached result of lossError(stopped), or nil
 	saving sync.Mutex            // held while the notes are written
 }
 
@@ -52,7 +52,7 @@ type Notes struct {
 type memberFacts struct {
 	rules   consent.Rules
 	version string
-	address string // the address of its peer port; empty in a file of the releases up to d1179e6f
+	address string // peer address; empty if saved by an early release
 	start   string // the member's datadir.Dir.Start; empty if unknown
 }
 
@@ -67,7 +67,7 @@ func Open(dir *datadir.Dir, log *slog.Logger) *Notes {
 	return notes
 }
 
-// Record records another member's report, and the notes in it.
+// Record stores another member's status report, and merges the stop notices that it contains.
 func (n *Notes) Record(of raftconf.Peer, report *peerv1.ReportResponse) {
 	n.mu.Lock()
 	factsChanged := n.recordFacts(of, report)
@@ -95,11 +95,11 @@ func (n *Notes) recordFacts(of raftconf.Peer, report *peerv1.ReportResponse) (ch
 
 // recordProgress records a member's report and its applied index. The caller holds n.mu.
 //
-// After a crash, a member reports a lower index until it has applied its log again. The log still
-// has the entries, so the highest index stays. But another data directory begins anew.
+// It keeps the highest index seen, because a restarted member reports a lower one while it replays
+// its log. The index is reset if the member has a new data directory.
 func (n *Notes) recordProgress(id string, report *peerv1.ReportResponse) {
-	// An outdated member reports no first start. Its directory may have been replaced unnoticed, so
-	// only its newest index is kept.
+	// FirstStart identifies the data directory. Old versions don't report it, so assume that their
+	// directory may have changed.
 	firstStart := report.GetFirstStart()
 	isSameDir := len(firstStart) > 0 && bytes.Equal(firstStart, n.reports[id].GetFirstStart())
 	if !isSameDir {
@@ -110,8 +110,8 @@ func (n *Notes) recordProgress(id string, report *peerv1.ReportResponse) {
 	n.reports[id] = report
 }
 
-// recordStops merges the notes in a member's report, and ends the note about that member if it has
-// recovered. The caller holds n.mu.
+// recordStops merges the stop notices in a member's report, and clears the member's own notice if
+// it has recovered. The caller must hold n.mu.
 func (n *Notes) recordStops(id string, report *peerv1.ReportResponse) (changed bool) {
 	for _, note := range report.GetStopped() {
 		if n.merge(note) {
@@ -124,8 +124,8 @@ func (n *Notes) recordStops(id string, report *peerv1.ReportResponse) (changed b
 		return changed
 	}
 
-	// A newer note without a stop replaces the old note, also on the other replicas. Merged and
-	// Retired stay, because they are about restored data, and not about this stop.
+	// Replace the notice with a newer, empty one, which propagates to the other replicas. Keep
+	// Merged and Retired, which record past restores.
 	return n.merge(&peerv1.StoppedMember{
 		NodeId:  id,
 		NotedUs: note.GetNotedUs() + 1,
@@ -138,15 +138,14 @@ func (n *Notes) recordStops(id string, report *peerv1.ReportResponse) (changed b
 func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) bool {
 	switch stop := note.GetStop(); {
 	case stop == nil, !report.GetReady():
-		// There is no stop to end, or the member runs but has yet to prove that it follows the
-		// leader.
+		// The member has no stop notice, or isn't ready yet.
 		return false
 	case IsLoss(stop):
 		// The member may be running on another copy of its disk, which doesn't recover the writes.
 		return false
 	case stop.GetHasLastCopy():
-		// A replica with other entries than the leader may be ready until it receives the next
-		// entry.
+		// A diverged replica can appear ready until it receives the next entry, so require
+		// progress.
 		return report.GetApplied() > note.GetApplied()
 	default:
 		// Other reasons, such as a disk that hung, are gone once the member is ready.
@@ -154,8 +153,8 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 	}
 }
 
-// NoteStart records a member's start ids. It writes them to disk before publishing them in memory,
-// because a member that finds its start in a report relies on it being durable.
+// NoteStart records a member's start ids for the clone check. It writes them to disk before
+// exposing them in reports, because the member assumes that reported ids are durable.
 func (n *Notes) NoteStart(id, start string) error {
 	setStart := func(reported map[string]memberFacts) {
 		facts := reported[id]
@@ -184,8 +183,8 @@ func (n *Notes) LastReport(id string) *peerv1.ReportResponse {
 	return n.reports[id]
 }
 
-// FillReport adds to a report why members have stopped, and what this replica remembers of the
-// other voters' data. Learners are left out, because they may return without their data.
+// FillReport adds the known stop notices to a report, along with each other voter's start ids and
+// highest applied index. Learners are omitted, because they may rejoin without their data.
 func (n *Notes) FillReport(report *peerv1.ReportResponse, members []raft.Server) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -211,14 +210,14 @@ func (n *Notes) merge(note *peerv1.StoppedMember) (changed bool) {
 	n.stopped[id] = note
 	n.publishLoss()
 
-	// Notes about this replica's own id are kept, because another data directory may have stopped
-	// under that id. But they don't determine this replica's rules.
+	// A notice with this replica's id may come from a previous data directory. Keep the notice, but
+	// ignore its rules version.
 	if id == n.dir.NodeID() {
 		return true
 	}
 
-	// A stopped member may never have reported, so its rules are taken from the note. A note never
-	// lowers the rules, because it may be older than a report from after an upgrade.
+	// Take the rules version from the notice, in case the member never sent a report. Never lower
+	// it, because the notice may predate an upgrade.
 	facts := n.reported[id]
 	if rules := consent.Rules(note.GetRules()); rules > facts.rules {
 		facts.rules = rules
@@ -252,8 +251,8 @@ func (n *Notes) Loss() error {
 	return nil
 }
 
-// NoteStop records a member's stop notice. stop takes the place of the notice's own stop, so that
-// the caller can add what it knows.
+// NoteStop records a member's stop notice. The stop argument overrides notice.Stop, so that the
+// caller can add details.
 func (n *Notes) NoteStop(notice *peerv1.StoppedMember, stop *consentv1.MemberStop) {
 	n.update(notice.GetNodeId(), func(note *peerv1.StoppedMember) {
 		note.Stop = stop
@@ -264,9 +263,9 @@ func (n *Notes) NoteStop(notice *peerv1.StoppedMember, stop *consentv1.MemberSto
 	})
 }
 
-// NoteEmptiedVoter records that a voter was started without its data, so that the status shows the
-// remedy. The replica can't send that notice itself: it no longer knows its cluster. An earlier
-// reason for the stop stays.
+// NoteEmptiedVoter records a stop notice for a voter that restarted with an empty data directory,
+// so that the cluster status shows the remedy. The voter can't send the notice itself, because it
+// has lost its cluster id. An existing notice is kept.
 func (n *Notes) NoteEmptiedVoter(id string) {
 	if n.StopOf(id) != nil {
 		return
@@ -287,7 +286,7 @@ func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
 	if old := n.stopped[id]; old != nil {
 		note = proto.CloneOf(old)
 	}
-	// The note has to be newer than the old note, whatever the clocks say.
+	// Ensure that the timestamp increases even with clock skew, because the newest note wins.
 	note.NotedUs = max(time.Now().UnixMicro(), note.GetNotedUs()+1)
 
 	hadLastCopy := note.GetStop().GetHasLastCopy()
@@ -308,8 +307,8 @@ func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
 	_ = n.save() // save logs its error
 }
 
-// endLastCopyIfRestored changes the note about a last copy if a restored backup has all entries
-// that the member had applied. The member then only has to be replaced.
+// endLastCopyIfRestored clears HasLastCopy in a stop notice once a restored backup covers every
+// entry that the member had applied.
 func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	stop := note.GetStop()
 
@@ -338,9 +337,8 @@ func (n *Notes) IsRetired(notice *peerv1.StoppedMember) bool {
 	})
 }
 
-// NoteRestore records that a backup of a stopped member's data was restored into this cluster. A
-// backup of another cluster's member changes nothing, whatever its id. The arguments describe the
-// backup.
+// NoteRestore records that a stopped member's backup was restored into this cluster. The arguments
+// come from the backup's header. Backups from other clusters are ignored.
 func (n *Notes) NoteRestore(nodeID, clusterID string, index uint64) {
 	n.mu.Lock()
 	stoppedIn := cmp.Or(n.stopped[nodeID].GetFormerClusterId(), n.dir.Binding().ClusterID)
@@ -355,9 +353,9 @@ func (n *Notes) NoteRestore(nodeID, clusterID string, index uint64) {
 	}
 }
 
-// Forget empties the note about a former member. The empty note spreads like any other, and
-// replaces the old note on the other replicas. The retired starts stay in it, so that their notices
-// are still refused once a new member has the id.
+// Forget replaces a former member's stop notice with an empty one, which propagates to the other
+// replicas. It keeps the Retired start ids, so that notices from the old data directory are still
+// rejected if the node id is reused.
 func (n *Notes) Forget(id string) {
 	n.update(id, func(note *peerv1.StoppedMember) {
 		note.Stop = nil
@@ -441,7 +439,7 @@ func (n *Notes) OlderThan(rules consent.Rules, members []raft.Server) (reasons [
 		facts, found := n.reported[id]
 		switch {
 		case id == n.dir.NodeID():
-			// The notes are only about other members.
+			// Skip this replica.
 		case !found:
 			reasons = append(reasons, id+" hasn't reported its version")
 		case facts.rules < rules:
@@ -460,7 +458,7 @@ func (n *Notes) save() error {
 	return n.write(n.clone())
 }
 
-// clone returns copies of the maps that are saved, so that n.mu needn't wait for the disk.
+// clone copies the persisted maps, so that they can be written without holding n.mu.
 func (n *Notes) clone() (map[string]memberFacts, map[string]*peerv1.StoppedMember) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -38,13 +38,13 @@ func DescribeStop(s *consentv1.MemberStop) string {
 	return text
 }
 
-// NeedsReplacement reports whether a member has stopped permanently: it can only return with an
-// empty data directory. The last of its commands removes it.
+// NeedsReplacement reports whether a member has stopped permanently, and can only rejoin with an
+// empty data directory. Only such stops have recovery commands.
 func NeedsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()) > 0 }
 
-// IsLoss reports whether a member has stopped with writes that the cluster has lost and hasn't got
-// back. A member that has stopped because its records differ has a last copy too, but in that case
-// the majority is probably right.
+// IsLoss reports whether a stopped member holds acknowledged writes that the cluster has lost.
+// HasLastCopy alone isn't enough: it is also set for a member whose records diverged, in which case
+// the majority is probably correct.
 //
 // Only the error text distinguishes the two cases. It has been the same since version 0.4.0.
 func IsLoss(stop *consentv1.MemberStop) bool {
@@ -68,7 +68,7 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 	commands := stop.GetCommands()
 	removal := "consentd cluster remove " + id
 	if len(commands) > 0 {
-		// The member's own command for its removal has the addresses of the other replicas.
+		// Prefer the remove command from the stop notice, because it includes --addr.
 		removal = commands[len(commands)-1]
 	}
 
@@ -83,9 +83,9 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
 }
 
-// CarryLosses writes the notes that a cluster made by force-new inherits from the former cluster.
-// The new cluster lacks the same writes, except for the writes of the survivor, whose data it is
-// made of. from is the survivor's directory, and to is its copy.
+// CarryLosses copies the notices about lost writes into a cluster created by force-new, which still
+// lacks those writes. It omits the surviving replica's own notice, because the new cluster has that
+// replica's data. from is the survivor's data directory, and to is its offline copy.
 func CarryLosses(from, to *datadir.Dir) error {
 	_, stopped := readFile(from)
 	maps.DeleteFunc(stopped, func(id string, note *peerv1.StoppedMember) bool {
@@ -99,8 +99,8 @@ func CarryLosses(from, to *datadir.Dir) error {
 	return writeFile(to, nil, stopped)
 }
 
-// ReadStops returns the notes about stopped members in the directory of a stopped replica, by id.
-// Unlike Open, it logs no loss.
+// ReadStops returns the stop notices stored in a data directory, by member id. Unlike Open, it
+// doesn't log an error about lost writes.
 func ReadStops(dir *datadir.Dir) map[string]*peerv1.StoppedMember {
 	_, stopped := readFile(dir)
 	return stopped

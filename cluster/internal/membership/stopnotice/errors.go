@@ -30,7 +30,8 @@ func (e *Error) Error() string { return peerstate.DescribeStop(e.note.GetStop())
 
 func (e *Error) Unwrap() error { return e.cause }
 
-// replaceError returns the error of a replica that has to be replaced, after the given commands.
+// replaceError returns an Error that tells the operator to run the given commands and then remove
+// this replica from the cluster.
 func (n *Notifier) replaceError(cause error, commands ...string) *Error {
 	return &Error{cause, &peerv1.StoppedMember{Stop: &consentv1.MemberStop{
 		Error: cause.Error(), Commands: append(commands, n.command("remove "+n.dir.NodeID())),
@@ -73,8 +74,8 @@ func (n *Notifier) lastCopyError(cause error, commands ...string) *Error {
 // log position in their notices. Version 0.4.0 neither writes nor reads it.
 const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 
-// RefuseCopy returns the fatal error of a replica that is a clone (membership.ErrRemoved) or an old
-// copy (clonecheck.ErrOldCopy), with advice. All later starts return that error too.
+// RefuseCopy adds recovery advice to the error for a cloned (membership.ErrRemoved) or rolled-back
+// (clonecheck.ErrOldCopy) data directory. It persists the error, so that later starts fail too.
 func (n *Notifier) RefuseCopy(cause error) error {
 	var err error
 	if errors.Is(cause, membership.ErrRemoved) {
@@ -89,9 +90,9 @@ func (n *Notifier) RefuseCopy(cause error) error {
 	return errors.Join(err, n.dir.Write(datadir.LastCopyFile, err.Error()))
 }
 
-// MarkLastCopy records a stop that all later starts return too, and returns the fatal error. It
-// adds the position of the last applied entry to the note, by which the other members tell whether
-// a restored backup is complete. applied is the index of the store.
+// MarkLastCopy persists a fatal error so that later starts fail too, and returns it. It adds the
+// last applied log position to the stop notice, so that other members can tell whether a restored
+// backup is complete. applied is the store's applied index.
 func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64) error {
 	note := stop.note
 	appliedByLog, _ := log.Applied() // on error, the ledger's index is close enough
@@ -110,9 +111,9 @@ func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64)
 // permanently. It rebuilds the error from the text of datadir.LastCopyFile, with commands that fit
 // the current options.
 //
-// That file marks a data directory that may have the last copy of acknowledged writes, or that is
-// itself a copy. A start has to refuse the directory: the newest entry may not be known as applied
-// after a restart, and then an entry of the leader would replace it.
+// That file marks a data directory that failed the clone check, or may hold the only copy of
+// acknowledged writes. Starting Raft on it isn't safe: after a restart, the last entry may look
+// unapplied, and the leader could overwrite it.
 func (n *Notifier) CheckLastCopy() error {
 	text, err := n.dir.Read(datadir.LastCopyFile)
 	if text == "" {
@@ -120,7 +121,7 @@ func (n *Notifier) CheckLastCopy() error {
 	}
 	reason, _, _ := strings.Cut(text, ". ") // the commands follow
 
-	// A clone or an old copy that was refused at its start has no writes of its own.
+	// A cloned or rolled-back directory that was rejected at startup has no writes to recover.
 	if why, isClone := strings.CutPrefix(text, membership.ErrRemoved.Error()); isClone {
 		return fmt.Errorf("%w%s", membership.ErrRemoved, why)
 	}
@@ -146,8 +147,8 @@ func (n *Notifier) CheckLastCopy() error {
 	return stop
 }
 
-// command returns a command of 'consentd cluster' that works on the machine of this replica while
-// the replica is stopped. So the command names the addresses of the other replicas.
+// command formats a 'consentd cluster' command for the operator. It adds --addr with the other
+// replicas' addresses, because this replica will be stopped when the command runs.
 func (n *Notifier) command(arguments string) string {
 	text := "consentd cluster " + arguments
 	others := slices.DeleteFunc(slices.Clone(n.options.Join), n.isOwnAPIAddress)

@@ -58,9 +58,9 @@ type Options struct {
 	Now    func() time.Time
 
 	Version string        // the version of the program
-	Rules   consent.Rules // the newest rules that it accepts
+	Rules   consent.Rules // the newest rules version that this replica accepts
 
-	// The following fields are for the commands that an error tells the operator to run.
+	// The following fields are used to build the recovery commands in error messages.
 	Address      raft.ServerAddress // the address of this replica's peer port
 	Listen       []string           // the addresses of its API
 	Join         []string           // the API addresses of the replicas
@@ -77,22 +77,22 @@ const noticeTimeout = 300 * time.Millisecond
 // are lost. The cluster continues answering ALLOW without that notice, so it is worth a wait.
 const lossNoticeTimeout = 5 * time.Second
 
-// Announce tells the other members why this replica stops, within noticeTimeout or
-// lossNoticeTimeout. It reads no disk, because that may hang. members is the configuration that the
-// disk had at the start.
+// Announce tells the other members why this replica is stopping, within noticeTimeout or
+// lossNoticeTimeout. It avoids disk reads, which may hang, so the caller passes the members that
+// were loaded at startup.
 func (n *Notifier) Announce(err error, members []raft.Server) {
 	// A replica that isn't a member yet has acknowledged nothing that the others could lose.
 	if n.dir.Binding().State != datadir.StateMember {
 		return
 	}
-	// A removed replica or a clone doesn't speak for a member. A replica that refuses an outdated
-	// peer has nothing wrong with it.
+	// Send no notice if this replica is removed or a clone, and so isn't a member, or if the
+	// problem is another replica's outdated version.
 	if nodeerr.IsAny(err, membership.ErrRemoved, bootstrap.ErrOutdatedPeer) {
 		return
 	}
 	note := n.stopNote(err)
 
-	// A start may fail before the mux has the identity that its connections need.
+	// Dialing requires the mux's identity, which isn't set yet if startup failed early.
 	if mux := n.options.Mux; mux != nil {
 		if err := mux.SetIdentity(n.dir.Binding().ClusterID, n.dir.NodeID()); err != nil {
 			return
@@ -161,13 +161,14 @@ func (n *Notifier) send(
 		return nil
 	}
 
-	// A member that has removed this replica will refuse the next attempt too.
+	// Don't retry for ErrUnknownMember, which means that this replica was removed.
 	return errors.Join(slices.DeleteFunc(answers, func(err error) bool {
 		return errors.Is(err, consent.ErrUnknownMember)
 	})...)
 }
 
-// Receive remembers why another member has stopped. members and log are this replica's own.
+// Receive records another member's stop notice. members and log are the local configuration and
+// Raft log.
 func (n *Notifier) Receive(
 	notice *peerv1.StoppedMember, members []raft.Server, log *raftlog.Store,
 ) error {
@@ -175,8 +176,8 @@ func (n *Notifier) Receive(
 	stop := notice.GetStop()
 	listed, _ := raftconf.Split(members, id)
 
-	// A notice without a stop would erase the known note. A replica that isn't a member mustn't
-	// stop the checks of this cluster.
+	// Reject empty notices, which would erase the stored one, and notices from non-members, which
+	// must not be able to block this cluster's checks.
 	if stop == nil || listed.ID == "" {
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
@@ -187,16 +188,14 @@ func (n *Notifier) Receive(
 	n.options.Logger.Error("another replica has stopped", "replica", id, "error",
 		peerstate.DescribeStop(stop))
 
-	// A service manager may start the replica again, which then sends its notice again. The first
-	// note stays, with its time: a newer note would replace the note about a restore that this
-	// replica hasn't seen yet.
+	// A restarted replica resends its notice. Keep the original, because a newer timestamp could
+	// override a record of a completed restore that hasn't reached this replica yet.
 	if n.notes.StopOf(id).GetHasLastCopy() {
 		return nil
 	}
 
-	// The operator needs to know since when writes are missing. After a loss, this replica's log
-	// may show that. A replica with different records has the same log, so only its own comparison
-	// of the records can know the time.
+	// For lost writes, tell the operator when the two logs diverged. That doesn't work for diverged
+	// records, where the logs are identical and only the sender knows the time.
 	if peerstate.IsLoss(stop) && stop.GetMissingSince() == nil {
 		stop = proto.CloneOf(stop)
 		stop.MissingSince = lastCommonTime(log, notice)
