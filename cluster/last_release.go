@@ -118,6 +118,6 @@ func (n *Node) checkNoneDropped(
 	if !slices.Contains(preview.Effects, consent.Applied) {
 		return nil
 	}
-	return fmt.Errorf("%w. Until the upgrade is complete, forget_after rejects a consent in this "+
-		"write. The other events were recorded", refused)
+	return fmt.Errorf("%w. A consent in this write was rejected because forget_after can't "+
+		"accept it until the upgrade is complete. The other events were recorded", refused)
 }

@@ -176,7 +176,7 @@ func (n *Node) start(ctx context.Context) error {
 
 	// Without a peer port, a member of a larger cluster would run cut off from the other members.
 	if members := len(*n.lastMembers.Load()); members > 1 && n.options.isolated() {
-		return fmt.Errorf("%w: %s belongs to a cluster of %d replicas, which need to reach it: "+
+		return fmt.Errorf("%w: %s belongs to a cluster of %d replicas, but has no peer port: "+
 			"start it with --raft-listen. If the others are permanently lost, run 'consentd "+
 			"cluster force-new %s' to create a new cluster from it", ErrForming, n.dir.NodeID(),
 			members, n.offlineFlags())
@@ -395,8 +395,8 @@ func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
 		MayVote: n.copies.MayVote,
 		Failed:  n.failStop.Report,
 		Lost: func(err error) {
-			n.stopWithLastCopy(n.stops.LostWrites(fmt.Errorf("%w (other replicas run with an old "+
-				"copy of their data, such as a disk image)", err)))
+			n.stopWithLastCopy(n.stops.LostWrites(fmt.Errorf("%w (other replicas were started "+
+				"from an old copy of their data, such as a disk image)", err)))
 		},
 	}
 }

@@ -62,7 +62,7 @@ func (h *History) checkStamps(v *violations, writes []*Op) {
 		isOutsideCall := stampedAt < op.Call-h.Skew || stampedAt > op.Return+h.Skew
 		switch {
 		case h.Skew > 0 && isOutsideCall:
-			v.fault("%s is stamped %s, and most clocks are within %s of the callers'", op, op.Stamp,
+			v.fault("%s is stamped %s, outside the allowed clock skew of %s", op, op.Stamp,
 				h.Skew)
 		case h.Skew == 0 && i > 0:
 			before := stamped[i-1]
@@ -81,9 +81,9 @@ func checkOrderOfReplies(v *violations, answered []*Op) {
 	withNewestReply(answered, answered, callTime, func(op, newest *Op) {
 		switch {
 		case op.Kind != Check && op.Revision.Index <= newest.Revision.Index:
-			v.fault("%s isn't above a revision seen before: %s", op, newest)
+			v.fault("%s doesn't have a higher revision than an earlier response: %s", op, newest)
 		case op.Kind == Check && op.Level == Full && op.Revision.Index < newest.Revision.Index:
-			v.fault("%s is below a revision seen before: %s", op, newest)
+			v.fault("%s has a lower revision than an earlier response: %s", op, newest)
 		}
 	})
 }

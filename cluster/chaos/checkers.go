@@ -187,7 +187,7 @@ func (h *History) checkReplicaWrites(v *violations, replica string, first consen
 			isInBackup := len(found) > 0 && found[0].Revision.Index == first.Index
 			h.Restore.checkEarlierWrite(v, replica, write, found, isInBackup)
 		case write.Outcome == Done && len(found) == 0:
-			v.fault("%s was acknowledged, and is lost on %s", write, replica)
+			v.fault("%s was acknowledged, but is lost on %s", write, replica)
 		case write.Outcome == NotDone && len(found) > 0:
 			v.fault("%s was reported as not written, but %s has it", write, replica)
 		case write.Outcome == Done:
@@ -258,7 +258,7 @@ func CheckLinear(h *History) error {
 			for _, o := range history {
 				text += fmt.Sprintf("  %s\n", o.Input)
 			}
-			v.fault("the history of %s has no legal order:\n%s", subject, text)
+			v.fault("the history of %s isn't linearizable:\n%s", subject, text)
 		}
 	}
 	return v.err()

@@ -183,8 +183,8 @@ func TestCheckersFindFaults(t *testing.T) {
 			})),
 			"different epoch",
 		},
-		{"a revision twice", historyOf(granted, write(Grant, 11, 12, 5)), "isn't above"},
-		{"a write below", historyOf(granted, write(Grant, 11, 12, 4)), "isn't above"},
+		{"a revision twice", historyOf(granted, write(Grant, 11, 12, 5)), "doesn't have a higher"},
+		{"a write below", historyOf(granted, write(Grant, 11, 12, 4)), "doesn't have a higher"},
 		{
 			"stamps run backward", historyOf(granted, with(withdrawn, func(o *Op) { o.Stamp = 1 })),
 			"is stamped",
@@ -195,13 +195,13 @@ func TestCheckersFindFaults(t *testing.T) {
 		},
 		{
 			"a full check below an acknowledged write",
-			historyOf(granted, check(Full, 11, 12, 4, true)), "is below a revision seen",
+			historyOf(granted, check(Full, 11, 12, 4, true)), "lower revision than an earlier",
 		},
 		{
 			"a full check below another check",
 			historyOf(granted, check(Fast, 11, 12, 8, true),
 				with(check(Full, 13, 14, 7, true), func(o *Op) { o.Replica = "b" })),
-			"is below a revision seen",
+			"lower revision than an earlier",
 		},
 		{
 			"at_least below what was asked",
@@ -247,15 +247,15 @@ func TestCheckersFindFaults(t *testing.T) {
 
 		{
 			"allowed after a withdrawal",
-			historyOf(granted, withdrawn, check(Full, 31, 32, 9, true)), "no legal order",
+			historyOf(granted, withdrawn, check(Full, 31, 32, 9, true)), "isn't linearizable",
 		},
 		{
 			"denied after a grant", historyOf(granted, check(Full, 11, 12, 9, false)),
-			"no legal order",
+			"isn't linearizable",
 		},
 		{"an unknown write comes and goes", historyOf(granted, withdrawn,
 			with(write(Grant, 35, 36, 0), func(o *Op) { o.Outcome = Unknown }),
-			check(Full, 41, 42, 9, true), check(Full, 43, 44, 9, false)), "no legal order"},
+			check(Full, 41, 42, 9, true), check(Full, 43, 44, 9, false)), "isn't linearizable"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -141,7 +141,7 @@ func (r *Report) totals() string {
 
 	return fmt.Sprintf(
 		"%s: %d runs in %s, %d checked, %d with two faults at once; "+
-			"seeds of those that weren't clean: %s\n%s",
+			"seeds of failed or unchecked runs: %s\n%s",
 		r.name, len(r.runs), time.Since(r.began).Round(time.Second), checked, overlapping,
 		cmp.Or(strings.Join(uncleanSeeds, ", "), "none"), &calls,
 	)

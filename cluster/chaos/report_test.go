@@ -50,7 +50,7 @@ func TestReport(t *testing.T) {
 		"seed 0: clean, 0.0s: rain at 1s for 1s, snow at 1.5s for 1s",
 		"seed 1: NOT CHECKED, 0.0s: rain at 1s for 1s, snow at 1.5s for 1s",
 		"weather and climate: 2 runs in 1m0s, 1 checked, 2 with two faults at once; " +
-			"seeds of those that weren't clean: 1",
+			"seeds of failed or unchecked runs: 1",
 		"writes: 2 acknowledged, 0 not written, 2 of unknown outcome",
 		"checks: 2 STALE, 2 other errors; minimize_latency 0 ALLOW, 2 DENY; " +
 			"at_least 0 ALLOW, 0 DENY; fully_consistent 2 ALLOW, 0 DENY",

@@ -146,7 +146,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		{
 			"denied though the backup grants it",
 			restored(inEpoch(2, check(Full, 130, 131, 22, false))),
-			"no legal order",
+			"isn't linearizable",
 		},
 		{
 			"allowed for too long in the new state",
@@ -158,7 +158,7 @@ func TestCheckersFindFaultsOfARestore(t *testing.T) {
 		},
 		{
 			"the old state, wrong before the restore", restored(check(Full, 80, 81, 7, true)),
-			"no legal order",
+			"isn't linearizable",
 		},
 	}
 	for _, tt := range tests {

@@ -257,8 +257,8 @@ func (d *Dir) create(nodeID string) error {
 	expected := []string{lockFile, formatFile + durable.TemporarySuffix, KeyFile, "lost+found"}
 	for _, name := range names {
 		if !slices.Contains(expected, name) {
-			return fmt.Errorf("%w: %s has a file %q but no %s, so it isn't consentd's data "+
-				"directory: choose an empty directory", ErrUnusable, d.path, name, formatFile)
+			return fmt.Errorf("%w: %s isn't consentd's data directory (it contains %q but no %s "+
+				"file): choose an empty directory", ErrUnusable, d.path, name, formatFile)
 		}
 	}
 

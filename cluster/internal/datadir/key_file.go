@@ -34,7 +34,7 @@ func CreateKey(path string) error {
 
 	err := writeKeyTo(path, key)
 	if errors.Is(err, os.ErrExist) {
-		return fmt.Errorf("%w: %s exists, and may be the key of a cluster: choose another name",
+		return fmt.Errorf("%w: %s exists and won't be overwritten: choose another name",
 			ErrKeyUnusable, path)
 	}
 	if err != nil {
@@ -75,8 +75,8 @@ func ParseKey(path, text string) (key [16]byte, err error) {
 		}
 		return [16]byte(raw), nil
 	}
-	return key, fmt.Errorf("%w: %s has no line of 32 hexadecimal digits: copy it from another "+
-		"replica or from your key backup", ErrKeyUnusable, path)
+	return key, fmt.Errorf("%w: invalid key in %s (expected 32 hexadecimal digits): copy it from "+
+		"another replica or from your key backup", ErrKeyUnusable, path)
 }
 
 // writeKeyTo writes a key to a new file, or to a stream such as /dev/stdout.

@@ -82,7 +82,7 @@ func (m *Mux) CheckNodeID(nodeID string) error {
 		return errors.Join(checkName(own.Chain[0], nodeID), asServer, asClient)
 	})
 	if err != nil {
-		return fmt.Errorf("other replicas would refuse %s: %w", m.options.TLS.Cert, err)
+		return fmt.Errorf("invalid peer certificate %s: %w", m.options.TLS.Cert, err)
 	}
 	return nil
 }

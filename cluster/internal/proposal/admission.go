@@ -37,7 +37,7 @@ const (
 	blockingWait = consent.Time(2 * time.Second / time.Millisecond)
 )
 
-var errBusy = errors.New("busy with other requests for ids with long histories")
+var errBusy = errors.New("busy: too many concurrent requests for ids with long histories")
 
 func newAdmission() admission {
 	return admission{

@@ -86,7 +86,7 @@ func (l *LeaderTransfer) To(target, address string) error {
 	}
 	settled := l.wait(0, func() bool { return l.pending.Load() == 0 && hasStored() })
 	if !settled && !hasStored() {
-		return fmt.Errorf("%s hasn't stored the newest entries within %s", target, l.timeout)
+		return fmt.Errorf("%s didn't catch up with the log within %s", target, l.timeout)
 	}
 
 	if l.raft.State() != raft.Leader {

@@ -22,8 +22,8 @@ import (
 const SnapshotStall = 20 * time.Second
 
 var (
-	errUnneeded   = errors.New("the snapshot isn't needed any more")
-	errSuperseded = errors.New("another snapshot is being sent")
+	errUnneeded   = errors.New("the snapshot is no longer needed")
+	errSuperseded = errors.New("superseded by another snapshot transfer")
 	errStalled    = fmt.Errorf("snapshot transfer stalled for %s", SnapshotStall)
 )
 

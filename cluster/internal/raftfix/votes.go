@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-var errMayNotVote = errors.New("this replica doesn't take part in elections yet")
+var errMayNotVote = errors.New("this replica can't vote until a peer has verified its data")
 
 // mayVote calls MayVote, or returns true if it is nil.
 func (l *Ledger) mayVote(with raft.ServerID) bool { return l.MayVote == nil || l.MayVote(with) }

@@ -101,7 +101,7 @@ func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 	}
 	// The version is checked first, because another version may have other fields.
 	if len(body) > 0 && body[0] != entryVersion && body[0] != compressedVersion {
-		return fmt.Errorf("%w (entry %d of the log has format %d, and this version reads %d)",
+		return fmt.Errorf("%w (entry %d of the log has format %d, but this version reads %d)",
 			store.ErrFormat, index, body[0], entryVersion)
 	}
 

@@ -20,7 +20,7 @@ import (
 
 // errDamagedWAL is returned when synced data in Pebble's write-ahead log (WAL) is corrupt or
 // missing.
-var errDamagedWAL = errors.New("the log's newest writes are damaged")
+var errDamagedWAL = errors.New("the Raft log's write-ahead file is damaged")
 
 // Pebble's WAL has one record per commit. Records are split into chunks that don't cross block
 // boundaries. A chunk has this layout, with sizes in bytes:

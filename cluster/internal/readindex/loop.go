@@ -152,7 +152,7 @@ func (l *Loop) Run(ctx context.Context) {
 }
 
 // errNoRound explains a proof that became too old without a failed round.
-var errNoRound = errors.New("no contact with the other replicas in time: this process was " +
+var errNoRound = errors.New("the freshness check didn't run in time: this process was " +
 	"suspended, or the machine is overloaded")
 
 // logStaleness logs whether checks are STALE. roundErr is the error of the last round, or nil.

@@ -89,7 +89,7 @@ func ReadStreamHeader(r io.Reader) (covers uint64, err error) {
 	case !strings.HasPrefix(magic, streamMagicPrefix), !checksumMatches:
 		return 0, ErrStream
 	case magic != streamMagic:
-		return 0, fmt.Errorf("%w (the snapshot's stream begins with %q, and this version reads %q)",
+		return 0, fmt.Errorf("%w (the snapshot's stream begins with %q, but this version reads %q)",
 			store.ErrFormat, magic, streamMagic)
 	}
 	return covers, nil
