@@ -69,8 +69,8 @@ func (r Result) LogValue() slog.Value {
 	return r.Answer.LogValue()
 }
 
-// failedResults returns n denials with an error. Callers test whether all results are allowed,
-// which would be true for an empty list.
+// failedResults returns n denied results that carry err. An empty slice would be unsafe: a caller
+// that tests whether all results are allowed would get true.
 func failedResults(n int, err error) []Result {
 	return slices.Repeat([]Result{{Err: err}}, n)
 }
@@ -98,7 +98,7 @@ func (c *Client) setAge(s *dataState, required consent.Consistency, began time.T
 
 	s.maxAge = c.maxAge()
 	if s.bound > 0 {
-		// All callers share the bound, so it is written only if it has changed.
+		// Skip the store if the bound is unchanged, to avoid contention between callers.
 		if c.streams.bound.Load() != int64(s.bound) {
 			c.streams.bound.Store(int64(s.bound))
 		}

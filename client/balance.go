@@ -38,7 +38,8 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 	p.addresses.Store(new([]string))
 	p.cluster = newClusterPinner(p)
 
-	// The credentials are the only value of the client that gRPC passes to a policy.
+	// The client is attached to the transport credentials, because gRPC passes no other custom
+	// value to a balancer.
 	if creds, ok := o.DialCreds.(trackedCredentials); ok {
 		p.client = creds.client
 		if former := p.client.lbPolicy.Load(); former != nil {
@@ -86,7 +87,7 @@ type servers struct {
 	replaced     chan struct{}      // closed when there is a newer list
 }
 
-// group is a round robin with its own connections.
+// group is an instance of gRPC's round-robin balancer with its own connections.
 type group struct {
 	balancer.ClientConn // shared with the policy
 	balancer            balancer.Balancer
@@ -254,8 +255,8 @@ func (p *lbPolicy) publish() {
 	}
 	next.connectivity = shown.ConnectivityState
 
-	// The list comes before the picker, so it is current after a successful call. Waiters are woken
-	// last, so their retries use the new picker.
+	// Store the server list before the picker, so that the list is current once a call succeeds.
+	// Wake the waiters last, so that their retries use the new picker.
 	former := p.servers.Swap(next)
 	p.UpdateState(shown)
 	close(former.replaced)
@@ -280,7 +281,8 @@ func (s *servers) add(r *replica) {
 func (p *lbPolicy) silentReplicas() (silent []*replica) {
 	for _, g := range p.groups {
 		for _, r := range g.replicas {
-			// The server may have responded since its last tick, and then must not lose to a hedge.
+			// Poll first: a server that has responded since the monitor's last tick must not be
+			// replaced by a hedged connection.
 			if m := r.monitor.Load(); m != nil && isSilent(r.health.State()) {
 				m.poll()
 			}
@@ -299,7 +301,7 @@ func (p *lbPolicy) waitingState() balancer.State {
 	for _, g := range p.groups {
 		switch {
 		case g.has(isSilent):
-			// The round robin still considers the server ready, so the hedged groups decide.
+			// Ignore this group's state, because gRPC still considers the silent server ready.
 		case g.state.ConnectivityState == connectivity.TransientFailure:
 			shown = g.state
 		default:

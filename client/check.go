@@ -54,7 +54,8 @@ func lookSwapped(subject, permission string) bool {
 		return true
 	}
 
-	// An id may be a valid name too. Then only a channel, as in "newsletter/email", shows the swap.
+	// A person's id may also be a valid permission name. In that case, assume a swap only if the
+	// subject has a channel, as in "newsletter/email", and the permission has none.
 	hasChannel := strings.Contains(subject, "/") && !strings.Contains(permission, "/")
 	return hasChannel && consent.ValidPermission(subject) == nil
 }
@@ -269,8 +270,9 @@ func (c *Client) needsUnaryCall(
 ) bool {
 	switch {
 	case err == nil:
-		// The stream omits a required revision that earlier answers had reached. But a sidecar may
-		// have had those answers from a replica, and be behind itself.
+		// The stream doesn't send the required revision if earlier answers had reached it. But a
+		// sidecar may have forwarded those answers from a replica while its own cache lags, so
+		// verify the revision here.
 		return !includes(reached, required.AtLeast)
 	case isAny(err, errNoStream, consent.ErrUpgrade):
 		// No stream accepted the check, or its replica is too old. Another replica may be newer.

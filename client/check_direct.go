@@ -16,8 +16,9 @@ const maxDirectCalls = 4
 // directConns are the direct connections of a checkStream: see package direct. A call that gets one
 // writes its check and reads the answer itself, so no other goroutine has to be woken.
 //
-// In all other respects it is a call of the stream. It has a slot, the stream's timers end it, and
-// its answer is delivered like any other. So it is never sent twice, and a late answer is dropped.
+// Such a call is otherwise managed by the stream: it has a slot, the stream's timers cancel it, and
+// its answer is delivered in the usual way. So it is never sent twice, and a late answer is
+// dropped.
 type directConns struct {
 	dial   func() (*direct.Conn, error) // nil unless the server offers direct connections
 	dialed int                          // includes failed attempts, which aren't retried
@@ -40,7 +41,8 @@ func (s *checkStream) enableDirect(ctx context.Context) {
 		return
 	}
 
-	// A proxy on a TCP port may pass on the key of a server that listens on a socket.
+	// Direct connections need a Unix socket. A key may also arrive over TCP, if a proxy forwards
+	// the headers of a server that listens on a socket.
 	path := strings.TrimPrefix(s.replica.address, "unix://")
 	if !strings.HasPrefix(path, "/") {
 		return

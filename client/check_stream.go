@@ -22,8 +22,8 @@ const (
 	// couldn't be canceled.
 	maxUnansweredBytes  = 64<<10 - 1
 	maxConsistencyBytes = 32 // maximum size of a revision that the stream adds to a check
-	// maxMessageQuestions limits a message. With fewer checks in a message than there are
-	// callers, both ends work at the same time.
+	// maxMessageQuestions limits the checks per message. Splitting many callers' checks over
+	// several messages lets the client and the server work in parallel.
 	maxMessageQuestions = 32
 )
 
@@ -101,8 +101,8 @@ func (s *checkStream) submit(ctx context.Context, c *call, required consent.Cons
 		s.exchange(ctx, c)
 	}
 	if send {
-		// Other callers get a chance to add their checks. If callers are still waking up, the
-		// send is due only because the message is full.
+		// Yield, so that other callers can add their checks to the message. Skip that while callers
+		// are waking up, because a send is then due only if the message is already full.
 		if s.waking.Load() == 0 {
 			runtime.Gosched()
 		}
@@ -196,8 +196,8 @@ func includes(reached, r consent.Revision) bool {
 	return r == consent.Revision{} || (reached.Epoch == r.Epoch && reached.Index >= r.Index)
 }
 
-// send sends messages while any is due. Once its own call has finished or its context has ended, it
-// hands over to a goroutine.
+// send sends messages until no more are due. Once the caller's own call has finished or ctx has
+// ended, a new goroutine takes over, so that the caller can return.
 func (s *checkStream) send(ctx context.Context, own *call) {
 	for s.nextMessage() {
 		_ = s.stream.SendMsg(&s.outgoing) // the receiver gets the error of a broken stream
@@ -371,7 +371,7 @@ func (s *checkStream) wait(ctx context.Context, c *call) error {
 		c.finished = true
 		s.mu.Unlock()
 
-		// If the stream has finished the call meanwhile, it counts this caller as waking.
+		// If the call finished concurrently, finish has incremented s.waking. Undo that.
 		if finished {
 			s.resumed()
 		}
@@ -467,8 +467,8 @@ func (s *checkStream) watchSilence() {
 	}
 }
 
-// onSilenceTick keeps failure detection running while checks are unanswered. It ends a stream
-// that is silent for too long, although its connection isn't.
+// onSilenceTick keeps failure detection running while checks are unanswered. It cancels a stream
+// that delivers no answer for too long, even if its connection is alive.
 func (s *checkStream) onSilenceTick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

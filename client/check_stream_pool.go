@@ -196,7 +196,8 @@ func (p *streamPool) expire(ctx context.Context, s *checkStream) {
 	end := time.Now().Add(streamLifetime + rand.N(streamLifetime/4))
 	route := routeOf(ctx)
 
-	// A server that renews its connection is absent for a moment, so one check isn't enough.
+	// Require two Misplaced results in a row, because a server is briefly unavailable while its
+	// connection is renewed.
 	for misplaced := 0; misplaced < 2 && time.Now().Before(end); {
 		if ctxsleep.For(ctx, placementInterval) != nil {
 			return

@@ -242,8 +242,8 @@ func (p *clusterPinner) observeChosen() bool {
 	return false
 }
 
-// firstWithCluster returns the replica with the first address that has named a cluster, or nil. It
-// also counts the replicas that have answered, with or without a cluster.
+// firstWithCluster returns the first replica, in address order, that has reported a cluster id, or
+// nil. It also counts the replicas that have responded, with or without an id.
 func (p *clusterPinner) firstWithCluster(addresses []string) (first *replica, answered int) {
 	for r, id := range p.connected {
 		if id.answered {
@@ -309,8 +309,8 @@ func (p *clusterPinner) reportStates() {
 	}
 }
 
-// refuse returns why a ready replica must not be used, or nil. It closes the connection to a clone
-// that was in use, because its streams would continue.
+// refuse returns why a ready replica must not be used, or nil. If a replica in use turns out to be
+// a clone, refuse closes its connection to end the open streams.
 func (p *clusterPinner) refuse(r *replica, id *identity) error {
 	if id.cluster != "" && id.cluster != p.chosen {
 		return p.otherClusterError(r)

@@ -11,7 +11,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Difference is a check on which consentd and the application disagree. It never allows anything.
+// Difference is a check on which consentd and the application disagree. It is informational, and
+// must not be used as a decision.
 type Difference struct {
 	Question Question
 	Own      bool           // how the application decided; consentd decides the opposite

@@ -78,7 +78,8 @@ func Connect(to string, o ConnOptions) (*grpc.ClientConn, error) {
 	return connect(to, o, &shared{warnLimiter: logs.NewLimiter(warnInterval, time.Now)})
 }
 
-// connect is Connect for a client, which gets the load-balancing policy once it exists.
+// connect implements Connect. The load-balancing policy registers itself with c when gRPC builds
+// it.
 func connect(to string, o ConnOptions, c *shared) (*grpc.ClientConn, error) {
 	t, err := o.parse(to)
 	if err != nil {

@@ -219,7 +219,8 @@ func (c *tokenCredentials) GetRequestMetadata(
 	defer c.mu.Unlock()
 	if c.path != "" && (c.header == nil || time.Since(c.looked) >= tokenInterval) {
 		c.looked = time.Now()
-		// A file that is just being replaced leaves the last token in use.
+		// Keep the last token if the read fails, because the file may be in the middle of a
+		// rotation.
 		err := c.readChanged()
 		if c.header == nil {
 			return nil, newError(ErrUnauthenticated, apierrors.WithText(

@@ -98,7 +98,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%v (%s)", e.cause, apierrors.ConnectionCause(message))
 }
 
-// Unwrap returns the error for the reason, or nil for a reason of a later version.
+// Unwrap returns the underlying error, or nil if this SDK version doesn't know the reason.
 func (e *Error) Unwrap() error { return e.cause }
 
 // GRPCStatus returns the original status with its details.
@@ -162,7 +162,8 @@ func statusError(s *status.Status) error {
 	return e
 }
 
-// causeOf returns the error for a reason of consentd, or nil for a reason of a later version.
+// causeOf returns the sentinel error for a server's error reason, or nil if this SDK version
+// doesn't know the reason.
 func causeOf(info *errdetails.ErrorInfo) error {
 	metadata := info.GetMetadata()
 	if metadata[apierrors.LostWritesKey] != "" {

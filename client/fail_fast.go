@@ -131,7 +131,8 @@ func (c *Client) isRetryUseless(
 		if r := c.lastServer(ctx, nil); r != nil {
 			r.health.AnsweredStale(bound)
 		}
-		// With a single server, such as a sidecar, the outage has lasted for the bound already.
+		// If the only server, such as a sidecar, reports stale data, the outage began at least one
+		// staleness bound ago.
 		if s.connected == 1 {
 			outage = max(outage, bound)
 		}
@@ -154,8 +155,8 @@ func (c *Client) noteCheck(r *replica, err error, began time.Time, limit time.Du
 	case !isTimeout(err):
 		r.noteAnswer()
 	case r.isSidecar.Load():
-		// A sidecar is late only for misses, and answers other ids from memory meanwhile. Probes
-		// find a sidecar that hangs.
+		// Don't count the timeout: a sidecar that is slow on cache misses still answers cache hits.
+		// Health probes detect a sidecar that hangs.
 	default:
 		r.health.TimedOut(began, limit)
 		c.leaveIfStalled(r)

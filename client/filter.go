@@ -113,7 +113,7 @@ func (c *Client) filterOnce(
 	// The end of the stream is read too, or else the server would count the call as canceled.
 	_, _ = run.stream.Recv()
 
-	// The first answers have aged while the others arrived.
+	// Recheck the age of the first chunk, which may have gone stale while later chunks arrived.
 	if oldest.Age+checkcore.Elapsed(oldest.repliedAt, c.o.now()) >= c.maxAge() {
 		return nil, fmt.Errorf("%w (%w)", consent.ErrStale, errAged)
 	}

@@ -42,17 +42,17 @@ type Form struct {
 	SubmittedAt time.Time
 }
 
-// ErrNoEffect is returned by RecordForm for a yes that was recorded, but leaves its permission
+// ErrNoEffect is returned by RecordForm if a consent was recorded but its permission is still
 // denied, for example because the person has opted out since.
 var ErrNoEffect = errors.New("the consent has no effect")
 
 // FormError is the type of every error from RecordForm.
 type FormError struct {
-	// OptOutsRecorded reports that every no of the form is known to be recorded. It is true for a
-	// form without a no.
+	// OptOutsRecorded reports that all opt-outs in the form are known to be recorded. It is also
+	// true if the form has none.
 	OptOutsRecorded bool
-	// MustRetry tells you to keep the form, and to send it again unchanged. It is false only if
-	// the opt-outs are recorded, and no retry can change the outcome of a yes.
+	// MustRetry tells you to keep the form, and to send it again unchanged. It is false only if the
+	// opt-outs are recorded, and no retry can change the outcome of the consents.
 	MustRetry bool
 	// Err is the cause. It is or wraps an *Error.
 	Err error
@@ -127,7 +127,8 @@ var formMethods = []string{
 // events returns an event for each choice, sorted by permission. It returns an error if the proof
 // is incomplete, or a consent is dated in the future.
 func (f *Form) events(now time.Time) ([]*consentv1.Event, error) {
-	// The leader dates a future event by its arrival, so a retried yes could undo a later no.
+	// The leader replaces a future timestamp with the arrival time, so a retried consent could
+	// override a later opt-out.
 	ahead := f.SubmittedAt.Sub(now)
 	isFutureYes := ahead.Milliseconds() > int64(consent.MaxClockSkew) && f.has(true)
 
@@ -270,7 +271,7 @@ var permanentReasons = []string{
 
 const reasonNoEffect = "NO_EFFECT"
 
-// consentError returns the error for a form that has no unrecorded opt-out.
+// consentError wraps err for a form whose opt-outs, if any, are all recorded.
 func (f *Form) consentError(err error) error {
 	cause, ok := errors.AsType[*Error](err)
 	isPermanent := ok && slices.Contains(permanentReasons, cause.Reason)
@@ -280,7 +281,8 @@ func (f *Form) consentError(err error) error {
 	}
 }
 
-// noEffectError returns an ErrNoEffect that names each ineffective yes, or nil if there is none.
+// noEffectError returns an ErrNoEffect that lists the consents that had no effect, or nil if there
+// are none.
 func noEffectError(events []*consentv1.Event, reply *consentv1.WriteEventsResponse) error {
 	// There are no answers for a caller without the check role.
 	answers := map[string]*consentv1.ComparedAnswer{}

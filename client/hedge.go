@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-// hedging is a schedule for additional connections while no server is routable. Each is a group,
-// and the first group with a routable server replaces all others. So a Silent connection stays open
-// until another connection works, and wins if its server was only slow.
+// hedging is a schedule for opening extra connections while no server is routable. Each attempt
+// adds a group, and the first group with a routable server replaces all others. So a Silent
+// connection stays open until another one works, and is kept if its server responds first.
 //
 // A handshake is expensive for an overloaded replica. So each schedule is short, its delays double,
 // and they have jitter. They also grow with the server's number of clients, see hedgePerClient.
@@ -40,8 +40,8 @@ const (
 	maxFleetDelay  = 10 * time.Second // gRPC's keepalive closes the connection not much later
 )
 
-// startHedging starts the schedule for a policy that is connecting, if there is one. The caller
-// holds the lock.
+// startHedging starts opening extra connections in the background, if one of the hedging schedules
+// applies. The caller holds the lock.
 func (p *lbPolicy) startHedging(silent []*replica) {
 	if p.isHedging || len(p.groups) > 1 {
 		return
@@ -57,7 +57,7 @@ func (p *lbPolicy) startHedging(silent []*replica) {
 	case hasSilent:
 		schedule = hedgeSilentList
 	default:
-		return // several addresses have a dial each already
+		return // the addresses are already being dialed in parallel
 	}
 
 	var others int64
@@ -114,7 +114,7 @@ func (p *lbPolicy) dropHedges() {
 		return g.has(serverstate.State.IsRoutable)
 	})
 
-	// Without a winner, one group that has failed is enough to continue dialing.
+	// If no group has a routable server, keep only one of the failed groups, to continue dialing.
 	var kept []*group
 	hasFailed := false
 	for i, g := range p.groups {

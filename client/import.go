@@ -144,7 +144,7 @@ func (r *importRun) run(ctx context.Context) error {
 
 // waitToRetry pauses after a failed attempt, and reports whether to make another attempt.
 func (r *importRun) waitToRetry(ctx context.Context, err error) bool {
-	// Only an operator can bring a replaced cluster back.
+	// Don't retry if the servers now belong to another cluster: only an operator can fix that.
 	if !isWriteRetryable(err) || apierrors.IsOtherCluster(err) {
 		return false
 	}

@@ -39,8 +39,8 @@ type monitor struct {
 	mu    sync.Mutex
 	timer *time.Timer
 	reads uint64 // conn.reads at the start of the quiet period
-	// quiet is the length of the quiet period, and probed the part since a probe was sent. Both
-	// grow by ticks, so that a pause of this process takes only one tick.
+	// quiet is the time without received bytes, and probed is the part of it since a probe was
+	// sent. Both are counted in ticks, so that a pause of this process adds only one tick.
 	quiet, probed time.Duration
 	isProbing     bool
 	isProbeSent   bool
@@ -104,7 +104,8 @@ func (m *monitor) advance() {
 	}
 
 	if m.noteReads() {
-		// A concurrent expect either finds the monitor stopped, or has raised owed by now.
+		// Clear isRunning before reading owed. A concurrent call of expect then either restarts the
+		// timer itself, or its update of owed is visible below.
 		m.isRunning.Store(false)
 		if !hasWaiting && m.owed.Load() <= m.reads {
 			return
@@ -172,7 +173,8 @@ func (m *monitor) startProbe() {
 	go func() {
 		m.probe()
 
-		// A Silent server gets calls again at once, and not at the next tick.
+		// Update the state now, so that a recovered server gets calls without waiting for the next
+		// tick.
 		m.mu.Lock()
 		m.isProbing, m.isProbeSent = false, false
 		if m.ctx.Err() == nil && m.probed > 0 {

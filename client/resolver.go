@@ -72,7 +72,7 @@ func (b dnsBuilder) follow(
 		if len(addresses) > 0 {
 			hasAddresses = true
 			slices.Sort(addresses)
-			// An error changes nothing: the next lookup comes anyway.
+			// Ignore the error: the name is resolved again regardless.
 			_ = conn.UpdateState(endpointsAt(slices.Compact(addresses), port))
 		} else if !hasAddresses {
 			conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", host)))

@@ -83,7 +83,8 @@ func (c *Client) query(
 		case c.streams.ctx.Err() != nil:
 			return ErrClosed
 		case own && errors.Is(err, consent.ErrEpoch):
-			// The caller didn't ask for the revision, so the end of its epoch is no error.
+			// The client added this revision itself, so drop it and retry instead of failing the
+			// call.
 			required, own = c.forgetEpoch(required.AtLeast, asked)
 			continue
 		case errors.Is(err, ErrUnreachable) && !c.awaitRedial(ctx, deadline):
@@ -192,12 +193,13 @@ func (c *Client) attempt(
 	defer cancel()
 	err := errorOf(call(callCtx))
 
-	// Only a timeout at the attempt's own end is converted, so that the check is retried.
+	// Make the error retryable only if the per-attempt timeout caused it.
 	switch {
 	case usesCallerDeadline, ctx.Err() != nil, !errors.Is(err, context.DeadlineExceeded):
 		return err
 	case time.Until(end) > maxAge/8:
-		// A replica may notice the attempt's end a little earlier, but not that much.
+		// The timeout came too early to be this attempt's, even if the replica gave up slightly
+		// ahead of the deadline.
 		return err
 	case strings.Contains(err.Error(), noConnection):
 		return fmt.Errorf("%w (%s)", ErrUnreachable, err.Error())
@@ -321,7 +323,7 @@ func (b *retryBackoff) next(err error) time.Duration {
 	var late *lateError
 	switch {
 	case errors.As(err, &late):
-		// Callers with late answers then keep a replica busy for at most half of the time.
+		// Waiting as long as the attempt took limits this caller to half of the replica's time.
 		return ctxsleep.Jittered(late.took)
 	case errors.As(err, &remote) && remote.RetryAfter > 0:
 		return ctxsleep.Jittered(remote.RetryAfter << min(b.attempts-1, 4))

@@ -71,8 +71,8 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	var space [8]*replica
 	best := p.appendBest(space[:0], route)
 
-	// A long-lived stream takes a random server. If the clients of a fleet took the next server,
-	// they would keep an uneven distribution.
+	// Pick a random server for a long-lived stream. With round robin, all clients would rotate in
+	// step, which preserves an uneven distribution.
 	turn := p.turn.Add(1)
 	if call != nil && call.kind.isLongLived() {
 		turn = rand.Uint32()

@@ -117,9 +117,8 @@ func (t *sessionToken) require(c consent.Consistency) (required consent.Consiste
 	return atLeast(c, t.revision())
 }
 
-// atLeast returns the consistency for a check: the required revision, or a revision that the
-// client knows if that is later. own is true if only the client requires a revision. Then the
-// caller must not see an error for its epoch.
+// atLeast raises c to the revision known, if that is newer. own is true if c required no revision
+// before. In that case an ErrEpoch for the revision must be hidden from the application.
 func atLeast(
 	c consent.Consistency, known consent.Revision,
 ) (required consent.Consistency, own bool) {

@@ -262,8 +262,8 @@ func (c *Client) fillDefaults(tenant, requestID *string) error {
 		return fmt.Errorf("creating a request id: %w", err)
 	}
 
-	// The first six bytes of a UUIDv7 are its time in milliseconds, big-endian. That time dates the
-	// request's consents, so it gets the correction of leaderClock.
+	// The first six bytes of a UUIDv7 are its time in milliseconds, big-endian. The request's
+	// consents get that timestamp, so replace it with the time that leaderClock has corrected.
 	millis := at.UnixMilli()
 	for i := 5; i >= 0; i-- {
 		id[i] = byte(millis)
@@ -382,8 +382,9 @@ func waitsEverywhere(r writeRequest) bool {
 	return r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 }
 
-// writeOnce makes one attempt. With an error it also returns whether the write may have happened:
-// gRPC reports a peer as soon as a call has a connection.
+// writeOnce makes one write attempt. On an error, unknown reports whether the write may have
+// committed. The request counts as sent if gRPC reports a peer, which it does once the call has a
+// connection.
 //
 // The replica gets the caller's deadline, because it refuses a write that can't be in effect
 // everywhere by then. A retry of a write that may have happened is sent without the deadline,

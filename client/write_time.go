@@ -50,8 +50,8 @@ func (c *leaderClock) update(stamp *timestamppb.Timestamp, now time.Time) {
 	}
 }
 
-// time returns the client's time, or a later one that is after every stamp so far. It reports
-// whether that is certain: otherwise the client's clock is too far behind the stamps.
+// time returns now, advanced if necessary to be later than all leader timestamps seen so far. If
+// that needs a correction above maxBehind, it returns now unchanged, and certain is false.
 func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,8 +74,8 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 // maxEvents is the number of events that a server of any release takes in a request.
 const maxEvents = 1000
 
-// blockingParts are undated events with the blocking attributes of events that can also allow
-// something.
+// blockingParts holds the blocking attributes that were split off from events that both allow and
+// block. Each part is an event without a timestamp.
 type blockingParts struct {
 	events    []*consentv1.Event
 	origins   []int // for each part, the index of the caller's event
@@ -86,8 +86,8 @@ type blockingParts struct {
 // It does nothing unless the id is a UUIDv7, which servers require for such events. It splits off
 // blocking attributes, and appends them to the request if they fit.
 //
-// The events are marked as stamped: their time is only the time of sending, so each may be a
-// replay.
+// The events get the Stamped flag. It tells the server that their timestamp is only the send time,
+// so they may be replays of older events.
 func dateConsents(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	id, err := uuid.Parse(r.GetRequestId())
 	if err != nil || id.Version() != 7 {
@@ -133,7 +133,7 @@ func clearAttributes(whole, part *consentv1.Attributes) {
 	})
 }
 
-// ruleOf returns the parts of an event that say whether it allows or blocks.
+// ruleOf converts only the fields of an event that determine whether it allows or blocks.
 func ruleOf(e *consentv1.Event) consent.Event {
 	return consent.Event{
 		Kind:     consent.EventKind(e.GetKind()),
@@ -193,7 +193,8 @@ func (c *Client) writeSplit(
 	case split.inRequest:
 		return c.writeWithParts(ctx, original, request, split)
 	case request.GetValidateOnly():
-		// The caller's events are whole, so the parts would validate nothing new.
+		// The request still contains the blocking attributes, so the second request needs no
+		// validation.
 		return sendWrite(ctx, c, request, c.records.WriteEvents)
 	default:
 		return c.writeThenParts(ctx, request, split)
@@ -233,7 +234,8 @@ func (c *Client) writeWithParts(
 func (c *Client) writeThenParts(
 	ctx context.Context, request *consentv1.WriteEventsRequest, split blockingParts,
 ) (*consentv1.WriteEventsResponse, error) {
-	// The second request is later, so its wait is enough for both.
+	// Only the second request waits for propagation. It commits later, so its wait covers the
+	// first.
 	first := proto.CloneOf(request)
 	first.WaitFor = consentv1.WaitFor_WAIT_FOR_COMMITTED
 	reply, err := sendWrite(ctx, c, first, c.records.WriteEvents)

@@ -49,8 +49,8 @@ func (c *Client) logLaterConsents(
 	}
 }
 
-// uncoveredWarning returns the log line for a name that a response lists as uncovered. The harm
-// depends on the events that use the name.
+// uncoveredWarning returns the log level and message for a name that the response lists as
+// uncovered by the policy. Both depend on the events that use the name.
 func uncoveredWarning(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, kind, name string,
 ) (level slog.Level, text string) {

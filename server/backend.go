@@ -118,8 +118,8 @@ type Watching interface {
 	Changes(
 		after consent.Revision, most int, space []consent.ChangedSubject,
 	) (consent.Changes, error)
-	// Beyond returns a channel that is closed once there may be changes after an index. A caller
-	// that stops waiting calls leave.
+	// Beyond returns a channel that is closed once there may be changes after index. A caller that
+	// stops waiting must call leave.
 	Beyond(index uint64) (reached <-chan struct{}, leave func())
 	// Fill returns a copy of a subject's record at one exact position, which is no older than
 	// atLeast. The id has to be normalized.
@@ -135,8 +135,8 @@ type Watching interface {
 type Discovery interface {
 	// Introduce identifies this replica.
 	Introduce(ctx context.Context) (*peerv1.IntroduceResponse, error)
-	// Promise binds this replica, while it is new, to the replica that bootstraps a cluster (a
-	// pre-bootstrap vote).
+	// Promise records this new replica's commitment to join the cluster that another replica is
+	// about to bootstrap.
 	Promise(ctx context.Context, promise *peerv1.PromiseRequest) error
 	// Enrol adds a new replica to the cluster (a join).
 	Enrol(ctx context.Context, enrol *peerv1.EnrolRequest) (*peerv1.EnrolResponse, error)

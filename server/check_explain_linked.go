@@ -50,7 +50,8 @@ func (s *permissionService) readLinkedIDs(
 		return err
 	}
 	for pseudonym, record := range records {
-		x.linked = append(x.linked, linkedID{pseudonym, checkcore.Join(x.tenant, record, aliases...)})
+		x.linked = append(x.linked,
+			linkedID{pseudonym, checkcore.Join(x.tenant, record, aliases...)})
 	}
 	slices.SortFunc(x.linked, func(a, b linkedID) int {
 		return slices.Compare(a.pseudonym[:], b.pseudonym[:])

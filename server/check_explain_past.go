@@ -59,7 +59,8 @@ func (s *permissionService) explainPast(
 	past := pastQuestion{records: records, at: at}
 	switch {
 	case errors.Is(tenantErr, consent.ErrPastUnknown):
-		// Each permission gets this error as its status. Today's policy gives their names.
+		// Continue with the current policy, only to list the permissions. Each of them gets
+		// tenantErr as its status.
 		then = tenant
 	case tenantErr != nil:
 		return nil, tenantErr
@@ -137,8 +138,8 @@ func (s *permissionService) readPast(
 		}
 		recordedThen[i] = past.Then.Served
 
-		// A shop moves to consentd in June, and imports Anna's consent of March. No check was
-		// answered in April and nothing was recorded then, so the only answer is in hindsight.
+		// The time predates the tenant's first policy, so no check was answered then. Use all
+		// events recorded up to now, such as a consent from March that was imported in June.
 		if question.byNewestPolicy {
 			past.Then = past.Today
 		}
@@ -167,10 +168,10 @@ func (s *permissionService) readPast(
 	x.setEvents(x.aliases, then[:p.N], nil)
 	appliedThen := x.others
 	if question.byNewestPolicy {
-		appliedThen = nil // no check was answered, so no event has applied
+		appliedThen = nil // no event was in effect before the first policy
 	}
 	x.hindsight.setEvents(x.aliases, today[:p.N], appliedThen)
-	x.hindsight.history = nil // the hindsight names only events of other ids
+	x.hindsight.history = nil // report only the events of other ids in hindsight
 	return nil
 }
 

@@ -158,7 +158,7 @@ func (s *checkStream) tryDefer(
 		return false
 	}
 
-	// The next message reuses the list of permissions.
+	// Copy the permissions, because decoding the next message overwrites the slice.
 	deferred := deferredQuestion{*question, held}
 	deferred.Check.Permissions = slices.Clone(question.Check.Permissions)
 

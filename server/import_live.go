@@ -41,9 +41,9 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 	return s.writeSteps(ctx, m, append(steps, erasures)...)
 }
 
-// stepsOf splits rows into sequential steps. Blocking events come first, so that consents are
-// compared with them. A blocking event that may override an earlier row starts a new pair of steps,
-// so that it is recorded after that row.
+// stepsOf splits rows into groups that are written in sequence. Blocking events are written before
+// the other rows, so that the clock-skew check of consents sees them. A blocking event that may
+// override an earlier row starts a new pair of groups, so that it is written after that row.
 func (s *importSession) stepsOf(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) (steps [][]importRow, err error) {
@@ -76,8 +76,9 @@ func (s *importSession) stepsOf(
 	return append(steps, blockingRows, otherRows), nil
 }
 
-// mayOverrideRow reports whether a blocking event follows a row with a later date that may be the
-// same person's. Anna consents and then unsubscribes, but the clock of the second system is slow.
+// mayOverrideRow reports whether an earlier row may belong to the same person as a blocking event,
+// but has a later timestamp. That happens if a person consents, and then unsubscribes through a
+// system whose clock is slow.
 func (s *importSession) mayOverrideRow(
 	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent, earlierRows []importRow,
 	buf *consent.Buffer,
@@ -146,7 +147,8 @@ func (s *importSession) correctClockSkew(
 				return err
 			}
 
-			// The event gets the latest time that any id of the person requires.
+			// Correct the timestamp against the record of each of the person's ids, and use the
+			// latest result.
 			at := sent.Event.OccurredAt
 			for _, id := range person {
 				corrected := sent.Event.CorrectClockSkew(id.Before, names, sent.Event.OccurredAt)
@@ -180,7 +182,8 @@ func (s *importSession) personOf(
 		return record, []consent.RecordChange{{Subject: sent.Subject, Before: record}}, nil
 	}
 
-	// A record has the opt-outs of linked ids, but not their consents. A preview has their records.
+	// The subject's record lacks the consents of linked ids. Preview the write to get the full
+	// records of those ids.
 	preview, err := s.Records.Preview(ctx, consent.Write{
 		Tenant: s.tenant, Import: true, Events: []consent.SubjectEvent{*sent}, Compared: named,
 	})

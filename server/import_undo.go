@@ -87,7 +87,8 @@ func (s *recordService) UndoImport(
 		return nil, err
 	}
 
-	// The histories don't show who undid an import, so the first page is logged.
+	// Log the caller once, on the first page, because event histories don't record who undid an
+	// import.
 	if r.GetPageToken() == "" {
 		s.Logger.LogAttrs(ctx, slog.LevelInfo, "undoing an import",
 			slog.Uint64("number", r.GetNumber()), slog.String("caller", consent.CallerOf(ctx)),
@@ -193,7 +194,7 @@ func (s *recordService) ListImports(
 func listImports(
 	ctx context.Context, lister ImportLister, tenant string, newest uint64, limit, most int,
 ) (*consentv1.ListImportsResponse, error) {
-	// One more subject is counted to show whether there are more.
+	// Count up to most+1 subjects, to detect whether the count is truncated.
 	imports, err := lister.Imports(ctx, tenant, newest, limit, most+1)
 	if err != nil {
 		return nil, err

@@ -55,8 +55,8 @@ func newInterceptor(c *sharedState) *interceptor {
 func (i *interceptor) unary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
-	// The compiler inlines measure, so run stays on the stack. It would escape if measure were a
-	// field.
+	// Build measure on each call, so that the compiler inlines it and keeps the run closure on the
+	// stack. If measure were a struct field, run would escape to the heap.
 	measure := interceptors.UnaryServerInterceptor(i.calls)
 	run := func(ctx context.Context, request any) (any, error) {
 		return i.runUnary(ctx, request, info, handler)

@@ -135,7 +135,8 @@ func (p *Peers) Introduce(ctx context.Context, address string) (*peerv1.Introduc
 	return p.client.Introduce(ctx, address)
 }
 
-// Promise binds a new replica to the replica that bootstraps a cluster.
+// Promise asks the new replica at address to commit to the cluster that is about to be
+// bootstrapped.
 func (p *Peers) Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error {
 	return p.client.Promise(ctx, address, promise)
 }

@@ -30,7 +30,8 @@ func (s *policyService) countAffected(
 	spare := spareTime(ctx)
 	end := sampleEnd{time.Now().Add(spare)}
 
-	// The last step of the sample may take longer, but must not use up the rest of the call.
+	// Let the last sampling step overrun the sampling deadline, but leave time for the rest of the
+	// call.
 	ctx, cancel := context.WithTimeout(ctx, spare+spare/4)
 	defer cancel()
 

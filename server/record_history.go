@@ -78,8 +78,9 @@ type pageRetractions struct {
 	named map[consent.EventID]*consent.RecordedEvent
 }
 
-// retractionsOf returns the references for the events of a page. Few subjects have
-// retractions, so the whole history is read only for a page with a retraction.
+// retractionsOf matches the events of a page with their retractions, and the page's retractions
+// with their targets. It reads the whole history only if the page contains a retraction, which is
+// rare.
 func (s *recordService) retractionsOf(
 	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	events []consent.RecordedEvent,
@@ -98,7 +99,7 @@ func (s *recordService) retractionsOf(
 		named:        map[consent.EventID]*consent.RecordedEvent{},
 	}
 
-	// All retractions and the other events of the page are enough to match them with each other.
+	// Matching needs only the subject's retractions and this page's events, not the whole history.
 	for i := range events {
 		if event := &events[i].Event; event.Kind == consent.Retracted {
 			found.named[event.Retraction.Of] = nil

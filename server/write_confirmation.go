@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// isUnclearConfirmation reports whether an event is a confirmation with neither a time nor a
-// reference. It may be the replay of an old confirmation.
+// isUnclearConfirmation reports whether e is a double opt-in confirmation with neither its own
+// timestamp nor a reference. Such an event may be a replay of an older confirmation.
 func isUnclearConfirmation(e *consent.Event) bool {
 	if e.Kind != consent.Confirmed || e.Evidence.Reference != "" {
 		return false
@@ -27,11 +27,13 @@ func unclearConfirmations(events []consent.SubjectEvent) (indexes []uint32) {
 	return indexes
 }
 
-// checkConfirmations rejects an unclear confirmation that may refer to an earlier consent, if the
-// policy requires confirmations to reference their form. Anna confirms, unsubscribes, and somebody
-// enters her address again. Her old confirmation must not confirm the new form.
+// checkConfirmations rejects an ambiguous double opt-in confirmation (see isUnclearConfirmation) if
+// the policy requires confirmations to reference their form. Otherwise, if a person unsubscribes
+// and someone signs their address up again, a replay of their old confirmation would confirm the
+// new sign-up.
 //
-// The local state may lag, and let such a confirmation pass. The fold ignores it then.
+// This check may miss a case if the local state lags. The state machine then ignores the
+// confirmation.
 func (t *writeTenant) checkConfirmations(ctx context.Context, events []consent.SubjectEvent) error {
 	buf := new(consent.Buffer)
 	var bad rpcerror.InvalidError

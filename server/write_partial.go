@@ -96,7 +96,8 @@ func completeWrite(
 		effects[position] = second.Effects[i]
 	}
 
-	// An event may be in both writes. If the first one applied it, the second can't undo that.
+	// An event with both blocking and other attributes is part of both writes. Report it as applied
+	// if the first write applied it.
 	partEffects := first.Effects
 	for i := range w.Events {
 		if _, found := blocking.Part(w.Events[i].Event); !found {
@@ -113,8 +114,9 @@ func completeWrite(
 // remainderOf returns the write that completes w, given the stamp of its blocking events, and the
 // position in w of each of its events.
 func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, positions []int) {
-	// An event without a time gets the stamp, as in a single write. With the time of the retry, a
-	// consent would override the opt-outs of its own request, and all opt-outs since.
+	// Give events without a timestamp the time of the first write, as an unsplit write would. With
+	// the time of the retry, a consent would override the opt-outs in its own request, and all
+	// opt-outs since.
 	events := slices.Clone(w.Events)
 	var isAnyAhead bool
 	for i := range events {
@@ -132,8 +134,8 @@ func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, 
 	remainder.RequestID = remainderID(w.RequestID)
 	remainder.Events = nil
 
-	// A single write lets an opt-out override a consent with a later time in two cases: the consent
-	// precedes it in the request, or is from the future. Such an opt-out is written again.
+	// Within one write, an opt-out overrides a later-dated consent that precedes it in the request,
+	// or that is dated in the future. To preserve that, repeat such opt-outs in the second write.
 	var latest consent.Time // latest event time in the remainder so far
 	for i, e := range events {
 		hasOlderTime := e.Event.OccurredAt != 0 && e.Event.OccurredAt < latest

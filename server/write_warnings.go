@@ -27,7 +27,7 @@ func (s *recordService) laterConsents(
 ) (list []*consentv1.LaterConsent) {
 	buf := new(consent.Buffer)
 	for i := range events {
-		// An event that is dated by its arrival has no later consents.
+		// Only a backdated blocking event can be older than a recorded consent.
 		event := events[i].Event
 		hasEarlierTime := event.OccurredAt != 0 && event.OccurredAt < stamp
 		if !event.IsDenial() || !hasEarlierTime {
@@ -57,13 +57,13 @@ func (s *recordService) laterConsents(
 	return list
 }
 
-// redatedEvents returns the indexes of the blocking events that are recorded with the time of their
-// arrival, or of a consent shortly before it, instead of the earlier time that they were sent with.
+// redatedEvents returns the indexes of the blocking events whose timestamps the store moved
+// forward, either to their arrival time or to the time of a recent consent.
 func (s *recordService) redatedEvents(
 	ctx context.Context, events []consent.SubjectEvent, result consent.WriteResult,
 	tenantAfter tenantAfterWrite,
 ) (list []uint32) {
-	// Only a state with the write shows how it was recorded.
+	// The stored timestamps can be read only after this replica has applied the write.
 	isApplied := sync.OnceValue(func() bool { return s.hasApplied(ctx, result.Revision) })
 
 	buf := new(consent.Buffer)
@@ -181,8 +181,8 @@ func (s *recordService) unknownSubjects(
 			break
 		}
 
-		// Without a record, the local state may have lagged behind. And if the write is a retry,
-		// the record may come from the first attempt. So only the history has the answer.
+		// The record is inconclusive: it may be missing because this replica lagged, or exist only
+		// because of an earlier attempt of this write. Check the history instead.
 		tenant := tenantAfter()
 		if tenant == nil || s.lacksEventsBefore(ctx, tenant, first.subject, writeIndex) {
 			list = append(list, uint32(first.event))

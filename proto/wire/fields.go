@@ -134,8 +134,8 @@ func (r *fieldReader) tag() byte {
 	return tag
 }
 
-// once sets slow if the current field has occurred before. It is called for nested messages,
-// because repeated ones are merged.
+// once selects the slow path if the current field has occurred before. Protobuf merges multiple
+// occurrences of a nested message, which the fast path doesn't implement.
 func (r *fieldReader) once() {
 	r.require(r.seen&(1<<r.field) == 0)
 	r.seen |= 1 << r.field

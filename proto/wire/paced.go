@@ -16,7 +16,7 @@ type Pacer interface {
 	Pace()
 }
 
-// The sizes of a part.
+// Limits on the work between two calls of Pace.
 const (
 	partItems = 128     // items per part of a batch
 	partBytes = 2 << 10 // bytes per part of a generated message

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Signals are a person's choices as a web or ad request carries them. Permissions with tcf, gpc or
-// terminal_equipment in their policy depend on them: see docs/ads.md. An opt-out denies. A consent
-// applies unless an opt-out is recorded. A string that can't be read denies too.
+// Signals are the privacy choices that a web or ad request carries. They affect permissions with
+// tcf, gpc or terminal_equipment in the policy: see docs/ads.md. An opt-out signal or a malformed
+// consent string causes a denial. A consent signal applies unless an opt-out is recorded.
 type Signals struct {
 	// TCString is a string of the IAB's Transparency and Consent Framework. OpenRTB has it in
 	// user.consent.

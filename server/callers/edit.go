@@ -183,7 +183,8 @@ func editTokens(
 }
 
 // parseOwnLines parses the lines of one caller. It returns the mapping from the caller's name to
-// its entry, and that entry. It fails if the lines have an alias of another caller's value.
+// its entry, and that entry. It fails if the lines refer to a YAML anchor that is defined elsewhere
+// in the file.
 func parseOwnLines(lines []string) (named, entry *yaml.Node, err error) {
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(strings.Join(lines, "\n")), &document); err != nil {

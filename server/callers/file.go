@@ -234,8 +234,9 @@ func (f *File) noteError(err error) {
 		"hint", "correct the file; no restart needed", "error", err)
 }
 
-// applyExpiries replaces the list if a caller has expired since the list became current. So calls
-// needn't read the clock, and the open streams of that caller learn of the expiry from Changed.
+// applyExpiries publishes a new list if a caller has expired since the current list was published.
+// That lets authentication skip reading the clock, and notifies the caller's open streams through
+// Changed.
 func (f *File) applyExpiries(now time.Time) {
 	current := f.list.Load()
 	hasJustExpired := func(c *Caller) bool { return !current.HasExpired(c) && c.isExpiredAt(now) }
@@ -255,7 +256,8 @@ func (f *File) warnOfExpiry(caller *Caller, now time.Time) {
 		return
 	}
 
-	// The key changes with a new date and with the expiry itself, so both are logged at once.
+	// Include the expiry date and state in the rate-limit key, so that a change of either is logged
+	// immediately.
 	key := fmt.Sprint(caller.Name, caller.Expires, left > 0)
 	if !f.expiryLimiter.Allow(key) {
 		return

@@ -140,7 +140,7 @@ func (p *parser) readCaller(name, entry *yaml.Node) {
 	faultsBefore := len(p.faults)
 	p.eachPair(entry, caller.Name, func(key, value *yaml.Node) { p.readKey(caller, key, value) })
 
-	// An invalid value would be reported a second time, as missing.
+	// Stop here, or the checks below would also report an invalid value as missing.
 	if len(p.faults) > faultsBefore {
 		return
 	}

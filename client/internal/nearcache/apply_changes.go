@@ -70,7 +70,7 @@ const DefaultTenant = "default"
 // errSequence is returned for an unexpected message.
 var errSequence = errors.New("invalid change stream")
 
-// errNotProven is the error of a round if the replica answered without a freshness proof.
+// errNotProven means that the replica answered a ping without a usable freshness proof.
 var errNotProven = errors.New("the replica can't confirm that its data is fresh")
 
 // apply publishes the content of a message. After an error the stream must end.
@@ -113,7 +113,7 @@ func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
 	return m.GetSequence() == r.sequence
 }
 
-// filled passes records to the fills of a ping.
+// filled delivers fetched records to the fills that were sent under the given request id.
 func (r *reader) filled(id uint64, responses []*consentv1.FillResponse) error {
 	ping := r.pings.take(id, len(responses))
 	if ping == nil || len(responses) == 0 {
@@ -174,7 +174,8 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 		return nil
 	}
 
-	// Epochs are random, so another epoch may be the earlier one. Its reset waits for a pong.
+	// Epoch ids are random, so a different epoch may be older than the cached one. Defer such a
+	// reset until a pong proves that it is newer.
 	r.pendingReset = r.parts
 	r.parts = nil
 	if was.Epoch == at.Epoch || was == (consent.Revision{}) {
@@ -210,7 +211,7 @@ func (r *reader) change(m *consentv1.WatchChanges) error {
 		}
 	}
 
-	// Records from before the reset aren't valid, so their changes don't matter.
+	// The pending reset will invalidate all cached records, so the changed buckets can be ignored.
 	if r.pendingReset != nil {
 		r.pendingReset.at.Index = m.GetPosition()
 		for _, t := range tenants {
@@ -280,8 +281,8 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	return nil
 }
 
-// proofAge returns the age of the proof in a pong, or nil if it has none. While the cluster
-// answers no check, the age is part of the message about the cause.
+// proofAge returns the age of the freshness proof in a pong, or nil if it has none. While lost
+// writes or a migration suspend checks, the age is in the corresponding submessage.
 func proofAge(m *consentv1.WatchPong) *durationpb.Duration {
 	if lost := m.GetLostWrites(); lost != nil {
 		return lost.GetAge()
@@ -318,7 +319,8 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 	return nil
 }
 
-// noteLoss keeps the error for checks while the cluster has lost writes. lost is nil otherwise.
+// noteLoss sets the error that checks return while the cluster has lost writes, or clears it if
+// lost is nil.
 func (r *reader) noteLoss(lost *consentv1.WatchLostWrites) {
 	if lost == nil {
 		r.bounds.loss.Store(nil)
@@ -328,7 +330,8 @@ func (r *reader) noteLoss(lost *consentv1.WatchLostWrites) {
 	r.bounds.loss.Store(&loss)
 }
 
-// noteMigration keeps the error for checks while the replicas migrate. migration is nil otherwise.
+// noteMigration sets the error that checks return during a migration, or clears it if migration is
+// nil.
 func (r *reader) noteMigration(migration *consentv1.WatchMigration) {
 	if migration == nil {
 		r.bounds.migration.Store(nil)

@@ -35,7 +35,7 @@ type batch struct {
 	next      int // start index for find, because lookups come in the order of Add
 }
 
-// miss is a record of a batch.
+// miss is a record that a batch needs and the cache doesn't hold.
 type miss struct {
 	tenant  *consent.Tenant
 	subject string
@@ -110,7 +110,8 @@ func (b *batch) request(atLeast consent.Revision) {
 
 // await reports whether a fill has its response before the context ends.
 func (b *batch) await(ctx context.Context, f *fill) bool {
-	// Most fills have finished with the first, and a select with one channel is much cheaper.
+	// Fast path: responses arrive together, so most fills are already done, and a non-blocking
+	// receive is much cheaper than the select below.
 	select {
 	case <-f.done:
 		return f.err == nil
@@ -133,7 +134,8 @@ func (b *batch) store(m *miss) {
 	}
 }
 
-// Held returns a record of the batch if it is still exact, or else one of the cache.
+// Held returns the record that the batch fetched if it is still current, and otherwise looks in the
+// cache.
 func (b *batch) Held(t *consent.Tenant, subject string) (consent.View, consent.Record, bool) {
 	if m := b.find(t, subject); m != nil {
 		if view, isExact := b.exactView(m); isExact {
@@ -174,6 +176,7 @@ func (b *batch) exactView(m *miss) (view consent.View, isExact bool) {
 	}
 	isCurrent := at.Index <= view.Revision.Index && at.Index >= b.cache.LastChange(m.result.Bucket)
 
-	// A reset in between would have replaced the positions of LastChange. It replaces the head too.
+	// A concurrent reset invalidates the result of LastChange. Detect it by comparing Head, which
+	// every reset replaces.
 	return view, isCurrent && b.cache.View().Head == view.Head
 }

@@ -196,7 +196,7 @@ func (w *clusterModel) fill(
 		case m.At.Epoch != q.GetEpoch():
 			return nil, statusFor(codes.FailedPrecondition, "EPOCH_CHANGED")
 		case m.At.Index >= q.GetPosition():
-			if ctxsleep.For(ctx, w.randomDelay(5*time.Millisecond)) != nil { // latency of the answer
+			if ctxsleep.For(ctx, w.randomDelay(5*time.Millisecond)) != nil { // response latency
 				return nil, ctx.Err()
 			}
 			return &consentv1.FillResponse{

@@ -70,7 +70,7 @@ func bindingsOf(m *consentv1.WatchTenant) (map[string]consent.Binding, error) {
 	return bindings, nil
 }
 
-// sameAddressOf decodes a tenant's permissions for direct marketing, by their channel.
+// sameAddressOf decodes a tenant's direct marketing permissions, grouped by channel.
 func sameAddressOf(m *consentv1.WatchTenant) (map[consent.NameID][]consent.ScopeID, error) {
 	byChannel := map[consent.NameID][]consent.ScopeID{}
 	for _, same := range m.GetSameAddress() {

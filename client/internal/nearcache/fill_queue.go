@@ -21,8 +21,9 @@ const (
 	// maxPendingFills limits the memory of fills that have outlived their callers. At a round-trip
 	// time of 150 ms, it still allows 200,000 misses/s.
 	maxPendingFills = 1 << 15
-	// maxFailedStreams is the number of streams after which a fill gets a unary call. The fill may
-	// be what breaks them, such as a subject that isn't UTF-8 or exceeds the size of a message.
+	// maxFailedStreams is how many streams may fail with a fill in flight before the fill switches
+	// to a unary call. The fill itself may cause the failures, for example if its subject is too
+	// large or isn't UTF-8.
 	maxFailedStreams = 2
 )
 
@@ -156,8 +157,8 @@ func (q *fillQueue) wait(
 	return nil, cmp.Or(ctx.Err(), errNoReply)
 }
 
-// leave stops waiting for a fill. It returns false if the fill has finished meanwhile, and has left
-// the caching of its record to this caller.
+// leave stops waiting for a fill. It returns false if the fill has already finished, in which case
+// the caller is responsible for caching the record.
 func (q *fillQueue) leave(f *fill) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/internal/freshness"
 )
 
-// pings holds the unanswered pings of one stream. They end with the stream, but their ids continue
-// in the next one, so a duplicate pong or one on the wrong stream matches no ping.
+// pings holds the unanswered pings of one stream. Ping ids are unique across streams, so a
+// duplicate pong, or a pong on the wrong stream, matches no ping.
 type pings struct {
 	last *atomic.Uint64 // last id of any stream
 
@@ -88,8 +88,9 @@ func (p *pings) remove(sent *ping) {
 	}
 }
 
-// provenAt returns when the state was fresh, by a pong whose proof has the given age. The replica
-// answered at an unknown time after the ping was sent, so the earliest such time is assumed.
+// provenAt returns when the state was known to be fresh, given the proof age in the pong. The
+// replica measured the age at an unknown time after the ping was sent, so the send time is the safe
+// estimate.
 func (p *ping) provenAt(age time.Duration) time.Time { return p.sentAt.Add(-age) }
 
 // finish ends the ping's round, if it has one.

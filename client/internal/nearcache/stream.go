@@ -38,8 +38,9 @@ const (
 	heartbeatInterval = 300 * time.Millisecond
 	// drainTimeout is how long a stream that moves waits for its outstanding responses.
 	drainTimeout = 250 * time.Millisecond
-	// stuckBounds is how long an overdue stream is kept without an alternative, in staleness
-	// bounds. Reopening it sooner would only add to the load of a replica that is slow.
+	// stuckBounds is how many staleness bounds a freshness proof may be overdue before the stream
+	// is reopened, if no other replica is healthy. Reopening sooner would only add load to a slow
+	// replica.
 	stuckBounds = 2
 )
 
@@ -152,7 +153,7 @@ func (s *changeStream) onCaughtUp(m *consentv1.WatchCaughtUp) {
 	}
 }
 
-// onProof sets the time for the next proof, after a proof of the given age.
+// onProof handles a freshness proof of the given age, and sets the deadline for the next proof.
 func (s *changeStream) onProof(age time.Duration) {
 	s.calls.SetBound(s.ctx, s.bounds.clusterBound())
 	if s.reader.provenAt.Before(s.probationStart) {
@@ -315,7 +316,8 @@ func (s *changeStream) sendPing(r *freshness.Round) error {
 
 // sendFills sends one message with queued fills.
 func (s *changeStream) sendFills() error {
-	// Callers that the last response has woken get a chance to add their next requests.
+	// Yield, so that callers woken by the last response can add their next requests to this
+	// message.
 	runtime.Gosched()
 	sent := &ping{fills: s.fills.take()}
 	if len(sent.fills) == 0 {

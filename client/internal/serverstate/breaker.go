@@ -18,7 +18,8 @@ const (
 	// breakerExpiry is the time without a timeout after which a breaker is half-open. A Stalled
 	// server gets no trial while other servers answer, and would otherwise stay Stalled.
 	breakerExpiry = 10 * time.Second
-	// answerResolution is the lag of breaker.answeredAt, so that most answers write nothing.
+	// answerResolution is the granularity of breaker.answeredAt. It lets most answers skip the
+	// atomic store.
 	answerResolution = 10 * time.Millisecond
 )
 
@@ -77,7 +78,8 @@ func (b *breaker) noteTimeout(now, began time.Time, limit time.Duration) {
 		b.openedAt = now
 		b.nextTrial = now.Add(trialInterval)
 	case began.After(b.openedAt):
-		// A trial has failed. Checks from before the opening don't delay the next trial.
+		// A trial check failed, so postpone the next trial. Checks that began before the breaker
+		// opened don't postpone it.
 		b.nextTrial = now.Add(trialInterval)
 	}
 }

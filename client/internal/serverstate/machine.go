@@ -73,7 +73,7 @@ const (
 	maxDoublings     = 4
 	falseAlarmMemory = 5 * time.Second
 
-	// unreadyGrace is how long an Unready server is worth retries, for example after its start.
+	// unreadyGrace is how long calls keep retrying an Unready server, which may be starting up.
 	unreadyGrace = time.Second
 	// silentGrace is how long a Silent server is worth waiting for.
 	silentGrace = 2 * time.Second
@@ -205,8 +205,8 @@ func (m *Machine) Penalize() {
 	m.apply(func(now time.Time) { m.slowUntil = now.Add(SlowPenalty) })
 }
 
-// AnsweredStale records that the server's data is older than the bound. The server becomes Unready
-// a moment later or earlier. Either way, it has been unusable since its last proof.
+// AnsweredStale records that the server's data is older than the staleness bound. The server's
+// outage is backdated by the bound, whether its Unready report arrives before or after this call.
 func (m *Machine) AnsweredStale(bound time.Duration) {
 	m.apply(func(now time.Time) {
 		m.staleAt = now

@@ -37,7 +37,7 @@ func (s *Statement) Events(h *History) (events []consent.Event) {
 	return events
 }
 
-// stringEvent returns an event about a permission, with the string as its evidence.
+// stringEvent returns an event for a permission, with the TC string as its evidence.
 func (s *Statement) stringEvent(kind consent.EventKind, p *consent.Permission) consent.Event {
 	return consent.Event{
 		Kind: kind, Scope: consent.Scope{Permissions: []string{p.Name}},
@@ -48,7 +48,7 @@ func (s *Statement) stringEvent(kind consent.EventKind, p *consent.Permission) c
 	}
 }
 
-// replayOf returns the replay of a recorded event, for one permission.
+// replayOf returns a copy of a recorded event, limited to one permission, to be written again.
 func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
 	e := *recorded
 	e.Scope = consent.Scope{Permissions: []string{p.Name}}
@@ -56,9 +56,10 @@ func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
 	return e
 }
 
-// renewing marks e as a renewal of recorded, an equal opt-out that may be nil. The store keeps only
-// the first and the newest opt-out of such a run. If e isn't later than recorded, or no event since
-// then could override recorded, it returns a replay instead.
+// renewing returns the event to write for the opt-out e, given an equal opt-out that is already
+// recorded, or nil. If e is newer, and an event since then may have overridden the recorded
+// opt-out, e is marked as its renewal. Otherwise the recorded opt-out is replayed. The store keeps
+// only the original and the latest renewal.
 func (h *History) renewing(
 	e consent.Event, recorded *consent.Event, p *consent.Permission,
 ) consent.Event {
@@ -79,10 +80,10 @@ func (h *History) renewing(
 	}
 }
 
-// refusal returns the string's refusal of a permission.
+// refusal returns the event for the TC string's refusal of a permission.
 //
-// Anna rejects all in the morning, accepts at noon, and rejects again in the evening. Both refusals
-// are the same string, and the second one has to end the consent.
+// A repeated TC string may be a new refusal. If a person rejects, accepts and rejects again on one
+// day, both refusals have the same TC string, and the second must still end the consent.
 func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 	e := s.stringEvent(consent.Refused, p)
 
@@ -103,7 +104,8 @@ func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 		e.OccurredAt = min(s.stringTime+dayLength-1, s.now)
 	}
 
-	// dayAfter needs the string's day, so the source keeps it if the event's time doesn't show it.
+	// If the TC string's date differs from the event's, append it to the source for dayAfter to
+	// read.
 	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
 		e.Evidence.Source += otherDay + s.tcString.At.Format(time.DateOnly)
 	}
@@ -141,42 +143,43 @@ func (s *Statement) objection(
 // midnight is only a date.
 func (s *Statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
 
-// isConsentOfString reports whether a recorded event is a consent by the same string.
+// isConsentOfString reports whether e is a consent that came from this statement's TC string.
 func (s *Statement) isConsentOfString(e *consent.Event) bool {
 	return e.Kind == consent.Granted && e.Evidence.Reference == s.tcString.Reference
 }
 
-// isClickOfString reports whether a recorded event is a consent by the same string, with the time
-// of its click.
+// isClickOfString is like isConsentOfString, but also requires that e's timestamp is the time at
+// which the person clicked.
 func (s *Statement) isClickOfString(e *consent.Event) bool {
 	return s.isConsentOfString(e) && !e.Undated && e.Terms.ValidFrom == 0
 }
 
-// consent returns the string's consent to a permission. It ends when the string does.
+// consent returns the event for the TC string's consent to a permission. The consent expires with
+// the TC string.
 func (s *Statement) consent(p *consent.Permission, h *History) consent.Event {
 	e := s.datedConsent(p, h)
 	if h.isRetractedOrErased(&e) { // a different expiry would make it a new event
 		return e
 	}
 
-	// Under other legal bases, a consent only overrides opt-outs. Its expiry would itself act as an
-	// opt-out.
+	// Set the expiry only if consent is a legal basis of the permission. Under other bases, the
+	// event only serves to override opt-outs, and its expiry would act as an opt-out.
 	if p.HasBasis(consent.BasisConsent) {
 		e.Terms.ExpiresAt = consent.TimeOf(s.tcString.Expiry)
 	}
 	return e
 }
 
-// datedConsent returns the string's consent to a permission, without an expiry. Its timestamp
+// datedConsent returns the TC string's consent to a permission, without an expiry. Its timestamp
 // determines which opt-outs it overrides.
 func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Event {
-	// The click that made the string is recorded already. A replay keeps its time.
+	// If this TC string's consent is already recorded with a click time, replay it with that time.
 	if click := latest(h.all, p, s.isClickOfString); click != nil {
 		return replayOf(click, p)
 	}
 
-	// The time of the click applies, unless the string would then override Global Privacy Control,
-	// or a refusal that may have come after the string.
+	// Use the caller's click time, unless the consent would then override Global Privacy Control,
+	// or a refusal that may be newer than the TC string.
 	e := s.stringEvent(consent.Granted, p)
 	refusal := h.stringRefusal(p)
 	if s.hasTimeOfClick() && !h.hasSignalObjection(p) && !s.mayBeFromOldTab(refusal, h) {
@@ -184,8 +187,8 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 		return e
 	}
 
-	// A string from a later day overrides a TC string refusal or an erasure, unless its consent was
-	// retracted or erased.
+	// A TC string overrides a TC string refusal or an erasure from an earlier day, unless its own
+	// consent was retracted or erased.
 	recorded := s.recordedConsent(p, h)
 	at, isAllowed := s.timeWithoutClick(refusal, p, h)
 	if isAllowed && (recorded == nil || !h.isRetractedOrErased(recorded)) {
@@ -197,15 +200,16 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 		return replayOf(recorded, p)
 	}
 
-	// A string's date is its last update, and the consent may be older.
+	// Mark the consent as undated: a TC string only has the date of its last update, and the
+	// consent may be older.
 	e.OccurredAt = s.stringTime
 	e.Undated = true
 	return e
 }
 
-// firstKnownAt returns the earliest time at which the string's consent was given or recorded under
-// any id, or consent.MaxTime. The click can't be later, regardless of a replay's timestamp. Anna
-// accepts, her string is recorded, and she withdraws. A second sender must not undo that.
+// firstKnownAt returns the earliest time at which the TC string's consent was given or recorded
+// under any id, or consent.MaxTime. It caps the click time, so that resending the TC string with a
+// newer timestamp can't override a withdrawal.
 func (s *Statement) firstKnownAt(h *History) consent.Time {
 	first := consent.MaxTime
 	for _, events := range append(h.ids(), h.all) {
@@ -221,25 +225,26 @@ func (s *Statement) firstKnownAt(h *History) consent.Time {
 	return first
 }
 
-// recordedConsent returns the string's recorded consent to a permission, or nil. Of several it
-// prefers a dated consent, which overrides a refusal.
+// recordedConsent returns the TC string's recorded consent to a permission, or nil. It prefers a
+// dated consent, because only that can override a refusal.
 func (s *Statement) recordedConsent(p *consent.Permission, h *History) *consent.Event {
 	isDated := func(e *consent.Event) bool { return s.isConsentOfString(e) && !e.Undated }
 	return cmp.Or(latest(h.all, p, isDated), latest(h.all, p, s.isConsentOfString))
 }
 
-// endOfRefusalDay returns the earliest time that follows both a refusal and the day of its string.
+// endOfRefusalDay returns the midnight after the date of a refusal's TC string, or the instant
+// after the refusal if that is later.
 func endOfRefusalDay(refusal *consent.Event) consent.Time {
 	return max(dayAfter(refusal), refusal.OccurredAt+1)
 }
 
-// isOfLaterDay reports whether the string is from a later day than the refusal.
+// isOfLaterDay reports whether the TC string is from a later day than the refusal.
 func (s *Statement) isOfLaterDay(refusal *consent.Event) bool {
 	return s.stringTime >= endOfRefusalDay(refusal)
 }
 
-// mayBeFromOldTab reports whether the string was recorded before the refusal, and isn't from a
-// later day. A browser tab left open may still send such a string. refusal may be nil.
+// mayBeFromOldTab reports whether the TC string was recorded before the refusal, and isn't from a
+// later day. A browser tab left open may still send such an outdated TC string. refusal may be nil.
 func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 	if refusal == nil || s.isOfLaterDay(refusal) {
 		return false
@@ -284,7 +289,8 @@ func (s *Statement) timeWithoutClick(
 	// A timestamp at midnight would be mistaken for a date without a time.
 	at++
 
-	// A newer string renews the consent that another string has given since the refusal.
+	// If a TC string's consent is already recorded at that time or later, only a newer TC string
+	// renews it.
 	if last := latest(h.own, p, isStringConsent); last != nil && last.OccurredAt >= at {
 		isNewer := s.stringTime > max(last.OccurredAt, last.Terms.ValidFrom)
 		return last.OccurredAt + 1, isNewer
@@ -292,16 +298,18 @@ func (s *Statement) timeWithoutClick(
 	return at, true
 }
 
-// revocation returns the event, if any, that revokes a string's refusal for legal bases other than
-// consent, under which a refusal acts as an objection. This is done for every permission, because a
-// refusal also denies other advertising that needs no consent, under the current or a later policy.
+// revocation returns the event, if any, that revokes an earlier TC string refusal. Under legal
+// bases other than consent, a refusal acts as an objection, and needs this separate event. That
+// applies to every permission, because a refusal also blocks other advertising that needs no
+// consent, under the current or a later policy.
 func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event, bool) {
 	refusal := h.stringRefusal(p)
 	if refusal == nil || h.hasOptOutFromElsewhere(p, 0) {
 		return consent.Event{}, false
 	}
 
-	// A refusal is revoked once. Only the string that revoked it replays that event.
+	// If the refusal is already revoked, write no new event. Replay the recorded revocation only if
+	// it came from this TC string.
 	isRevocation := func(e *consent.Event) bool {
 		return e.Kind == consent.ObjectionLifted && isFromString(e) &&
 			e.OccurredAt > refusal.OccurredAt
@@ -323,8 +331,9 @@ func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event
 	return e, true
 }
 
-// isNewClickAfter reports whether the person answered again on the day of a refusal. It requires a
-// string with a consent, because other strings record no event that would reveal a replay.
+// isNewClickAfter reports whether the person answered the banner again after a refusal on the same
+// day. The TC string must contain a consent, because replays are detected by their recorded consent
+// events.
 func (s *Statement) isNewClickAfter(refusal *consent.Event, h *History) bool {
 	hasConsent := slices.ContainsFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == consents && !a.objects
@@ -335,9 +344,9 @@ func (s *Statement) isNewClickAfter(refusal *consent.Event, h *History) bool {
 	return s.occurredAt > refusal.OccurredAt && !s.mayBeFromOldTab(refusal, h)
 }
 
-// Report describes written events with their effects, for a response. An event that only supports
-// the next event has no entry: the revocation of a refusal before a consent, and the objection to
-// profiling.
+// Report lists written events and their effects for the response. It omits two kinds of auxiliary
+// events: the revocation that precedes a consent, and the profiling objection that accompanies a
+// general objection.
 func Report(
 	events []consent.Event, effects []consentv1.Effect,
 ) (list []*consentv1.RecordedSignal) {
@@ -349,7 +358,7 @@ func Report(
 			continue
 		}
 
-		// A renewal differs from the recorded opt-out only in its time.
+		// Report a renewed opt-out as unchanged, because only its timestamp is new.
 		if events[i].Replaces != 0 {
 			effect = consentv1.Effect_EFFECT_UNCHANGED
 		}

@@ -50,8 +50,9 @@ func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents)
 // erased.
 func (h *History) Contains(e *consent.Event) bool { return contains(h.all, e) }
 
-// setRenewalTimes finds the last events that a replayed opt-out has to follow. All permissions of
-// the statement get the same time, so that a concurrent consent doesn't override only some of them.
+// setRenewalTimes sets the cutoffs before which recorded opt-outs must be renewed: the times of the
+// latest events that may override them. All permissions share the cutoffs, so that a concurrent
+// consent can't override only some of the statement's opt-outs.
 func (h *History) setRenewalTimes(sent *Statement, overrides consent.Overrides) {
 	refusals := h.lastReassignment()
 	objections := refusals
@@ -67,9 +68,9 @@ func (h *History) setRenewalTimes(sent *Statement, overrides consent.Overrides) 
 	h.renewRefusalsBefore, h.renewObjectionsBefore = refusals, objections
 }
 
-// lastReassignment returns the time of the latest event that may reassign the id to another person,
-// or zero. An invalidation and an unlink do that together, and take earlier opt-outs off the
-// record.
+// lastReassignment returns the latest time at which the id may have been reassigned to another
+// person, or zero. A reassignment consists of an invalidation and an unlink, and removes earlier
+// opt-outs from the record.
 func (h *History) lastReassignment() consent.Time {
 	var invalidatedAt, unlinkedAt consent.Time
 	for i := range h.own {
@@ -114,7 +115,7 @@ func (f *filter) wants(e *consent.Event) bool {
 	isAnswer := e.Kind == consent.Granted || (isSignal && len(e.Scope.Permissions) > 0)
 	switch {
 	case f.reference != "" && e.Evidence.Reference == f.reference:
-		// The string itself may have been sent at any time.
+		// Keep all events from this TC string, however old, to detect replays.
 		return true
 	case e.Kind == consent.Unlinked:
 		return f.isFirstSeen(answerKind{kind: e.Kind})
@@ -132,7 +133,7 @@ func (f *filter) wants(e *consent.Event) bool {
 	return isLatest || len(e.Scope.Purposes) > 0 || len(e.Scope.Channels) > 0
 }
 
-// isFirstSeen reports whether the filter meets a kind for the first time, and remembers it.
+// isFirstSeen marks kind as seen, and reports whether it was unseen before.
 func (f *filter) isFirstSeen(kind answerKind) bool {
 	wasSeen := f.isSeen[kind]
 	f.isSeen[kind] = true
@@ -202,7 +203,8 @@ func isFromString(e *consent.Event) bool {
 
 func isStringRefusal(e *consent.Event) bool { return e.Kind == consent.Refused && isFromString(e) }
 
-// isStringConsent reports whether an event is a string's consent that may override an opt-out.
+// isStringConsent reports whether e is a dated consent from a TC string. Such a consent may
+// override an opt-out.
 func isStringConsent(e *consent.Event) bool {
 	return e.Kind == consent.Granted && !e.Undated && isFromString(e)
 }
@@ -213,7 +215,7 @@ func isSignalObjection(e *consent.Event) bool {
 		(source == privacysignal.SourceGPC || strings.HasPrefix(source, privacysignal.SourceGPP))
 }
 
-// mayOverride reports whether an event may allow again what an earlier opt-out denies.
+// mayOverride reports whether an event can override an earlier opt-out.
 func mayOverride(e *consent.Event) bool {
 	switch e.Kind {
 	case consent.Granted:
@@ -236,9 +238,9 @@ func (h *History) currentOptOut(
 		return nil
 	}
 
-	// Compare with the original opt-out, not its renewal. A renewal may have ended the consent of
-	// an id that was linked later. Renewing it again would remove it from the store, but past
-	// answers need it.
+	// Look for overrides since the original opt-out, not since its latest renewal. That renewal may
+	// have ended a consent of an id that was linked later. A further renewal would delete it from
+	// the store, but point-in-time queries still need it.
 	isFirst := func(e *consent.Event) bool { return matches(e) && e.Replaces == 0 }
 	first := cmp.Or(latest(h.own, p, isFirst), optOut)
 	overrides := func(e consent.Event) bool {
@@ -268,7 +270,7 @@ func (h *History) stringRefusal(p *consent.Permission) (last *consent.Event) {
 // permission under any id, and hasn't been revoked.
 func (h *History) hasSignalObjection(p *consent.Permission) bool {
 	if h.lacksLinked {
-		return p.HonoursGPC // it may be among the events that weren't read
+		return p.HonoursGPC // assume an objection among the unread events
 	}
 
 	revokesAll := func(e *consent.Event) bool {
@@ -302,13 +304,12 @@ func (h *History) lastErasure() (at consent.Time) {
 	return at
 }
 
-// hasOptOutFromElsewhere reports whether any id has an opt-out of a permission that didn't come
-// from a TC string, and that a string in a request wouldn't override. It ignores erasures up to
-// erasedAt.
+// hasOptOutFromElsewhere reports whether any of the person's ids has an opt-out of p that didn't
+// come from a TC string, and that TC strings can't override. It ignores erasures up to erasedAt.
 func (h *History) hasOptOutFromElsewhere(p *consent.Permission, erasedAt consent.Time) bool {
 	bars := func(r consent.Record) bool { return r.BarsConsentStrings(p) }
 
-	// Unread events may have such an opt-out.
+	// Fail closed if the events of linked ids couldn't be read.
 	return h.lacksLinked || slices.ContainsFunc(h.foldElsewhere(erasedAt), bars)
 }
 

@@ -49,7 +49,7 @@ type Statement struct {
 	occurredAt consent.Time
 
 	tcString privacysignal.Evidence // zero without a valid TC string
-	// stringTime is the earliest time at which the string may have been made.
+	// stringTime is the earliest time at which the TC string may have been created.
 	stringTime consent.Time
 
 	objectionSource string // empty without an objection
@@ -109,7 +109,7 @@ func Read(
 	case s.hasWithheld:
 		return nil, optOutProblem
 	case hasString && stringProblem == nil:
-		return s, nil // the string is fine, and has neither a consent nor a refusal
+		return s, nil // a valid TC string with neither a consent nor a refusal
 	case !hasString && hasOptOuts && optOutProblem == nil:
 		return s, nil // the other signals are fine, and have no opt-out
 	default:
@@ -156,7 +156,7 @@ func (s *Statement) readTCString(
 			problem = errProvesNothing(field, why)
 		}
 
-		// A refusal is recorded even if the caller's time doesn't fit the string.
+		// Record a refusal even if the caller's timestamp doesn't match the TC string's date.
 		if answer == refuses || wrongTime == nil {
 			s.answers[i].inString = answer
 			isAnswered = isAnswered || answer == refuses || answer == consents
@@ -176,7 +176,8 @@ func (s *Statement) readTCString(
 	return true, problem
 }
 
-// stringAnswerTo returns the answer of a TC string to a permission, or why the string proves none.
+// stringAnswerTo returns a TC string's answer for a permission. If the TC string is invalid for the
+// permission, problem says why.
 func stringAnswerTo(
 	decoded *privacysignal.Answers, policy *consent.Policy, p *consent.Permission, now time.Time,
 ) (answer stringAnswer, problem string) {
@@ -198,8 +199,8 @@ func stringAnswerTo(
 	}
 }
 
-// checkTime returns an error if the time of the answer doesn't fit the string's. A string may be
-// replayed at any later time, which must not renew the consent.
+// checkTime returns an error if occurred_at is in the future, or doesn't match the TC string's
+// date. Otherwise resending an old TC string with a new timestamp would renew its consent.
 func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
 	if r.GetOccurredAt() == nil {
 		return nil
@@ -218,8 +219,8 @@ func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
 	}
 }
 
-// readOptOuts reads Global Privacy Control and the sections for the US. It reports whether the
-// request has any of them, and why they can't be recorded.
+// readOptOuts reads Global Privacy Control and the US sections of the GPP string. It reports
+// whether the request has either, and any problem that prevents recording them.
 func (s *Statement) readOptOuts(
 	sent *wire.Signals, policy *consent.Policy,
 ) (isSent bool, problem error) {
@@ -257,8 +258,9 @@ func (s *Statement) readOptOuts(
 	return true, nil
 }
 
-// withholdConsents drops the TC string's answers that "do not sell" would override. An unreadable
-// section may contain that opt-out, and a check with the same signals denies.
+// withholdConsents drops the TC string's answers that "do not sell" would override. It is called
+// for a malformed GPP section, which may contain that opt-out. A check with the same signals would
+// also be denied.
 func (s *Statement) withholdConsents() {
 	for i := range s.answers {
 		answer := &s.answers[i]

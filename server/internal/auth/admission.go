@@ -80,7 +80,7 @@ func (a *admission) acquireBackup() (Reservation, error) {
 // holds more than is free. So a single caller can use half of the capacity, several callers get
 // equal shares, and there is always room for a new caller.
 func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reservation, error) {
-	// The weight is added first, and taken back after a refusal. That needs no lock.
+	// Add the weight optimistically and release it on rejection, to avoid a lock.
 	held := Reservation{admission: a, caller: caller, weight: weight}
 	heldByAll := a.running.Add(weight) - weight
 	var heldByCaller int64
@@ -201,7 +201,8 @@ func areAllBlocking(events []*consentv1.Event) bool {
 
 // isBlocking reports whether events of a kind are blocking events.
 func isBlocking(kind consentv1.EventKind) bool {
-	// A consent.EventKind is a byte, so a larger number would turn into another kind.
+	// Check the range first: consent.EventKind is a byte, so a larger value would be truncated to a
+	// different kind.
 	return kind > 0 && kind <= math.MaxUint8 && consent.EventKind(kind).IsDenial()
 }
 

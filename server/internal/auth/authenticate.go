@@ -156,7 +156,7 @@ func (g *Gate) ForwardedCredentials(ctx context.Context, isPlaintext bool) (meta
 	tokens := metadata.ValueFromIncomingContext(ctx, tokenHeader)
 	switch {
 	case len(tokens) == 0 && g.callers != nil:
-		// The sidecar has authenticated the caller without a token, so by its certificate.
+		// Authentication is on and there is no token, so the caller used a client certificate.
 		return nil, rpcerror.Public(fmt.Errorf("%w: a sidecar can't forward the caller's "+
 			"certificate: send a token, or call a replica directly", errPermission))
 	case len(tokens) > 0 && isPlaintext:

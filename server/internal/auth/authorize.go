@@ -115,7 +115,8 @@ func (g *Gate) refuse(
 		return
 	}
 
-	// Alerts select the label "policy". The method's other role, read, can only validate.
+	// Label the metric with only the policy role, which alerts match on. The read role also admits
+	// PutPolicy, but only for validation.
 	if method == consentv1.PolicyService_PutPolicy_FullMethodName {
 		needs = callers.Policy
 	}

@@ -206,7 +206,7 @@ func (c *Call) AdmitQuestion(ctx context.Context, q *wire.Question) (Reservation
 
 // exceedsRate charges checks against the caller's rate limit, and counts a rejection.
 func (c *Call) exceedsRate(checks int) bool {
-	// delay tests for a limit too, but a caller without a limit shouldn't pay for the clock.
+	// Check for a limit before calling delay, to avoid reading the clock for unlimited callers.
 	if c.load.maxChecks.Load() == 0 || c.load.delay(c.gate.now(), checks) == 0 {
 		return false
 	}

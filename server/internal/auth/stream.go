@@ -111,14 +111,14 @@ func (s *Stream) reauthorize() error {
 		return fmt.Errorf("the callers file has changed: %w", consent.ErrNotReady)
 	}
 
-	// The lookup applies a changed rate limit to the load that the stream already holds.
+	// Call loads.of for its side effect: it applies the caller's current rate limit to this stream.
 	s.call.gate.loads.of(current)
 	return nil
 }
 
-// noteRevokedToken counts and logs a stream whose token was revoked after it was opened. That is
-// part of every token rotation, so it isn't a warning. A client that reconnects with the old token
-// still causes one.
+// noteRevokedToken counts and logs a stream whose token was revoked while it was open. It logs at
+// info level, because every token rotation causes this. Reconnecting with the revoked token is
+// still logged as a warning.
 func (s *Stream) noteRevokedToken() {
 	gate, name, method := s.call.gate, s.call.caller.Name, s.call.method
 	gate.countRefusal("", methodAccess[method].roles)

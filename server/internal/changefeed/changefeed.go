@@ -159,7 +159,8 @@ func (s *Service) newReader(
 		r.tenants[name] = true
 	}
 
-	// The timer runs only during send. It ends the stream, so one signal is enough.
+	// Create the timer stopped: send arms it for each message. The first timeout ends the stream,
+	// so the channel needs a buffer of only one.
 	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
 	r.sendTimer.Stop()
 	return r, nil

@@ -141,7 +141,7 @@ func (r *reader) packSubjects(subjects []consent.ChangedSubject) []byte {
 	packed := r.service.packer.Pack(r.bucketBuf)
 	r.service.metrics.changes.Add(float64(packed.Count))
 
-	// The memory is reused, unless a huge entry has enlarged it.
+	// Drop the buffer if an unusually large log entry has grown it.
 	if cap(r.bucketBuf) > fanout.MaxBatch {
 		r.bucketBuf = nil
 	}
@@ -175,8 +175,8 @@ func (r *reader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, 
 	for i := range tenant.Policy.Permissions {
 		permission := &tenant.Policy.Permissions[i]
 
-		// If the downgraded policy has to deny a permission, the near cache must find no consent to
-		// it. So it gets the number of the purpose, under which no consent is recorded.
+		// To make an older near cache deny a permission, send the purpose's id in place of the
+		// permission's. No consent is recorded under that id, so the cache finds none.
 		id := permission.ID
 		if readable.Denies(permission.Name) {
 			id = permission.PurposeID
@@ -206,12 +206,12 @@ func (r *reader) policyAtPosition(tenant *consent.Tenant) (consent.PolicyVersion
 	policy, err := r.service.policies.Policy(r.ctx, tenant.Name, tenant.Policy.Version)
 	switch {
 	case errors.Is(err, consent.ErrUnknownTenant), errors.Is(err, consent.ErrUnknownVersion):
-		// A version exists as long as its epoch.
+		// Policy versions aren't deleted within an epoch, so a backup must have been restored.
 		return policy, errRestoredMeanwhile
 	case err != nil:
 		return policy, err
 	case policy.Revision.Epoch != r.position.Epoch:
-		// In another epoch, the same number may belong to another document.
+		// After a restore, the same version number may refer to a different policy.
 		return policy, errRestoredMeanwhile
 	default:
 		return policy, nil

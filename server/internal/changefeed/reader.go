@@ -32,10 +32,11 @@ const (
 
 // reader is the server's side of one near cache's change stream.
 //
-// When a pong arrives, the near cache has to be at least as new as the pong claims. So the proof of
-// freshness and the head are loaded first (State.View, in that order). Then all changes up to that
-// head are sent, and then the pong. The age in a pong ends when the ping arrived, which was after
-// the near cache noted its time.
+// When a pong arrives, the near cache must be at least as new as the pong claims. So the reader
+// loads the freshness proof and then the newest revision (see State.View), sends all changes up to
+// that revision, and only then sends the pong. The pong's age is measured at the ping's arrival.
+// The near cache counts back from the earlier time at which it sent the ping, which is
+// conservative.
 type reader struct {
 	service *Service
 	stream  watchStream
@@ -203,7 +204,8 @@ func (r *reader) waitForWork() (p ping, isPing bool, err error) {
 
 // sendUpTo sends the changes up to a revision that the local state has reached.
 func (r *reader) sendUpTo(to consent.Revision) error {
-	// If the epochs differ, a restore has ended one of them, and any newer state will do.
+	// If the epochs differ, a backup was restored and the indexes can't be compared. sendNext sends
+	// a reset if the near cache is in the old epoch.
 	if r.position.Epoch != to.Epoch {
 		if err := r.sendNext(); err != nil {
 			return err
@@ -237,7 +239,7 @@ func (r *reader) sendNext() error {
 		return nil
 	}
 
-	// The memory is reused, unless a huge entry has enlarged it.
+	// Reuse the buffer, unless an unusually large log entry has grown it.
 	r.subjectBuf = changes.Subjects
 	if cap(r.subjectBuf) > fanout.MaxBatch {
 		r.subjectBuf = nil
@@ -247,7 +249,7 @@ func (r *reader) sendNext() error {
 
 // sendPong sends a pong after all changes that it covers.
 func (r *reader) sendPong(p ping) error {
-	// Only a full ping comes with its view. The other pings are periodic.
+	// queuePing loads a view only for full pings. Load the view for a periodic ping here.
 	if p.view == nil {
 		r.follower.NotePing(p.receivedAt)
 
@@ -278,7 +280,7 @@ func (r *reader) sendProvenChanges(view *consent.View) error {
 
 // setProof adds the bounds, the age and the cluster's time of a view to a pong.
 func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedAt time.Time) {
-	// The bound may change, so the pong has the bound of the state that it proves.
+	// The staleness bound can change at runtime, so send the one that applies to this view.
 	if view.MaxStaleness > 0 {
 		pong.Bound = durationpb.New(view.MaxStaleness)
 	}
@@ -286,7 +288,7 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 		pong.EverywhereWithin = durationpb.New(view.EverywhereWithin)
 	}
 
-	// A proof that began after the ping has a negative age, but makes the pong no fresher.
+	// Clamp the age to zero. It is negative if the freshness proof began after the ping arrived.
 	age, _ := view.Age(pingedAt)
 	r.setAge(pong, view, max(age, 0))
 
@@ -304,13 +306,14 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.
 		return
 	}
 
-	// The same holds during a migration.
+	// During a migration, hide the age from older near caches in the same way.
 	if cause := readview.Migrating(r.service.state); cause != nil {
 		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
 		return
 	}
 
-	// A view without a bound was proven before the loss or the migration ended.
+	// A zero bound means that the view dates from when checks were suspended, so it proves no
+	// freshness.
 	if view.Bound > 0 {
 		pong.Age = durationpb.New(age)
 	}

@@ -94,8 +94,8 @@ func (c *Counter) seriesOf(ctx context.Context, method string) *series {
 	}
 }
 
-// seriesOfUnary is seriesOf with a shortcut for the usual check, because searching the headers
-// takes longer than counting. A sidecar adds its revision to each check that it forwards.
+// seriesOfUnary is seriesOf with a fast path that skips the costly header lookup. A check without a
+// consistency requirement can't be forwarded, because sidecars always add one.
 func (c *Counter) seriesOfUnary(ctx context.Context, method string, request any) *series {
 	if q, isCheck := request.(*wire.Question); isCheck && q.Consistency == nil {
 		return &c.direct[callCheck]
@@ -111,7 +111,8 @@ func (c *Counter) Unary(ctx context.Context, method string, request, response an
 		return
 	}
 
-	// A client that has given up doesn't get the response.
+	// Count the checks as unanswered if the call was canceled or timed out, because the client
+	// won't get the response.
 	if err == nil {
 		err = ctx.Err()
 	}
@@ -212,8 +213,8 @@ func (s *series) collect(metrics chan<- prometheus.Metric, withZero bool) {
 	}
 }
 
-// sidecarHeader marks the calls of a sidecar that counts its checks. Older sidecars neither count
-// nor send it, so their forwarded checks are counted once too.
+// sidecarHeader marks checks that a sidecar has already counted. Older sidecars neither count
+// checks nor send the header, so the replica counts their checks as direct.
 const sidecarHeader = "consentd-sidecar"
 
 // Forwarding wraps a sidecar's upstream connection, so that replicas count its checks as forwarded.

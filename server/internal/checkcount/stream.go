@@ -40,7 +40,8 @@ func (s *Stream) Received(request any, err error) {
 		return
 	}
 
-	// Only the first message of a segment has no check. An empty chunk is an invalid check.
+	// Skip a segment's first message, which only defines the segment. Any other message counts as
+	// at least one check, even if it is empty.
 	if chunk, ok := request.(*wire.Chunk); ok && chunk.Other.GetSegment() != nil {
 		return
 	}

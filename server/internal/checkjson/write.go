@@ -353,7 +353,8 @@ func (w *writer) time(name string, t time.Time) {
 	w.add(`Z"`)
 }
 
-// duration adds a field with a duration, which is never negative. The name is as for time.
+// duration writes a field with a non-negative duration. name includes everything up to the value's
+// opening quote.
 func (w *writer) duration(name string, d time.Duration) {
 	w.add(name)
 	w.text = strconv.AppendInt(w.text, int64(d/time.Second), 10)

@@ -47,8 +47,8 @@ func subjectEvent(
 		return consent.SubjectEvent{}, err
 	}
 
-	// A time so far ahead comes from a wrong clock, so the event may be older than any opt-out. If
-	// it may allow something, it is treated like an event of 1970, and overrides no opt-out.
+	// A timestamp far in the future comes from a wrong clock, so the event's real time is unknown.
+	// If the event can allow something, backdate it to 1970, so that it overrides no opt-out.
 	if event.OccurredAt > now+ClockSkew && event.MayAllow() {
 		event.OccurredAt = 1
 		event = event.WithPlausibleTime()
@@ -124,9 +124,9 @@ func checkLinkable(field, id string) error {
 	return nil
 }
 
-// FitPolicy compares the permissions of an event with the tenant's policy. It refuses a permission
-// that the policy doesn't declare: no decision could rest on the event, so the name must be wrong.
-// It may also remove permissions from a confirmation.
+// FitPolicy validates an event's permissions against the tenant's policy. It rejects a consent or a
+// related event for an undeclared permission, which is probably misspelled. It also removes the
+// permissions that a double opt-in confirmation can't apply to: see keepConfirmed.
 func FitPolicy(e *consent.Event, t *consent.Tenant) error {
 	if !needsDeclaredPermissions(e) {
 		return nil

@@ -87,7 +87,7 @@ func (l *Limiter) check(method string, request []byte, count countFunc) error {
 		maxBytes, tooLarge = convert.MaxCheckBytes, rpcerror.ErrCheckTooLarge
 	}
 
-	// The size decides the reason, because clients split a request after MESSAGE_TOO_LARGE.
+	// If the request is also oversized, prefer MESSAGE_TOO_LARGE, which makes clients split it.
 	longList := counted.Violation
 	sizeFits := counted.MinSize <= maxBytes
 	switch {

@@ -67,10 +67,13 @@ func takeAllSlots(t *testing.T, p *pacer.Pacer) (release func()) {
 func TestDecodingWaitsForASlot(t *testing.T) {
 	const overload = 1000 // waiting jobs
 	batch := &consentv1.BatchCheckRequest{
-		Questions: slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}}, checkcore.MaxListIDs+1),
+		Questions: slices.Repeat([]*consentv1.CheckQuestion{{Subject: anna}},
+			checkcore.MaxListIDs+1),
 	}
 	chunk := &consentv1.CheckSegmentRequest{Message: &consentv1.CheckSegmentRequest_Subjects{
-		Subjects: &consentv1.SubjectList{Ids: slices.Repeat([]string{anna}, checkcore.MaxListIDs+1)},
+		Subjects: &consentv1.SubjectList{
+			Ids: slices.Repeat([]string{anna}, checkcore.MaxListIDs+1),
+		},
 	}}
 	row := &consentv1.ImportRow{Row: 1, Events: []*consentv1.Event{{Subject: anna}}}
 	rows := &consentv1.ImportEventsRequest{Message: &consentv1.ImportEventsRequest_Rows{

@@ -26,9 +26,11 @@ func blankLargeChecks(request []byte) {
 	}
 }
 
-// blankOwnCheck replaces a request's large check by its tenant and a subject that fills the rest.
+// blankOwnCheck overwrites the request's top-level check in place if it is oversized. The result
+// keeps the tenant, and is padded to the original size with a dummy subject.
 func blankOwnCheck(request []byte) {
-	// Several occurrences would be merged, and a later subject would make the check valid.
+	// Skip a check field that occurs more than once. Protobuf merges the occurrences, so a later
+	// subject could replace the padding and make the check valid.
 	check, occurrences := lastContent(request, checkField)
 	if occurrences != 1 || len(check) <= convert.MaxCheckBytes {
 		return
@@ -44,7 +46,8 @@ func blankOwnCheck(request []byte) {
 	head = protowire.AppendBytes(head, tenant)
 	head = protowire.AppendTag(head, subjectField, protowire.BytesType)
 
-	// The subject's length is a varint of four bytes, so that its size is known beforehand.
+	// Encode the subject's length as a fixed four-byte varint, so that the padding size can be
+	// computed first.
 	subject := check[len(head)+4:]
 	n := len(subject)
 	head = append(head, byte(n)|0x80, byte(n>>7)|0x80, byte(n>>14)|0x80, byte(n>>21))

@@ -84,8 +84,8 @@ func (j *decodingJob) begin(method string, request []byte) {
 	case method == consentv1.RecordService_ImportEvents_FullMethodName:
 		// An import takes no slot, because its opt-outs mustn't wait behind segments.
 	case method == consentv1.PermissionService_BatchCheck_FullMethodName:
-		// A batch with long consent strings may still be a check. So it waits for a slot only once
-		// its decoder has found many items, and calls Pace.
+		// A large request may be just a few checks with long consent strings, which shouldn't wait.
+		// So defer taking a slot until the decoder has found many items and calls Pace.
 		j.needsSlot = true
 	default:
 		j.loop = j.pacer.BeginUnlessBusy(j.ctx)

@@ -81,8 +81,8 @@ func (c *coalescer) run(ctx context.Context) {
 		}
 		leave()
 
-		// A full batch fills a message, so waiting would save nothing. It could let an import
-		// overrun the log.
+		// Start a round early once a full batch is pending. Waiting would save no messages, and an
+		// import could overrun the change log meanwhile.
 		hasChanges := c.position.Index != c.current.Load().index
 		isDue := intervalEnd == nil || c.subjects >= MaxBatch
 		if hasChanges && isDue {

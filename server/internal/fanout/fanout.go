@@ -124,9 +124,10 @@ func (f *Follower) Beyond(index uint64) (due <-chan struct{}, cancel func()) {
 
 // NotePing records the arrival of a periodic ping, for which the follower reads all changes.
 //
-// A sidecar may have a lower staleness bound than its cluster, and only its pings show that. It
-// waits for its own write for one period of its pings, so the next ping may come just too late. If
-// a round could take more than half of that period, Flush fires halfway to the next ping.
+// A sidecar with a lower staleness bound than its cluster pings more often. After forwarding a
+// write, it waits only one ping period for the change, so the next ping may deliver it too late. If
+// the interval between rounds exceeds half of that period, Flush therefore fires halfway to the
+// next ping.
 func (f *Follower) NotePing(at time.Time) {
 	isFirst := f.lastPing.IsZero()
 	halfPeriod := at.Sub(f.lastPing) / 2

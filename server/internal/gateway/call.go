@@ -233,8 +233,8 @@ func (c *call) writeTimed(text []byte) error {
 		return err
 	}
 
-	// The deadline would end an idle stream of HTTP/2. Over HTTP/1 it only affects writes, and
-	// postponing it is cheaper than a new timer for each line, which wakes a thread.
+	// Clear the deadline for HTTP/2, where it would end an idle stream. For HTTP/1 it only affects
+	// writes, so leave it set: extending a deadline is cheaper than starting a timer for each line.
 	if !c.isHTTP1 {
 		_ = c.conn.SetWriteDeadline(time.Time{})
 	}

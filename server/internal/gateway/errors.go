@@ -77,7 +77,8 @@ func writeError(w http.ResponseWriter, err error) {
 
 // httpStatus returns the HTTP status code for an error.
 func httpStatus(err error) int {
-	// These two errors share their reasons with errors that aren't the client's fault.
+	// These are client errors, but their reasons are shared with errors that aren't, so the table
+	// has the wrong HTTP status for them.
 	switch {
 	case errors.Is(err, errSlowBody):
 		return http.StatusRequestTimeout

@@ -64,7 +64,7 @@ type watchedBody struct {
 
 func (b *watchedBody) Read(p []byte) (int, error) {
 	if b.ended.Load() {
-		// The connection may have another request already.
+		// Don't read again: the connection may already be serving the next request.
 		return 0, io.EOF
 	}
 

@@ -21,8 +21,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// isDeclaredAsJSON reports whether the header Content-Type fits a method's requests. That protects
-// the API from forms on other sites: browsers send JSON only after this server has allowed it.
+// isDeclaredAsJSON reports whether the request has a JSON content type that the method accepts.
+// Requiring one prevents cross-site form posts, because browsers send it only after a CORS
+// preflight.
 func isDeclaredAsJSON(r *http.Request, method transport.Method) bool {
 	contentType := r.Header.Get("Content-Type")
 	if contentType == jsonType {

@@ -87,7 +87,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header.Set("Cache-Control", "no-store")
 	header.Set("X-Content-Type-Options", "nosniff")
 
-	// A proxy asks with the method and the headers of its visitor, who may come from any site.
+	// Forward-auth requests carry the visitor's method and headers, so they bypass the method and
+	// origin checks below.
 	if r.URL.Path == ForwardAuthPath {
 		g.serveForwardAuth(w, r)
 		return

@@ -91,7 +91,8 @@ func (g *siteGuard) check(r *http.Request) (isAllowedSite bool, err error) {
 func isFromOtherSite(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" {
-		// Browsers send no Origin for links and images. The values are cross-site and same-site.
+		// Browsers send no Origin for links and images, so use Sec-Fetch-Site. The suffix matches
+		// both "cross-site" and "same-site".
 		return strings.HasSuffix(r.Header.Get("Sec-Fetch-Site"), "-site")
 	}
 
@@ -114,7 +115,8 @@ func (g *siteGuard) knowsHost(r *http.Request) bool {
 		// No browser can reach a unix socket.
 		return true
 	case g.authenticates && (r.TLS == nil || len(r.TLS.PeerCertificates) == 0):
-		// The call needs a token, which a browser never adds by itself, unlike a certificate.
+		// Without a client certificate, the call needs a token. Browsers never attach tokens
+		// automatically, so a rebinding attack can't authenticate.
 		return true
 	case host == "localhost" || net.ParseIP(host) != nil || g.hosts[host]:
 		return true

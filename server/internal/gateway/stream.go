@@ -199,7 +199,7 @@ func (c *call) RecvMsg(into any) (err error) {
 		return readErr
 	}
 
-	// The interceptors see only the end of the request.
+	// Count the rejection here, because the interceptors see only io.EOF.
 	if isFirstFault {
 		c.services.CountRejected(c.ctx, c.method.Name, readErr)
 	}
@@ -239,12 +239,12 @@ func (c *call) SendMsg(message any) (err error) {
 		return err
 	}
 	if c.ended {
-		// The connection may have another request already.
+		// Don't write: the connection may already be serving the next request.
 		return status.FromContextError(context.Canceled).Err()
 	}
 
-	// The context is tested after the deadline is set. Otherwise this deadline could replace the
-	// earlier one that end has set.
+	// Check the context after setting the deadline. In the opposite order, a write could block with
+	// this deadline in place of the shorter one that c.end sets.
 	_ = c.conn.SetWriteDeadline(time.Now().Add(transferTimeout))
 	if c.ctx.Err() != nil {
 		return status.FromContextError(c.ctx.Err()).Err()

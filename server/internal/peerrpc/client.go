@@ -111,7 +111,9 @@ func (c *Client) Propose(
 
 // recordLeaderSteps adds the leader's steps to the trace of a call that has just ended. The
 // leader's clock may differ, so its steps are placed in the middle of the call.
-func recordLeaderSteps(recorder *writetrace.Recorder, leaderSteps []*peerv1.WriteStep, began time.Time) {
+func recordLeaderSteps(
+	recorder *writetrace.Recorder, leaderSteps []*peerv1.WriteStep, began time.Time,
+) {
 	if len(leaderSteps) == 0 {
 		return
 	}

@@ -89,7 +89,8 @@ func (c *Client) Introduce(ctx context.Context, address string) (*peerv1.Introdu
 	)
 }
 
-// Promise binds a new replica to the replica that bootstraps a cluster.
+// Promise asks the new replica at address to commit to the cluster that is about to be
+// bootstrapped.
 func (c *Client) Promise(
 	ctx context.Context, address string, promise *peerv1.PromiseRequest,
 ) error {

@@ -130,8 +130,8 @@ func (w *Waiter) Wait(ctx context.Context, response any) error {
 	}
 
 	if revision != (consent.Revision{}) {
-		// A retried write, for example after the first replica stopped responding, has been
-		// committed for a while. The caller has waited for that time already.
+		// Subtract the time since the commit. It is nonzero if this call retried a write that an
+		// earlier attempt had already committed.
 		takes -= w.reached.since(revision, committed)
 	}
 	return ctxsleep.For(ctx, takes-time.Since(committed))
@@ -197,7 +197,7 @@ func (s *revisionTimes) add(seen revisionTime, period time.Duration) {
 	s.list = append(s.list, seen)
 }
 
-// since returns the time since the first element whose state includes a revision, or 0 for none.
+// since returns how long ago the local state was first seen to include r, or 0 if it hasn't been.
 func (s *revisionTimes) since(r consent.Revision, now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -114,11 +114,12 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 		return response, m.read(ctx, m.Name, r, response)
 	}
 
-	// A write may have to be in effect everywhere. After this function, the interceptor waits for
-	// that if the request still asks for it.
+	// For WAIT_FOR_EVERYWHERE, either the replica or this sidecar's interceptor waits for
+	// propagation. The interceptor waits if wait_for is still EVERYWHERE when this function
+	// returns.
 	if write, isAwaited := propagation.Awaited(request); isAwaited {
 		if m.views.EverywhereWithin() <= 0 {
-			// The cluster's bound is unknown here. So the replica waits, and the interceptor won't.
+			// The sidecar doesn't know the staleness bound yet, so let the replica wait.
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 		} else {
 			// The replica only commits, and the interceptor waits. At the replica, each such call
@@ -183,9 +184,9 @@ func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 		return convertError(ctx, m.Name, err, &upstream)
 	}
 
-	// requestsDone is set by the first of two events: the end of the requests is forwarded, or the
-	// server drains. So draining cancels no call that has all its requests. A complete restore, for
-	// example, can't be undone.
+	// requestsDone is set when the last request has been forwarded or the server starts to drain,
+	// whichever is first. It keeps a drain from canceling a call that the replica has fully
+	// received, such as a restore that can no longer be undone.
 	var requestsDone atomic.Bool
 
 	// The goroutine may stay blocked on the caller's next message until the call ends. io.EOF means

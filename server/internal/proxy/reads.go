@@ -96,12 +96,13 @@ func readError(ctx context.Context, err error, namesRevision bool) error {
 
 	switch {
 	case isLate && ctx.Err() == nil:
-		// The deadline was the sidecar's.
+		// The sidecar's staleness timeout expired, not the caller's deadline.
 		return consent.ErrStale
 	case isLate:
 		return err
 	case !namesRevision && rpcerror.ReasonOf(err) == consentv1.ErrorReason_EPOCH_CHANGED.String():
-		// The revision was the sidecar's. The sidecar or the replica hasn't seen a restore yet.
+		// The sidecar added the rejected revision, not the caller. Either the sidecar or the
+		// replica hasn't seen a restore yet.
 		return consent.ErrNotReady
 	default:
 		return err

@@ -29,12 +29,12 @@ import (
 // the moment when it is due. In any other case the chunk is answered like a small chunk: from the
 // cache, or else by proxyChunk. So errors and failover have a single path.
 //
-// A segment is a small list while its chunks total at most checkcore.MaxListIDs ids. These chunks go
-// to the cache, which fetches their missing records. Later chunks fetch nothing, so that a job with
-// small chunks doesn't flush the cache.
+// A segment is a small list while its chunks total at most checkcore.MaxListIDs ids. These chunks
+// go to the cache, which fetches their missing records. Later chunks fetch nothing, so that a job
+// with small chunks doesn't flush the cache.
 //
-// A stream for each chunk would be simpler. But the responses of several replicas would go back in
-// time, and one job would take several slots of a pacer.
+// One stream per chunk would be simpler. But chunks could reach different replicas, which breaks
+// monotonic reads, and one job would take several pacer slots.
 
 const (
 	// minForwardedIDs is the size from which a round trip takes less time than the cache lookups.

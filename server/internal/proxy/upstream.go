@@ -124,7 +124,8 @@ func retryRead(ctx context.Context, method string, call func(*peer.Peer) error) 
 		var upstream peer.Peer
 		err := call(&upstream)
 
-		// The connection has broken during the call. A status of the replica would have a reason.
+		// UNAVAILABLE without a reason means that the connection broke, because a replica's own
+		// errors always have a reason.
 		isLost := status.Code(err) == codes.Unavailable && rpcerror.ReasonOf(err) == "" &&
 			transport.WasSent(&upstream)
 		mayRetry := isLost && auth.IsReadOnly(method) && attempt < maxReadAttempts

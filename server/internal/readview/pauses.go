@@ -36,9 +36,9 @@ func Migrating(state State) error {
 	return nil
 }
 
-// DespiteLoss returns a view that is fresh within the cluster's bound, even if writes are lost. It
-// is for reads that decide nothing. Commands read records and histories after an opt-out, and
-// operators need them to find what is missing.
+// DespiteLoss restores a view's staleness bound, which is zero while checks are suspended after
+// lost writes. Use it only for reads that make no decision, such as the records and histories that
+// operators need to find the missing writes.
 func (l *Loader) DespiteLoss(view consent.View) consent.View {
 	if view.Bound == 0 {
 		view.Bound = l.EverywhereWithin()

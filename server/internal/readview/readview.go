@@ -92,7 +92,7 @@ func (l *Loader) LocalView(
 		return view, err
 	}
 
-	// The blocking check waits for the revision, or finds the right error.
+	// Leave errors and waiting to the caller's retry in blocking mode.
 	if err != nil || view.Revision.Epoch != required.Epoch || view.Revision.Index < required.Index {
 		return consent.View{}, ErrWouldBlock
 	}

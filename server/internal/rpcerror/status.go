@@ -104,7 +104,7 @@ func knownStatus(known *apierrors.Error, err error) *status.Status {
 	}
 
 	if errors.Is(known.Err, consent.ErrStale) {
-		// A sidecar passes a loss of writes on, and stops answering too.
+		// Flag lost writes in the metadata, so that clients can tell them from ordinary staleness.
 		if errors.Is(err, consent.ErrLostWrites) {
 			return newStatusWithMetadata(known.Reason, Truncate(err.Error()),
 				map[string]string{apierrors.LostWritesKey: "true"})

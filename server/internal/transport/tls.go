@@ -183,7 +183,8 @@ func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	info.SecurityLevel = credentials.PrivacyAndIntegrity
 	info.encrypted = true
 
-	// Only the configuration for replicas has their protocol, and it requires their certificate.
+	// Negotiating replicaProtocol proves that the peer is a replica: only the TLS configuration
+	// that requires a peer certificate offers it.
 	state := secured.ConnectionState()
 	info.replica = state.NegotiatedProtocol == replicaProtocol
 	if !info.replica && len(state.VerifiedChains) > 0 {
@@ -297,8 +298,8 @@ func (t *TLS) closeConns(verify func(*clientCerts) error) {
 	}
 	t.mu.Unlock()
 
-	// Closing a connection takes the lock. net.ErrClosed comes from TLS.Close, and isn't worth a
-	// warning.
+	// Close the connections after unlocking, because conn.Close takes t.mu. Don't warn about
+	// net.ErrClosed, which means that the server is shutting down.
 	for conn, err := range ended {
 		conn.Close() //nolint:errcheck // the connection is discarded
 		if !errors.Is(err, net.ErrClosed) {
