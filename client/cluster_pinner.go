@@ -324,8 +324,8 @@ func (p *clusterPinner) refuse(r *replica, id *identity) error {
 	if id.reported == connectivity.Ready && id.conn != nil {
 		go id.conn.Close() //nolint:errcheck // it is discarded in any case
 	}
-	return fmt.Errorf("%s and %s both run replica %s, so one has a copy of its "+
-		"data: correct the list of addresses", r.address, first.address, id.node)
+	return fmt.Errorf("cloned replica detected: %s and %s both run replica %s: "+
+		"correct the list of addresses", r.address, first.address, id.node)
 }
 
 // firstOfNode returns the connected replica with r's node id whose address comes first.

@@ -26,8 +26,8 @@ type (
 func restoreListed(s resolver.State) ([]resolver.Endpoint, error) {
 	listed, isList := s.Attributes.Value(listedKey{}).(*[]resolver.Address)
 	if isList && len(*listed) != len(s.Endpoints) {
-		return nil, fmt.Errorf("gRPC has turned %d addresses into %d endpoints: add the servers "+
-			"to NO_PROXY", len(*listed), len(s.Endpoints))
+		return nil, fmt.Errorf("failed to match %d server addresses to %d proxy endpoints: "+
+			"add the servers to NO_PROXY", len(*listed), len(s.Endpoints))
 	}
 
 	var endpoints []resolver.Endpoint

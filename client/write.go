@@ -232,8 +232,8 @@ func (c *Client) RecordSignal(
 	return writeDetached(ctx, c, write)
 }
 
-var errObjectionDropped = asError(fmt.Errorf("the replica has recorded the consent string, but "+
-	"not Global Privacy Control or \"do not sell\": upgrade the replicas, and send it again: %w",
+var errObjectionDropped = asError(fmt.Errorf("failed to record Global Privacy Control or "+
+	"\"do not sell\" (the consent string was recorded): upgrade the replicas, and retry: %w",
 	consent.ErrUpgrade))
 
 // dropsObjection reports whether a response neither lists the objection in a request, nor says that

@@ -125,7 +125,7 @@ func supposedEvents(
 		normalized, _ := consent.NormalizeSubject(sent.GetSubject(), tenant.KeepsCase())
 		if sent.GetSubject() != "" && normalized != subject {
 			return nil, rpcerror.Invalid(field+".subject",
-				"differs from the subject field of the question: omit it")
+				"must be empty or equal to the subject field of the request")
 		}
 		if err := convert.FitPolicy(&event, tenant); err != nil {
 			return nil, rpcerror.PrefixField(field, err)

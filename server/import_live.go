@@ -160,8 +160,8 @@ func (s *importSession) correctClockSkew(
 
 		if rejected {
 			invalid := rpcerror.Invalid("events.occurred_at",
-				"the consent is dated less than ten seconds after an opt-out, and clocks may "+
-					"differ. If the person did consent again, use 'consentd record grant'")
+				"consent rejected: it is dated less than ten seconds after an opt-out, which may "+
+					"be clock skew. If the person did consent again, use 'consentd record grant'")
 			keepBlockingEvents(rows[r:r+1], s.statuses.ofItem(ctx, invalid))
 		}
 	}

@@ -87,15 +87,15 @@ func (o *Options) validate() error {
 	case o.State == nil:
 		return errors.New("server: Options.State is missing")
 	case o.Watching != nil && o.Policies == nil:
-		return errors.New("server: Options.Policies is missing: sidecars need it")
+		return errors.New("server: Options.Policies is missing: Options.Watching requires it")
 	case o.Upstream == nil:
 		// The remaining rules are for sidecars.
 		return nil
 	case !isCache:
 		return errors.New("server: Options.Upstream requires a CacheState in Options.State")
 	case o.Records != nil || o.Policies != nil || o.Cluster != nil:
-		return errors.New("server: Options.Upstream replaces Records, Policies and Cluster: omit " +
-			"them")
+		return errors.New("server: Options.Upstream can't be combined with Records, Policies " +
+			"or Cluster")
 	}
 	return nil
 }

@@ -65,7 +65,6 @@ func (t *writeTenant) checkConfirmations(ctx context.Context, events []consent.S
 }
 
 func errUnclearConfirmation(permission string) error {
-	return rpcerror.Invalid("evidence.reference", "missing: the person has sent several forms for "+
-		"%s, or has opted out, so this may be an old confirmation. Send the reference of the "+
-		"form that it confirms, or its occurred_at", permission)
+	return rpcerror.Invalid("evidence.reference", "can't tell which consent to %s this double "+
+		"opt-in confirms: set the reference of the consent form, or occurred_at", permission)
 }

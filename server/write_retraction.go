@@ -85,11 +85,11 @@ func findRetracted(
 		return nil, rpcerror.Invalid("retraction",
 			"this id has no such event: copy revision and position from its history")
 	case len(found) > 1 && named.Position == nil:
-		return nil, rpcerror.Invalid("retraction.position", "%d events of this id have this "+
-			"revision: copy the position from its history", len(found))
+		return nil, rpcerror.Invalid("retraction.position", "the revision matches %d events: "+
+			"copy the event's position from the person's history", len(found))
 	case len(found) > 1:
-		return nil, rpcerror.Invalid("retraction.event_occurred_at", "%d events of this id have "+
-			"this revision and position: also send the time of the event", len(found))
+		return nil, rpcerror.Invalid("retraction.event_occurred_at", "the revision and position "+
+			"match %d events: also send the time of the event", len(found))
 	case found[0].RetainedUntil != 0:
 		return nil, rpcerror.Invalid("retraction",
 			"the event no longer applies: it was erased, and is retained only as proof")

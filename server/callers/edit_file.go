@@ -45,8 +45,8 @@ func createLock(path string) (*os.File, error) {
 	lock, err := os.OpenFile(lockPath, os.O_WRONLY|os.O_CREATE|os.O_EXCL, newFileMode)
 	switch {
 	case errors.Is(err, fs.ErrExist):
-		return nil, fmt.Errorf("%s exists: wait until the other command has edited the callers "+
-			"file. If none is running, delete the lock file", lockPath)
+		return nil, fmt.Errorf("the callers file is locked (%s exists): try again, or delete "+
+			"the lock file if no other command is editing it", lockPath)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("directory %s for the callers file doesn't exist: create it, or "+
 			"choose another file", filepath.Dir(path))

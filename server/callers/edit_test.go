@@ -338,7 +338,7 @@ func TestEditFile(t *testing.T) {
 	}
 	err = EditFile(path, func(text []byte) ([]byte, error) {
 		if err := EditFile(path, write("")); err == nil ||
-			!strings.Contains(err.Error(), "has edited") {
+			!strings.Contains(err.Error(), "is locked") {
 			t.Errorf("a second edit at the same time: error %v", err)
 		}
 		return text, nil

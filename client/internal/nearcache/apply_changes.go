@@ -86,7 +86,7 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 	}
 	// All other messages need a complete state to refer to.
 	if r.parts != nil || r.position() == (consent.Revision{}) {
-		return fmt.Errorf("%w: message %d isn't part of a reset", errSequence, r.sequence)
+		return fmt.Errorf("%w: message %d arrived before a complete reset", errSequence, r.sequence)
 	}
 
 	switch m := m.GetMessage().(type) {
@@ -117,7 +117,7 @@ func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
 func (r *reader) filled(id uint64, responses []*consentv1.FillResponse) error {
 	ping := r.pings.take(id, len(responses))
 	if ping == nil || len(responses) == 0 {
-		return fmt.Errorf("%w: unexpected records", errSequence)
+		return fmt.Errorf("%w: received records that match no pending request", errSequence)
 	}
 
 	for i, fill := range ping.fills {
@@ -151,13 +151,14 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 		r.parts = &resetParts{at: at, tenants: map[string]*consent.Tenant{}}
 	}
 	if at.Epoch == 0 || at.Index == 0 || at != r.parts.at {
-		return fmt.Errorf("%w: invalid reset to %d of epoch %d", errSequence, at.Index, at.Epoch)
+		return fmt.Errorf("%w: reset has an invalid position %d or epoch %d", errSequence,
+			at.Index, at.Epoch)
 	}
 
 	was := r.cache.Reached()
 	if was.Epoch == at.Epoch && was.Index > at.Index {
-		return fmt.Errorf("%w: reset to %d of epoch %d, after %d", errSequence, at.Index, at.Epoch,
-			was.Index)
+		return fmt.Errorf("%w: reset position %d (epoch %d) is behind the cache's position %d",
+			errSequence, at.Index, at.Epoch, was.Index)
 	}
 
 	for _, t := range m.GetTenants() {
@@ -266,7 +267,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 // checkPong returns an error for a pong that no correct replica sends.
 func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	if at := r.position(); m.GetPosition() > at.Index {
-		return fmt.Errorf("%w: position %d received, but the cache is at %d", errSequence,
+		return fmt.Errorf("%w: pong position %d is ahead of the cache's position %d", errSequence,
 			m.GetPosition(), at.Index)
 	}
 
@@ -276,7 +277,8 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	hasInvalidAge := hasProof && (age.CheckValid() != nil || age.AsDuration() < 0)
 	lacksBound := hasProof && bound == 0 // a proof is valid for as long as its bound
 	if bound < 0 || hasInvalidAge || lacksBound {
-		return fmt.Errorf("%w: pong with age %s and bound %s", errSequence, age.AsDuration(), bound)
+		return fmt.Errorf("%w: pong has an invalid age %s or staleness bound %s", errSequence,
+			age.AsDuration(), bound)
 	}
 	return nil
 }

@@ -27,8 +27,8 @@ func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	case t.Name == "" || t.Number > consent.MaxTenant:
 		return nil, fmt.Errorf("%w: empty name or invalid number %d", errTenant, t.Number)
 	case version < 0 || (version == 0) != (len(m.GetPolicyDocument()) == 0):
-		return nil, fmt.Errorf("%w: policy version %d has %d bytes", errTenant, version,
-			len(m.GetPolicyDocument()))
+		return nil, fmt.Errorf("%w: invalid policy version %d for a policy document of %d bytes",
+			errTenant, version, len(m.GetPolicyDocument()))
 	case version == 0:
 		return t, nil // the tenant has no policy yet
 	}

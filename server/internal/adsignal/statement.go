@@ -282,6 +282,6 @@ func errNoSignal(sent *wire.Signals) error {
 		return rpcerror.Invalid("signals.gpp", "no section for the EU or the US applies: "+
 			"correct gpp_sid, or send the string with each check instead")
 	}
-	return rpcerror.Invalid("signals.tc_string", "no consent string and no objection: "+
-		"send the tc_string of the consent dialog, gpp or gpc")
+	return rpcerror.Invalid("signals.tc_string", "no consent string or opt-out signal to record: "+
+		"set tc_string, gpp or gpc")
 }

@@ -132,9 +132,9 @@ func (s *Service) newReader(
 ) (*reader, error) {
 	switch {
 	case start == nil:
-		return nil, rpcerror.Invalid("start", "missing: the first message must contain it")
+		return nil, rpcerror.Invalid("start", "required in the first message of the stream")
 	case start.GetEpoch() == 0 && start.GetPosition() != 0:
-		return nil, rpcerror.Invalid("start.epoch", "missing: send the epoch of the position")
+		return nil, rpcerror.Invalid("start.epoch", "required when start.position is set")
 	}
 
 	r := &reader{

@@ -102,7 +102,7 @@ func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string,
 		}
 		if normalized == subject {
 			return nil, rpcerror.Invalid(field,
-				"this is the event's own id: send only the person's other ids")
+				"can't link an id to itself: send only the person's other ids")
 		}
 		if err := checkLinkable(field, normalized); err != nil {
 			return nil, err

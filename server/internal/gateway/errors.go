@@ -34,8 +34,8 @@ var (
 		"unknown name in the Host header: use an IP address, localhost or a name in the TLS "+
 			"certificate, or start the server with --http-allow-origin http://NAME:PORT")
 	errForeignOrigin = httpError(consentv1.ErrorReason_FOREIGN_SITE,
-		"the request comes from a page of another site: start the server with "+
-			"--http-allow-origin for the site if its pages may use it")
+		"cross-origin request rejected: to allow this origin, start the server with "+
+			"--http-allow-origin")
 	errBodyTooLarge = httpError(consentv1.ErrorReason_MESSAGE_TOO_LARGE,
 		"request or stream line exceeds 16 MiB: split it into smaller ones")
 	errSlowBody = httpError(consentv1.ErrorReason_DEADLINE_EXCEEDED,

@@ -72,8 +72,8 @@ type ShortDeadlineError struct {
 
 func (e *ShortDeadlineError) Error() string {
 	left := max(e.Left, 0).Round(time.Millisecond)
-	return fmt.Sprintf("the deadline is in %s, but a write takes %s to be in effect everywhere. "+
-		"Nothing was written: allow more time", left, e.Takes)
+	return fmt.Sprintf("deadline too short: %s left, but a write takes %s to be in effect "+
+		"everywhere. Nothing was written: allow more time", left, e.Takes)
 }
 
 // violation is one invalid field of a request.
