@@ -70,7 +70,7 @@ const DefaultTenant = "default"
 // errSequence is returned for an unexpected message.
 var errSequence = errors.New("invalid change stream")
 
-// errNotProven is the error of a round if the replica answered without a freshness proof.
+// errNotProven means that the replica answered a ping without a usable freshness proof.
 var errNotProven = errors.New("the replica can't confirm that its data is fresh")
 
 // apply publishes the content of a message. After an error the stream must end.
@@ -86,7 +86,7 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 	}
 	// All other messages need a complete state to refer to.
 	if r.parts != nil || r.position() == (consent.Revision{}) {
-		return fmt.Errorf("%w: message %d isn't part of a reset", errSequence, r.sequence)
+		return fmt.Errorf("%w: message %d arrived before a complete reset", errSequence, r.sequence)
 	}
 
 	switch m := m.GetMessage().(type) {
@@ -113,11 +113,11 @@ func (r *reader) isInSequence(m *consentv1.WatchResponse) bool {
 	return m.GetSequence() == r.sequence
 }
 
-// filled passes records to the fills of a ping.
+// filled delivers fetched records to the fills that were sent under the given request id.
 func (r *reader) filled(id uint64, responses []*consentv1.FillResponse) error {
 	ping := r.pings.take(id, len(responses))
 	if ping == nil || len(responses) == 0 {
-		return fmt.Errorf("%w: unexpected records", errSequence)
+		return fmt.Errorf("%w: received records that match no pending request", errSequence)
 	}
 
 	for i, fill := range ping.fills {
@@ -151,13 +151,14 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 		r.parts = &resetParts{at: at, tenants: map[string]*consent.Tenant{}}
 	}
 	if at.Epoch == 0 || at.Index == 0 || at != r.parts.at {
-		return fmt.Errorf("%w: invalid reset to %d of epoch %d", errSequence, at.Index, at.Epoch)
+		return fmt.Errorf("%w: reset has an invalid position %d or epoch %d", errSequence,
+			at.Index, at.Epoch)
 	}
 
 	was := r.cache.Reached()
 	if was.Epoch == at.Epoch && was.Index > at.Index {
-		return fmt.Errorf("%w: reset to %d of epoch %d, after %d", errSequence, at.Index, at.Epoch,
-			was.Index)
+		return fmt.Errorf("%w: reset position %d (epoch %d) is behind the cache's position %d",
+			errSequence, at.Index, at.Epoch, was.Index)
 	}
 
 	for _, t := range m.GetTenants() {
@@ -174,7 +175,8 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 		return nil
 	}
 
-	// Epochs are random, so another epoch may be the earlier one. Its reset waits for a pong.
+	// Epoch ids are random, so a different epoch may be older than the cached one. Defer such a
+	// reset until a pong proves that it is newer.
 	r.pendingReset = r.parts
 	r.parts = nil
 	if was.Epoch == at.Epoch || was == (consent.Revision{}) {
@@ -210,7 +212,7 @@ func (r *reader) change(m *consentv1.WatchChanges) error {
 		}
 	}
 
-	// Records from before the reset aren't valid, so their changes don't matter.
+	// The pending reset will invalidate all cached records, so the changed buckets can be ignored.
 	if r.pendingReset != nil {
 		r.pendingReset.at.Index = m.GetPosition()
 		for _, t := range tenants {
@@ -265,7 +267,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 // checkPong returns an error for a pong that no correct replica sends.
 func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	if at := r.position(); m.GetPosition() > at.Index {
-		return fmt.Errorf("%w: position %d received, but the cache is at %d", errSequence,
+		return fmt.Errorf("%w: pong position %d is ahead of the cache's position %d", errSequence,
 			m.GetPosition(), at.Index)
 	}
 
@@ -275,13 +277,14 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	hasInvalidAge := hasProof && (age.CheckValid() != nil || age.AsDuration() < 0)
 	lacksBound := hasProof && bound == 0 // a proof is valid for as long as its bound
 	if bound < 0 || hasInvalidAge || lacksBound {
-		return fmt.Errorf("%w: pong with age %s and bound %s", errSequence, age.AsDuration(), bound)
+		return fmt.Errorf("%w: pong has an invalid age %s or staleness bound %s", errSequence,
+			age.AsDuration(), bound)
 	}
 	return nil
 }
 
-// proofAge returns the age of the proof in a pong, or nil if it has none. While the cluster
-// answers no check, the age is part of the message about the cause.
+// proofAge returns the age of the freshness proof in a pong, or nil if it has none. While lost
+// writes or a migration suspend checks, the age is in the corresponding submessage.
 func proofAge(m *consentv1.WatchPong) *durationpb.Duration {
 	if lost := m.GetLostWrites(); lost != nil {
 		return lost.GetAge()
@@ -318,7 +321,8 @@ func (r *reader) prove(m *consentv1.WatchPong, ping *ping) error {
 	return nil
 }
 
-// noteLoss keeps the error for checks while the cluster has lost writes. lost is nil otherwise.
+// noteLoss sets the error that checks return while the cluster has lost writes, or clears it if
+// lost is nil.
 func (r *reader) noteLoss(lost *consentv1.WatchLostWrites) {
 	if lost == nil {
 		r.bounds.loss.Store(nil)
@@ -328,7 +332,8 @@ func (r *reader) noteLoss(lost *consentv1.WatchLostWrites) {
 	r.bounds.loss.Store(&loss)
 }
 
-// noteMigration keeps the error for checks while the replicas migrate. migration is nil otherwise.
+// noteMigration sets the error that checks return during a migration, or clears it if migration is
+// nil.
 func (r *reader) noteMigration(migration *consentv1.WatchMigration) {
 	if migration == nil {
 		r.bounds.migration.Store(nil)

@@ -132,9 +132,9 @@ func (s *Service) newReader(
 ) (*reader, error) {
 	switch {
 	case start == nil:
-		return nil, rpcerror.Invalid("start", "missing: the first message must contain it")
+		return nil, rpcerror.Invalid("start", "required in the first message of the stream")
 	case start.GetEpoch() == 0 && start.GetPosition() != 0:
-		return nil, rpcerror.Invalid("start.epoch", "missing: send the epoch of the position")
+		return nil, rpcerror.Invalid("start.epoch", "required when start.position is set")
 	}
 
 	r := &reader{
@@ -159,7 +159,8 @@ func (s *Service) newReader(
 		r.tenants[name] = true
 	}
 
-	// The timer runs only during send. It ends the stream, so one signal is enough.
+	// Create the timer stopped: send arms it for each message. The first timeout ends the stream,
+	// so the channel needs a buffer of only one.
 	r.sendTimer = time.AfterFunc(time.Hour, func() { r.sendTimedOut <- struct{}{} })
 	r.sendTimer.Stop()
 	return r, nil

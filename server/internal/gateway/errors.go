@@ -34,8 +34,8 @@ var (
 		"unknown name in the Host header: use an IP address, localhost or a name in the TLS "+
 			"certificate, or start the server with --http-allow-origin http://NAME:PORT")
 	errForeignOrigin = httpError(consentv1.ErrorReason_FOREIGN_SITE,
-		"the request comes from a page of another site: start the server with "+
-			"--http-allow-origin for the site if its pages may use it")
+		"cross-origin request rejected: to allow this origin, start the server with "+
+			"--http-allow-origin")
 	errBodyTooLarge = httpError(consentv1.ErrorReason_MESSAGE_TOO_LARGE,
 		"request or stream line exceeds 16 MiB: split it into smaller ones")
 	errSlowBody = httpError(consentv1.ErrorReason_DEADLINE_EXCEEDED,
@@ -77,7 +77,8 @@ func writeError(w http.ResponseWriter, err error) {
 
 // httpStatus returns the HTTP status code for an error.
 func httpStatus(err error) int {
-	// These two errors share their reasons with errors that aren't the client's fault.
+	// These are client errors, but their reasons are shared with errors that aren't, so the table
+	// has the wrong HTTP status for them.
 	switch {
 	case errors.Is(err, errSlowBody):
 		return http.StatusRequestTimeout
