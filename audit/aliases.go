@@ -20,7 +20,7 @@ var errOtherRow = errors.New(
 // to each of these rows.
 type person struct {
 	ids      []string
-	unusable bool // a row may have an id that can't be read
+	unusable bool // one of the person's rows is invalid, so an alias may be missing
 
 	mutex    sync.Mutex
 	decisive []string // see decisiveIDs
@@ -100,8 +100,8 @@ func (a *Auditor) setAliases(ctx context.Context, row *Row) (err error) {
 	return err
 }
 
-// decisiveIDs picks the aliases for a person who has more than one check accepts. It returns the
-// first batch that causes a denial, or else the last batch.
+// decisiveIDs picks the aliases to send for a person with more than maxAliases of them. It checks
+// the aliases in batches, and returns the first batch that causes a denial, or else the last batch.
 func (a *Auditor) decisiveIDs(ctx context.Context, row Row, p *person) ([]string, error) {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()

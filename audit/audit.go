@@ -34,8 +34,8 @@ type Options struct {
 	SimilarGoods bool   // the advertised products are similar to past purchases
 	RecordsOnly  bool   // ignore the events in the list
 	Detailed     bool   // fetch each row's failed conditions, which NewWriter needs
-	// EveryRow is for a table in which a person has many rows. No row is a duplicate then, so a
-	// Summary counts rows instead of people, and NewAllowedWriter keeps every allowed row.
+	// EveryRow disables duplicate detection, for tables with many rows per person. A Summary then
+	// counts rows instead of people, and NewAllowedWriter keeps every allowed row.
 	EveryRow bool
 	// DatesIn is the time zone for Reason.Months, which also requires Detailed. If it is nil,
 	// months aren't counted.
@@ -125,8 +125,8 @@ type chunk struct {
 	done, total int64
 }
 
-// Run decides all rows, and calls visit for each in the order of the list, with the progress of the
-// reader. Rows are read in one goroutine, decided in several, and visited in another.
+// Run checks all rows, and calls visit for each in list order, passing the reader's progress. Rows
+// are read in one goroutine, checked in several, and visited in another.
 func (a *Auditor) Run(ctx context.Context, visit func(row *Row, done, total int64) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	queue := make(chan *chunk, chunks)
@@ -203,7 +203,7 @@ func (a *Auditor) read() (*chunk, error) {
 			row.events, row.Rejected = a.groups.Events(next)
 		}
 		if len(row.events) > maxSupposedEvents && row.Rejected == nil {
-			// A dropped event could be a withdrawal.
+			// Reject the row instead of truncating its events, which could drop a withdrawal.
 			row.Rejected = fmt.Errorf("the list has %d events for this id, but only %d can be "+
 				"checked without an import: import the list first", len(row.events),
 				maxSupposedEvents)
@@ -282,8 +282,8 @@ func (r *Row) Reason() string {
 	return strings.TrimPrefix(r.Answer.GetAnswer().GetReason().String(), "REASON_")
 }
 
-// MissingProof returns the unset options that could validate more consents, by supplying evidence
-// that most exports lack.
+// MissingProof returns the evidence options that aren't set in o, and whose absence caused denials.
+// Most exports lack this evidence, so the user has to supply it.
 func (s *Summary) MissingProof(o lists.Options) (missing []lists.Option) {
 	if o.DenialsOnly || o.SubjectsOnly || o.IsBought() {
 		return nil

@@ -36,8 +36,9 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 		}
 	}
 
-	// The check is optional, so the server doesn't report a caller that may only explain. For such
-	// a caller, every result has an error, and all rows fall back to Explain.
+	// Mark the check as optional, so that the server doesn't report a missing role if the caller is
+	// authorized only for Explain. In that case every result has an error, and all rows fall back
+	// to Explain.
 	extra := metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 	var checked []client.Result
 	err := a.server.Retry(extra, func(ctx context.Context) (err error) {
@@ -112,7 +113,8 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 		return err
 	})
 
-	// An invalid request rejects its row. For a batch, the caller retries row by row to find it.
+	// If a single-row request is invalid, reject that row. If a batch is invalid, return nothing,
+	// so that the caller retries row by row.
 	if s, _ := status.FromError(err); s.Code() == codes.InvalidArgument && len(rows) == 1 {
 		return []*consentv1.Explanation{{Status: s.Proto()}}, nil
 	}
@@ -135,8 +137,9 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 }
 
 func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
-	// The deciding events are returned only with the steps, which cost several times as much. So
-	// request them only if a blocking event may have caused the denial.
+	// Explain returns the deciding events only along with the evaluation steps, which makes the
+	// call several times as expensive. Request the steps only if a blocking event may have caused
+	// the denial.
 	reason := row.checked.Reason
 	mayBeBlocked := reason != consent.ReasonNoConsent &&
 		slices.ContainsFunc(reason.Events(), consent.EventKind.IsDenial)
@@ -149,8 +152,9 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 	}
 }
 
-// supposed returns the events of the row's person, with the id spelled as in this row. Another row
-// may have 16.0 for 16, and the server takes only events of the id that it is asked about.
+// supposed returns the person's events from the list, with the id spelled as in this row. Other
+// rows may spell it differently (16.0 for 16), but Explain accepts only events whose subject
+// matches the request.
 func (r *Row) supposed() []*consentv1.Event {
 	own := consent.RestoreSubject(r.Subject)
 	events := slices.Clone(r.events)
@@ -203,7 +207,8 @@ func (k *knownExplanations) find(row *Row) *consentv1.Explanation {
 	sample := k.samples[newAnswer(row.checked)]
 	allowsFirst := row.checked.Allowed && len(sample.GetFailed()) == 0
 
-	// A check ignores the events of the list, and names no failed conditions.
+	// The check result suffices only if the list has no events for the person, and the caller
+	// doesn't need the failed conditions.
 	isCheckEnough := !k.detailed && len(row.events) == 0
 	if (allowsFirst && addsOnly) || isCheckEnough {
 		return sample

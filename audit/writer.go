@@ -34,8 +34,8 @@ func NewWriter(w io.Writer, list *lists.Reader, defused bool) (*Writer, error) {
 	return &Writer{out: out}, err
 }
 
-// NewAllowedWriter returns a writer of the allowed rows that aren't duplicates: see
-// Options.EveryRow. Their cells are written as by lists.NewCopyWriter.
+// NewAllowedWriter returns a writer that outputs only allowed rows, and skips duplicates (see
+// Options.EveryRow). It formats cells like lists.NewCopyWriter.
 func NewAllowedWriter(w io.Writer, list *lists.Reader) (*Writer, error) {
 	out, err := lists.NewCopyWriter(w, list)
 	return &Writer{out: out, allowedOnly: true}, err

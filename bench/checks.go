@@ -119,8 +119,8 @@ func newBatchCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 	}
 }
 
-// mix returns a caller that makes every n-th request with one caller, and the rest with another.
-// Each request counts as one unit, of its caller's kind.
+// mix returns a callerFunc that sends every n-th request through nth, and all others through rest.
+// Each request counts as one unit, and is labeled with nthKind or restKind.
 func mix(n uint64, nthKind string, nth callerFunc, restKind string, rest callerFunc) callerFunc {
 	return func(ctx context.Context, i uint64) outcome {
 		kind, ask := restKind, rest

@@ -171,7 +171,7 @@ func (k keyPicker) pick(i uint64) uint64 {
 	if k.zipf == nil {
 		return random % k.n
 	}
-	// Spreads the ranks over the subjects.
+	// Hash the rank, so that popular subjects are scattered across the data set.
 	return mix64(k.zipf.rank(float64(random>>11)/(1<<53))) % k.n
 }
 

@@ -18,8 +18,8 @@ const (
 	datasetComplete
 	// datasetErased means that at least one subject is erased.
 	datasetErased
-	// datasetConflicts means that the ids have the answers of another data set. Writing this one
-	// would spoil both, and each later run would blame the server.
+	// datasetConflicts means that the ids already belong to a data set with different expected
+	// answers. Overwriting it would corrupt both, and later runs would report wrong answers.
 	datasetConflicts
 )
 
@@ -33,7 +33,7 @@ func (l *load) findDataset(ctx context.Context) (datasetState, error) {
 		return datasetErased, nil
 	}
 
-	// A removal erases the ids in no particular order. After an interrupted one, any may be erased.
+	// Check every id, because an interrupted --remove may have erased any subset of them.
 	hasConflict := false
 	for from := uint64(0); from < l.data.subjects; from += segmentChunk {
 		reasons, err := l.readReasons(ctx, from, min(from+segmentChunk, l.data.subjects))
@@ -94,8 +94,8 @@ func (l *load) checkMarker(ctx context.Context) (answer *consentv1.Answer, err e
 	return answer, err
 }
 
-// readReasons returns the reason of the answer for each subject in a range. It asks for a segment,
-// because checks would fill the cache of a sidecar before the run.
+// readReasons returns the decision reason for each subject in [from, to). It uses CheckSegment,
+// because regular checks would warm a sidecar's cache before the run.
 func (l *load) readReasons(ctx context.Context, from, to uint64) (reasons []byte, err error) {
 	segment := &consentv1.CheckSegmentRequest_Segment{Segment: &consentv1.Segment{
 		Tenant: l.o.Tenant, Permission: permission, Consistency: fullyConsistent(),
@@ -123,7 +123,7 @@ func (l *load) readReasons(ctx context.Context, from, to uint64) (reasons []byte
 		}
 		reasons = reply.GetAnswers()
 
-		// The server would count a stream as canceled if its end weren't awaited.
+		// Read to EOF, or the server would count the stream as canceled.
 		_, _ = stream.Recv()
 		return nil
 	})

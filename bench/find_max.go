@@ -33,7 +33,8 @@ type search struct {
 	// measure is Run, except in tests.
 	measure func(context.Context, Options) (*Report, error)
 
-	// withPauses is set if the server pauses where an empty handler doesn't, so its pauses count.
+	// withPauses is set once latency spikes are attributed to the server rather than the machine.
+	// Trials are then judged by whole-run percentiles.
 	withPauses bool
 
 	peak   float64 // Requests/s of a closed loop.
@@ -144,7 +145,7 @@ func (s *search) run(ctx context.Context) (rate float64, err error) {
 		rate = s.peak / 4
 	}
 
-	// A second round follows only if the first one shows that the server's pauses count.
+	// Repeat the search once if explainPauses attributes the latency spikes to the server.
 	for {
 		rate, err = s.findAndConfirm(ctx, rate)
 		switch {
@@ -188,8 +189,8 @@ func (s *search) findAndConfirm(ctx context.Context, start float64) (float64, er
 	return s.confirm(ctx, rate)
 }
 
-// find returns the highest rate that meets the thresholds in trials. Each trial of the server is
-// followed by one of the empty handler, which has its own highest rate.
+// find runs short trials, and returns the highest rate that meets the thresholds. If an empty
+// handler is configured, it searches for that handler's maximum rate in alternating trials.
 func (s *search) find(ctx context.Context, start float64) (float64, error) {
 	s.met = 0
 	s.beside = 0
@@ -228,8 +229,8 @@ func (s *search) find(ctx context.Context, start float64) (float64, error) {
 	return medianOf(server.reached), nil
 }
 
-// whyTooLow returns a note if even a full run at a rate has too few requests to judge a threshold.
-// Otherwise it returns "".
+// whyTooLow returns a note if rate is too low for a full run to collect enough samples for a
+// threshold, and "" otherwise.
 func (s *search) whyTooLow(rate float64) string {
 	for _, t := range s.slo {
 		needed := float64(t.MinRequests())
@@ -268,7 +269,8 @@ func (s *search) tryServer(ctx context.Context, rate float64) (room float64, err
 	return room, nil
 }
 
-// trialAt returns the options of a trial, which is longer at a low rate.
+// trialAt returns the options for a trial at rate. It extends the duration at low rates, to collect
+// enough samples.
 func (s *search) trialAt(rate float64) Options {
 	o := s.trial
 	o.Rate = rate
@@ -300,9 +302,8 @@ func (s *search) room(r *Report) float64 {
 	return 0
 }
 
-// confirm measures a full run slightly below the rate that was found, because it may miss
-// thresholds that short ones met. It lowers the rate until the run meets them, and returns the
-// rate, or 0.
+// confirm verifies the rate from the short trials with a full-length run at 90 % of it. It lowers
+// the rate until a run meets the thresholds, and returns that rate, or 0.
 func (s *search) confirm(ctx context.Context, found float64) (float64, error) {
 	for _, share := range []float64{0.9, 0.8, 0.7, 0.6} {
 		o := s.full
@@ -341,10 +342,9 @@ const (
 	lastSteps           = 40     // trials that determine the result
 )
 
-// rateEstimate approaches the highest rate that meets thresholds. The factor between two rates
-// depends on how far the last trial was from the thresholds, up to a limit. Each change of
-// direction lowers that limit. The median of the last rates is the result, so no single trial
-// decides.
+// rateEstimate converges on the highest rate that meets the thresholds. Each step scales the rate
+// according to the last trial's headroom. The maximum step shrinks whenever the search changes
+// direction. The result is the median of the final rates, which tolerates noisy trials.
 type rateEstimate struct {
 	next    float64   // rate of the next trial
 	step    float64   // highest factor between the rates of two trials
@@ -356,7 +356,7 @@ func newRateEstimate(start float64) *rateEstimate {
 	return &rateEstimate{next: start, step: firstStep, room: math.Inf(1)}
 }
 
-// add takes the result of a trial at the next rate.
+// add records the headroom of the trial at e.next, and computes the next rate.
 func (e *rateEstimate) add(room float64) {
 	if (room > 1) != (e.room > 1) {
 		e.step = max(math.Sqrt(e.step), lastStep)

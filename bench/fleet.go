@@ -62,7 +62,7 @@ func countAddresses(ctx context.Context, target string) int {
 	return max(1, len(resolved))
 }
 
-// startFleet starts the caches. The load's close stops them, also after an error.
+// startFleet starts the caches. The caller must call l.close to stop them, even after an error.
 func (l *load) startFleet(ctx context.Context) error {
 	l.fleet = fleet.New(fleet.Options{
 		Target: l.o.Target, Conn: l.o.Conn, Tenant: l.o.Tenant, Permission: permission,
@@ -90,8 +90,8 @@ func (l *load) startFleet(ctx context.Context) error {
 		}
 	}
 
-	// With a thousand caches, a garbage collection takes long enough to delay checks. Collecting
-	// now postpones the next one, in a short run until after the end.
+	// With a thousand caches, a GC cycle is long enough to delay checks. Collect now, so that a
+	// short run finishes before the next cycle.
 	runtime.GC()
 
 	l.o.Message("started caches in %.1f s", time.Since(began).Seconds())
@@ -102,7 +102,7 @@ func (l *load) startFleet(ctx context.Context) error {
 func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
 	caches := uint64(l.fleet.Len()) //nolint:gosec // a length
 	return func(ctx context.Context, i uint64) outcome {
-		// A later run must not repeat the requests of this run, because they would all be hits.
+		// Use a different request sequence in each run, or later runs would get only cache hits.
 		i += l.fleetRuns << 40
 		n := l.keys.pick(i)
 		number := int(mix64(i) % caches) //nolint:gosec // below a length
@@ -168,7 +168,8 @@ func (l *load) measureFleet(ctx context.Context) (*Result, error) {
 	return result, nil
 }
 
-// runFleetWrites runs the open loop of writes, with the window and the arrivals of the checks.
+// runFleetWrites generates the open-loop write load, with the same duration and arrival
+// distribution as the checks.
 func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe) (*Result, error) {
 	o := *l.o
 	o.Closed = false
@@ -176,7 +177,7 @@ func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe)
 	o.Callers = fleetWriters
 	o.Seed++ // random arrivals must not coincide with the checks
 
-	// The run of the checks reports the progress, and reads the servers' metrics and profiles.
+	// Disable progress, metrics and profiles, which the concurrent check run already handles.
 	o.Observe = func(Moment, time.Duration) {}
 	o.Ops = nil
 	o.Profiles = ""

@@ -85,7 +85,8 @@ func (p *withdrawalProbe) write(
 	return consent.ParseRevision(reply.GetRevision())
 }
 
-// nextConsent returns a consent that up to the given number of random caches hold.
+// nextConsent takes an unused consent, and loads it into randomly chosen caches. witnesses is the
+// maximum number of caches.
 func (p *withdrawalProbe) nextConsent(ctx context.Context, witnesses int) (fleet.Consent, error) {
 	if len(p.consents) == 0 {
 		if err := p.writeConsents(ctx); err != nil {
@@ -105,7 +106,8 @@ func (p *withdrawalProbe) nextConsent(ctx context.Context, witnesses int) (fleet
 	return c, nil
 }
 
-// wrapWriter returns a caller that writes the due withdrawal, or else calls the usual writer.
+// wrapWriter returns a callerFunc that writes a pending withdrawal if there is one, and calls usual
+// otherwise.
 func (p *withdrawalProbe) wrapWriter(conn *grpc.ClientConn, usual callerFunc) callerFunc {
 	return func(ctx context.Context, i uint64) outcome {
 		select {

@@ -60,7 +60,7 @@ func (r *run) collect() {
 	r.series = append(r.series, m)
 	r.lastRead = now
 
-	// The series counts from this run's warm-up, and the observer from the first run's.
+	// The observer expects times relative to the end of the first run's warm-up, not this run's.
 	m.At = now.Sub(r.windowBegan).Seconds()
 	r.load.o.Observe(m, max(0, r.endsAt.Sub(now)))
 }
@@ -108,7 +108,7 @@ func (r *run) result(figures []Figure) (*Result, error) {
 		return nil, err
 	}
 
-	// A dropped request stays unanswered until the window ends, as planned or by an interruption.
+	// For the maximum latency, count a dropped request as waiting until the end of the measurement.
 	longest := total.longest
 	if total.dropped > 0 {
 		windowEnd := r.began.Add(r.o.Warmup + measured)

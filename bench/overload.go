@@ -18,8 +18,8 @@ const (
 // overloadError is the kind of error with which a server sheds load.
 const overloadError = "ResourceExhausted OVERLOADED"
 
-// measureOverload measures the highest throughput, offers 2 and 10 times as much, and then half as
-// much. The result is that of the phase with 10 times the peak.
+// measureOverload measures the peak throughput, runs at 2x and 10x that rate, and then measures
+// recovery at half of it. It returns the result of the 10x phase.
 func measureOverload(ctx context.Context, l *load) (*Result, error) {
 	part := l.o.Duration / overloadParts
 	peak, err := l.runPhase(ctx, 0, part, l.o.Warmup)
@@ -28,7 +28,8 @@ func measureOverload(ctx context.Context, l *load) (*Result, error) {
 	}
 	l.o.Message("peak throughput: %.0f requests/s", peak.Rate)
 
-	// The overload is compared with a calm load, and the recovery with half of the peak.
+	// Measure two baselines: a light load for the overload phases, and half the peak rate for the
+	// recovery phase.
 	calm, err := l.runPhase(ctx, calmShare*peak.Rate, part, 0)
 	if err != nil {
 		return nil, err
@@ -104,9 +105,8 @@ func overloadFigures(times float64, overloaded, peak, calm *Result) []Figure {
 	}
 }
 
-// secondsToRecover returns the time of the last moment after the overload that had errors, or a
-// p99 well above that of the same load before. It is the end of the series if the p99 never stayed
-// normal.
+// secondsToRecover returns the recovery time after the overload. This is the end of the last
+// interval that had errors, or a p99 above recoveredFactor times the baseline's.
 func secondsToRecover(after, before *Result) (seconds float64) {
 	for _, m := range after.Series {
 		if m.P99 > recoveredFactor*before.Latency.P99 || m.Errors > 0 {
@@ -151,7 +151,7 @@ func extraFigure(r *Result, name string) float64 {
 	return 0
 }
 
-// ratio returns 0 for a divisor of 0.
+// ratio returns the quotient of its arguments, or 0 if the divisor is 0.
 func ratio(of, to float64) float64 {
 	if to == 0 {
 		return 0

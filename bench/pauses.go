@@ -42,7 +42,7 @@ func runEmpty(
 	o.Allowed = 1
 	o.NewVisitors = 0
 
-	// These options are about the real server.
+	// Clear the options that apply only to the real server.
 	o.Profiles = ""
 	o.Ops = nil
 	o.Reach = nil
@@ -54,7 +54,8 @@ func runEmpty(
 	return measure(ctx, o)
 }
 
-// maxMachineFactor is how much slower than an empty handler a server may be by chance.
+// maxMachineFactor is the largest ratio of server latency to empty-handler latency that is
+// attributed to noise.
 const maxMachineFactor = 2
 
 // DueToMachine reports whether the generator's machine explains why a server misses percentile
@@ -87,8 +88,8 @@ func (s *search) latency(run *Result) Latency {
 	return *run.Usual
 }
 
-// explainMiss adds a note that says whether the server or the generator's machine is the reason why
-// no rate met the thresholds. An empty handler at the rate of the last trial shows it.
+// explainMiss adds a note on whether the server or the load generator's machine caused every rate
+// to fail. To find out, it measures an empty handler at the last trial's rate.
 func (s *search) explainMiss(ctx context.Context) error {
 	if s.full.Empty == "" || s.trials == 0 {
 		return nil
@@ -178,8 +179,8 @@ func newIntervals(samples []sample, ran time.Duration) intervals {
 
 // percentiles returns a percentile of each interval in microseconds, in ascending order.
 func (i intervals) percentiles(percentile float64) []float64 {
-	// The percentile of few requests would be too low. With this many independent requests, half of
-	// the intervals have one above the percentile.
+	// Small samples underestimate a high percentile, so enforce a minimum sample size. At this
+	// size, an interval has a 50 % chance of containing a request above the true percentile.
 	least := math.Ln2 / (1 - percentile/100)
 	n := min(int(math.Ceil(max(i.length, least))), len(i.latencies))
 	rank := int(math.Ceil(float64(n)*percentile/100-1e-9)) - 1

@@ -173,7 +173,7 @@ func (l *load) serverInfo(ctx context.Context) string {
 		ctx, &consentv1.GetClusterStatusRequest{},
 	)
 	if status.Code(err) == codes.PermissionDenied {
-		// A token that is limited to a tenant can't have the role, so this is no failure.
+		// This is expected for a tenant-scoped token, which can't have the observe role.
 		return "version not shown (requires the observe role)"
 	}
 	if err != nil {

@@ -268,8 +268,8 @@ func (r *run) call(caller callerFunc, to *recorder) {
 	}
 }
 
-// execute makes a request, counts its outcome as far as it belongs to the window, and returns the
-// time of its answer.
+// execute sends a request and returns its completion time. The request counts toward throughput if
+// it completed within the measured window, and toward latency if it was scheduled within it.
 func (r *run) execute(caller callerFunc, i uint64, at timestamps, to *recorder) time.Time {
 	ctx, cancel := context.WithTimeout(context.Background(), r.o.Timeout)
 	defer cancel()
@@ -306,7 +306,8 @@ func newSchedule(o *Options) schedule {
 		return s
 	}
 
-	// A short window is exactly one cycle. Otherwise its rate would be off by several percent.
+	// For a short run, fit exactly one cycle of random intervals into the measured window.
+	// Otherwise the actual rate would be off by several percent.
 	gaps := float64(gapCount)
 	s.cycle = gaps * s.interval
 	if due := math.Round(o.Rate * o.Duration.Seconds()); due >= 1 && due < gapCount {

@@ -43,8 +43,8 @@ func newMixedCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	return mix(20, "write", newWriteCaller(l, l.conn()), "check", newCheckCaller(l, conn))
 }
 
-// newImportCaller opens a stream for each request: callers with permanent streams would use up the
-// streams of a connection.
+// newImportCaller imports 1,000 rows per request. It opens a new stream each time, because one
+// long-lived stream per worker would exhaust the connection's stream limit.
 func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	const rowsOfRequest = 1000
 	return func(ctx context.Context, _ uint64) outcome {
@@ -90,7 +90,7 @@ func openImportStream(
 	return s, nil
 }
 
-// send returns the number of rows of which every event changed a record.
+// send imports rows, and returns the number of rows whose events were all applied.
 func (s importStream) send(rows []*consentv1.ImportRow) (applied uint64, err error) {
 	message := &consentv1.ImportEventsRequest_Rows{Rows: &consentv1.ImportRows{Rows: rows}}
 	_ = s.stream.Send(&consentv1.ImportEventsRequest{Message: message})

@@ -30,7 +30,8 @@ type action struct {
 	Title phrase
 	// Fields are the parts of the form: see the template "field".
 	Fields []string
-	// Done is the heading of the page after the action, unless that recorded a withdrawal.
+	// Done is the heading of the result page. Withdrawals use a different heading: see
+	// outcome.Done.
 	Done phrase
 	// Page is the last URL segment of the action's page, if it has no form.
 	Page string
@@ -136,7 +137,7 @@ var actions = []action{
 	},
 }
 
-// Heading returns the sentence in quotes, or else the title.
+// Heading returns the form's heading: Says in quotation marks, or Title if Says is empty.
 func (a action) Heading() phrase {
 	if a.Says == (phrase{}) {
 		return a.Title
@@ -144,7 +145,7 @@ func (a action) Heading() phrase {
 	return phrase{"“" + a.Says[0] + "”", "„" + a.Says[1] + "“"}
 }
 
-// action returns the action of a form, or nil if there is none with its name.
+// action returns the action named in the URL, or nil if there is no such form.
 func (r *request) action() *action {
 	i := slices.IndexFunc(actions, func(a action) bool {
 		return a.Name == r.PathValue("action") && a.Page == ""
@@ -162,8 +163,8 @@ func (f frame) Said() []action {
 	})
 }
 
-// eventFromForm returns an event of the person, with the time and the proof in the form. It returns
-// an event even if the time can't be read.
+// eventFromForm builds an event for the person from the form's time and evidence fields. It returns
+// the event even if the time is invalid.
 func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, error) {
 	event := &consentv1.Event{Subject: r.who.ID, Kind: kind, Evidence: &consentv1.Evidence{
 		Method:    consentv1.Method(consentv1.Method_value[r.PostFormValue("method")]),
@@ -187,8 +188,8 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 		err = errFuture
 	}
 
-	// Anna has opted out "on Monday". That is the end of Monday, so that her consent of the same
-	// day doesn't override it. If the day isn't over yet, the opt-out gets the server's time.
+	// Record a date-only opt-out at the end of that day, so that a consent on the same day can't
+	// override it. If the day isn't over yet, let the server assign the time.
 	switch {
 	case !isDenial:
 		event.OccurredAt = timestamppb.New(span.Start)
@@ -198,8 +199,8 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 	return event, err
 }
 
-// timeOfPreview returns the time at which a form was first read. The form keeps that time, so that
-// the recorded event has the time that its preview has shown.
+// timeOfPreview returns the time at which the form was first processed. It saves that time in the
+// form, so that the recorded event matches the preview.
 func (r *request) timeOfPreview() string {
 	at := r.PostFormValue("now")
 	if at == "" {
@@ -301,7 +302,7 @@ func (r *request) move() ([]*consentv1.Event, error) {
 
 	old := kindsOf(r.who.ID)
 	if slices.Contains(old, consent.KindPhone) {
-		// The number may be reassigned to somebody else.
+		// Invalidate the old number's consents, because the number may be reassigned.
 		events = append(events, &consentv1.Event{
 			Subject: r.who.ID, Kind: consentv1.EventKind_EVENT_KIND_INVALIDATED,
 			Scope: &consentv1.Scope{Everything: true},
@@ -348,7 +349,7 @@ func (r *request) channels(kinds []consent.Kind) (names []string) {
 	return names
 }
 
-// child records an age or a birth date, and what the guardians say.
+// child returns the events for a child's age or birth date, and for the guardian's decision.
 func (r *request) child() (events []*consentv1.Event, err error) {
 	born, err := r.described()
 	if err != nil {
@@ -358,7 +359,7 @@ func (r *request) child() (events []*consentv1.Event, err error) {
 		events = append(events, born)
 	}
 	if answer := r.PostFormValue("guardian"); answer != "" {
-		// described has already validated the time.
+		// Ignore the error, because r.described has already validated the time.
 		e, _ := r.eventFromForm(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
 		e.Attributes = &consentv1.Attributes{GuardianAuthorised: new(answer == "yes")}
 		events = append(events, e)
@@ -374,7 +375,7 @@ func (r *request) child() (events []*consentv1.Event, err error) {
 var writtenAge = regexp.MustCompile(
 	`(?i)^(\d+)[\s-]*(?:jährig|(?:years?|yrs?|y|jahre?|j)\.?[\s-]*(?:old|o|alt)?)?\.?$`)
 
-// described returns an event with attributes: the age or the date of birth, if the form has one.
+// described returns an ATTRIBUTES_SET event with the form's age or birth date, if any.
 func (r *request) described() (*consentv1.Event, error) {
 	const oldest = 120
 	e, err := r.eventFromForm(consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)

@@ -183,7 +183,8 @@ func (c *Console) guard(next http.Handler) http.Handler {
 
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 		if !isRead && r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
-			// CrossOriginProtection allows such requests, because no current browser sends them.
+			// Reject writes without either header. Current browsers always send one, but
+			// CrossOriginProtection would let such a request through.
 			http.Error(w, "The browser doesn't say which page has sent this form: use a newer one.",
 				http.StatusForbidden)
 			return

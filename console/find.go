@@ -60,7 +60,8 @@ type findData struct {
 	Done    []*outcome // writes in this session, newest first
 }
 
-// Meant returns the id that was probably meant, if the other choice is the text as it was typed.
+// Meant returns the suggested correction if the only other candidate is the literal input, and ""
+// otherwise.
 func (d findData) Meant() string {
 	if len(d.IDs) == 2 && d.IDs[1] == d.Subject {
 		return d.IDs[0]
@@ -132,8 +133,8 @@ func (r *request) refuseCallingCode(typed, code string) error {
 		findData{Subject: typed, IDs: otherIDs, Code: code, Mistake: mistake})
 }
 
-// proposeCallingCode returns the code of the first country in which a number exists, or "". It
-// tries the countries of the browser's languages, and then those of the console's languages.
+// proposeCallingCode returns the calling code of the first country in which number is valid, or "".
+// It tries the regions of the browser's languages, and then those of the console's languages.
 func (r *request) proposeCallingCode(number string) string {
 	tags, _, _ := language.ParseAcceptLanguage(r.Header.Get("Accept-Language"))
 	for _, tag := range append(tags, languages...) {
@@ -190,7 +191,8 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 		return known, failed
 	}
 	if err == nil && len(ids) == 1 {
-		// An opt-out recorded under the wrong spelling would have no effect.
+		// Suggest known ids with a similar spelling, because an opt-out under a misspelled id would
+		// have no effect.
 		known, err = r.knownOf(otherSpellings(strings.TrimPrefix(typed, "+")))
 		return append(known, ids[0]), err
 	}

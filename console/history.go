@@ -124,8 +124,8 @@ const (
 	listedInUse = 200 // maximum uses listed in a group
 )
 
-// groupUses merges the uses for the same purpose between two other events into one entry. Uses that
-// weren't allowed form separate, labeled groups.
+// groupUses collapses consecutive uses of the same permissions into one entry. Uses that weren't
+// allowed form separate, labeled groups.
 func groupUses(words *people.Renderer, entries []eventData) (list []eventData) {
 	for _, entry := range collectUses(entries) {
 		few := fewUses

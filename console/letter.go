@@ -126,8 +126,8 @@ func sendConfirmation(r *request) error {
 	})
 }
 
-// sendLetter sends a letter in the language and to the addressee of the form. The default language
-// is that of the console's pages.
+// sendLetter sends a letter as a download, using the form's language and addressee. The language
+// defaults to that of the UI.
 func (r *request) sendLetter(kind string, write func(io.Writer, people.Letter) error) error {
 	l := people.Letter{
 		Language: cmp.Or(r.PostFormValue("language"), r.tag()), Zone: r.console.o.Zone,

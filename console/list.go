@@ -109,7 +109,7 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	if c.stop != nil {
 		return r.redirect(c.path + "/running")
 	}
-	// An undo has no check, and neither has an import of an earlier session.
+	// There is no result to show for an undo, or for an import from an earlier session.
 	if c.result == nil && c.err == nil {
 		return r.redirect(c.next)
 	}
@@ -124,7 +124,7 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 		data.AllowedRows = result.rows.allowed
 	}
 
-	// The page doesn't offer to record what is recorded already.
+	// Don't offer to import events that have already been imported.
 	if c.holds(recordOptOuts) {
 		data.OptOuts, data.Bounces = 0, 0
 	}
@@ -156,7 +156,7 @@ func (r *request) showUnreadList(c *listCheck) error {
 	data.Detail = c.err.Error()
 	data.Unanswered = errors.As(c.err, new(*client.Error))
 
-	// Some causes have no translation. The page then has only the detail.
+	// If the error has no localized message, the page shows only the English detail.
 	for _, problem := range fileProblems {
 		if strings.Contains(data.Detail, problem.error) {
 			data.Problem = problem.text[r.language]
@@ -211,8 +211,8 @@ func classOfReason(reason audit.Reason) string {
 	return "amber"
 }
 
-// describeMonths returns the people with a reason by month, newest first, and then the rest of the
-// total, who have no date. It returns nil if nobody has a date.
+// describeMonths returns the monthly counts, newest first, followed by an entry for the undated
+// remainder of total. It returns nil if counts is empty.
 func describeMonths(words *people.Renderer, counts map[time.Time]int, total int) []listMonth {
 	var months []listMonth
 	undated := total

@@ -206,7 +206,7 @@ func (c *Console) check(ctx context.Context, l *listCheck) {
 	c.checks.release(l, result, err)
 }
 
-// decide decides each row of a list. Only this function changes the list until it returns.
+// decide checks each row of an uploaded list. No other goroutine modifies the list while it runs.
 func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, error) {
 	// The answered choices stay in the form, so that their answers can be corrected.
 	var choices []lists.Choice
@@ -249,8 +249,8 @@ func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, er
 	return result, nil
 }
 
-// openList opens the list of a check, unless its id column is doubtful. The page offers to record
-// the list, so the rule for imports applies.
+// openList opens an uploaded list, and returns an error if its id column is ambiguous. It applies
+// the stricter validation for imports, because the result page offers to import the list.
 func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader, error) {
 	list, err := lists.OpenFiles(ctx, check.files, check.options)
 	if err != nil {
@@ -273,15 +273,15 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 	return list, nil
 }
 
-// checkPurposes returns an error if a list has rows for other purposes. The reader rejects every
-// row of such a list, so the first row decides.
+// checkPurposes returns an error if a list has rows for other purposes. Reading the first row is
+// enough, because the reader rejects every row of such a list.
 func checkPurposes(list *lists.Reader) error {
 	row, err := list.Next()
 	if err == nil && row.Err != nil && strings.Contains(row.Err.Error(), otherPurposes) {
 		return row.Err
 	}
 
-	// Any other error of the reader occurs again in the check.
+	// Ignore other read errors here. They recur when the rows are checked.
 	_, err = list.Rewind()
 	return err
 }
@@ -301,7 +301,7 @@ func (u *upload) openChoices(list *lists.Reader) (open []lists.Choice) {
 	return slices.DeleteFunc(open, u.isAnswered)
 }
 
-// newListResult returns the result of a list before its first row.
+// newListResult returns an empty result for list.
 func newListResult(list *lists.Reader) *listResult {
 	result := &listResult{
 		Skipped:    list.SkippedFiles(),
@@ -422,7 +422,7 @@ func (r *listResult) addMissing(row *audit.Row) {
 		missing[option] = true
 	}
 
-	// A proof helps only if the row has a consent, and is denied for the lack of a proof.
+	// Ask for evidence only if the row has a consent that was denied for lack of it.
 	_, lacksProof := proofs[row.Answer.GetAnswer().GetReason()]
 	if !lacksProof || row.Rejected != nil || !slices.ContainsFunc(row.Events, isConsent) {
 		return
@@ -434,7 +434,7 @@ func (r *listResult) addMissing(row *audit.Row) {
 	}
 }
 
-// proofs are the options that can prove a consent, by the reason of its denial.
+// proofs maps a denial reason to the option that supplies the missing evidence.
 var proofs = map[consentv1.Reason]lists.Option{
 	consentv1.Reason_REASON_NOTICE_OUTDATED: lists.OptionNoticeVersion,
 	consentv1.Reason_REASON_UNPROVEN:        lists.OptionMethod,

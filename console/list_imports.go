@@ -93,7 +93,7 @@ func undoImport(r *request) error {
 	check.name = upload.name
 	check.undoes = number
 
-	// A double click, or Back, sends the form again.
+	// A double click or the Back button may resubmit the form, so redirect to an existing undo.
 	if path := r.pathOfUndo(number); path != "" {
 		return r.redirect(path + "/running")
 	}
@@ -125,7 +125,7 @@ func undoImport(r *request) error {
 	})
 }
 
-// pathOfUndo returns the path of the session's undo of an import, if that runs or has succeeded.
+// pathOfUndo returns the URL path of this session's running or successful undo of an import, or "".
 func (r *request) pathOfUndo(number uint64) (path string) {
 	r.console.checks.update(func() {
 		for _, own := range r.console.checks.of(r.session) {

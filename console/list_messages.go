@@ -128,7 +128,7 @@ func reasonOfRow(err error) string {
 	if errors.Is(err, textfile.ErrUncalculated) {
 		return withoutResult
 	}
-	// The error is wrapped with the other row's location.
+	// An error inherited from another row of the same person is prefixed with that row's location.
 	if !strings.HasPrefix(err.Error(), why.Error()) {
 		return otherRow
 	}

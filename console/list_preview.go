@@ -130,7 +130,7 @@ func (r *request) beginComparison(now, check *listCheck, part string) error {
 			}
 			check.next += "/" + part
 
-			// Pages may still read the old map.
+			// Copy on write, because concurrent requests may still be reading the old map.
 			known := map[string]*importer.Changes{part: changes}
 			maps.Copy(known, check.changes)
 			check.changes = known
@@ -146,8 +146,9 @@ func (r *request) beginComparison(now, check *listCheck, part string) error {
 	return r.redirect(now.path + "/running")
 }
 
-// compareList returns what an import of a part of a list will change. Of the blocked ids, it keeps
-// only the ids of bought lists. After an error, the changes are marked as incomplete.
+// compareList returns the decisions that an import would change. part is recordAll or
+// recordOptOuts. Changes.Blocked is limited to ids from bought lists. On error, the result is
+// marked as incomplete.
 func (c *Console) compareList(
 	ctx context.Context, u upload, check *listCheck, part string,
 ) *importer.Changes {
@@ -178,7 +179,7 @@ func (c *Console) compareList(
 	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: part == recordOptOuts}
 	changes, _ := importer.Compare(ctx, check.owner.client.ForTenant(c.o.Tenant), list, options, visit)
 
-	// The method add returns true for an id that isn't in the set.
+	// Keep only the ids from bought lists. bought.add returns true for any other id.
 	changes.Blocked = slices.DeleteFunc(changes.Blocked, bought.add)
 	return changes
 }

@@ -24,8 +24,8 @@ type listForm struct {
 	Lists []listQuestions
 }
 
-// listQuestions are the questions about one file or sheet. An answer applies to no other, unless
-// the user says so.
+// listQuestions holds the questions about one file or sheet. Its answers apply to other lists only
+// if the user requests that.
 type listQuestions struct {
 	Name        string // empty if the upload has only one list
 	Field       string // suffix of this list's form field names
@@ -71,7 +71,7 @@ type columnTexts struct {
 	MayDeny, Others []listChoice
 }
 
-// add adds a choice to the questions, with the answer that was given, or else with a proposal.
+// add adds a choice to the form, prefilled with the user's earlier answer or a suggested opt-out.
 func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 	field := answerField(choice)
 	given := answers[field]
@@ -200,7 +200,8 @@ func (c *listCheck) newQuestions(list string, language int) listQuestions {
 	return q
 }
 
-// questionsAfterError asks about the list that ended the check, if an answer can make it readable.
+// questionsAfterError returns the questions about the list that made the check fail, or nil if no
+// answer can fix the error.
 func (c *listCheck) questionsAfterError(language int) []listQuestions {
 	wrong, isWrongColumn := errors.AsType[*wrongColumnError](c.err)
 	if isWrongColumn && len(c.columns[wrong.list]) > 0 {
@@ -217,7 +218,7 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 		return nil
 	}
 
-	// Phone numbers may need a country next, so the form asks for it in the same round.
+	// For phone channels, also ask for the country now, to save the user another round trip.
 	q := c.newQuestions(unreadable.List, language)
 	q.Asks[string(lists.OptionCountry)] = q.Options.Country == "" &&
 		c.isFor(consent.KindPhone, consent.KindAutocall, consent.KindSMS, consent.KindMessenger)
@@ -249,8 +250,7 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 	lacksMeaning := checked.IsPlain && own.AllRows == 0 && !own.DenialsOnly
 	q.IsOpen = len(checked.missing) > 0 || lacksMeaning
 
-	// The answer may turn the rows into consents, so the form asks for their proof at the same
-	// time.
+	// Setting At or AllRows may turn the rows into consents, so also ask for their evidence.
 	if !q.IsBought && (q.Asks["At"] || q.Asks["AllRows"]) {
 		q.Asks["At"], q.Asks["Method"], q.Asks["NoticeVersion"] = true, true, true
 		q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
@@ -341,7 +341,7 @@ func (r *request) answeredUpload(c *listCheck) (upload, error) {
 			return upload{}, err
 		}
 
-		// A per-list answer can't override that the upload was bought.
+		// If the upload is marked as bought, a per-list answer can't override that.
 		own.Method = cmp.Or(c.options.Method, own.Method)
 		changed.options.Lists[name] = own
 	}
@@ -368,8 +368,8 @@ func (r *request) answeredUpload(c *listCheck) (upload, error) {
 	return changed, nil
 }
 
-// answeringList returns the list whose fields have the answers about a list. That is the first list
-// if the user has said that its answers apply to all lists with the same columns.
+// answeringList returns the name of the list whose form fields apply to list. This is list itself,
+// unless the user chose to reuse the first list's answers for all lists with the same columns.
 func (r *request) answeringList(c *listCheck, list string) string {
 	if r.PostForm.Has("same") && c.isLikeFirst(list) {
 		return c.result.lists[0].List

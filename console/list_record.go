@@ -41,7 +41,7 @@ type recordedList struct {
 	later  []importer.LaterRow // undo only: rows with later events, which still apply
 }
 
-// recordList imports a checked list, or its opt-outs, once for each form.
+// recordList imports a checked list, or only its opt-outs. Duplicate form submissions are ignored.
 func recordList(r *request, now listCheck, c *listCheck) error {
 	// The form carries the number of imports when it was rendered. A mismatch means a duplicate
 	// submission.
@@ -57,14 +57,14 @@ func recordList(r *request, now listCheck, c *listCheck) error {
 
 	ctx, err := r.console.checks.reserve(r.console.closed, c)
 	if errors.Is(err, errOwnListRuns) && r.console.checks.isRunning(c) {
-		// The other request of a double click has just begun the import.
+		// A duplicate submission, such as a double click, has already started the import.
 		return r.redirect(now.path + "/running")
 	}
 	if err != nil {
 		return err
 	}
 	if sent != len(c.recorded) {
-		// The other request of a double click has already finished the import.
+		// A duplicate submission has already completed the import.
 		r.console.checks.release(c, nil, nil)
 		return r.redirect(now.path + "/running")
 	}

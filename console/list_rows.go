@@ -92,7 +92,7 @@ func (l *listRows) write(w io.Writer, all bool, words *people.Renderer, language
 		}
 	}
 
-	// German answers have umlauts, and the name of a list may have any character.
+	// The added columns may contain non-ASCII text if they are in German, or include list names.
 	addsOnlyASCII := !all || (language == 0 && !l.areMixed)
 	out, err := l.output.NewWriter(w, l.isASCII && addsOnlyASCII, added...)
 	if err != nil {
@@ -171,7 +171,7 @@ func downloadList(r *request, c listCheck, _ *listCheck) error {
 		return errNotFound
 	}
 
-	// No other call would notice that the token was revoked after the check.
+	// The download is served from memory, so verify that the token hasn't been revoked.
 	if _, err := callerOf(r.Context(), r.session.client); err != nil {
 		return err
 	}

@@ -129,8 +129,8 @@ func (l *listChecks) reserve(parent context.Context, c *listCheck) (context.Cont
 	return ctx, nil
 }
 
-// makeRoom returns an error if a check can't run now. If too many uploads are in memory, the oldest
-// idle upload loses its files. The caller holds the mutex.
+// makeRoom returns an error if c can't run now. If too many uploads are in memory, it evicts the
+// files of the oldest idle upload. The caller holds the mutex.
 func (l *listChecks) makeRoom(c *listCheck) error {
 	held := 0
 	for _, other := range l.all {

@@ -44,8 +44,8 @@ type outcome struct {
 	Receipt *people.Receipt
 }
 
-// Done returns the heading for what was recorded. "Stop everything" can be a withdrawal or an
-// objection.
+// Done returns the heading of the result page. It depends on the recorded event, because the "Stop
+// everything" form records either a withdrawal or an objection.
 func (o *outcome) Done() phrase {
 	if o.Events[0].GetKind() == consentv1.EventKind_EVENT_KIND_WITHDRAWN {
 		return phrase{"The withdrawal is recorded", "Der Widerruf ist erfasst"}
@@ -65,7 +65,7 @@ func (r *request) record(events []*consentv1.Event) error {
 	now := r.console.clock.now()
 	a := r.action()
 
-	// An id without a record may be a typo, so the form asks once more before its first write.
+	// An id without a record may be a typo, so ask the user to confirm it before the first write.
 	_, isSent := r.session.outcomes.Load(requestID)
 	if !isSent && r.PostFormValue("unknown") == "" && r.isUnknown(r.who.ID) {
 		mistake := r.say(phrase{
@@ -98,7 +98,7 @@ func (r *request) showAttempt(o *outcome) error {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
 
-	// After its request id has expired, a form or its preview is shown again, with a new id.
+	// If the request id has expired, show the form or its preview again with a new request id.
 	isExpired := errors.Is(o.err, consent.ErrRequestExpired)
 	switch {
 	case o.Reply != nil:
@@ -163,7 +163,8 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 		o.mutex.Lock()
 		defer o.mutex.Unlock()
 
-		// Once an attempt may have written, no later error may say that nothing was recorded.
+		// If any attempt may have been committed, report the outcome of later failures as unknown
+		// too.
 		if failed, found := errors.AsType[*client.WriteError](err); found {
 			o.inDoubt = o.inDoubt || failed.Unknown
 			failed.Unknown = o.inDoubt
@@ -222,16 +223,16 @@ func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
 	return dated
 }
 
-// serverClock estimates the time of the servers from their responses. This machine's clock may be
-// behind, and would place an opt-out before the consent that it ends. If servers differ, the latest
-// time applies for the same reason.
+// serverClock estimates the servers' time from their responses. The local clock may lag, which
+// could date an opt-out before the consent that it withdraws. For the same reason, the estimate
+// follows the server whose clock is furthest ahead.
 type serverClock struct {
 	mutex   sync.Mutex
 	stamp   time.Time
 	askedAt time.Time // taken before the request, so that the estimate is never early
 }
 
-// now returns the zero time before the first response.
+// now returns the estimated server time, or the zero time before the first response.
 func (c *serverClock) now() time.Time {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
@@ -272,7 +273,7 @@ func (r *request) write(
 	return reply, &receipts[0], err
 }
 
-// outcome returns what a form about the person has recorded, or nil.
+// outcome returns the successful write with the given request id for the current person, or nil.
 func (r *request) outcome(requestID string) *outcome {
 	kept, _ := r.session.outcomes.Load(requestID)
 	if o, found := kept.(*outcome); found && o.ID == r.who.ID && o.isRecorded() {

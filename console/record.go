@@ -260,7 +260,7 @@ func showForm(r *request) error {
 	isExpired := err == nil && time.Since(time.Unix(parsed.Time().UnixTime())) > formLife
 	switch {
 	case r.outcome(id) != nil:
-		// The form is recorded, and the user has gone back to its preview.
+		// The user navigated back to the preview after the write succeeded.
 		return r.redirect(r.who.Path + "/recorded/" + id)
 	case isSent && kept.(*outcome).mayBeRecorded(): //nolint:errcheck // the only type in the map
 		r.PostForm.Set("late", "doubt")
@@ -370,7 +370,7 @@ func stamped(events []*consentv1.Event, reply *consentv1.WriteEventsResponse) []
 	return events
 }
 
-// describeWrite returns the events of a write in words, and the id that it links the person with.
+// describeWrite renders a write's events as text, and returns the newly linked id, if any.
 func describeWrite(
 	words *people.Renderer, events []*consentv1.Event,
 ) (texts []people.EventText, linked string) {

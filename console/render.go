@@ -153,7 +153,7 @@ func (f frame) Titled(title string) frame {
 	return f
 }
 
-// May reports whether to offer a page or a form, by its name in neededRoles.
+// May reports whether the user is authorized for a page or form. name is a key of neededRoles.
 func (f frame) May(name string) bool { return f.session != nil && f.session.may(name) }
 
 // render writes a page.
@@ -270,7 +270,8 @@ func failureOf(err error) (status int, kind string) {
 	return http.StatusServiceUnavailable, silent
 }
 
-// fail writes and logs an error. Neither shows a person's id, because errors of consentd never do.
+// fail renders an error page, and logs unexpected errors. This can't leak a person's id, because
+// consentd's errors never contain one.
 func (r *request) fail(err error) {
 	status, kind := failureOf(err)
 	page := failure{

@@ -10,8 +10,9 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// revocableReasons maps the denial reasons that resubscribing revokes to the kind of revocation. A
-// consent overrides most of them by itself, but not for permissions that don't rely on consent.
+// revocableReasons maps each denial reason that resubscribing can clear to the kind of block to
+// revoke. A new consent alone overrides most of these, but not for permissions with another legal
+// basis.
 var revocableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_OBJECTED_MARKETING: "objection",
 	consentv1.Reason_REASON_OBJECTED:           "objection",
@@ -164,7 +165,8 @@ func findMissing(
 	return list
 }
 
-// awaitsConfirmation reports whether a confirmation would end the denial that follows an event.
+// awaitsConfirmation reports whether a permission that is still denied after event only needs a
+// double opt-in confirmation.
 func awaitsConfirmation(
 	event *consentv1.Event, permission *consent.Permission, reason consentv1.Reason,
 ) bool {

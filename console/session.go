@@ -75,7 +75,7 @@ func (s *sessions) begin(
 	return id
 }
 
-// find returns an open session, or nil. A click keeps it open for another idleTimeout.
+// find returns an open session, or nil. If isClick is set, it resets the session's idle timer.
 func (s *sessions) find(id string, isClick bool) *session {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()

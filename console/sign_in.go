@@ -62,8 +62,9 @@ func (r *request) keepForm() (path string) {
 	return r.URL.Path + "?" + view + "=" + draft
 }
 
-// sessionCookie returns the name of the cookie with the session's id. All ports of a host share
-// their cookies, so it names the port. Over TLS, browsers accept the name only from this host.
+// sessionCookie returns the name of the session cookie. The name includes the port, because
+// browsers share cookies across a host's ports. Over TLS, the __Host- prefix prevents other hosts
+// from setting the cookie.
 func (r *request) sessionCookie() string {
 	_, port, _ := net.SplitHostPort(r.Host)
 	if r.TLS != nil {
@@ -127,7 +128,7 @@ type signInData struct {
 	Wrong, TooMany bool
 }
 
-// IsKept reports whether a form was sent without a session, and kept.
+// IsKept reports whether a form submitted after the session expired was saved as a draft.
 func (d signInData) IsKept() bool { return d.Lost && d.To != "/" }
 
 func showSignIn(r *request) error {

@@ -14,8 +14,8 @@ import (
 const (
 	// maxUploadFields limits everything in an upload that isn't the content of a file, in bytes.
 	maxUploadFields = 1 << 20
-	// uploadGrowth is the factor by which the buffer of an upload of unknown length grows. It is
-	// large, because the outgrown buffers take memory too: together a fifteenth of the limit.
+	// uploadGrowth is the buffer's growth factor for an upload of unknown length. A large factor
+	// keeps the discarded buffers small: they total a fifteenth of the limit.
 	uploadGrowth = 16
 )
 
@@ -44,8 +44,8 @@ func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, err
 			return nil, nil, errListCut
 		}
 
-		// A part's names are substrings that keep its whole header in memory. Even an empty part
-		// has overhead.
+		// Count the whole header, because the field and file names are substrings that keep it in
+		// memory. Add a fixed overhead, so that empty parts count too.
 		const partBytes = 64
 		fieldBytes += partBytes + len(part.Header.Get("Content-Disposition"))
 
@@ -68,7 +68,7 @@ func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, err
 	}
 }
 
-// uploadBuffer holds the files of an upload one after another. A bytes.Buffer doubles, so it would
+// uploadBuffer stores an upload's files contiguously. It avoids bytes.Buffer, whose doubling would
 // allocate four times the limit for an upload of unknown length.
 type uploadBuffer struct {
 	data     []byte
@@ -77,20 +77,22 @@ type uploadBuffer struct {
 	spans    []fileSpan
 }
 
-// fileSpan is the place of a file in an uploadBuffer. A slice would keep an outgrown buffer alive.
+// fileSpan locates a file in an uploadBuffer. It uses offsets, because a slice would keep the old
+// array alive after the buffer grows.
 type fileSpan struct {
 	name       string
 	start, end int
 }
 
-// newUploadBuffer returns the buffer for a request of a length, which is negative if unknown.
+// newUploadBuffer returns a buffer sized for the request's content length, which is negative if
+// unknown.
 func newUploadBuffer(length int64, limit int) *uploadBuffer {
 	size := limit / (uploadGrowth * uploadGrowth)
 	if length >= 0 {
 		size = int(min(length, int64(limit)))
 	}
 
-	// One byte beyond the limit shows that the files are too large.
+	// Allocate one extra byte to detect uploads that exceed the limit.
 	return &uploadBuffer{data: make([]byte, 0, size+1), limit: limit}
 }
 

@@ -81,8 +81,8 @@ func trimAddress(text string) string {
 	return before + "@" + after
 }
 
-// isTruncated reports whether text directly follows an address without a dot in its host, as in
-// "anna@example,org".
+// isTruncated reports whether a typo appears to have cut an address short, as in
+// "anna@example,org": the host has no dot, and more text follows directly.
 func isTruncated(address, after string) bool {
 	if _, host, _ := strings.Cut(address, "@"); strings.Contains(host, ".") {
 		return false
@@ -92,7 +92,8 @@ func isTruncated(address, after string) bool {
 	return isHostLetter(next) || strings.HasPrefix(strings.TrimSpace(after), ".")
 }
 
-// addressPattern matches an address with its label, and with a name if the address has brackets.
+// addressPattern matches an email address with an optional prefix such as "mailto:". It includes
+// the display name if the address is in angle brackets.
 var addressPattern = regexp.MustCompile(`(?i)(?:(?:"[^"]*"\s*|[^<>,;|]*)<\s*)?` +
 	`(?:(?:mailto|smtp|e?-?mail):\s*)?` +
 	`[\pL\pN_+][^\s,;<>()\[\]"“”„«»|\\:]*@[\pL\pN\pM._-]*[\pL\pN\pM](?:\?\S*)?`)

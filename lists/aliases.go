@@ -85,7 +85,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		func(e *consentv1.Event) bool { return e.GetSubject() == "" || !isDenial(e) })
 
 	if cell == "" && len(row.Events) == 0 {
-		// The row may have an opt-out for another number.
+		// The row has no id, but may still hold an opt-out for a number in a phone column.
 		if doubt := state.doubt(); doubt != nil && len(phones) > 0 {
 			row.Subject = phones[0]
 			err = doubt
@@ -98,7 +98,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		return
 	}
 
-	// The opt-outs are recorded under the first id that can be read, and the rest is left out.
+	// Use the first valid id as the row's subject, and record only the opt-outs.
 	row.Subject = row.Events[0].GetSubject()
 	row.OtherIDs = slices.DeleteFunc(row.OtherIDs,
 		func(id string) bool { return id == row.Subject })
@@ -107,8 +107,9 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	row.Undecided = true
 }
 
-// hidesPerson reports whether an invalid id cell refers to a person whose opt-outs matter. An empty
-// address or phone number is normal, but an empty customer number isn't.
+// hidesPerson reports whether an invalid id cell probably stands for a real person, whose opt-out
+// would be lost. An empty cell counts only in a column such as a customer number, because many
+// people have no email address or phone number.
 func (s *subjectReader) hidesPerson(cell string) bool {
 	if cell != "" {
 		return cell != s.name // a repeated header

@@ -48,7 +48,7 @@ func (r *Reader) sharedFolder() string {
 	return shared
 }
 
-// showsConsents reports whether a list shows who consented.
+// showsConsents reports whether the list has a column that indicates who consented.
 func (c *consentColumns) showsConsents() bool {
 	return c.showsSubscribers || slices.ContainsFunc(c.columns, func(used consentColumn) bool {
 		return used.role == roleConsent || used.role == roleDoubleOptIn

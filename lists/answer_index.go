@@ -26,8 +26,8 @@ func (c columnIndex) find(name string) int {
 	return -1
 }
 
-// answerIndex finds the answers to many questions of a reader. A table has questions for each of
-// its columns, so a pass over the header for each question would take quadratic time.
+// answerIndex speeds up answer lookups by indexing each file's header. Every column can have
+// questions, so scanning the header once per question would take quadratic time.
 type answerIndex struct {
 	answers *Answers
 	reader  *Reader

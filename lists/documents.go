@@ -192,8 +192,9 @@ func (r *heldRow) keepHeld() (err error) {
 		s.read = nil
 	}
 
-	// An interrupted import of the same document may have stored this blocking event. In that case,
-	// it must not cause the rest of the document to be rejected. Blocking events are read first.
+	// Ignore a stored blocking event that the document also contains. An interrupted import of this
+	// document may have written it, and a retry must not reject the remaining events. This works
+	// because documents list their blocking events first.
 	if isDenial(event) {
 		s.denials = slices.DeleteFunc(s.denials, func(held *consentv1.RecordedEvent) bool {
 			return held.GetImportNumber() != 0 && isSameDenial(held.GetEvent(), event)
@@ -224,11 +225,11 @@ func isSameDenial(a, b *consentv1.Event) bool {
 	return isSameKind && isSameTime && proto.Equal(a.GetScope(), b.GetScope())
 }
 
-// mayEnd reports whether an event could undo a blocking event over a scope. An event without
-// permissions could undo any.
+// mayEnd reports whether event could override a blocking event whose scope is denied. It is always
+// true if event lists no permissions.
 func mayEnd(event *consentv1.Event, denied *consentv1.Scope) bool {
-	// An opt-out also ends the legitimate interest of permissions outside its scope, and a lifted
-	// objection restores that.
+	// Ignore the scope of a revoked objection. An opt-out also disables legitimate interest for
+	// permissions outside its scope, and revoking an objection would enable it again.
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED {
 		return true
 	}

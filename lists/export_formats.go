@@ -37,7 +37,7 @@ var tools = sync.OnceValue(func() (all []tool) {
 	return all
 })
 
-// UnmarshalText reads a role by its name in a Schema.
+// UnmarshalText parses a role name from roleMeanings.
 func (r *columnRole) UnmarshalText(name []byte) error {
 	for role, meaning := range roleMeanings {
 		if meaning == string(name) {

@@ -289,7 +289,7 @@ func (s *fileSet) addStream(name string, stream io.Reader, mayBeGzip bool) error
 		}
 		return s.addStream(name, text, false)
 	case s.options.SubjectsOnly && objectStart.Match(start):
-		// Any row may add a key, so only the whole stream shows the columns.
+		// Spool the stream, because any object may introduce a new key, and so a new column.
 		return s.addSpooled(name, in)
 	}
 
@@ -385,8 +385,8 @@ func (s *fileSet) noteSkipped(name string) {
 	}
 }
 
-// missingExtension describes a folder or ZIP without lists, with advice for a file that was skipped
-// because of its format.
+// missingExtension returns the error detail for a directory or ZIP that contains no lists. It
+// includes a hint if a file was skipped because of its format.
 func (s *fileSet) missingExtension() string {
 	text := "no file name ends in " + strings.Join(extensions[s.options.Format], " or ")
 	if name, hint := s.unreadable(); name != "" {
@@ -416,8 +416,8 @@ const (
 	maxNestedZIPBytes = 64 << 20
 )
 
-// checkUnpackedSize rejects a ZIP bomb before unpacking it, by the sizes in the ZIP's directory.
-// archive/zip stops reading an entry that is larger than its size there.
+// checkUnpackedSize rejects a ZIP bomb before extraction, based on the declared entry sizes. These
+// can be trusted, because archive/zip fails if an entry exceeds its declared size.
 func (s *fileSet) checkUnpackedSize(archive *zip.Reader, packed int64) error {
 	var unpacked uint64
 	for _, entry := range archive.File {

@@ -26,7 +26,7 @@ func parsePartition(folder string) (partition, bool) {
 	return partition{unescapeFolder(key), unescapeFolder(value)}, found && key != ""
 }
 
-// unescapeFolder decodes the characters that tools keep out of paths, such as %3A for a colon.
+// unescapeFolder decodes percent-encoding in a directory name, such as %3A for a colon.
 func unescapeFolder(text string) string {
 	if plain, err := url.PathUnescape(text); err == nil {
 		return plain
@@ -66,7 +66,7 @@ func (o *Options) mapsColumn(name string) bool {
 	return false
 }
 
-// addPartitions adds a column for each folder above the file that is a partition about consent.
+// addPartitions adds a column for each consent-related partition directory in the file's path.
 func (f *file) addPartitions() {
 	if f.options.SubjectsOnly || f.partitions != nil {
 		return
@@ -78,7 +78,7 @@ func (f *file) addPartitions() {
 		if !isPartition || !p.isAboutConsent(f.options, tool) {
 			continue
 		}
-		// A mapping needs a single column of that name.
+		// Don't add a duplicate of a mapped column, which would make the mapping ambiguous.
 		if f.options.mapsColumn(p.key) && len(indexesOf(f.header, p.key, foldName)) > 0 {
 			continue
 		}
@@ -169,8 +169,9 @@ func meaningfulFolder(name string, o *Options) string {
 	return name + "/"
 }
 
-// isAboutContact reports whether the name of a folder has a word for an opt-out, a channel or a
-// subscription. Other names, such as "failed" and "inactive", may describe the files.
+// isAboutContact reports whether a directory name mentions an opt-out, a channel or a subscription.
+// Names such as "failed" and "inactive" don't count, because they may describe the files rather
+// than the people.
 func isAboutContact(name string) bool {
 	const about = denialWords | reachWords | wishWord | allowWord | subscribedWord
 	return words().parse(name).has(about) && !pipelineFolder.MatchString(name)

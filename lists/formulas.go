@@ -76,7 +76,7 @@ func EscapeID(id string) string {
 	return escapeData(id)
 }
 
-// unescapeID returns the id without its first apostrophe, if that may escape a formula.
+// unescapeID strips a leading apostrophe from cell if it appears to be a formula escape.
 func unescapeID(cell string) (id string, looksEscaped bool) {
 	id, hasApostrophe := strings.CutPrefix(cell, "'")
 	if !hasApostrophe {

@@ -26,9 +26,10 @@ type rival struct {
 	column column
 	// isFields is set if the ids may be fields of the guessed cell, as in 412::F::25.
 	isFields bool
-	// isPeer is set if the rival matters even if the guessed column has records.
+	// isPeer is set if this column must be checked even if the guessed column's ids have records.
 	isPeer bool
-	// needsEvidence is set if the guess wins over this rival only if the guessed ids have records.
+	// needsEvidence is set if this column makes the guess ambiguous unless stored records confirm
+	// the guessed column.
 	needsEvidence bool
 	// skipsNumbers is set if the column's numbers are amounts, which match records only by chance.
 	skipsNumbers bool
@@ -63,7 +64,8 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 		return guess, err
 	}
 
-	// Messages are sent to the listed address, so it is the right id even if the person has others.
+	// If the guessed column holds the addresses that messages are sent to, it is the correct id
+	// column, even if other columns hold ids too.
 	kind := o.kindOf(use.Permission)
 	hasAddresses := hasCell(sample, guess.column, hasAddress)
 	hasPhones := subjects.isPhone || hasCell(sample, guess.column, looksLikePrefixedPhone)
@@ -85,7 +87,7 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 	return guess, nil
 }
 
-// otherColumns returns the rivals of a column that was chosen by its name or its addresses.
+// otherColumns returns the other candidate id columns, if the id column was detected automatically.
 func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 	isMailingList, isLasting bool) []rival {
 	isBare := isBareID(subjects.name)
@@ -112,7 +114,7 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 
 		switch {
 		case isBareID(name):
-			// Next to an address, "id" may be the user id.
+			// If the guessed column holds addresses, a column named "id" may hold the user ids.
 			r.needsEvidence = isContact && !isMailingList
 		case roleOfName(name).in(subjectRoles):
 			r.isPeer = true
@@ -129,7 +131,7 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 
 		r.isPlausible = isLasting && !isMailingList && f.mayIdentifyPeople(r, sample)
 
-		// A column may be empty in the first rows.
+		// Keep a column that is empty in the sample, because later rows may have ids in it.
 		isEmpty := !hasCell(sample, c, func(cell string) bool { return cell != "" })
 		if isEmpty || r.isPlausible || hasCell(sample, c, holdsIDs) {
 			rivals = append(rivals, r)
@@ -219,7 +221,7 @@ func hasCell(rows []textfile.Record, c column, matches func(string) bool) bool {
 	return slices.ContainsFunc(rows, func(r textfile.Record) bool { return matches(cellOf(r, c)) })
 }
 
-// ids returns the ids that a trimmed cell of the rival may hold, as the server stores them.
+// ids extracts the possible ids from a trimmed cell, in the form that the server stores.
 func (r rival) ids(cell, country string) []string {
 	found := []string{cell}
 	switch {

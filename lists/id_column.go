@@ -168,7 +168,7 @@ type rivalEvidence struct {
 	contradicts bool
 }
 
-// addFile adds the rows of a file, until further rows can't change the verdict.
+// addFile surveys a file's rows, and stops early once the verdict is certain.
 func (s *columnSurvey) addFile(ctx context.Context, f *file, rivals []rival) error {
 	for _, r := range rivals {
 		if f == s.file || !s.hasRival(r) {
@@ -210,7 +210,7 @@ func (s *columnSurvey) addHeader(f *file) {
 	}
 }
 
-// addRow adds the ids of a row, and looks them up once there are enough.
+// addRow queues a row's ids for lookup, and flushes any queue that is full.
 func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) error {
 	subject := consent.RestoreSubject(row.Subject)
 	if isUnusable := checkSubject(subject) != nil || errors.Is(row.Err, errDamagedID); isUnusable {
@@ -240,7 +240,7 @@ func (s *columnSurvey) addCell(r *rivalEvidence, cell, subject, country string) 
 	}
 }
 
-// lookUp flushes each lookup queue that has reached the length fewest.
+// lookUp flushes the lookup queues. It skips any queue whose length is below fewest.
 func (s *columnSurvey) lookUp(ctx context.Context, fewest int) error {
 	if len(s.pending) >= fewest {
 		if err := s.lookUpGuess(ctx); err != nil {
@@ -269,7 +269,8 @@ func (s *columnSurvey) lookUpGuess(ctx context.Context) error {
 	return err
 }
 
-// lookUpRival compares the answers for some ids of a rival with those for the guessed ids.
+// lookUpRival checks a batch of ids from a candidate column, and compares the decisions with those
+// for the guessed ids in the same rows.
 func (s *columnSurvey) lookUpRival(
 	ctx context.Context, r *rivalEvidence, ids, subjects []string,
 ) error {
@@ -298,7 +299,8 @@ func (s *columnSurvey) lookUpRival(
 		other, guessed := answers[i], answers[len(ids)+i]
 		s.decides = s.decides || guessed.isByRecord
 
-		// An opt-out under the guessed id wouldn't end a consent under the other id.
+		// If the other id is allowed, recording an opt-out under the guessed id would leave it
+		// allowed.
 		keepsConsent := s.use.IsLasting && other.isAllowed
 		isHeader := subjects[i] == ""
 		switch {
@@ -340,17 +342,19 @@ func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 		return false
 	}
 
-	// Row numbers match a few records by chance.
+	// A generic "id" column may hold row numbers, which match a few records by chance. Require
+	// records for most of its ids.
 	isSupported := s.known > 0 && (!s.guess.isBare || 2*s.known > s.asked)
 	isConfirmed := isSupported && (!r.hasRecords || s.decides)
 
-	// Recording a consent under another id of the same person is harmless.
+	// A wrong guess is tolerable if it only records consents under another id of the same person.
 	isWatched := s.file.options.SubjectsOnly
 	mayHarm := s.hasOptOuts || isWatched || s.guess.isBare || r.isFields
 	return r.needsEvidence && !isConfirmed && mayHarm
 }
 
-// plausibleRivals returns the names of the plausible columns, unless the guess has records.
+// plausibleRivals returns the names of the other likely id columns. It returns nil if any guessed
+// id has a record.
 func (s *columnSurvey) plausibleRivals() (names []string) {
 	for _, r := range s.rivals {
 		name := s.file.candidateName(r.column)

@@ -92,7 +92,8 @@ func (f *file) holdsEvents() (bool, error) {
 			return err
 		}
 		_, invalid := parseEvent(first.text)
-		// In an audience, {"subject": "anna"} is a table row, not an event with a missing kind.
+		// If the list is only being checked, treat {"subject": "anna"} as a table row, not as an
+		// event without a kind.
 		found = (invalid == nil && !f.options.isAudience()) || outlineEvent(first.text).isEvent()
 
 		for i := 1; i < maxSampledEvents && !found; i++ {

@@ -71,7 +71,8 @@ func (e *eventRows) readAhead() {
 	}
 }
 
-// startLookup returns the lookup of a person's blocking events, and starts it if it is new.
+// startLookup starts fetching a person's stored blocking events in the background, or returns the
+// existing lookup.
 func (e *eventRows) startLookup(id string) *heldSubject {
 	if subject := e.held.subjects[id]; subject != nil {
 		return subject
@@ -147,9 +148,9 @@ func (e *eventRows) read() (row Row, document string, err error) {
 	}
 }
 
-// applyDefaults sets missing fields of an event from the options, and rejects an event without a
-// kind. It also rejects one without a usable time, except for a blocking event: the server applies
-// that from the time of the import.
+// applyDefaults fills in an event's missing fields from the options. It returns an error if the
+// event has no kind or no valid time. Blocking events need no time, because the server defaults to
+// the import time.
 func (o *Options) applyDefaults(event *consentv1.Event) error {
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_UNSPECIFIED {
 		return rowError(reasonUnusableValue, "the event has no kind")
@@ -233,7 +234,8 @@ func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 	return nil
 }
 
-// checkDocument reads a document to its end, or only the first event of a stream.
+// checkDocument verifies that the whole file can be read and isn't empty. For a stream, it reads
+// only the first event.
 func (f *file) checkDocument() error {
 	empty := errEmpty
 	err := f.eachRow(func(Row) bool {
@@ -393,8 +395,9 @@ func (r *objectReader) readMembers(row *textfile.Record, object gjson.Result, na
 	return nil
 }
 
-// isFlattened reports whether the keys of an inner object are columns. If only named columns are
-// read, other objects stay whole, because their keys may be data, such as the ids of items.
+// isFlattened reports whether a nested object is expanded into columns. If only specific id columns
+// are read, objects that don't contain them aren't expanded, because their keys may be arbitrary
+// data such as item ids.
 func (r *objectReader) isFlattened(name string) bool {
 	o := r.options
 	if !o.SubjectsOnly || o.Column == "" {
@@ -442,8 +445,8 @@ func scalarText(value json.Token) string {
 	return fmt.Sprint(value)
 }
 
-// set sets the cell of a key, and adds a column for a new key. It refuses a second value, because
-// either may be an opt-out.
+// set stores a key's value in the row, adding a column if the key is new. It rejects a duplicate
+// key with a different value, because dropping either value could lose an opt-out.
 func (r *objectReader) set(row *textfile.Record, name, text string) error {
 	at, known := r.columns[name]
 	if !known && r.known > 0 { // the key wasn't in the stream's inspected prefix

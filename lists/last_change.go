@@ -107,15 +107,15 @@ func (c *consentColumns) limitConsentTime(r *consentState, stated interval) inte
 // optOutTimeByChange returns the row's last-modified time, for an opt-out without a timestamp. It
 // returns the zero interval if the opt-out may be newer.
 //
-// The result is dated. Anna opts out in 2024, consents in 2025, and opts out again in 2026. As an
-// undated event, her second opt-out would be a duplicate of the first.
+// The result isn't marked undated. Otherwise, if a person opts out, consents and opts out again,
+// the second opt-out would be ignored as a replay of the first.
 func (c *consentColumns) optOutTimeByChange(r *consentState) interval {
 	changed := r.lastChange.last
 	if !c.tracksAnswers() || r.hasWrittenOptOut || r.lastChange.err != nil {
 		return interval{}
 	}
 
-	// A later time in the row shows that the last change isn't kept up to date.
+	// If the row has a later timestamp, its last-modified column is stale and can't be used.
 	for _, other := range []interval{
 		r.agreed, r.mappedGrant, r.confirmed, r.created, r.statusSince, r.deniedAt,
 	} {

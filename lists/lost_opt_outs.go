@@ -19,7 +19,7 @@ func (f *file) hidesOptOut(r *Row) bool {
 	case why.reason == reasonLostDenial:
 	case why.reason == reasonUnreadableRow:
 		return !f.excludesOptOuts() // the row's content is unknown
-	case errors.Is(err, errNoStatus): // an unsubscribed contact without a time looks the same
+	case errors.Is(err, errNoStatus): // the contact may have unsubscribed
 	case r.Err != nil && r.MissedPhone != nil: // the number is the only id
 	default:
 		return false

@@ -76,7 +76,7 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 	return m, nil
 }
 
-// complete adds the status and the opt-in of a contact to the state from the columns.
+// complete applies Mailchimp's status and opt-in rules to the state that was read from a row.
 //
 // Without OPTIN_TIME the address was imported, and CONFIRM_TIME is the time of the import. With
 // OPTIN_TIME the row proves an opt-in. It is a double opt-in if CONFIRM_TIME is later and
@@ -94,7 +94,7 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	case m.status != statusMissing:
 		state.addStatus(m.status)
 	case state.status == statusMissing, !m.hasStatusColumn && !state.status.isDenial():
-		// An unsubscribed contact without a time looks the same.
+		// The row could be either a subscriber or an unsubscribed contact without a timestamp.
 		return errNoStatus
 	}
 
@@ -135,8 +135,8 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	return nil
 }
 
-// evidence returns the evidence of an opt-in: the export's row. Its reference contains no personal
-// data, unlike an IP address or the hash of a guessable row.
+// evidence returns the evidence for an opt-in, which refers to the export by file name and line. An
+// IP address or a hash of the row would be personal data.
 func (m *mailchimpExport) evidence(line int, cells []string) *consentv1.Evidence {
 	e := &consentv1.Evidence{NoticeVersion: m.options.NoticeVersion}
 	if m.optinTime.cell(cells) != "" {

@@ -69,7 +69,7 @@ func (s *subjectReader) problemOf(id string) string {
 		return ""
 	}
 
-	// Phone numbers are written in groups of digits, too.
+	// Skip the digit grouping checks for phone numbers, which are normally written in groups.
 	mayBePhone := s.isPhone || isPhoneChannel(s.channel)
 	switch {
 	case !mayBePhone && ungroup(id) != "":
@@ -113,7 +113,8 @@ func problemOfValue(id string) string {
 		return subjectid.Rounded
 	}
 
-	// The server applies an opt-out to an address with text around it, so only placeholders count.
+	// Report only placeholders. An address with surrounding text is fine, because the server still
+	// applies its opt-out.
 	_, problem := subjectid.Checkable(id, false)
 	if problem != "" && subjectid.Placeholder(id) != "" {
 		return problem

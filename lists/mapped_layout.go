@@ -90,7 +90,8 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	return l, nil
 }
 
-// inspectGrantColumn decides whether a time under granted_at is a consent by itself.
+// inspectGrantColumn determines whether a timestamp in the granted_at column implies consent, or
+// also requires a yes in another column.
 func (l *mappedLayout) inspectGrantColumn(s *inferredSchema) {
 	namesConsent := false
 	for _, f := range l.fields {
@@ -166,17 +167,16 @@ func (l *mappedLayout) lacksYes(state *consentState) bool {
 // addMapped adds all mapped events that can be read, and returns the first error. A blocking event
 // is recorded even if its time can't be read.
 //
-// A row without any event is a consent with the default time. There is no default consent in lists
-// of facts, nor in lists that map another event but not granted_at, such as a list of withdrawals.
-// A row with another event doesn't get one either: dated after a blocking event, the consent would
-// override it.
+// A row without events defaults to a consent at the default time. This doesn't apply if the mapping
+// includes attributes, or has event fields but not granted_at, as in a list of withdrawals. A row
+// that has an event never gets the default consent, which could override a blocking event.
 func (l *mappedLayout) addMapped(b *eventBuilder, state *consentState, cells []string) error {
 	row := l.readFields(b, cells)
 	if isDenialKind(l.allRows) && !b.hasKind(l.allRows) {
 		b.addListed(l.allRows, interval{})
 	}
 
-	// An opt-out in another column is no older than the mapped consent.
+	// Save the consent time, so that an undated opt-out in another column isn't dated before it.
 	state.mappedGrant = row.granted
 
 	err := row.errs[eventField]
@@ -193,7 +193,7 @@ func (l *mappedLayout) addMapped(b *eventBuilder, state *consentState, cells []s
 	}
 	row.addGrant(b)
 
-	// A mistake in the evidence only matters if an event carries the evidence.
+	// Report invalid evidence only if the row has an event that uses it.
 	for _, event := range b.events {
 		switch event.Kind {
 		case consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_REQUESTED:

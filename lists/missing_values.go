@@ -16,8 +16,8 @@ func isMissingMark(cell string) bool {
 		func(mark string) bool { return len(cell) == len(mark) && strings.EqualFold(cell, mark) })
 }
 
-// holdsTimesOrAnswers reports whether a column has times, consents or opt-outs, by the caller's
-// mapping or else by the role of its name.
+// holdsTimesOrAnswers reports whether a column holds timestamps, consents or opt-outs. The caller's
+// mapping takes precedence over the detected role.
 func (o *Options) holdsTimesOrAnswers(name string, role columnRole) bool {
 	for _, f := range fields {
 		if mapped := o.Columns[f.name]; mapped != "" && foldName(mapped) == foldName(name) {

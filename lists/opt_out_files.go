@@ -46,8 +46,8 @@ func (f *file) isAuxiliary() bool {
 	return auxiliaryName.MatchString(f.name) || slices.Contains(auxiliaryExtensions, extension)
 }
 
-// hasRows reports whether a file that isn't empty has more than a header. A first line without a
-// known name may be a row.
+// hasRows reports whether a non-empty file may contain data rows. The first line counts as data
+// unless it contains a known id column name.
 func (f *file) hasRows() bool {
 	isName := func(cell string) bool { return isSubjectName(cell) || namesIDs(cell) }
 	return !slices.ContainsFunc(f.header, isName) || f.hasRecords()

@@ -78,11 +78,11 @@ type Options struct {
 	NoticeVersion uint32
 	// At is the default time of rows without a time. If it is zero, such rows can't be used.
 	At time.Time
-	// AtLatest is the last instant of At if At is a whole day. Blocking events without a time get it.
-	// Zero means At.
+	// AtLatest is the end of the day if At is a date without a time. It is the default time for
+	// blocking events. Zero means At.
 	AtLatest time.Time
-	// Zone is the time zone of times that don't name one. Nil means unknown: a consent then gets the
-	// earliest possible time, and a blocking event the latest. Mailchimp exports UTC.
+	// Zone is the time zone for timestamps without one. If it is nil, a consent gets the earliest
+	// possible time, and a blocking event the latest. Mailchimp exports are always read as UTC.
 	Zone *time.Location
 	// DateOrder is the order of numeric dates such as 05/06/2019. DateOrderUnknown selects the
 	// order that fits all dates of a column.
@@ -106,8 +106,7 @@ type Options struct {
 	ColumnMeanings map[string]string
 	// Answers, if set, holds the user's answers to earlier questions.
 	Answers *Answers
-	// Confirmed declares that the tool asked every subscriber for a confirmation. Each consent is
-	// then a double opt-in.
+	// Confirmed declares that every consent in the list was confirmed by double opt-in.
 	Confirmed bool
 	// ListRows overrides AllRows for individual lists, by file or sheet name.
 	ListRows map[string]consentv1.EventKind
@@ -149,8 +148,8 @@ type Options struct {
 	KeepBlank bool
 	// Unmarked disables Row.Duplicate, so that memory use doesn't depend on the length of the list.
 	Unmarked bool
-	// Stdin is read for the path "-". It can be read only once, so its first 64 KiB decide its
-	// encoding.
+	// Stdin is the input for the path "-". Its encoding is detected from the first 64 KiB, because
+	// it can be read only once.
 	Stdin io.Reader
 	// MaxUnpacked limits the total uncompressed size of all ZIPs and workbooks, in bytes. If it is
 	// 0, only the compression ratio is limited.
@@ -337,7 +336,7 @@ func (o *Options) normalizeColumns() error {
 		}
 		o.Column = subject
 
-		// The map belongs to the caller.
+		// Clone the map to avoid modifying the caller's copy.
 		o.Columns = maps.Clone(o.Columns)
 		delete(o.Columns, "subject")
 	}

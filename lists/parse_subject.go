@@ -99,8 +99,7 @@ func parseTypedNumber(text, country string) (ids []string, err error) {
 	return []string{text}, nil
 }
 
-// dialledNumber matches a phone number as it is dialled, with a plus or a zero, at the end of a text
-// such as "Tel. 0171/1234567".
+// dialledNumber matches a trailing phone number that starts with + or 0, as in "Tel. 0171/1234567".
 var dialledNumber = regexp.MustCompile(`(?:^|[\s:.,'"])\(?[+0][^\pL]*$`)
 
 // numberInText matches a phone number with an address or a remark beside it, as in "+49 171 1234567

@@ -28,8 +28,8 @@ func (i interval) first() *timestamppb.Timestamp {
 	return timestamppb.New(i.start)
 }
 
-// last returns the latest possible instant, which is the time of an opt-out: a consent on the same
-// day mustn't override it.
+// last returns the latest possible instant. Opt-outs use it, so that a consent on the same day
+// can't override them.
 func (i interval) last() *timestamppb.Timestamp {
 	return timestamppb.New(i.start.Add(i.length - time.Millisecond))
 }

@@ -70,8 +70,8 @@ func parsePhone(cell, country string) (string, error) {
 	return "", errNoCountry
 }
 
-// parseInternationalPhone reads a number with a plus. New number ranges are in use before the
-// library contains them, so any number of the usual length is accepted.
+// parseInternationalPhone parses a number that starts with +. It accepts any number of plausible
+// length, because the phonenumbers library may not know newly assigned ranges.
 func parseInternationalPhone(text string) (string, error) {
 	return e164(text, "", func(number *phonenumbers.PhoneNumber) bool {
 		const usual = 1_000_000
@@ -128,7 +128,8 @@ func findPhones(cell, country string) (found []string, err error) {
 func readPhones(parts []string, country string) (found []string, err error) {
 	previous := ""
 	for i := 0; i < len(parts); i++ {
-		// "030 2810001/02" may be two numbers, or one with an extension, so each reading is used.
+		// "030 2810001/02" may be two numbers, or one with an extension, so try both
+		// interpretations.
 		ending := otherEnding.FindStringSubmatch(parts[i])
 		if ending != nil {
 			parts = slices.Insert(parts, i+1, ending[1:]...)
@@ -137,7 +138,7 @@ func readPhones(parts []string, country string) (found []string, err error) {
 		for part := parts[i]; part != ""; {
 			number, rest, failed := cutPhone(part, country)
 
-			// The digits may also replace the end of the previous number.
+			// The digits may be shorthand for the previous number with different last digits.
 			variant := withEnding(previous, strings.TrimSuffix(part, rest))
 			if hasOtherReading := ending != nil || variant != ""; !hasOtherReading {
 				err = cmp.Or(err, failed)

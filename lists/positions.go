@@ -105,9 +105,9 @@ func syntheticHeader(o *Options, cells []string) ([]string, error) {
 	return header, nil
 }
 
-// findUnnamedSubject returns the id column of a table without a header from its first row: the
-// column at the caller's position, the only column, or the only one with an address, or else with a
-// phone number.
+// findUnnamedSubject picks the id column of a headerless table, given its first row. In order of
+// preference, it uses the position in Options.Column, the only column, the only email column, or
+// the only phone column.
 func findUnnamedSubject(o *Options, cells []string) (column, error) {
 	switch at := parsePosition(o.Column); {
 	case int(at) >= len(cells):
@@ -137,9 +137,9 @@ func findUnnamedSubject(o *Options, cells []string) (column, error) {
 	return column(subject), nil
 }
 
-// widenHeader adds a column for each cell of the longest row, if rows without a header differ in
-// length, as in "user item item …". The ids must be in the first column, where no stray delimiter
-// can have moved them.
+// widenHeader extends a generated header to the longest row, for variable-length rows such as "user
+// item item …". It does so only if the ids are in the first column, where a stray delimiter can't
+// shift them.
 func (f *file) widenHeader(head []textfile.Record) error {
 	isUneven := slices.ContainsFunc(head, func(r textfile.Record) bool {
 		return !isBlank(r) && len(r.Cells) != len(f.header)

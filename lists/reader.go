@@ -42,8 +42,8 @@ type Row struct {
 	// Err is the reason why the row can't be used, and wraps a *RowError. It is nil for usable
 	// rows.
 	Err error
-	// LeftOut is set if only the opt-outs of the row can be used: Events then holds nothing else. It
-	// gives the reason, and wraps a *RowError.
+	// LeftOut is the reason why everything except the row's opt-outs was dropped from Events, or
+	// nil. It wraps a *RowError.
 	LeftOut error
 	// OtherChannels lists the channels that the row opts out of, other than the channel of
 	// Options.Permission. Each has one event, which may cover several channels of that kind: see
@@ -391,8 +391,8 @@ func (r *Reader) Close() error {
 	return errors.Join(errs...)
 }
 
-// RowError is the reason why a row can't be used. Row.Err and Row.LeftOut wrap one. So does an
-// error of Open if an option could make the list usable.
+// RowError describes why a row is invalid. It is wrapped by Row.Err and Row.LeftOut, and by errors
+// from Open that setting an option could fix.
 type RowError struct {
 	reason, message string
 	missing         Option
@@ -417,7 +417,7 @@ const (
 	OptionSeparator  Option = "Separator"
 )
 
-// The options that can prove the consents of a list.
+// Options that supply evidence for a list's consents.
 const (
 	OptionConfirmed     Option = "Confirmed"
 	OptionMethod        Option = "Method" // with Source and Proof

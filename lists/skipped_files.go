@@ -30,9 +30,9 @@ const (
 	emptyPart // empty, or only a header shared with another file
 )
 
-// addInspected adds the files of a source and inspects them. If there are several, files without a
-// list are skipped. A file that contains contacts but can't be used is an error, because it may
-// contain an opt-out. So is a list in a format that can't be read.
+// addInspected adds and inspects a source's files. If there are several, it skips those that aren't
+// lists. It returns an error for a list that is invalid or in an unsupported format, because
+// skipping it could lose opt-outs.
 func (r *Reader) addInspected(from source) error {
 	before := len(r.files)
 	if err := from.add(&r.fileSet); err != nil {
@@ -117,8 +117,8 @@ func inspectGroup(group []*file) (contents []fileContent, failures []error, err 
 	return contents, failures, nil
 }
 
-// keepLists adds the files of a group that will be read, and skips the other files. A usable file
-// with rows is only skipped if the group has a list.
+// keepLists adds the lists in group to r.files, and skips the other files. If the group contains no
+// contact list, it keeps every valid, non-empty file.
 func (r *Reader) keepLists(group []*file, contents []fileContent, failures []error) error {
 	hasList := slices.Contains(contents, contactList)
 	for i, f := range group {
@@ -153,7 +153,8 @@ func (f *file) hasIDColumn() bool {
 		return true
 	}
 
-	// "id" and "subject" aren't enough: reports use them too, and so do generated sheet headers.
+	// The names "id" and "subject" are too generic: they also occur in campaign reports, and in the
+	// headers generated for headerless sheets.
 	return slices.ContainsFunc(f.header, func(name string) bool {
 		switch normalizeName(name) {
 		case "id":
@@ -165,7 +166,8 @@ func (f *file) hasIDColumn() bool {
 	})
 }
 
-// isOptOutNameList reports whether a file has a column about people, and a title with an opt-out.
+// isOptOutNameList reports whether a file appears to list opted-out people by name or customer
+// number, judging by its title and header.
 func (f *file) isOptOutNameList() bool {
 	isAboutPeople := func(name string) bool { return namesPeople.MatchString(foldName(name)) }
 	if !slices.ContainsFunc(f.header, isAboutPeople) {

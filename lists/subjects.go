@@ -22,7 +22,8 @@ type subjectReader struct {
 	column
 	channel string
 	country string
-	// columnGiven is set if the caller named the column. Ids then stay unchanged.
+	// columnGiven is set if the caller specified the id column, in which case opaque ids are kept
+	// as is.
 	columnGiven bool
 	// isPhone is set if the column's name identifies phone numbers.
 	isPhone bool
@@ -80,7 +81,7 @@ func (s *subjectReader) read(cells []string) ([]string, error) {
 	return s.readWithoutAddress(cells)
 }
 
-// wholeCell returns the cell as the only id of a row, without an allocation.
+// wholeCell returns the id cell as a one-element slice, without allocating.
 func (s *subjectReader) wholeCell(cells []string) []string {
 	return slices.Clip(cells[s.column : s.column+1])
 }
@@ -293,7 +294,8 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 func (s *inferredSchema) toolAddressColumn(header []string) column {
 	own := indexesOf(header, s.tool.Address, foldName)
 	if s.tool.Name == "Mailchimp" {
-		// The audience determines the column's name. Merge fields with addresses come later.
+		// Mailchimp users can rename the address column, so take the first one. Custom address
+		// fields come after it.
 		named := s.columnsWithRole(roleAddress)
 		own = named[:min(1, len(named))]
 	}
@@ -304,8 +306,8 @@ func (s *inferredSchema) toolAddressColumn(header []string) column {
 	return column(own[0])
 }
 
-// solePhoneColumn returns the only column with phone numbers, or noColumn. Its name must be about
-// phones, or have no unknown word.
+// solePhoneColumn returns the only column with phone numbers, or noColumn. The column name must
+// contain a phone keyword, or consist only of known words.
 func (s *inferredSchema) solePhoneColumn(header []string) column {
 	phones := s.phoneColumns(header)
 	if len(phones) != 1 {
@@ -373,16 +375,17 @@ func (s *inferredSchema) mayHoldSubjects(i int, name string, role columnRole) bo
 		return false
 	}
 
-	// A column that is named like a consent qualifies only if it has nothing but addresses.
+	// A column with a consent name, such as "Newsletter", qualifies only if all its values are
+	// addresses.
 	return s.roles[i] <= rolePhone || (s.roles[i] == roleConsent && c.addresses == c.filled)
 }
 
 // namesOtherPerson reports whether a column's name identifies somebody other than the person.
 func namesOtherPerson(name string) bool { return words().parse(name).has(ownerWord) }
 
-// SubjectGroups holds the events of the people that have several rows, such as a contact in the
-// exports of both the subscribed and the unsubscribed. The events of a single row would miss the
-// withdrawal.
+// SubjectGroups holds the combined events of each person who appears in several rows. For example,
+// a contact may be in both the subscribed and the unsubscribed export, and checking only the first
+// row would miss the withdrawal.
 type SubjectGroups struct {
 	subjects map[string]*subjectGroup
 }
@@ -453,7 +456,7 @@ func (r *Row) subjects() []string {
 	return subjects
 }
 
-// addFirst adds the events of a row to the groups that begin with it.
+// addFirst adds a row's events to the group of each person who first appears in that row.
 func (g *SubjectGroups) addFirst(row Row) {
 	if len(g.subjects) == 0 {
 		return

@@ -45,7 +45,7 @@ func (t *tableRows) next(row *Row) error {
 	}
 }
 
-// read overwrites a row with a record of the table.
+// read parses rec into row, overwriting its contents.
 func (t *tableRows) read(row *Row, rec textfile.Record) {
 	*row = Row{Line: rec.Line}
 	if rec.Err != nil {

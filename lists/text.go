@@ -32,7 +32,7 @@ type letters struct {
 // otherLetter represents a letter that isn't Latin.
 const otherLetter = '?'
 
-// newLetters returns a buffer that stays on the stack, because it is inlined.
+// newLetters returns an empty buffer. The function is inlined, so the buffer can stay on the stack.
 func newLetters() letters {
 	const usual = 64
 	return letters{make([]byte, 0, usual), make([]bool, 0, usual+1), 0}
@@ -240,7 +240,7 @@ func (t *wordTrie) parse(text string) phrase {
 			continue
 		}
 
-		// The word is unknown, but a word for an opt-out may be inside it.
+		// The word is unknown, but may contain an opt-out keyword.
 		p.words = p.words[:known]
 		p.unknown++
 		end := l.next(at)
@@ -313,7 +313,8 @@ func (t *wordTrie) matchRest(l *letters, at, from int, n *wordNode, p *phrase) i
 // wordEndings are the inflection suffixes allowed on words of more than three letters.
 var wordEndings = []string{"s", "e", "n", "en", "er", "es", "em"}
 
-// denialAt returns the opt-out that starts at a position within a word, or 0.
+// denialAt returns the meaning of the opt-out keyword that starts at offset at, or 0 if there is
+// none.
 func (t *wordTrie) denialAt(l *letters, at int) meaning {
 	const shortest = 5 // shorter keywords occur in unrelated words
 	node := 0
@@ -364,7 +365,7 @@ func cleanText(value string) string {
 	return strings.Trim(value, ` '"`)
 }
 
-// isPrintableASCII reports whether a text needs no cleanRune.
+// isPrintableASCII reports whether text contains only printable ASCII characters.
 func isPrintableASCII(text string) bool {
 	return !strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c >= 0x7f })
 }

@@ -16,7 +16,7 @@ type topic uint8
 const (
 	// topicChannel is a permission with a channel for messages or calls: newsletter/email.
 	topicChannel topic = iota
-	// topicMessages is a purpose without channels that is named after messages: newsletter.
+	// topicMessages is a purpose without channels whose name implies messages, such as newsletter.
 	topicMessages
 	// topicUnknown is a permission that may or may not send messages: offers.
 	topicUnknown
@@ -45,7 +45,8 @@ func (o *Options) topic() topic {
 	case kind == consent.KindNone && namesMessages(name):
 		return topicMessages
 	case name.has(channelWords):
-		// The column mobile_opt_out may be about the purpose mobile_ads.
+		// The purpose's name mentions a channel, so columns for that channel may be relevant:
+		// mobile_opt_out may apply to mobile_ads.
 	case kind != consent.KindNone, usesDataOnly(o.Policy.Permission(o.Permission)):
 		return topicData
 	}
@@ -64,7 +65,8 @@ func usesDataOnly(p *consent.Permission) bool {
 
 	isOnline := p.TerminalEquipment || p.HonoursGPC || p.TCF != 0 || p.ProfiledAdsOnline
 	if p.DirectMarketing {
-		// Marketing mail may be personalized or tracked too. Online ads are both.
+		// Require both tracking and profiling, as in online ads. Either one alone could also
+		// describe marketing email.
 		return isOnline && p.ProfilingForMarketing
 	}
 	return isOnline || p.ProfilingForMarketing
@@ -159,7 +161,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 	namesPurpose := strings.Contains(foldName(name), foldName(purpose))
 	isOnlyMessages := namesMessages(c.name) && !c.name.has(noteWord) && !namesMeans && !namesPurpose
 
-	// A permission that may send messages keeps a subscription column that can't grant anything.
+	// If the permission may send messages, keep a subscription column relevant as long as it can
+	// only produce opt-outs.
 	onlyDenies := c.role == roleUnsubscribed || isDenialKind(o.AllRows)
 	keepsOptOut := s.topic == topicUnknown && onlyDenies
 	isMailingTerm := c.name.has(bouncedWord|complainedWord) ||
@@ -177,7 +180,8 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 	case slices.Contains(c.name.words, registerWord):
 		return doubtful
 	case c.name.has(marketingWord|contactWord) && !c.name.has(objectedWord):
-		// An objection to marketing also covers the profiling for it: Art. 21(2) GDPR.
+		// Objection columns are excluded from this case, because an objection to marketing also
+		// covers the related profiling (Art. 21(2) GDPR).
 		return doubtful
 	}
 	return relevant
@@ -198,7 +202,7 @@ func (s *inferredSchema) noConsentError(o *Options, header []string) error {
 
 // sharesChannel reports whether two names may mean the same channel.
 func sharesChannel(a, b phrase) bool {
-	// "SMS newsletter" is about SMS alone.
+	// Ignore the word "newsletter" if the name has an explicit channel, as in "SMS newsletter".
 	channels := func(p phrase) meaning {
 		if others := p.all & channelWords &^ newsletterWord; others != 0 {
 			return others
@@ -253,14 +257,15 @@ func (c *consentColumns) doubtsOptOut(column *consentColumn, cell string) bool {
 		return true
 	}
 
-	// "Cancelled" is an opt-out under "Consent", but not under "Order" or in a note.
+	// A value such as "Cancelled" is an opt-out in a consent column, but is ambiguous in an order
+	// or notes column.
 	p := words().parse(cell)
 	holdsAnswers := column.role.in(meaningfulRoles)
 	return !holdsAnswers && !p.has(unsubscribedWord|objectedWord|subscribedWord)
 }
 
-// isHarmless reports whether a cell that would raise a question in a mailing list can be ignored
-// for this permission. Free text in a notes column can't.
+// isHarmless reports whether an unrecognized cell can be ignored because the permission isn't for a
+// mailing list. It is always false for a notes column.
 func (c *consentColumns) isHarmless(column *consentColumn, cell string) bool {
 	if c.topic.isMailing() || column.role != roleOther || column.words.has(noteWord) {
 		return false
@@ -278,8 +283,8 @@ func (c *consentColumn) deniesDoubtfulOptOut(cell string) bool {
 	return isBool && !yes
 }
 
-// denialTitle is like file.denialTitle, but an opt-out that applies only to a mailing list is a
-// question for any other permission.
+// denialTitle is like file.denialTitle, but returns statusUnknown for a mailing-specific title,
+// such as "Bounced", if the permission isn't for a mailing list.
 func (c *consentColumns) denialTitle(f *file) (string, status) {
 	title, meaning := f.denialTitle()
 	if meaning.isDenial() && !c.topic.isMailing() && isMailingOptOut(title) {

@@ -88,19 +88,20 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 	}
 	s.describeTimes(f, c)
 
-	// The audit of a table without answers uses only the ids, whatever the rows are about.
+	// Mixed purposes don't matter when auditing a table without consent data, because only its ids
+	// are used.
 	hasAnswers := len(t.Answers) > 0 || t.GrantedAt != "" || t.RevokedAt != "" || f.allRows() != 0
 	if o.DenialsOnly && !hasAnswers {
 		t.MixesPurposes = false
 	}
 }
 
-// hintOf returns the reason why a column may affect the answers.
+// hintOf classifies how a column may affect consent, such as by holding opt-outs or expiry dates.
 func (s *inferredSchema) hintOf(o *Options, at column, name string) unclear.Hint {
 	c, role := &s.profile.columns[at], s.roles[at]
 	purpose, _ := consent.SplitPermission(o.Permission)
 
-	// Only direct marketing may send messages without having a channel.
+	// A permission without a channel can send messages only if it is for direct marketing.
 	permission := o.Policy.Permission(o.Permission)
 	maySend := s.topic != topicData && (permission == nil || permission.DirectMarketing)
 	isAboutOthers := o.namesOtherPurpose(name) || (c.name.has(channelWords|bouncedWord) && !maySend)
@@ -155,7 +156,8 @@ func (c *columnProfile) isCategorical() bool {
 // describePurposes adds a column to the description if its values are purposes.
 func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name string,
 	c *columnProfile) {
-	// The source of a consent may be the newsletter.
+	// In a source or method column, a value such as "newsletter" is the origin of the consent, not
+	// its purpose.
 	if c.isMapped || c.isAudit || c.name.has(sourceWord|methodWord) {
 		return
 	}
@@ -177,8 +179,8 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 	isTag := s.topic.isMailing() && foldName(name) != "purpose"
 	isChance := own == 0 && (isTag || (roleOfName(name) == roleOther && 2*others <= c.filled))
 
-	// The policy may lack the table's purposes, or spell them differently. In a mailing list, such
-	// a column holds tags instead.
+	// Detect purposes that the policy lacks or spells differently. Skip this for mailing lists,
+	// where such values are tags.
 	holdsPurposes := own > 0 || (foldName(name) == "purpose" && len(c.words) > 1)
 	hasUnknownPurposes := holdsPurposes && own < c.filled && !s.topic.isMailing()
 
@@ -188,8 +190,8 @@ func (s *inferredSchema) describePurposes(o *Options, t *unclear.Table, name str
 	}
 }
 
-// permissionNamed returns the permission that a string names, and whether it is a permission or a
-// purpose. A purpose with channels names no permission, unless it is the imported purpose.
+// permissionNamed resolves text to a permission. isPurpose is set if text matches any permission or
+// purpose. permission is empty for a purpose with channels, unless that purpose is being imported.
 func (o *Options) permissionNamed(text string) (permission string, isPurpose bool) {
 	if o.Policy.Permission(text) != nil {
 		return text, true
@@ -240,8 +242,8 @@ func (s *inferredSchema) describeAnswers(c *consentColumns, used *consentColumn)
 		return
 	}
 
-	// A boolean column that is named after a permission holds the answers for that permission.
-	// "Granted" may be about anything, unless each row names its purpose.
+	// Derive the permission from the column name. A generic name such as "Granted" refers to the
+	// imported permission only if the table also has a purpose column.
 	if t.Purpose == "" || !namesAgreement(used.words) || used.relevance != relevant {
 		answer.Permission = o.permissionOfColumn(used.name)
 	}
@@ -283,7 +285,7 @@ func (o *Options) permissionOfColumn(name string) string {
 	return ""
 }
 
-// meaningOfCell returns the answer that a cell gives by itself.
+// meaningOfCell interprets a single cell as a consent or opt-out, ignoring the rest of its row.
 func (c *consentColumns) meaningOfCell(used *consentColumn, cell string) unclear.Meaning {
 	var state consentState
 	c.readCell(&state, used, cell)
@@ -313,7 +315,8 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 		return f.header[found]
 	}
 
-	// A mapped granted_at is the time of the choice if another column has the answer.
+	// If another column holds the yes/no value, granted_at is the time at which the person chose
+	// that value.
 	if len(t.Answers) > 0 {
 		t.ChosenAt = mapped("granted_at")
 	}

@@ -80,7 +80,8 @@ const (
 	channelWords = newsletterWord | emailWord | mailWord | letterWord | postWord | phoneWord |
 		autocallWord | messengerWord | whatsappWord | smsWord | pushWord | faxWord
 	phoneWords = phoneWord | autocallWord | messengerWord | whatsappWord | smsWord | faxWord
-	// registerWord is an opt-out register for one channel, such as dnc, or a name, such as Robinson.
+	// registerWord marks the name of a single-channel opt-out registry, such as DNC or Robinson.
+	// The latter is also a surname.
 	registerWord = objectedWord | otherWord
 	// partOfDenial is the set of opt-out keywords. Every opt-out phrase contains at least one.
 	partOfDenial = denialWords | endedWord | notWord | noWord | limitWord | pastWord

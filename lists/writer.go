@@ -59,9 +59,9 @@ func idColumnsOf(r *Reader) map[string]idColumns {
 // split into columns.
 var ErrUnsplit = errors.New("the row couldn't be split into columns, and can't be written back")
 
-// NewWriter returns a writer for the rows of the reader, and writes the header. The names of the
-// additional columns must differ from the list's own, unless the list has all of them: it is then
-// the output of an earlier run, and their values are replaced.
+// NewWriter returns a writer for r's rows, and writes the header. If the list already has all the
+// extra columns, from an earlier run, their values are overwritten. It is an error if the list has
+// only some of them.
 func NewWriter(w io.Writer, r *Reader, extra ...string) (*Writer, error) {
 	return newWriter(w, r, false, extra)
 }

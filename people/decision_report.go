@@ -15,8 +15,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// DecisionReport is the answer for one permission of one id, now or at a past time, with its
-// grounds. It proves a consent to an authority (Art. 5(2), 7(1) GDPR).
+// DecisionReport explains the current or past decision for one id and permission. It serves as
+// proof of consent for a supervisory authority (Art. 5(2), 7(1) GDPR).
 type DecisionReport struct {
 	Subject, Permission string
 	At                  time.Time // the time that the report is about
@@ -33,7 +33,7 @@ type DecisionReport struct {
 	Unknown bool
 	Unclear bool // see PastDecision
 
-	// Elsewhere is the answer under a linked id, if that allows more.
+	// Elsewhere is a linked id's answer, if it is more permissive than this id's.
 	Elsewhere *Answer
 
 	// Then is the answer that a check returned at the time, if it differs because events were
@@ -55,8 +55,9 @@ type DecisionReport struct {
 
 	guardianRefused bool // see hasGuardianRefusal
 
-	// byOtherOptOut is set if the denial comes from an opt-out from other advertising to the same
-	// address. That opt-out isn't in Events, so history then holds all of the id's events.
+	// byOtherOptOut is set if the denial was caused by an opt-out from a different marketing
+	// permission for the same address. Events doesn't include that opt-out, so history holds all of
+	// the id's events.
 	byOtherOptOut bool
 	history       []*consentv1.RecordedEvent
 }
@@ -122,7 +123,8 @@ func (t *Tenant) DecisionReport(
 	return report, nil
 }
 
-// setAnswer fills in the server's answer in hindsight, and what a check answered at that time.
+// setAnswer fills in the decision as evaluated with today's data. It also sets Then if a check at
+// the time returned a different reason.
 func (r *DecisionReport) setAnswer(answer Answer, isLinked bool) {
 	today := answer.today()
 	r.Allowed = isAllowed(today.Usual)
@@ -265,7 +267,7 @@ func (r *DecisionReport) facts() (all *consentv1.Attributes, born *consentv1.Rec
 		case !slices.Contains(learned, e):
 			continue
 		default:
-			// The event came later. Only some of its facts were already true at the time.
+			// The event is dated after r.At, so use only the attributes that apply retroactively.
 			all.Country = cmp.Or(all.Country, a.Country)
 			if !a.GetGuardianAuthorised() {
 				all.GuardianAuthorised = cmp.Or(all.GuardianAuthorised, a.GuardianAuthorised)
@@ -291,7 +293,7 @@ func (r *DecisionReport) HTML(w io.Writer, tag string, zone *time.Location) erro
 	return r.write(w, "report", Letter{Language: tag, Zone: zone})
 }
 
-// Letter writes the report as a letter to the person. It names no callers.
+// Letter writes the report as a letter to the person. It omits who recorded each event.
 func (r *DecisionReport) Letter(w io.Writer, l Letter) error {
 	return r.write(w, "report-letter", l)
 }

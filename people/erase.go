@@ -23,8 +23,8 @@ type Receipt struct {
 	// Erased has the number of removed events by kind, such as GRANTED.
 	Erased map[string]int `json:"erased"`
 	Kept   []Kept         `json:"kept"`
-	// LinkedIDs is the number of other ids that are linked with this one, and weren't erased with
-	// it. Their data stays, unless another command erased it.
+	// LinkedIDs is the number of linked ids that weren't part of this erasure. Their data remains
+	// unless it was erased separately.
 	LinkedIDs int `json:"linked_ids"`
 	// AgeErased is true if the erasure removed a minor's birth date. The person is treated as an
 	// adult if they consent again.
@@ -124,7 +124,8 @@ func (t *Tenant) receipts(
 	return receipts, nil
 }
 
-// countEvents adds the events that an erasure has removed from a history, and those that stay.
+// countEvents counts the erased and retained events by comparing the history before and after the
+// erasure.
 func (r *Receipt) countEvents(before, after []*consentv1.RecordedEvent, p *consent.Policy) {
 	for _, e := range before {
 		r.Erased[kindName(e)]++
@@ -217,7 +218,7 @@ func (h holding) expectedAfter(
 	return left
 }
 
-// keep counts an event that stays, with its reason.
+// keep counts a retained event under its retention reason.
 func (r *Receipt) keep(e *consentv1.RecordedEvent, p *consent.Policy) {
 	why := keptDenials
 	switch until := e.GetRetainedUntil(); {

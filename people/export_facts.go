@@ -60,8 +60,8 @@ func hasSameValue(a, b protoreflect.Message, field protoreflect.FieldDescriptor)
 	return a.Has(field) == b.Has(field) && a.Get(field).Equal(b.Get(field))
 }
 
-// withoutLastValues removes a field from the undated events that follow the last one with the wanted
-// value.
+// withoutLastValues clears field from the trailing undated events, working backward until it
+// reaches a dated event or the wanted value.
 func withoutLastValues(
 	events []*consentv1.Event, field protoreflect.FieldDescriptor, wanted protoreflect.Message,
 ) []*consentv1.Event {

@@ -70,7 +70,8 @@ func (f *File) Confirmation(
 	})
 }
 
-// pageTexts are a policy's answers to one question of Art. 15(1) GDPR.
+// pageTexts holds the policy's text for one disclosure that Art. 15(1) GDPR requires, such as the
+// recipients.
 type pageTexts struct {
 	Name  string
 	Lines []textLine
@@ -83,7 +84,7 @@ type textLine struct {
 	Text string
 }
 
-// dataQuestions are the questions that the policy's texts answer.
+// dataQuestions lists the Art. 15(1) GDPR disclosures, each with its heading and its policy field.
 var dataQuestions = []struct {
 	name words
 	of   func(*consent.Permission) consent.Texts
@@ -140,7 +141,7 @@ func (w *Renderer) linesByPurpose(textOf func(*consent.Permission) string) (line
 		purposes[text] = append(purposes[text], w.Permission(permission.Purpose))
 	}
 
-	// A single line is about all purposes, and needn't name them.
+	// Label the lines with their purposes only if there is more than one line.
 	if len(lines) > 1 {
 		for i := range lines {
 			lines[i].For = w.list(purposes[lines[i].Text])

@@ -28,7 +28,8 @@ type PastDecision struct {
 	Since time.Time
 	// ByLaterRules is set if no policy existed yet, so the newest was applied.
 	ByLaterRules bool
-	// Unclear is set if the person was too young by a stated age, but may have been old enough.
+	// Unclear is set if the denial is based on a stated age, and the exact birth date could change
+	// the decision.
 	Unclear bool
 
 	guardianRefused bool // see hasGuardianRefusal
@@ -42,13 +43,13 @@ type PastDecision struct {
 // widest is the most permissive check.
 var widest = consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 
-// replayer replays the history of one id to decide for past times. The history is read once for
-// all uses in it, because asking a server about thousands of uses would take too long.
+// replayer evaluates past decisions for one id by replaying its history locally. Querying the
+// server for each of thousands of recorded uses would be too slow.
 type replayer struct {
 	subject *Subject
 
-	// events are the effective events except uses, and the opt-outs of other ids. Like uses and
-	// linked, they are sorted by time.
+	// events holds the id's effective events other than uses, plus the opt-outs of the person's
+	// other ids. The events, uses and linked slices are all sorted by time.
 	events []consent.Event
 	uses   []consent.Event
 	// erased is the time of the last erasure. No answer up to that time is known.
@@ -182,11 +183,13 @@ func (r *replayer) decideWithAge(
 		decision.Since = time.Time{}
 	}
 
-	// Anna has said that she is 15. She may be almost a year older than her stored date of birth.
+	// A birth date derived from a stated age can be up to a year too late. The decision is unclear
+	// if the earliest possible birth date would be allowed.
 	decision.Unclear = isAgeReason(decision.Reason) &&
 		r.older(1, true).decide(permission, at, q).Allowed
 
-	// The older person's answer changes at other times, so no later use may reuse the decision.
+	// Prevent reuse of this decision for later times. NextChange doesn't account for the
+	// alternative birth dates evaluated above.
 	decision.next = at
 	return decision
 }
@@ -197,8 +200,9 @@ func (r *replayer) older(years int, onlyStated bool) *replayer {
 	older.events = bornEarlier(r.events, years, onlyStated)
 	older.linked = bornEarlier(r.linked, years, onlyStated)
 
-	// A guardian's refusal under a linked id expires by the birth date recorded under that id. Drop
-	// its copy in events, which has no birth date and would never expire.
+	// A guardian's refusal under a linked id expires based on that id's birth date. Remove the
+	// duplicate of the refusal from older.events, where it has no birth date and would never
+	// expire.
 	older.events = slices.DeleteFunc(older.events, r.isLinkedRefusal)
 	return &older
 }
@@ -218,8 +222,9 @@ func isRefusal(e consent.Event) bool {
 // hasGuardianRefusal reports whether a guardian's last answer about a permission is a refusal. The
 // events are sorted by time.
 //
-// A refusal has the same reason as a child's consent without authorization. But it also overrides
-// the consent of a person who is old enough, so a letter has to distinguish the two.
+// Checks report the same reason for a guardian's refusal as for a child's unauthorized consent.
+// Letters must distinguish the two, because a refusal also applies to a person who is old enough to
+// consent.
 func hasGuardianRefusal(events []consent.Event, permission string) bool {
 	for _, event := range slices.Backward(events) {
 		if event.Attributes.GuardianAuthorised != nil && event.Covers(permission) {
@@ -268,7 +273,8 @@ func bornEarlier(events []consent.Event, years int, onlyStated bool) []consent.E
 	return events
 }
 
-// historyAt returns the events of a history up to a time, and the facts that were learned later.
+// historyAt returns the events up to at, plus later attributes that apply retroactively, such as a
+// birth date.
 func historyAt(events []consent.Event, at consent.Time) []consent.Event {
 	history := slices.Clone(events[:before(events, at)])
 	for _, learned := range consent.LearnedLater(events, at) {
@@ -277,8 +283,8 @@ func historyAt(events []consent.Event, at consent.Time) []consent.Event {
 	return history
 }
 
-// decide decides a permission at a time, before any use at that time. It returns nil if the answer
-// can't be known.
+// decide evaluates a permission as of at, excluding any use recorded at that exact time. It returns
+// nil if the decision can't be reconstructed.
 func (r *replayer) decide(permission string, at consent.Time, q consent.Question) *PastDecision {
 	version, isLater := r.versionAt(at)
 	rules := r.bound[version.GetVersion()].Permission(permission)
@@ -287,13 +293,13 @@ func (r *replayer) decide(permission string, at consent.Time, q consent.Question
 		// The tenant has no policy.
 		return nil
 	case rules == nil && isLater:
-		// A policy that came later says nothing about a permission that it lacks.
+		// No policy existed at that time, and the newest policy doesn't define the permission.
 		return nil
 	case r.erased != 0 && at <= r.erased:
 		// The erasure has removed events that may have allowed the use.
 		return nil
 	case rules == nil:
-		// No check allowed a permission that the policy of that time lacked.
+		// The policy at that time didn't define the permission, so no check could have allowed it.
 		return &PastDecision{Permission: permission, Reason: consent.ReasonNoBasis, At: at.Std()}
 	}
 
@@ -324,7 +330,7 @@ func (r *replayer) otherOptOut(decision *PastDecision, q consent.Question) *cons
 		return nil
 	}
 
-	// An opt-out from other advertising never ends a consent.
+	// An opt-out from a different marketing permission doesn't affect a consent-based decision.
 	if decision.explanation.Decision.Basis == consent.BasisConsent {
 		return nil
 	}
@@ -346,7 +352,7 @@ func (r *replayer) otherOptOut(decision *PastDecision, q consent.Question) *cons
 	return nil
 }
 
-// recordAt folds the record of a past time, with the earlier uses that matter for one permission.
+// recordAt rebuilds the record as of at, including the earlier uses that affect permission.
 func (r *replayer) recordAt(
 	permission string, rules *consent.Permission, at consent.Time,
 ) consent.Record {
@@ -357,7 +363,8 @@ func (r *replayer) recordAt(
 		}
 		history = append(history, use)
 
-		// The latest use is enough, unless a consent allows only one use, or was dormant then.
+		// Only the latest use matters, unless the permission is single-use, or the consent was
+		// dormant at the time of that use.
 		if !rules.Once && !slices.Contains(use.Dormant, permission) {
 			break
 		}
@@ -372,7 +379,7 @@ func (r *replayer) recordAt(
 	return record
 }
 
-// before returns the number of events up to a time.
+// before returns the number of events that occurred at or before at. The events must be sorted.
 func before(events []consent.Event, at consent.Time) int {
 	n, _ := slices.BinarySearchFunc(events, at+1, func(e consent.Event, at consent.Time) int {
 		return cmp.Compare(e.OccurredAt, at)
@@ -480,8 +487,8 @@ type decidedUse struct {
 	version  int64
 }
 
-// reuse returns a copy of the decision on the last use for a later time, or nil if the answer may
-// have changed. That saves a fold for most mails of a weekly newsletter.
+// reuse returns a copy of the previous use's decision for the later time at, or nil if the decision
+// may have changed. This avoids refolding the history for every use.
 func (r *replayer) reuse(last decidedUse, permission string, at consent.Time) *PastDecision {
 	version, isLater := r.versionAt(at)
 	rules := r.bound[version.GetVersion()].Permission(permission)
@@ -507,8 +514,8 @@ func (r *replayer) reuse(last decidedUse, permission string, at consent.Time) *P
 	return &again
 }
 
-// decideUse returns the decision on a use. It asks the server about a linked id, because only the
-// server has the facts that are recorded under the other ids.
+// decideUse evaluates whether a past use was allowed. If the id has links, it also queries the
+// server, because the linked ids' attributes aren't available locally.
 func (t *Tenant) decideUse(
 	ctx context.Context, replay *replayer, permission string, at consent.Time,
 ) (*PastDecision, error) {
@@ -525,11 +532,13 @@ func (t *Tenant) decideUse(
 	question := &consentv1.ExplainRequest{Permissions: []string{permission}}
 	answers, err := t.answersAt(ctx, replay, at, question)
 	if err != nil {
-		// The server has no past answer after an erasure, or for a long history.
+		// Keep the local decision. The server can't reconstruct past answers after an erasure, or
+		// for a very long history.
 		return decision, ctx.Err()
 	}
 
-	// The replayer has the facts of linked ids now. If it still disagrees, the server is right.
+	// answersAt may have loaded the linked ids' attributes, so evaluate again. If the result still
+	// differs, use the server's.
 	decision = replay.decideWithAge(permission, at, widest)
 	if today := answers[0].today(); today.reason() != decision.Reason {
 		decision.Allowed = isAllowed(today.best())
@@ -597,7 +606,8 @@ func (t *Tenant) answersAt(
 
 	for i := range answers {
 		if isLater {
-			// No check could run at that time, and older servers return only the hindsight answer.
+			// No policy existed at that time, so only the hindsight answer is meaningful. Older
+			// servers return only that answer anyway.
 			answers[i] = answers[i].today()
 			answers[i].ByLaterRules = true
 		}
@@ -653,7 +663,8 @@ func (t *Tenant) readLinkedFacts(
 	return err
 }
 
-// addLinkedFacts keeps the facts of linked ids among the events of one explanation.
+// addLinkedFacts extracts the linked ids' attributes from an explanation's events, and stores them
+// in r.
 func (r *replayer) addLinkedFacts(events []*consentv1.PersonEvent) {
 	hasBirthDate := func(pseudonym string) bool {
 		return slices.ContainsFunc(events, func(e *consentv1.PersonEvent) bool {
@@ -687,8 +698,8 @@ func (r *replayer) addLinkedFacts(events []*consentv1.PersonEvent) {
 
 func byTime(a, b consent.Event) int { return cmp.Compare(a.OccurredAt, b.OccurredAt) }
 
-// LearnedLater returns the events of a history that are dated after a time, and have facts that
-// were already true then: see consent.LearnedLater.
+// LearnedLater returns the events after at whose attributes apply retroactively. See
+// consent.LearnedLater.
 func LearnedLater(
 	events []*consentv1.RecordedEvent, at time.Time,
 ) (learned []*consentv1.RecordedEvent) {

@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// titles names the permissions of a policy for one reader. No two names get the same title, or a
-// letter could say both "Yes" and "No" under it.
+// titles holds the display titles of a policy's permissions for one renderer. Titles are unique, so
+// that a letter never shows conflicting answers under the same title.
 type titles struct {
 	w *Renderer
 	// purposes has the title of each purpose of the policy. Several may have the same title.
@@ -95,13 +95,13 @@ func (t *titles) mayBeShared(name, plain string) bool {
 		return true
 	}
 
-	// A page shows the names "a__b" and "a_b" as the same words.
+	// Extra underscores aren't visible in a title, so "a__b" would look the same as "a_b".
 	purpose, _ := consent.SplitPermission(name)
 	if slices.Contains(strings.Split(purpose, "_"), "") {
 		return true
 	}
 
-	// Another purpose has the same title, by itself or with a channel.
+	// Check for a collision with another purpose's title, with or without a channel suffix.
 	shown := visible(plain)
 	for other, title := range t.purposes {
 		rest, hasPrefix := strings.CutPrefix(shown, visible(title))
@@ -143,15 +143,15 @@ func (t *titles) withName(title, name string) string {
 	addition := " (" + t.w.say(words{"internal name: ", "interner Name: "}) + name + ")"
 	title += addition
 
-	// A policy may use any text as a title.
+	// Repeat until the title is unique, because the policy could define this exact title too.
 	for t.taken[visible(title)] {
 		title += addition
 	}
 	return title
 }
 
-// distinction returns the words that distinguish a permission in a group with one title: its
-// purpose, its channel, or both.
+// distinction returns the qualifier that distinguishes p from other permissions with the same
+// title: its purpose, its channel, or both.
 func distinction(p *consent.Permission, group []*consent.Permission) string {
 	var parts []string
 	hasOtherPurpose := func(o *consent.Permission) bool { return o.Purpose != p.Purpose }
@@ -168,5 +168,5 @@ func distinction(p *consent.Permission, group []*consent.Permission) string {
 
 func asWords(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
-// visible returns a text as a browser shows it, with single spaces between its words.
+// visible collapses whitespace as a browser does.
 func visible(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -58,7 +58,7 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 // letter, or another top-level domain. Digits aren't varied, because a different number means a
 // different person.
 func typos(text string) (meant []string) {
-	// The number of typos grows with the length.
+	// Skip letter variants for long input, which would produce too many candidates.
 	const maxBytes = 128
 	if len(text) <= maxBytes {
 		for i := range len(text) + 1 {

@@ -43,8 +43,8 @@ func (s *side) link(ctx context.Context, suites []suite, layout int) error {
 	return err
 }
 
-// buildEarlier builds the test binaries of the last release, and of another commit unless that is
-// empty. A shallow clone lacks the release, which is logged. Every other failure is an error.
+// buildEarlier builds the test binaries for the last release, and for the commit against if it is
+// set. If the release is missing, as in a shallow clone, it logs a message and skips it.
 func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) ([]*side, error) {
 	var commits []string
 	if release, err := resolve(ctx, released.Last); err == nil {

@@ -110,7 +110,7 @@ func judgeOne(here, before []outcome, c comparison) row {
 	return r
 }
 
-// medianQuotient returns the median of the quotients of the ratios, turn by turn.
+// medianQuotient returns the median of ratios[i] / ratiosBefore[i].
 func medianQuotient(ratios, ratiosBefore []float64) float64 {
 	var quotients []float64
 	for i := range min(len(ratios), len(ratiosBefore)) {
@@ -119,7 +119,8 @@ func medianQuotient(ratios, ratiosBefore []float64) float64 {
 	return median(quotients)
 }
 
-// bytesRoom returns by how many bytes an operation may grow, in proportion to its earlier bytes.
+// bytesRoom returns the tolerated increase in bytes per operation, which is proportional to the
+// earlier result.
 func bytesRoom(before []outcome, name string) float64 {
 	allocs, bytes, _ := allocations(before, name)
 	if allocs == 1 {
@@ -177,7 +178,7 @@ func fastestRatio(of []outcome, c comparison) float64 {
 	return smallest(of, c.name, "ns/op") / smallest(of, c.baseline, "ns/op")
 }
 
-// median returns NaN for an empty list.
+// median returns the median of the values, or NaN if there are none.
 func median(of []float64) float64 {
 	if len(of) == 0 {
 		return math.NaN()

@@ -2,8 +2,8 @@
 // between machines, and on one machine from hour to hour. Each benchmark has a baseline in the same
 // run, such as a Go map for a lookup, or an empty gRPC handler for Check.
 //
-// The ratio to the baseline has a fixed limit, in suites.go. So small losses can't add up over
-// releases.
+// Each ratio to the baseline has a fixed limit in suites.go, so that small regressions can't
+// accumulate across releases.
 //
 // The guard also builds the benchmarks of the last release, runs both alternately, and compares
 //
@@ -94,9 +94,9 @@ func guard(
 // rounds is the number of times a benchmark is relinked and measured before it fails.
 const rounds = 5
 
-// guardSpeed compares a side with each earlier one, in turns that alternate the order. It links and
-// measures rows that seem worse again. It prints a table for each comparison, and returns the
-// number of regressions.
+// guardSpeed compares the working tree with each earlier commit, running them in rotating order. It
+// relinks and remeasures suspected regressions. It prints a table for each comparison, and returns
+// the number of regressions.
 func guardSpeed(
 	ctx context.Context, w io.Writer, here *side, earlier []*side, turns int,
 ) (regressions int, err error) {

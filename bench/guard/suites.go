@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// suite is a set of benchmarks of a package. The number of iterations is fixed, so that one-time
-// allocations weigh the same on both sides. Short benchmarks are repeated and the fastest result
-// counts: a run of a few milliseconds is seldom interrupted.
+// suite is a set of benchmarks in one package. The iteration count is fixed, so that one-time
+// allocations are amortized equally in each commit. Short benchmarks are repeated, and the fastest
+// result is used, because it is the least affected by other load.
 type suite struct {
 	pkg     string // package directory
 	pattern string // value of -test.bench
@@ -63,8 +63,8 @@ func suitesOf(names []string) []suite {
 	})
 }
 
-// comparison relates a benchmark to a baseline of the same run. Its duration may be limit times the
-// baseline's.
+// comparison pairs a benchmark with a baseline from the same run. limit is the maximum ratio of
+// their durations.
 type comparison struct {
 	name, baseline string
 	limit          float64
@@ -75,8 +75,8 @@ const (
 	million  = "store.RecordAndDecide/subjects=1000000"
 )
 
-// The limits are about twice the usual ratios, because these differ between processors. Lower a
-// limit after a gain, and don't raise it for a change that is slower.
+// The limits are about twice the typical ratios, which vary between CPUs. Lower a limit after an
+// optimization, but don't raise it to accommodate a regression.
 var comparisons = append([]comparison{
 	{"consent.Decide/allow", "consent.Decide/map", 14},
 	{"consent.Decide/deny", "consent.Decide/map", 14},
@@ -127,8 +127,8 @@ var comparisons = append([]comparison{
 	{"bench.NearHit/uuid/plain", "bench.NearHit/map", 7},
 }, idComparisons()...)
 
-// idComparisons compares each format of testads.IDFormats with plain ids of the same length. None
-// may take twice as long, and the rest of the limit allows for noise.
+// idComparisons compares each of testads.IDFormats with plain ids of the same length. The limit of
+// 2.5 allows a 2x slowdown plus noise.
 func idComparisons() (all []comparison) {
 	const formats = `uuid uuid-zeros uuid-braces sha256 md5-uppercase base64url base64-escaped
 		padded phone phone-spaced key name-like-null name-then-null name-spaced email email-tagged

@@ -55,8 +55,8 @@ type curve struct {
 
 type point struct{ x, y float64 }
 
-// percentileChart plots latency by percentile on an axis that stretches the tail. Its x values are
-// 1/(1 - share), the number of requests for each one that took longer.
+// percentileChart plots latency by percentile. The x-axis is logarithmic in 1/(1 - quantile), which
+// stretches the tail.
 func (r *Report) percentileChart() plot {
 	var curves []curve
 	rarest := 100.0
@@ -133,14 +133,14 @@ func (r *Report) momentCharts() []plot {
 	}
 }
 
-// latencyOverTime plots one percentile of each moment.
+// latencyOverTime plots a latency percentile for each interval.
 func (r *Report) latencyOverTime(figure string, x scale, valueOf func(Moment) float64) plot {
 	curves := r.momentCurves(valueOf)
 	title := figure + " latency over time"
 	return r.draw(plotOverTime(figure, title), title, figure, x, logScale(bounds(curves)), curves)
 }
 
-// rateOverTime plots the rate of each moment, and the offered rate of an open loop.
+// rateOverTime plots the throughput for each interval, and the target rate of an open loop.
 func (r *Report) rateOverTime(x scale, seconds float64) plot {
 	curves := r.momentCurves(func(m Moment) float64 { return m.Rate })
 	_, largest := bounds(curves)
@@ -165,7 +165,7 @@ func plotOverTime(figure, title string) plot {
 	}
 }
 
-// momentCurves returns a curve for each run, with one value of its moments.
+// momentCurves returns a time series for each run, using valueOf to select the metric.
 func (r *Report) momentCurves(valueOf func(Moment) float64) (curves []curve) {
 	for n, run := range r.Runs {
 		c := curve{name: runName(n), style: lineStyle(n)}
@@ -314,7 +314,7 @@ func logScale(smallest, largest float64) scale {
 		}
 	}
 
-	// If even the powers of ten are too many, some of them are skipped.
+	// If one tick per power of ten is still too dense, skip some ticks.
 	s := scale{from: ticks[0], to: ticks[len(ticks)-1], text: FormatMicros, position: math.Log10}
 	every := (len(ticks) + maxYTicks - 1) / maxYTicks
 	for n := 0; n < len(ticks); n += every {
@@ -323,8 +323,8 @@ func logScale(smallest, largest float64) scale {
 	return s
 }
 
-// logTicks returns at least two ticks, at the steps of each power of ten. They begin with the last
-// one that isn't above smallest, and end with the first one that isn't below largest.
+// logTicks returns at least two ticks that cover the range from smallest to largest. Each tick is
+// one of steps times a power of ten.
 func logTicks(smallest, largest float64, steps []float64) (ticks []float64) {
 	power := math.Pow(10, math.Floor(math.Log10(smallest)))
 	for i := 0; len(ticks) < 2 || ticks[len(ticks)-1] < largest; i++ {

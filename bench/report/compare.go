@@ -92,8 +92,8 @@ func parseRegress(text string) (Regress, error) {
 // must also lie outside the range of the old runs, so that noise isn't reported as a regression.
 // Higher is better for rates and goodput, and lower is better for all other metrics.
 //
-// A metric with a limit has also regressed if the new report lacks it. So has a latency percentile
-// if more of the new requests failed or were dropped than the percentile excludes.
+// A metric with a limit also counts as regressed if it is missing from the new report. A latency
+// percentile counts as regressed if too many requests failed or were dropped: over 1 % for p99.
 //
 // Compare returns ErrIncomparable if scenario, client, loop, rate or data set differ, or if the old
 // report lacks a metric with a limit. Other differences, such as the machine, become warnings.

@@ -103,7 +103,8 @@ func (r *Report) csvRow(number int, run Result) []csvCell {
 // full-width characters do so in some locales.
 const formulaPrefixes = "=+-@＝＋－＠"
 
-// writeCSV writes a row for each run. A leading apostrophe marks text, against formula injection.
+// writeCSV writes one row per run. It prefixes formula-like text with an apostrophe to prevent CSV
+// injection.
 func writeCSV(w io.Writer, r *Report) error {
 	out := csv.NewWriter(w)
 	var header []string
@@ -198,7 +199,7 @@ func (r Result) gobenchMetrics() (metrics string) {
 		}
 	}
 
-	// An operation is a request here, whatever its number of units.
+	// Report CPU time per request, even if a request contains several checks or events.
 	if answered := r.Rate * r.Seconds; r.Server != nil && answered > 0 {
 		add(math.Round(r.Server.CPUSeconds/answered*1e9)/1e3, "server-cpu-µs/op")
 	}
@@ -320,7 +321,7 @@ func (r *Result) SetLatencies(h *hdrhistogram.Histogram) error {
 	return nil
 }
 
-// latencyOf returns zeros for an empty histogram.
+// latencyOf summarizes a histogram. All values are zero if it is empty.
 func latencyOf(h *hdrhistogram.Histogram) Latency {
 	at := func(percentile float64) float64 {
 		return inMicroseconds(h.ValueAtPercentile(percentile))

@@ -188,7 +188,7 @@ func (s Settings) clientText() string {
 // severalServers matches a report target with several addresses or several local processes.
 var severalServers = regexp.MustCompile(`^\d+ |^\S+,\S`)
 
-// setReleasedClient sets the client of a report by version 0.1.0, which didn't record it.
+// setReleasedClient infers Client for reports from version 0.1.0, which didn't record it.
 func (s *Settings) setReleasedClient() {
 	isUnary := strings.HasPrefix(s.Scenario, "batch-") || s.Scenario == "check" ||
 		s.Scenario == "withdraw" || s.Scenario == "overload"

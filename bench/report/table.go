@@ -283,7 +283,8 @@ func (r *Report) notes() (all []string) {
 	return append(all, r.runNotes()...)
 }
 
-// runNotes returns each distinct note once, with the numbers of its runs unless all have it.
+// runNotes returns the distinct notes of all runs. A note that applies to only some runs lists
+// their numbers.
 func (r *Report) runNotes() (all []string) {
 	var order []string
 	runs := map[string][]string{}
@@ -332,7 +333,7 @@ func (r *Report) verdictSummary() string {
 		}
 	}
 
-	// Only the report of a search has a highest rate.
+	// The max-rate metric is present only in --find-max reports.
 	found, _, _ := r.Spread("max-rate")
 	maxRate := math.Round(found.Median)
 

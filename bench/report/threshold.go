@@ -217,8 +217,8 @@ func (t Threshold) Percentile() (percentile float64, found bool) {
 	return percentile, found && err == nil
 }
 
-// MinRequests returns how many requests a run needs to judge the threshold: ten beyond the
-// percentile, so 1,000 for a p99. It returns 1 for other metrics.
+// MinRequests returns the sample size needed to evaluate the threshold. A percentile needs ten
+// samples above it, so p99 needs 1,000 requests. Other metrics need 1.
 func (t Threshold) MinRequests() int {
 	if percentile, found := t.Percentile(); found {
 		return int(math.Round(10 * 100 / (100 - percentile)))

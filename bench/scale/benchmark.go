@@ -66,8 +66,8 @@ func (b *benchmark) close() {
 
 func (b *benchmark) path(name string) string { return filepath.Join(b.dir, name) }
 
-// generate populates the first replica's data directory. If the last release is available, it
-// imports the sample, so that all records need a refold.
+// generate populates the first replica's data directory. It imports the sample with the last
+// release's binary, if available, so that all records need a refold after the upgrade.
 func (b *benchmark) generate(ctx context.Context) error {
 	err := errors.Join(
 		os.WriteFile(b.path(keyFile), []byte(hex.EncodeToString(b.key[:])+"\n"), 0o600),
@@ -88,7 +88,8 @@ func (b *benchmark) generate(ctx context.Context) error {
 		return err
 	}
 
-	// With the import in its log, the first replica would send new members only the sample.
+	// Reset the Raft log. Otherwise new members would replay the import from it, and get only the
+	// sample instead of the full data set.
 	_, err = (&commands{program: program}).run(ctx, "cluster", "force-new", "--yes",
 		"--data-dir", first.dataDir, "--pseudonym-key-file", b.path(keyFile))
 	if err != nil {
@@ -157,7 +158,8 @@ func (b *benchmark) run(ctx context.Context, op operation) (result, error) {
 // pollInterval is the polling interval of waitUntil.
 const pollInterval = 20 * time.Millisecond
 
-// waitUntil polls a condition. It has no time limit, because none suits all sizes.
+// waitUntil polls until holds returns true or an error. It has no timeout, because operations take
+// longer as the data set grows.
 func waitUntil(ctx context.Context, holds func() (bool, error)) error {
 	poll := time.NewTicker(pollInterval)
 	defer poll.Stop()

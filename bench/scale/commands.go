@@ -32,7 +32,7 @@ func (c *commands) start(ctx context.Context, args ...string) (*command, error) 
 	started := &command{owner: c, cmd: cmd, ended: make(chan struct{})}
 	cmd.Stdout, cmd.Stderr = &started.output, &started.output
 
-	// Settings in the environment are meant for another cluster.
+	// Remove the CONSENTD_ variables, which may point to another cluster.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(setting string) bool {
 		return strings.HasPrefix(setting, "CONSENTD_")
 	})

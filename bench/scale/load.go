@@ -24,8 +24,8 @@ const (
 	callTimeout = 10 * time.Second
 )
 
-// load sends checks and withdrawals to each ready replica. Withdrawals are for the first cookie of
-// a group, and checks for the other ids, so the right answer of each check is known.
+// load sends checks and withdrawals to each ready replica. They use disjoint sets of ids, so the
+// expected answer for a check never changes.
 type load struct {
 	people population.Population
 	stops  map[*replica]func() // the replicas under load

@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	// sampleIDs is the number of ids that are really imported. A block of the ledger has far fewer,
-	// so their copies compress no better than different ids.
+	// sampleIDs is the number of ids that are imported rather than cloned. It far exceeds the ids
+	// per ledger block, so cloning doesn't improve the compression ratio.
 	sampleIDs = 30_000
 	// diskPerID is the free disk space in bytes that a run needs for each id and replica.
 	diskPerID = 900

@@ -21,8 +21,8 @@ const (
 	// diskInterval is the time between two measurements of the data directories.
 	diskInterval = 250 * time.Millisecond
 
-	// The cluster is quiet once each replica takes less than quietCPU in quietWindow. That is about
-	// twice the cost of the load. On a slow machine it may never be, hence maxSettling.
+	// The cluster counts as idle once each replica uses less than quietCPU per quietWindow, which
+	// is about twice the cost of the background load. maxSettling limits the wait on slow machines.
 	quietWindow = time.Second
 	quietCPU    = 300 * time.Millisecond
 	maxSettling = time.Minute
@@ -119,7 +119,8 @@ func peakMemory(pid int64) int64 {
 	return number(bytes.TrimSpace(kibibytes)) << 10
 }
 
-// resetPeakMemory ignores errors. The peak then includes earlier operations, which overstates it.
+// resetPeakMemory resets a process's peak RSS. It ignores errors, in which case the reported peak
+// includes earlier operations.
 func resetPeakMemory(pid int64) {
 	const resetPeak = "5" // see proc_pid_clear_refs(5)
 	_ = os.WriteFile(procPath(pid, "clear_refs"), []byte(resetPeak), 0o600)
@@ -127,7 +128,7 @@ func resetPeakMemory(pid int64) {
 
 func procPath(pid int64, name string) string { return fmt.Sprintf("/proc/%d/%s", pid, name) }
 
-// readProc returns nothing for a process that doesn't run.
+// readProc reads a file under /proc/PID. It returns nil if the process isn't running.
 func readProc(pid int64, name string) []byte {
 	contents, _ := os.ReadFile(procPath(pid, name))
 	return contents

@@ -95,7 +95,7 @@ func (b *benchmark) addReplica(ctx context.Context, member *replica) error {
 	return b.serve(ctx, member, "--join", b.first().address)
 }
 
-// idle is the baseline of the other operations.
+// idle runs only the background load, as a baseline for the other operations.
 func (b *benchmark) idle(ctx context.Context) (string, error) {
 	ledger := diskUsage(b.first().ledgerDir())
 	return "ledger size: " + megabytes(ledger) + " MB", ctxsleep.For(ctx, b.baseline)

@@ -42,7 +42,7 @@ func newReplica(o options, name, sockets string) (*replica, error) {
 		dir: o.dir, dataDir: filepath.Join(o.dir, name),
 	}
 
-	// gRPC's default backoff would add to the time of a start.
+	// Reconnect quickly, because gRPC's default backoff would inflate the measured startup time.
 	redial := backoff.Config{BaseDelay: pollInterval, Multiplier: 1, MaxDelay: pollInterval}
 	var err error
 	r.conn, err = grpc.NewClient(r.address,

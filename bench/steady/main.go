@@ -68,7 +68,8 @@ func run() (err error) {
 	return measure(ctx, o, os.Stdout)
 }
 
-// measure fills a store and turns its ids over. It prints each result as soon as it has it.
+// measure fills a store, and then replaces all its ids several times. It prints the sizes after
+// each turnover.
 func measure(ctx context.Context, o options, out io.Writer) (err error) {
 	site, err := openPublisher(o)
 	if err != nil {

@@ -23,7 +23,8 @@ type size struct {
 	peakDisk uint64 // the largest daily size of the ledger in the turnover
 }
 
-// measureSize waits for the compactions that the writes have caused. A real day has time for them.
+// measureSize returns the store's size after pending compactions finish, as they would during a
+// real day.
 func measureSize(ctx context.Context, s *store.Store) (size, error) {
 	stats := s.Stats()
 	for before := uint64(0); stats.DiskBytes != before; stats = s.Stats() {

@@ -85,7 +85,7 @@ func (c *comparison) run(ctx context.Context, list *lists.Reader, visit func(*li
 		return err
 	}
 
-	// The import rejects the same consents of other tenants.
+	// Reject consents from other tenants in the same way as Import does.
 	tenant := people.Tenant{Client: c.server, Name: c.options.Tenant}
 	list.KeepDenials(tenant.HeldDenials(ctx))
 
@@ -108,8 +108,8 @@ func (c *comparison) run(ctx context.Context, list *lists.Reader, visit func(*li
 	}
 }
 
-// joinedEvents returns the events to compare for a row. Anna consents in one row, and opts out in a
-// later row. Both have to be in the same call, so her first row gets the events of all her rows.
+// joinedEvents returns the events to compare for a row. A person's first row carries the events of
+// all their rows, so that a consent and a later opt-out are evaluated in the same dry run.
 func (c *comparison) joinedEvents(groups *lists.SubjectGroups, row lists.Row) []*consentv1.Event {
 	ofPerson, err := groups.Events(row)
 	if err != nil {
@@ -174,7 +174,8 @@ func (c *comparison) ask(ctx context.Context) error {
 func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) {
 	before, after := answer.GetBefore().GetAllowed(), answer.GetAfter().GetAllowed()
 	if before == after {
-		// The decision may still change for a customer's mail about similar products.
+		// The plain check is unchanged, so compare the most permissive check, which covers
+		// marketing for similar goods.
 		before, after = answer.GetWidestBefore().GetAllowed(), answer.GetWidestAfter().GetAllowed()
 	}
 	if before == after {

@@ -150,8 +150,8 @@ type run struct {
 // client.Client.Import fails, Import returns its error and the summary so far. Importing the same
 // list again changes nothing.
 //
-// Unless the permission sends messages or makes calls, Import records nothing and returns an error
-// while the list has open questions, or if it has rows for other purposes.
+// For a permission that doesn't involve messages or calls, Import fails without recording anything
+// if the list has open questions or rows for other purposes.
 func Import(
 	ctx context.Context, server *client.Client, list *lists.Reader, o Options,
 	visit func(*Summary, *Row),
@@ -262,7 +262,8 @@ func (r *run) count(row *Row) {
 	s := r.summary
 	s.Rows++
 
-	// A full cluster rejects a row only after it has recorded the row's blocking events.
+	// STORAGE_FULL doesn't lose an opt-out, because the cluster still records the row's blocking
+	// events.
 	isFull := row.Reason() == consentv1.ErrorReason_STORAGE_FULL.String()
 	if row.Refused != nil && !isFull && slices.ContainsFunc(row.Events, isBlocking) {
 		row.LostOptOut = true
@@ -299,7 +300,7 @@ func (r *run) count(row *Row) {
 func (s *Summary) countEvents(row *Row) {
 	isFromSale := false
 	for i, event := range row.Events {
-		// The row opts out of another channel, which the policy may lack.
+		// Collect the other opted-out channels that the policy doesn't define.
 		other := row.OtherChannel(event)
 		isUncovered := i < len(row.Effects) && row.Effects[i] == consentv1.Effect_EFFECT_UNCOVERED
 		if other != "" && isUncovered && !slices.Contains(s.UnknownChannels, other) {
@@ -334,9 +335,11 @@ func isOtherChannel(rows []lists.Row, channel string) bool {
 	return false
 }
 
-// countUncovered counts the rows with a name that the policy lacks, and notes the first of them.
+// countUncovered counts the rows that refer to a name missing from the policy, and records the
+// first occurrence.
 func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row) {
-	// Such a channel name was inferred, so it isn't a typo. Contents.UnknownChannels reports it.
+	// Skip channels inferred from remarks such as "no calls". They aren't typos, and
+	// Contents.UnknownChannels reports them.
 	if name.GetKind() == "channel" && isOtherChannel(rows, name.GetName()) {
 		return
 	}

@@ -162,7 +162,7 @@ func (m *member) check(
 		}
 	}
 
-	// The clock is read last, so that a pause of this goroutine makes the view stale.
+	// Read the clock last, so that the staleness check accounts for any pause of this goroutine.
 	moment, fresh := checkcore.At(view, time.Now())
 	if !fresh {
 		return answer, cmp.Or(m.near.LostWrites(), consent.ErrStale)

@@ -11,12 +11,12 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// foldedBuckets is the number of buckets that a cache sees. The rest of its invalidation table is
-// never written, and so takes no physical memory. Changes and records are folded alike, so a change
-// still invalidates every record that it would invalidate in a sidecar.
+// foldedBuckets is the number of invalidation buckets that each simulated cache uses. Bucket
+// numbers are reduced modulo this value ("folded"), so the rest of the table is never touched and
+// takes no physical memory. Changes and records use the same mapping, so no invalidation is missed.
 const foldedBuckets = 1 << 13
 
-// interceptUnary folds the bucket of a record that doesn't come from the change stream.
+// interceptUnary applies foldFill to unary Fill responses.
 func interceptUnary(
 	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, options ...grpc.CallOption,
@@ -68,7 +68,8 @@ func (s *changeStream) RecvMsg(message any) error {
 	return nil
 }
 
-// foldFill folds the bucket of a record. An invalid bucket stays, so that the cache rejects it.
+// foldFill reduces a record's bucket modulo foldedBuckets. It leaves an invalid bucket unchanged,
+// so that the cache rejects it.
 func foldFill(fill *consentv1.FillResponse) {
 	if fill.GetBucket() < consent.Buckets {
 		fill.Bucket %= foldedBuckets

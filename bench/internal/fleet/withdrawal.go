@@ -34,7 +34,8 @@ type Consent struct {
 	Witnesses []int
 }
 
-// Hold loads a consent into its witnesses. DENY is a wrong answer.
+// Hold loads a consent into the caches in c.Witnesses by checking it there. It counts DENY as a
+// wrong answer.
 func (f *Fleet) Hold(ctx context.Context, c Consent) Tally {
 	return f.verify(ctx, c.Witnesses, c.Subject, consent.Consistency{AtLeast: c.Revision}, true)
 }
@@ -78,8 +79,8 @@ func (f *Fleet) verify(
 
 // Withdrawal records when each cache applies an acknowledged withdrawal.
 //
-// The caches' own stream readers report that. Polling all caches would cost more CPU time than the
-// change streams, and a wait for the revision may make a replica send changes early.
+// Each cache's stream reader reports the arrival. Polling all caches would cost more CPU time than
+// the change streams do, and waiting for the revision could make a replica flush changes early.
 type Withdrawal struct {
 	fleet        *Fleet
 	ended        Consent
@@ -100,7 +101,8 @@ func (f *Fleet) Track(ended Consent, revision consent.Revision) *Withdrawal {
 	}
 	w.missing.Store(int64(f.Len()))
 
-	// A change may arrive before its acknowledgement. In this order, no arrival is missed.
+	// Caches may apply the withdrawal before it is acknowledged. Publish w first and then scan the
+	// caches, so that no arrival is missed.
 	f.awaited.Store(w)
 	for _, m := range f.members {
 		w.observe(m)
@@ -108,7 +110,8 @@ func (f *Fleet) Track(ended Consent, revision consent.Revision) *Withdrawal {
 	return w
 }
 
-// observe records the arrival at a cache, the first time that the cache includes the withdrawal.
+// observe records the propagation delay for m, the first time that m's revision includes the
+// withdrawal.
 func (w *Withdrawal) observe(m *member) {
 	delay := &w.delays[m.number]
 	if delay.Load() != 0 {
@@ -128,8 +131,8 @@ func (w *Withdrawal) observe(m *member) {
 
 // Propagation describes how a withdrawal reached the caches.
 type Propagation struct {
-	// Delays has the time from the acknowledgement to the arrival at each cache. For an overdue
-	// cache, it has the time for which Wait has waited.
+	// Delays holds the time from the acknowledgment to the arrival at each cache. If the withdrawal
+	// hasn't arrived, it holds the time elapsed so far.
 	Delays []time.Duration
 	// Overdue is the number of caches that the withdrawal didn't reach within the staleness bound.
 	Overdue uint64

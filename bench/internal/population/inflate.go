@@ -14,9 +14,9 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// This file knows where the ledger's keys and values contain pseudonyms: see store/ledger.go. The
-// store verifies the checksum of each record that it loads, and the tests of bench/scale read the
-// result through a replica.
+// This file depends on the position of pseudonyms in the ledger's encoding: see store/ledger.go.
+// The bench/scale tests detect a mismatch, because they load the result into a replica, which
+// verifies each record's checksum.
 
 const pseudonymBytes = 16
 
@@ -76,7 +76,8 @@ type member struct {
 // template is a key-value pair that belongs to an id in the sample.
 type template struct {
 	pair
-	// The offset of the pseudonyms in the value, or -1. A link event has both, in ascending order.
+	// Offsets in the value, or -1 if absent. bothAt locates a link event's sorted pair of
+	// pseudonyms, and partnerAt the linked id's pseudonym.
 	bothAt, partnerAt int
 }
 

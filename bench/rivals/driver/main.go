@@ -19,7 +19,7 @@ import (
 	"github.com/consentd/consentd/client"
 )
 
-// way is a kind of call, with its server.
+// way identifies a client configuration: the call type, the server and the concurrency.
 type way struct {
 	Way     string `json:"way"` // "check", "unary" or "redis"
 	URL     string `json:"url"`

@@ -149,7 +149,8 @@ func (d *sheetDecoder) parseTag(markup []byte) {
 	d.last.name = markup[bytes.IndexByte(markup, ':')+1:]
 }
 
-// element returns the next element with a name, and false if the surrounding element ends first.
+// element advances to the next start tag with the given name. found is false if the enclosing
+// element, named by around, ends first.
 func (d *sheetDecoder) element(name, around string) (start tag, found bool, err error) {
 	for {
 		t, err := d.next()
@@ -182,7 +183,7 @@ func (t *tag) attribute(name string) string {
 			return ""
 		}
 
-		// The key of the first attribute may begin with the rest of the tag's name.
+		// Match by suffix, because the first key may still include the end of the tag name.
 		start := len(key) - len(name)
 		endsWithName := start >= 0 && string(key[start:]) == name
 		if endsWithName && (start == 0 || key[start-1] <= ' ') {

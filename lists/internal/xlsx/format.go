@@ -16,9 +16,8 @@ type numberFormat struct {
 	color                string // background or font color; "" for none
 }
 
-// builtInFormat returns the format with a number below 164. Files use these formats without
-// defining them: ECMA-376, Part 1, 18.8.30. Numbers from 27 to 58 are dates in East Asian
-// languages.
+// builtInFormat returns a predefined number format (ECMA-376, Part 1, 18.8.30). These have ids
+// below 164, and aren't declared in the file. Ids 27 to 58 include the East Asian date formats.
 func builtInFormat(id int) numberFormat {
 	switch {
 	case id >= 14 && id <= 17, id >= 27 && id <= 31, id == 36, id >= 50 && id <= 58:
@@ -51,9 +50,9 @@ func parseNumberFormat(code string) numberFormat {
 	return f
 }
 
-// format returns a number as it was typed: without an exponent, and a date as 2006-01-02 15:04:05
-// without missing parts. The missing parts matter, because an opt-out on a day gets the end of the
-// day.
+// format renders a numeric cell as the user typed it. Numbers have no exponent. Dates use the
+// layout 2006-01-02 15:04:05, shortened to their precision. The precision matters, because a
+// date-only opt-out is recorded at the end of that day.
 func (f numberFormat) format(value string, from1904 bool) string {
 	number, err := strconv.ParseFloat(value, 64)
 	if err != nil {
@@ -65,7 +64,7 @@ func (f numberFormat) format(value string, from1904 bool) string {
 		}
 	}
 	if strings.Trim(value, "0123456789") != "" && math.Abs(number) < 1e21 {
-		// Spreadsheets calculate with 15 digits, and files store 17.
+		// Round to the 15 significant digits that spreadsheets use. The file stores 17.
 		short, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'g', 15, 64), 64) // can't fail
 		value = strconv.FormatFloat(short, 'f', -1, 64)
 	}
@@ -75,7 +74,7 @@ func (f numberFormat) format(value string, from1904 bool) string {
 	return value
 }
 
-// time returns a number of days as a date, a time of day or both.
+// time formats a spreadsheet serial date as a date, a time of day or both.
 func (f numberFormat) time(days float64, from1904 bool) (shown string, valid bool) {
 	const lastDay, dayInMillis = 2958465, 24 * 60 * 60 * 1000 // 31 December 9999
 	if !(days >= 0 && days <= lastDay) {
@@ -87,7 +86,7 @@ func (f numberFormat) time(days float64, from1904 bool) (shown string, valid boo
 	switch {
 	case from1904:
 		epoch = time.Date(1904, 1, 1, 0, 0, 0, 0, time.UTC)
-	case day < 60: // spreadsheets have a 29 February 1900
+	case day < 60: // spreadsheets wrongly treat 1900 as a leap year
 		epoch = epoch.AddDate(0, 0, 1)
 	}
 	at := epoch.AddDate(0, 0, day).Add(clock)

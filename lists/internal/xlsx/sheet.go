@@ -31,8 +31,7 @@ type Sheet struct {
 	usualColors map[string]bool      // decorative colors, such as row banding
 }
 
-// mergedCell is a cell that spans several rows or columns. The sheet has its value only in the
-// first.
+// mergedCell is a cell that spans several rows or columns. Only its top-left cell stores the value.
 type mergedCell struct {
 	column, lastColumn, lastRow int
 	value                       string
@@ -76,7 +75,7 @@ func (s *Sheet) mayHaveMarks(text []byte) bool {
 	return false
 }
 
-// addMergedCells notes the merged cells that a piece of the sheet's XML names.
+// addMergedCells records the merged cells declared in a chunk of the sheet's XML.
 func (s *Sheet) addMergedCells(text []byte) {
 	if !bytes.Contains(text, []byte("mergeCell")) {
 		return
@@ -106,7 +105,7 @@ func (s *Sheet) MergedColumns(line, column int) int {
 	return 0
 }
 
-// HasMarks reports whether a row may have marks.
+// HasMarks reports whether any row may be commented, struck out, hidden or colored.
 func (s *Sheet) HasMarks() bool {
 	return s.hasRowMarks || s.book.hasStruckOut || len(s.Comments) > 0
 }
@@ -148,8 +147,8 @@ func (s *Sheet) FindMarks(in io.Reader, header int) (found [len(MarkNames)]bool,
 // colorUse counts the rows that have a color.
 type colorUse struct{ rows, evenRows int }
 
-// isDecoration reports whether all rows have the color, or every second row. A few rows may show
-// either pattern by chance.
+// isDecoration reports whether the color is applied to all rows or to alternating rows. It requires
+// a minimum row count, because a short table can match by chance.
 func (u colorUse) isDecoration(totalRows int) bool {
 	isEverywhere := u.rows == totalRows && totalRows > 2
 	isFrequent := u.rows > 3 && 3*u.rows > totalRows
@@ -175,7 +174,7 @@ const (
 	colored   // background or font color
 )
 
-// MarkNames are the names of a row's marks, which aren't in its cells.
+// MarkNames are the column names under which a row's comments and formatting are exposed.
 var MarkNames = [...]string{comments: "Comments", struckOut: "Struck out", hidden: "Hidden",
 	colored: "Colour"}
 
@@ -195,7 +194,8 @@ func (s *Sheet) Rows(in io.Reader, from int) *Rows {
 	return &Rows{sheet: s, decoder: newSheetDecoder(in), from: from}
 }
 
-// FillMerged gives rows the values of merged cells that began above them, but below the header.
+// FillMerged makes Next repeat the value of a vertically merged cell in each row that it spans.
+// Cells that start in the header row are excluded.
 func (r *Rows) FillMerged(header int) { r.header, r.merged = header, map[int]mergedCell{} }
 
 // Next returns the next row that isn't blank, or io.EOF after the last.
@@ -231,7 +231,7 @@ func (r *Rows) Next() (Row, error) {
 	}
 }
 
-// advanceLine moves to the row with a number, or to the next row if the number is empty.
+// advanceLine sets the current row number, or increments it if number is empty.
 func (r *Rows) advanceLine(number string) error {
 	r.line++
 	if number == "" {
@@ -307,7 +307,7 @@ func (r *Rows) readCells() (Row, error) {
 	}
 }
 
-// styleOf returns the style with an index. A cell that names none has the first style.
+// styleOf returns the cell style at index. An empty index selects the first style.
 func (r *Rows) styleOf(index string) numberFormat {
 	formats := r.sheet.book.formats
 	if i, _ := strconv.Atoi(index); i >= 0 && i < len(formats) {

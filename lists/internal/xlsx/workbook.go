@@ -88,10 +88,10 @@ func Open(archive *zip.Reader) (*Workbook, error) {
 	return w, err
 }
 
-// part returns the part with a name, or nil.
+// part returns the named ZIP entry, or nil.
 func (w *Workbook) part(name string) *zip.File { return w.parts[strings.ToLower(name)] }
 
-// relationships returns the references of a part, with the targets' names in the ZIP.
+// relationships returns a part's relationships, with their targets resolved to ZIP paths.
 func (w *Workbook) relationships(part string) ([]relationship, error) {
 	var list struct {
 		All []relationship `xml:"Relationship"`
@@ -110,8 +110,8 @@ func (w *Workbook) relationships(part string) ([]relationship, error) {
 	return list.All, nil
 }
 
-// findRelated returns the part of a type, or "". The type's full name differs between the two
-// editions of the format.
+// findRelated returns the target of the first relationship whose type ends in kind, or "". It
+// matches by suffix, because Strict and Transitional OOXML use different type URIs.
 func findRelated(related []relationship, kind string) (part string) {
 	for _, r := range related {
 		if strings.HasSuffix(r.Type, kind) {
@@ -121,7 +121,7 @@ func findRelated(related []relationship, kind string) (part string) {
 	return ""
 }
 
-// unmarshal reads a small part.
+// unmarshal decodes an XML part of at most maxPartBytes.
 func (w *Workbook) unmarshal(part string, into any) error {
 	entry := w.part(part)
 	if entry == nil {
@@ -190,8 +190,8 @@ func (w *Workbook) readSheets(part string, related []relationship) error {
 	return nil
 }
 
-// isWorksheetOf reports whether the relationship leads to a worksheet, and the attribute r:id of a
-// sheet refers to it.
+// isWorksheetOf reports whether r is the worksheet relationship that the sheet's r:id attribute
+// refers to.
 func (r relationship) isWorksheetOf(sheet []xml.Attr) bool {
 	isReference := func(a xml.Attr) bool {
 		return a.Name.Local == "id" && a.Name.Space != "" && a.Value == r.ID

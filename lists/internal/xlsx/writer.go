@@ -14,7 +14,7 @@ import (
 	"unicode/utf16"
 )
 
-// The limits of Excel. It repairs or refuses workbooks beyond them.
+// Excel's size limits. Excel repairs or rejects a workbook that exceeds them.
 const (
 	maxRows      = 1 << 20 // per sheet
 	maxCellUnits = 32767   // UTF-16 code units per cell
@@ -113,13 +113,13 @@ func (w *Writer) writeRow(cells []string, style int) error {
 	return err
 }
 
-// plainNumber matches the numbers that a spreadsheet shows as they are written. It would drop a
-// leading zero, and give a phone number an exponent.
+// plainNumber matches numbers that a spreadsheet displays unchanged. It excludes leading zeros,
+// which would be dropped, and long numbers, which would appear in scientific notation.
 var plainNumber = regexp.MustCompile(
 	`^(0|-?[1-9][0-9]{0,8}|-?(0|[1-9][0-9]{0,5})\.[0-9]{0,3}[1-9])$`)
 
-// numberIn returns the value and the style of a number or a date as numberFormat.format writes
-// them, or "" for any other text.
+// numberIn converts a number or date, as rendered by numberFormat.format, back to a cell value and
+// style. It returns "" for any other text.
 func numberIn(text string) (value string, style int) {
 	const general, day = 2, 24 * 60 * 60 // the date styles follow the general style
 	if plainNumber.MatchString(text) {
