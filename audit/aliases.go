@@ -38,7 +38,8 @@ func personKey(subject string) string {
 // readPeople collects the aliases of a list, and rewinds it.
 func readPeople(list *lists.Reader) (people, error) {
 	if canRewind, err := list.Rewind(); !canRewind {
-		return nil, cmp.Or(err, errors.New("aliases need a list that can be read twice"))
+		return nil, cmp.Or(err, errors.New(
+			"alias columns aren't supported with standard input: pass the list as a file"))
 	}
 
 	all := people{}

@@ -204,9 +204,8 @@ func (a *Auditor) read() (*chunk, error) {
 		}
 		if len(row.events) > maxSupposedEvents && row.Rejected == nil {
 			// Reject the row instead of truncating its events, which could drop a withdrawal.
-			row.Rejected = fmt.Errorf("the list has %d events for this id, but only %d can be "+
-				"checked without an import: import the list first", len(row.events),
-				maxSupposedEvents)
+			row.Rejected = fmt.Errorf("too many events for this id (%d, limit %d): "+
+				"import the list first", len(row.events), maxSupposedEvents)
 		}
 		c.rows = append(c.rows, row)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // errNoAnswer is counted for a reply without an answer.
-var errNoAnswer = errors.New("the reply has no answer")
+var errNoAnswer = errors.New("missing result in response")
 
 // subject returns the id for a number from keyPicker.
 func (l *load) subject(n uint64) string { return string(l.appendSubject(make([]byte, 0, 32), n)) }

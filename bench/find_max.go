@@ -236,8 +236,8 @@ func (s *search) whyTooLow(rate float64) string {
 		needed := float64(t.MinRequests())
 		if rate*s.full.Duration.Seconds() < needed {
 			return fmt.Sprintf(
-				"the search stopped at %s requests/s: %s needs %s requests, and a run of %s "+
-					"has fewer",
+				"the search stopped at %s requests/s: %s needs %s requests, so --duration %s "+
+					"is too short for this rate",
 				report.FormatNumber(rate), t.Figure, report.FormatNumber(needed), s.full.Duration,
 			)
 		}

@@ -45,7 +45,7 @@ func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
 	if limit == 0 || needed <= limit {
 		return nil
 	}
-	return fmt.Errorf("%w: %d caches need %d open files, one for each cache and replica, but the "+
+	return fmt.Errorf("%w: open file limit is too low: %d caches need %d open files, but the "+
 		"limit is %d: raise it with 'ulimit -n %d', or lower --caches",
 		ErrOptions, o.Caches, needed, limit, needed)
 }

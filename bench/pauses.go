@@ -152,7 +152,7 @@ func (s *search) explainPauses(ctx context.Context, rate float64) error {
 	s.notes = append(s.notes, fmt.Sprintf("the search used whole-run percentiles, because the "+
 		"server causes the pauses: an empty gRPC handler on this machine has a p99 of %s at %s "+
 		"requests/s", p99, report.FormatNumber(math.Round(rate))))
-	s.trial.Message("the server pauses, and an empty gRPC handler doesn't: searching again")
+	s.trial.Message("server latency spikes detected: repeating the search with spikes included")
 	return nil
 }
 

@@ -176,7 +176,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 
 		if !slices.Contains(c.o.Hosts, r.Host) {
 			// This prevents DNS rebinding, which would pass the same-origin check.
-			http.Error(w, "This console has another address: open the one that it was started with.",
+			http.Error(w, "Unrecognized host: use the URL that the console printed at startup.",
 				http.StatusMisdirectedRequest)
 			return
 		}
@@ -185,7 +185,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		if !isRead && r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Origin") == "" {
 			// Reject writes without either header. Current browsers always send one, but
 			// CrossOriginProtection would let such a request through.
-			http.Error(w, "The browser doesn't say which page has sent this form: use a newer one.",
+			http.Error(w, "Missing Origin header: use an up-to-date browser.",
 				http.StatusForbidden)
 			return
 		}

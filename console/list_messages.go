@@ -198,13 +198,13 @@ var fileProblems = []struct {
 		"There is no list in this ZIP. Choose the list itself.",
 		"In diesem ZIP ist keine Liste. Bitte die Liste selbst wählen.",
 	}},
-	{"may say who left, and can't be read", phrase{
+	{"unsupported file may contain opt-outs", phrase{
 		"A file beside the list may say who left, and can't be read. Save it as CSV or Excel workbook " +
 			"(.xlsx), or leave it out.",
 		"Eine Datei neben der Liste sagt womöglich, wer sich abgemeldet hat, und ist nicht lesbar. " +
 			"Bitte als CSV oder Excel-Mappe (.xlsx) speichern oder weglassen.",
 	}},
-	{"says who left, and has no addresses", phrase{
+	{"missing address column in opt-out list", phrase{
 		"A file or sheet says who left, and has no addresses. Add a column with them.",
 		"Eine Datei oder ein Blatt sagt, wer sich abgemeldet hat, und hat keine Adressen. Bitte eine " +
 			"Spalte damit ergänzen.",
@@ -214,7 +214,7 @@ var fileProblems = []struct {
 		"Keine Spalte hat Adressen oder Nummern, unter denen jemand bekannt ist. Bitte eine damit " +
 			"ergänzen.",
 	}},
-	{"rename those that aren't meant", phrase{
+	{"rename the duplicate columns", phrase{
 		"Several columns have the same name. Rename those that aren't meant.",
 		"Mehrere Spalten heißen gleich. Bitte die umbenennen, die nicht gemeint sind.",
 	}},

@@ -189,8 +189,8 @@ func (r *request) authenticate(token string) (*client.Client, *consentv1.GetCall
 }
 
 // ErrNoCallers is returned if sign-in is enabled, but the server accepts any token.
-var ErrNoCallers = errors.New("the server behind the console has no callers file, so any token " +
-	"would open all records: start it with --callers")
+var ErrNoCallers = errors.New("authentication is disabled on the server, so any token " +
+	"would be accepted: start it with --callers")
 
 // CheckCallers returns ErrNoCallers if the server accepts a random token. Any other error means
 // that the server didn't answer.

@@ -41,7 +41,7 @@ func TestReadHistory(t *testing.T) {
 	for i, want := range []string{
 		"4 anna granted 2026-03-03T09:04:00.5 news/email v3 #0a0a by web_form from  in ",
 		"8 anna objected 2026-03-04T09:04:00 all to marketing",
-		"16 anna ! a history omits linked ids",
+		"16 anna ! can't import a link from a history",
 	} {
 		got := fmt.Sprint(rows[i].Line, " ", rows[i].Subject, " ", formatRow(rows[i]))
 		hasText(t, "an event", got, want)
@@ -174,7 +174,8 @@ func TestRepeatedKeys(t *testing.T) {
 			Format:     format,
 			Permission: "newsletter/email", NoticeVersion: 1, At: time.Unix(1e9, 0),
 		}, writeList(t, "list.json", list)))
-		if len(rows) != 1 || rows[0].Err == nil || !strings.Contains(rows[0].Err.Error(), "duplicate key") {
+		if len(rows) != 1 || rows[0].Err == nil ||
+			!strings.Contains(rows[0].Err.Error(), "duplicate key") {
 			t.Errorf("%s is read as %+v", list, rows)
 		}
 	}

@@ -53,11 +53,13 @@ func TestMailchimpRows(t *testing.T) {
 			{"unsubscribed after an import", "a,,,1,,3,,,,", "granted 1; withdrawn 3"},
 			{"dated by the last change", "a,,,,,,,,,9", "withdrawn 9"},
 			{"unreadable time", "a,,,,,yesterday,,,,9", "withdrawn 9"},
-			{"unreadable history", "a,long ago,,,,3,,,,", `withdrawn 3; but OPTIN_TIME: "long ago" isn't ` +
-				"a valid time: use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
+			{"unreadable history", "a,long ago,,,,3,,,,",
+				`withdrawn 3; but OPTIN_TIME: "long ago" isn't a valid time: ` +
+					"use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
 			{"in the future", "a,2026-06-01 13:00:00,ip,,,2026-06-01 14:00:00,,spam,,",
 				"withdrawn 2026-06-01T14:00:00; objected 2026-06-01T14:00:00 all to marketing; but " +
-					"2026-06-01 13:00:00 UTC is in the future: import the row again after that time"},
+					"2026-06-01 13:00:00 UTC is in the future: " +
+					"import the row again after that time"},
 			{"before the opt-in, which would undo it", "a,4,ip,5,ip,3,,,,", "withdrawn 3"},
 			{"before the confirmation", "a,1,ip,5,ip,3,,,,", "granted 1 proven; withdrawn 3"},
 			{"on a day", "a,,,,,2020-02-03,,,,", "withdrawn 2020-02-03T23:59:59.999"},
@@ -109,8 +111,9 @@ func TestMailchimpDefaults(t *testing.T) {
 	o := mailchimpOptions
 	o.At, o.NoticeVersion = time.Date(2017, 1, 2, 3, 4, 5, 0, time.UTC), 3
 	for cells, want := range map[string]string{
-		",":                    "granted 2017-01-02T03:04:05 newsletter/email undated v3",
-		"2019-02-30 10:11:12,": `! LAST_CHANGED: "2019-02-30 10:11:12" isn't a valid time: no such day`,
+		",": "granted 2017-01-02T03:04:05 newsletter/email undated v3",
+		"2019-02-30 10:11:12,": `! LAST_CHANGED: "2019-02-30 10:11:12" isn't a valid time: ` +
+			"no such day",
 	} {
 		rows := readList(t, o, subscribedHeader+"\na@example.org,A,2,,,,,"+cells)
 		if got := formatRow(rows[0]); got != want {

@@ -41,8 +41,8 @@ func TestMappedColumns(t *testing.T) {
 				`2020-01-02T23:59:59.999; but granted_at: "05/06/2019": ambiguous day and month`},
 		{"a future request beside an objection",
 			"requested_at=2026-06-01 12:00:01;objected_at=2026-06-01",
-			"objected 2026-06-01T23:59:59.999; but 2026-06-01 12:00:01 UTC is in the future: import " +
-				"the row again after that time"},
+			"objected 2026-06-01T23:59:59.999; but 2026-06-01 12:00:01 UTC is in the future: " +
+				"import the row again after that time"},
 		{"an unreadable denial beside another",
 			"granted_at=2019-01-02;withdrawn_at=05/06/2019;suppressed_at=2020-01-02",
 			"withdrawn default; suppressed 2020-01-02T23:59:59.999 all; granted 2019-01-02 v1"},
@@ -71,16 +71,19 @@ func TestMappedColumns(t *testing.T) {
 			"attributes_set default all born=none country=none"},
 
 		{"an early date", "granted_at=1969-12-31", `! granted_at: "1969-12-31" is a placeholder, not a date`},
-		{"an unknown method", "method=telepathy", `! method: unknown value "telepathy": use one of ` +
-			"app, banner, bought_list, email, implied, in_person, paper, phone, pre_ticked, sms, web_form"},
+		{"an unknown method", "method=telepathy", `! method: unknown value "telepathy": ` +
+			"use one of app, banner, bought_list, email, implied, in_person, paper, phone, " +
+			"pre_ticked, sms, web_form"},
 		{"no number", "notice_version=-3", `! notice_version: invalid number "-3"`},
 		{"no hash", "notice_hash=abcd",
 			"! notice_hash: invalid SHA-256 hash: expected 64 hexadecimal digits"},
-		{"neither yes nor no", "business=maybe", `! business: invalid value "maybe": use yes or no`},
+		{"neither yes nor no", "business=maybe",
+			`! business: invalid value "maybe": use yes or no`},
 		{"no country", "country=Österreich",
 			`! country: invalid country code "Österreich": use two letters, such as DE`},
-		{"an address in place of a time", "granted_at=b@example.org", "! granted_at: (redacted) isn't " +
-			"a valid time: use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
+		{"an address in place of a time", "granted_at=b@example.org",
+			"! granted_at: (redacted) isn't a valid time: " +
+				"use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
 		{"no subject", "subject= ;source=x", "! " + errNoSubject.Error()},
 		{"too long a subject", "subject=" + long[:257] + ";source=x",
 			"! id is too long: 257 bytes (limit 256)"},

@@ -85,8 +85,8 @@ func (s *fileSet) isList(name string) bool {
 func (s *fileSet) leaveOut(name string) error {
 	hasAdvice := unsupportedExtensions[strings.ToLower(path.Ext(name))] != "" // see unreadable
 	if !hasAdvice && s.entry(name).isAmongOptOuts() {
-		return fmt.Errorf("%s may say who left, and can't be read: save it as CSV, or move it "+
-			"elsewhere", name)
+		return fmt.Errorf("%s: unsupported file may contain opt-outs: save it as CSV, or "+
+			"move it elsewhere", name)
 	}
 	s.noteSkipped(name)
 	return nil

@@ -66,7 +66,7 @@ func (r *Reader) Output() (*Output, error) {
 	return o, nil
 }
 
-var errNoColumns = errors.New("this list has no columns, and can't be written back")
+var errNoColumns = errors.New("can't write the list as a table: it has no columns")
 
 // IsDataTable returns the result of [Reader.IsDataTable] for the list.
 func (o *Output) IsDataTable() bool { return o.isData }

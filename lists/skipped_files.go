@@ -39,8 +39,8 @@ func (r *Reader) addInspected(from source) error {
 		return err
 	}
 	if old, hint := r.unreadable(); old != "" && !r.options.SubjectsOnly {
-		return fmt.Errorf("%s in %s may say who left, and can't be read: %s, or move it elsewhere",
-			old, from.name, hint)
+		return fmt.Errorf("%s in %s: unsupported file may contain opt-outs: %s, or "+
+			"move it elsewhere", old, from.name, hint)
 	}
 
 	group := slices.Clone(r.files[before:])
@@ -128,7 +128,7 @@ func (r *Reader) keepLists(group []*file, contents []fileContent, failures []err
 			continue
 		}
 		if hasList && content == noContacts && f.isOptOutNameList() {
-			return fmt.Errorf("%s says who left, and has no addresses: add a column with them",
+			return fmt.Errorf("missing address column in opt-out list %s: add the addresses",
 				f.label(len(group)))
 		}
 

@@ -94,7 +94,8 @@ func TestLeaversBesideTable(t *testing.T) {
 func TestLeaversWithoutAddresses(t *testing.T) {
 	list := sheetRows(1, "Nr;E-Mail;Newsletter since", "2;b@x.example;2024-01-02")
 	for _, tt := range []struct{ name, header, want string }{
-		{"Kein Newsletter", "Name", "says who left"}, {"Abgemeldet", "Vorname", "says who left"},
+		{"Kein Newsletter", "Name", "missing address column in opt-out list"},
+		{"Abgemeldet", "Vorname", "missing address column in opt-out list"},
 		{"Abmeldungen", "Monat", "<nil>"}, {"Mitglieder", "Name", "<nil>"},
 	} {
 		w := workbookParts{sheets: []testSheet{{name: "List", data: list},

@@ -192,9 +192,9 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 func (s *inferredSchema) noConsentError(o *Options, header []string) error {
 	for i, name := range header {
 		if c := &s.profile.columns[i]; c.relevance == irrelevant && c.role.in(meaningfulRoles) {
-			return fmt.Errorf("column %s is about messages, and applies to %s only if it is "+
-				"declared as consent or denial. Without it, %w", quoteValue(name), o.Permission,
-				errNoConsentColumns)
+			return fmt.Errorf("%w (mailing column %s is ignored for %s unless it is "+
+				"declared as consent or denial)", errNoConsentColumns, quoteValue(name),
+				o.Permission)
 		}
 	}
 	return errNoConsentColumns

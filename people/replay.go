@@ -741,7 +741,7 @@ func (t *Tenant) ReadPolicy(ctx context.Context, version int64) (*consent.Policy
 	}
 	parsed, err := consent.ParsePolicy([]byte(reply.GetPolicy().GetDocument()))
 	if err != nil {
-		return nil, fmt.Errorf("version %d of the policy needs a later release of consentd: %w",
+		return nil, fmt.Errorf("policy version %d requires a newer consentd release: %w",
 			version, err)
 	}
 	return parsed, nil

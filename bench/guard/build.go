@@ -50,7 +50,7 @@ func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) ([]
 	if release, err := resolve(ctx, released.Last); err == nil {
 		commits = append(commits, release)
 	} else {
-		fmt.Fprintf(w, "bench-guard: this clone lacks the last release, %s\n", released.Last)
+		fmt.Fprintf(w, "bench-guard: skipping release %s: not found in this clone\n", released.Last)
 	}
 	if against != "" {
 		commit, err := resolve(ctx, against)

@@ -26,7 +26,7 @@ func WriteRateChart(w io.Writer, title string, all []RateCurve) error {
 	slices.Sort(rates)
 	rates = slices.Compact(rates)
 	if len(rates) < 2 {
-		return fmt.Errorf("a chart needs two rates or more, not %d", len(rates))
+		return fmt.Errorf("too few rates for a chart: got %d, need at least 2", len(rates))
 	}
 
 	var curves []curve

@@ -59,7 +59,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "bench-scale:", err)
 		os.Exit(2)
 	case !isClean:
-		fmt.Fprintln(os.Stderr, "bench-scale: checks or withdrawals have failed: see above")
+		fmt.Fprintln(os.Stderr, "bench-scale: some checks or withdrawals failed: see above")
 		os.Exit(1)
 	}
 }
@@ -133,8 +133,9 @@ func checkDisk(o options) error {
 		needed /= 2
 	}
 	if free := float64(disk.Bavail) * float64(disk.Bsize); free < needed {
-		return fmt.Errorf("%s has %.0f GB free, and the run needs %.0f GB: set DIR to another "+
-			"disk, or lower IDS or REPLICAS", filepath.Dir(o.dir), free/1e9, needed/1e9)
+		return fmt.Errorf("not enough disk space in %s (%.0f GB free, %.0f GB needed): "+
+			"set DIR to another disk, or lower IDS or REPLICAS",
+			filepath.Dir(o.dir), free/1e9, needed/1e9)
 	}
 	return nil
 }

@@ -166,7 +166,7 @@ func (b *benchmark) cancelRestore(ctx context.Context) (string, error) {
 	case err != nil:
 		return "", errors.Join(err, outcome)
 	case outcome == nil:
-		return "the restore ended before the interrupt: use more ids", nil
+		return "the restore finished before it could be canceled: use more ids", nil
 	case !wasRunning:
 		return "", outcome
 	}

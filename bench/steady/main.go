@@ -24,7 +24,7 @@ const (
 )
 
 // errGrowth is returned when a size exceeds maxGrowth.
-var errGrowth = errors.New("the size isn't steady")
+var errGrowth = errors.New("growth limit exceeded")
 
 // options describe a run.
 type options struct {
