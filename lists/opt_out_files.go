@@ -46,8 +46,8 @@ func (f *file) isAuxiliary() bool {
 	return auxiliaryName.MatchString(f.name) || slices.Contains(auxiliaryExtensions, extension)
 }
 
-// hasRows reports whether a file that isn't empty has more than a header. A first line without a
-// known name may be a row.
+// hasRows reports whether a non-empty file may contain data rows. The first line counts as data
+// unless it contains a known id column name.
 func (f *file) hasRows() bool {
 	isName := func(cell string) bool { return isSubjectName(cell) || namesIDs(cell) }
 	return !slices.ContainsFunc(f.header, isName) || f.hasRecords()
@@ -85,8 +85,8 @@ func (s *fileSet) isList(name string) bool {
 func (s *fileSet) leaveOut(name string) error {
 	hasAdvice := unsupportedExtensions[strings.ToLower(path.Ext(name))] != "" // see unreadable
 	if !hasAdvice && s.entry(name).isAmongOptOuts() {
-		return fmt.Errorf("%s may say who left, and can't be read: save it as CSV, or move it "+
-			"elsewhere", name)
+		return fmt.Errorf("%s: unsupported file may contain opt-outs: save it as CSV, or "+
+			"move it elsewhere", name)
 	}
 	s.noteSkipped(name)
 	return nil
