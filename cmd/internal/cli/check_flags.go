@@ -173,7 +173,7 @@ func (f *SignalFlags) Signals(c *Context, cmd *cobra.Command) (*consentv1.Signal
 	if err := readConsentString(c, cmd, "gpp", &f.gpp); err != nil {
 		return nil, err
 	}
-	// Where no section applies, there may be no GPP string either.
+	// --gpp-sid -1 means that no GPP section applies, so it is valid without --gpp.
 	noSectionApplies := slices.Equal(f.gppSID, []int32{-1})
 	if len(f.gppSID) > 0 && f.gpp == "" && !noSectionApplies {
 		return nil, UsageErrorf("--gpp-sid requires --gpp")

@@ -319,7 +319,7 @@ func (c *Context) unreachableText(message string) string {
 			"connections\", follow the hint there", c.Addr)
 	}
 
-	// Several addresses are a cluster, and one of its replicas may be running without a quorum.
+	// Multiple addresses imply a cluster, where a replica may be running but lack a quorum.
 	remedy := "Start a server with 'consentd serve --data-dir DIR', or set --addr or " +
 		"CONSENTD_ADDR"
 	if len(servers) > 1 {

@@ -97,8 +97,9 @@ func (c *Context) AddFlags(flags *pflag.FlagSet) {
 // RunE is the RunE function of a cobra command.
 type RunE func(cmd *cobra.Command, args []string) error
 
-// WrapRun marks the arguments as valid before it calls f. Any earlier error is a usage error, which
-// its type can't show, because cobra returns plain errors for missing and conflicting flags.
+// WrapRun marks the arguments as valid, and then calls f. Errors before that point are reported as
+// usage errors. They can't be detected by type, because cobra returns plain errors for missing and
+// conflicting flags.
 func (c *Context) WrapRun(f RunE) RunE {
 	return func(cmd *cobra.Command, args []string) error {
 		c.argsValid = true

@@ -98,7 +98,7 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	case reason == "" && s.Code() == codes.Unavailable:
 		return c.unreachableText(s.Message()), false
 	case s.Code() == codes.Internal && strings.Contains(s.Message(), "invalid UTF-8"):
-		// gRPC refuses to send it.
+		// gRPC refuses to marshal strings that aren't valid UTF-8.
 		return "an argument isn't valid UTF-8: set the terminal to UTF-8", true
 	}
 	return StatusText(s.Proto()) + details, reason == "INVALID_ARGUMENT"

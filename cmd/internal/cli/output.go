@@ -415,6 +415,6 @@ func (c *Context) ReportUnusedIDs(columns []string) {
 		}
 		flags = append(flags, "--also-column "+name)
 	}
-	c.Messagef("consentd: opt-outs aren't checked for possible aliases in %s: add %s",
+	c.Messagef("consentd: found possible aliases in %s. To check their opt-outs too, add %s",
 		strings.Join(names, ", "), strings.Join(flags, " "))
 }

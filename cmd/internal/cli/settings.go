@@ -275,8 +275,8 @@ func nearestSetting(name string, known []string) string {
 	return ""
 }
 
-// valueError returns the message for an invalid value. Flags with a type of this package already
-// have a clear one.
+// valueError returns a readable error for an invalid flag value. Errors from this package's own
+// flag types need no rewording.
 func valueError(flag *pflag.Flag, value string, err error) error {
 	switch kind := flag.Value.Type(); {
 	case kind == "duration":

@@ -11,7 +11,8 @@ import (
 const (
 	// pageTimeout limits the retries for a page of erasures, for example during an election.
 	pageTimeout = time.Minute
-	// countTimeout limits a page of counts. An older server counts everything in one page.
+	// countTimeout is the timeout for counting one page. It is long, because older servers count
+	// the whole tenant in a single page.
 	countTimeout = 10 * time.Minute
 
 	// firstCountedPage is the initial page token, which requests paginated counts.

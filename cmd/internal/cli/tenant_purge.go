@@ -6,7 +6,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Purge is a tenant that is about to be deleted completely.
+// Purge is a prepared request to delete a tenant completely.
 type Purge struct {
 	Subjects uint64 // number of ids in the tenant
 
@@ -42,8 +42,8 @@ func (c *Context) Purge(ctx context.Context, purge Purge) error {
 			return err
 		}
 		if isFirst && !reply.GetDone() {
-			c.Messagef("the tenant is removed, and the leader is deleting its ids. Deletion " +
-				"continues if you interrupt this command")
+			c.Messagef("tenant removed, waiting for its records to be deleted. Deletion " +
+				"continues in the background if you interrupt this command")
 		}
 	}
 	return nil

@@ -16,8 +16,8 @@ func isNull(cell string) bool {
 	return false
 }
 
-// parseID returns the id in a cell. It rejects an id that checks reject, because an opt-out under
-// it would protect nobody.
+// parseID returns the id in a cell. It rejects ids that are invalid in checks, because an opt-out
+// recorded under such an id would never match.
 func parseID(cell string) (string, *problem) {
 	switch {
 	case isNull(cell):
@@ -26,10 +26,10 @@ func parseID(cell string) (string, *problem) {
 		return "", &problem{what: "the id isn't valid UTF-8", remedy: "export the table as UTF-8"}
 	}
 
-	// One empty cell makes pandas write 16 as 16.0.
+	// pandas writes an integer column as floats (16.0 for 16) if any cell is empty.
 	id := consent.RestoreSubject(cell)
 	if _, reason := consent.CheckableSubject(id, false); reason != "" {
-		reason, _, _ = strings.Cut(reason, ": ") // the rest is the remedy for a check
+		reason, _, _ = strings.Cut(reason, ": ") // drop the advice, which only applies to checks
 		return "", &problem{
 			what: "the id " + reason, remedy: "export the original ids as text, or exclude the row",
 		}
@@ -40,7 +40,7 @@ func parseID(cell string) (string, *problem) {
 // Answer is the meaning of a cell in an answer column.
 type Answer uint8
 
-// The answers.
+// Possible values of Answer.
 const (
 	None Answer = iota // the person wasn't asked, or hasn't answered
 	Yes

@@ -49,9 +49,9 @@ func (t *Table) importRow(c *choice, answer Answer) *consentv1.ImportRow {
 	return row
 }
 
-// withdrawal returns the event of an opt-out. It is dated even if its time is only the row's last
-// change. Anna opts out in 2024, consents in 2025, and opts out again in 2026: as an undated event,
-// her second opt-out would be a duplicate of the first.
+// withdrawal returns the event for an opt-out. It always has a timestamp, even if only the row's
+// modification time is known. Otherwise, if a person opts out, consents and opts out again, the
+// second opt-out would be dropped as a duplicate of the first.
 func (t *Table) withdrawal(c *choice, permissions []int) *consentv1.Event {
 	return &consentv1.Event{
 		Subject: c.id, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,

@@ -57,7 +57,8 @@ func delimiterOf(header string, columns []column) string {
 				found += min(1, len(positionsOf(c.name, record.Cells)))
 			}
 
-			// The width matters only for the error that lists the columns.
+			// Break ties by column count, which only affects the columns listed in the error
+			// message.
 			if found > bestFound || found == bestFound && len(record.Cells) > bestWidth {
 				best, bestFound, bestWidth = delimiter, found, len(record.Cells)
 			}

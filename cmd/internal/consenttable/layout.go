@@ -17,7 +17,7 @@ import (
 type Layout struct {
 	ID      string
 	Answers []AnswerColumn
-	// Values replace the boolean spellings in the answer columns. The keys are lowercase.
+	// Values maps lowercase cell values to answers, replacing the built-in true/false spellings.
 	Values map[string]Answer
 
 	Purpose string
@@ -57,9 +57,9 @@ func (l *Layout) Validate() error {
 
 	switch {
 	case l.ID == "":
-		return errors.New("missing --id: name the column with the ids")
+		return errors.New("missing --id: specify the id column")
 	case !hasAnswers && !hasTimestamps:
-		return errors.New("missing --answer: name the columns with yes or no, or use " +
+		return errors.New("missing --answer: specify the yes/no consent columns, or use " +
 			"--granted-at and --revoked-at")
 	case hasTimestamps && (hasAnswers || hasTimeColumn || l.Values != nil || !l.At.isZero()):
 		return errors.New("--granted-at and --revoked-at can't be combined with --answer, " +

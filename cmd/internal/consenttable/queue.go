@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/textfile"
 )
 
-// choice is the consents or the opt-outs of one row.
+// choice holds either the consents or the opt-outs from one table row.
 type choice struct {
 	number     uint64 // row number sent to the server: see package rownumber
 	file, line int    // file is an index into Input.Paths
@@ -73,7 +73,7 @@ func (q *queue) flush() error {
 	return err
 }
 
-// all yields the choices in order. Each is valid until the next.
+// all yields the queued choices in order. Each pointer is valid only until the next iteration.
 func (q *queue) all() iter.Seq2[*choice, error] {
 	return func(yield func(*choice, error) bool) {
 		in := bufio.NewReaderSize(q.spool.Reader(), spoolWriteBytes)
@@ -97,7 +97,7 @@ func (q *queue) all() iter.Seq2[*choice, error] {
 	}
 }
 
-// decode reads the encoding of queue.add.
+// decode deserializes a choice that queue.add encoded.
 func (c *choice) decode(b []byte) {
 	next := func() uint64 {
 		n, size := binary.Uvarint(b)

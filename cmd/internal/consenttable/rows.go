@@ -257,8 +257,8 @@ func (p *rowParser) parseProof(r *row, cells []string) *problem {
 	return p.checkEvidence(r)
 }
 
-// checkEvidence rejects a consent that lacks evidence which the policy requires. A rerun with the
-// missing flag would be a replay, and wouldn't repair it.
+// checkEvidence rejects a consent that lacks evidence required by the policy. Importing it again
+// with the evidence wouldn't fix it, because the server would ignore it as a replay.
 func (p *rowParser) checkEvidence(r *row) *problem {
 	evidence := &p.layout.Evidence
 	hasReference := r.granted.proof != "" || evidence.Proof != ""

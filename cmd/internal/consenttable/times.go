@@ -53,8 +53,8 @@ func (p *timeParser) parse(cell string) (Interval, *problem) {
 		}
 	}
 
-	// The server would replace a future time by the time of each import, so that a rerun could
-	// undo what happened in between.
+	// Reject future times. The server would replace them with the import time, so rerunning the
+	// import could override events recorded since the first run.
 	at := written.Range(p.zone)
 	if at.Earliest.After(p.now) {
 		p.now = time.Now()

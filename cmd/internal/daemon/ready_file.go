@@ -29,7 +29,8 @@ func (f *Endpoints) writeReadyFile(ready ReadyOutput) error {
 		return target.Write(text)
 	}
 
-	// A pipe may never get a reader, and the server has to react to signals meanwhile.
+	// Write in a goroutine: a pipe without a reader blocks, and the server must still handle
+	// signals.
 	go func() {
 		if err := target.Write(text); err != nil {
 			f.Log.Error("failed to write --ready-file", "error", err)
@@ -74,7 +75,7 @@ func isReadyFile(target atomicfile.Target) bool {
 		return os.IsNotExist(err) // the previous server just removed it
 	}
 
-	// mktemp makes an empty file, and a power failure may leave one of zeros.
+	// Accept an empty file (from mktemp) or a zero-filled file (after a power failure).
 	if len(bytes.Trim(text, "\x00\n")) == 0 {
 		return true
 	}

@@ -273,7 +273,7 @@ func (t *callTracer) HandleRPC(ctx context.Context, event stats.RPCStats) {
 // headers of tracing, tracestate and baggage, are ignored: they hold free text.
 const traceparent = "traceparent"
 
-// injector only sends headers: callTracer reads them.
+// injector is a propagator that only writes trace headers. callTracer parses incoming headers.
 type injector struct{ propagation.TraceContext }
 
 // Extract returns the context unchanged.

@@ -56,7 +56,8 @@ func TestUnsupportedTraceProtocol(t *testing.T) {
 		f.StartTracing("n1")
 		f.tracing.provider.Shutdown(t.Context())
 		if got := strings.Contains(log.String(), "unsupported"); got != tt.warns {
-			t.Errorf("StartTracing(%q, %q) warned = %t, want %t", tt.general, tt.traces, got, tt.warns)
+			t.Errorf("StartTracing(%q, %q) warned = %t, want %t",
+				tt.general, tt.traces, got, tt.warns)
 		}
 	}
 }

@@ -351,8 +351,8 @@ func (s *sidecarConfig) validate() error {
 
 	switch {
 	case len(s.upstream) == 0:
-		return cli.UsageErrorf("no replicas: set --upstream, such as n1:7433,n2:7433,n3:7433, or " +
-			"dns:///NAME:7433 for all addresses of a name")
+		return cli.UsageErrorf("missing --upstream: specify the replica addresses, such as " +
+			"n1:7433,n2:7433,n3:7433, or dns:///NAME:7433 for DNS discovery")
 	case s.cacheSize != 0 && (s.cacheSize < minCacheSize || s.cacheSize > maxCacheSize):
 		return cli.UsageErrorf("--cache-size %s must be at least %s and at most %s", &s.cacheSize,
 			new(minCacheSize), new(maxCacheSize))

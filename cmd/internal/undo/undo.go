@@ -40,8 +40,8 @@ func ParseNumber(text string, dryRun bool) (uint64, error) {
 	return number, nil
 }
 
-// Run undoes an import, and prints the result. The server knows no ids, so nameRows looks up the
-// rows of the people whose later events still apply.
+// Run undoes an import, and prints the result. The server stores only pseudonyms, so it reports
+// people with later events by row number. nameRows maps those numbers to ids.
 func Run(
 	ctx context.Context, c *cli.Context, number uint64,
 	nameRows func(rows []uint64) ([]importer.LaterRow, error),
@@ -75,13 +75,14 @@ func Run(
 func (out *Output) table(w io.Writer) {
 	switch {
 	case out.Subjects == 0:
-		fmt.Fprintf(w, "import %d is undone, and nothing changed: events that earlier imports "+
+		fmt.Fprintf(w, "import %d was undone, but nothing changed: events that earlier imports "+
 			"also recorded are kept\n", out.Number)
 		return
 	case out.Complete:
-		fmt.Fprintf(w, "import %d is undone: %s\n", out.Number, cli.CountOf(out.Subjects, "id"))
+		fmt.Fprintf(w, "import %d was undone for %s\n", out.Number, cli.CountOf(out.Subjects, "id"))
 	default:
-		fmt.Fprintf(w, "import %d is undone for %s so far: run the command again for the rest\n",
+		fmt.Fprintf(w, "import %d was partly undone (%s so far): run the command again to "+
+			"finish\n",
 			out.Number, cli.CountOf(out.Subjects, "id"))
 	}
 	fmt.Fprintf(w, "%s changed: %d now ALLOW, %d now DENY\n",

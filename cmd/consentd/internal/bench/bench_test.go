@@ -329,7 +329,7 @@ func TestBenchUsage(t *testing.T) {
 		"invalid --write-rate -1":       {"--scenario", "fleet", "--write-rate", "-1"},
 		"--write-rate NaN must be":      {"--scenario", "fleet", "--write-rate", "NaN"},
 		"doesn't support --sidecars":    {"--scenario", "fleet", "--sidecars", "2"},
-		"remove --reach":                {"--scenario", "fleet", "--reach", "unix:///s"},
+		"doesn't support --reach":       {"--scenario", "fleet", "--reach", "unix:///s"},
 		"doesn't support --find-max":    {"--scenario", "fleet", "--find-max", "--slo", "p99<1s"},
 		"use --duration 11s":            {"verdict", "--rate", "100", "--duration", "2s"},
 	} {

@@ -26,7 +26,8 @@ func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 	case flags.Changed("sidecars"):
 		return cli.UsageErrorf("--scenario fleet doesn't support --sidecars: use --caches")
 	case flags.Changed("reach"):
-		return cli.UsageErrorf("--scenario fleet tracks withdrawals in its caches: remove --reach")
+		return cli.UsageErrorf("--scenario fleet doesn't support --reach: it already measures " +
+			"withdrawal propagation")
 	case b.findMax:
 		return cli.UsageErrorf("--scenario fleet doesn't support --find-max: use --rate")
 	case b.WriteRate < 0:

@@ -272,7 +272,8 @@ func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	}
 }
 
-// besideEmptyHandler measures while an empty handler runs in its own process, at o.Empty.
+// besideEmptyHandler runs a measurement while a separate process serves the baseline, an empty gRPC
+// handler, at o.Empty.
 func besideEmptyHandler(
 	ctx context.Context, o bench.Options,
 	measure func(context.Context, bench.Options) (*bench.Report, error),

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// minPairs is the smallest number of paired turns that has a 90 % confidence interval.
+// minPairs is the minimum number of paired measurements for a 90 % confidence interval.
 const minPairs = 5
 
 // estimate is the latency that the server adds to the baseline's, with its 90 % confidence
@@ -46,7 +46,7 @@ func estimateAdded(differences []float64) estimate {
 // addedLatency is the paired difference between the server and the baseline.
 type addedLatency struct{ p50, p99 estimate }
 
-// decision is the position of the added latency relative to its limit.
+// decision is the result of comparing the added latency with its limit.
 type decision string
 
 const (

@@ -210,7 +210,7 @@ func check(
 	if err := c.Print(out, out.table); err != nil {
 		return err
 	}
-	// An explanation names the ignored signals itself.
+	// The --explain output already lists the ignored signals.
 	if c.Format == cli.FormatTable && !out.explain {
 		out.reportIgnored(c)
 	}
@@ -228,13 +228,13 @@ func allPermissions(ctx context.Context, c *cli.Context, subject string) ([]stri
 	if cli.IsDenied(err) {
 		text, _ := c.ErrorText(err)
 		return nil, fmt.Errorf(
-			"specify the permissions to check, because the policy can't be read: %s", text)
+			"no permissions specified, and the policy can't be read: %s", text)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	// An empty variable in a script moves the permission to the place of the id.
+	// If a script passes an unset variable as the id, the permission becomes the first argument.
 	if slices.Contains(permissions, subject) {
 		return nil, cli.UsageErrorf("missing person id (%s is a permission): use "+
 			"'consentd check ID %[1]s'", subject)
@@ -279,7 +279,7 @@ func (out *Output) describeUnknownPermissions(ctx context.Context, c *cli.Contex
 	}
 }
 
-// lacksEvent reports whether an event must have caused an answer, and the server named none.
+// lacksEvent reports whether the server omitted the deciding event of an answer that must have one.
 func lacksEvent(d decisionOutput) bool {
 	reason := consent.Reason(d.details.GetAnswer().GetReason())
 	needsEvent := reason.Events() != nil && reason != consent.ReasonNoConsent

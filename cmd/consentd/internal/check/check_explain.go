@@ -82,8 +82,9 @@ type linkedOutput struct {
 	Reason    string `json:"reason"`
 }
 
-// allowedOnlyLinked returns the linked ids under which a denied permission is allowed. The server's
-// past answers for these ids are in hindsight, so they are compared with the answer in hindsight.
+// allowedOnlyLinked returns the linked ids under which a denied permission is allowed. In a
+// historical check, the server evaluates linked ids with all events known today, so they are
+// compared with the subject's in_hindsight answer.
 func allowedOnlyLinked(explanation *consentv1.Explanation) (ids []linkedOutput) {
 	own := cmp.Or(explanation.GetInHindsight(), explanation.GetAnswer())
 	if own.GetDecision() == consentv1.Decision_DECISION_ALLOW {
@@ -218,7 +219,8 @@ func (d *decisionOutput) printAllowedLinked(w io.Writer, isPast bool) {
 	}
 
 	for _, id := range d.AllowedLinked {
-		fmt.Fprintf(w, "  %s under a linked id, pseudonym %s: %s. This applies only to that id.\n",
+		fmt.Fprintf(w, "  %s under a linked id, pseudonym %s: %s. Linked ids don't share "+
+			"permissions.\n",
 			label, id.Pseudonym, id.Reason)
 	}
 }

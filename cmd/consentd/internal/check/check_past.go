@@ -96,7 +96,7 @@ func (out *Output) addLater(history []*consentv1.RecordedEvent, at time.Time) {
 				continue
 			}
 
-			// A link concerns the answer only if another id decided.
+			// Link events are relevant only if an event of another id decided the answer.
 			isByOther := len(d.byOthers)+len(d.details.GetOtherEventsInHindsight()) > 0
 			if isLink(event) && !isByOther {
 				continue
@@ -118,10 +118,11 @@ func changesHindsight(
 
 	switch {
 	case !isAfter(recorded.GetStamp()):
-		// The event was known then, so only a later retraction is new.
+		// The event was already recorded at that time, so it matters only if it was retracted
+		// later.
 		return retracted != nil && isAfter(retracted)
 	case retracted != nil:
-		// The event was unknown then, and doesn't apply today.
+		// The event was both recorded and retracted after that time, so it affects neither answer.
 		return false
 	}
 

@@ -279,7 +279,8 @@ type segmentRow struct {
 	subject, file string
 	line          int
 	err           error
-	// unescaped is the subject's other spelling, if it looks escaped and no aliases are read.
+	// unescaped holds the id without its spreadsheet escape character. It is set only if the id
+	// looks escaped and the list has no aliases.
 	unescaped []string
 }
 
@@ -324,8 +325,9 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 	return nil
 }
 
-// checkUnescaped returns the reasons for the rows with an unescaped spelling, in their order. A
-// segment takes no aliases, and an opt-out under either spelling applies.
+// checkUnescaped checks the rows whose ids look spreadsheet-escaped, and returns their reasons in
+// row order. They need a separate check, because an opt-out under either spelling applies, and the
+// segment RPC doesn't support aliases.
 func (s *segment) checkUnescaped(
 	ctx context.Context, server *client.Client, rows []segmentRow,
 ) ([]consent.Reason, error) {
@@ -424,8 +426,8 @@ func (s *segment) subjects(yield func(string) bool) {
 	}
 }
 
-var errOtherRow = errors.New("the server rejected the id, or another row of this person is " +
-	"invalid, so an opt-out could be missed")
+var errOtherRow = errors.New("can't check all opt-outs: the server rejected the id, or another " +
+	"row of this person is invalid")
 
 // addRow counts a row, and writes it to the output. Only a row without an error has an answer.
 func (s *segment) addRow(row *segmentRow, reason consent.Reason) error {

@@ -66,8 +66,8 @@ func runWatch(
 		return err
 	}
 	if len(list.paths) > 1 && slices.Contains(list.paths, "-") {
-		return cli.UsageErrorf("--ids - can't be combined with files, whose changes would be " +
-			"missed: save standard input to a file")
+		return cli.UsageErrorf("--ids - can't be combined with files: save standard input to a " +
+			"file, so that the list can be reloaded")
 	}
 	if err := list.options.Validate(); err != nil {
 		return cli.UsageErrorf("%w", err)
@@ -187,9 +187,10 @@ type watchList struct {
 	checked  time.Time
 }
 
-// errEscapedID is returned for an id with two spellings, because a watch follows only one id.
-var errEscapedID = errors.New("the id begins with an apostrophe that may escape a formula, so an " +
-	"opt-out could be missed: export the ids unescaped")
+// errEscapedID is returned for an id that looks spreadsheet-escaped. Opt-outs may be recorded under
+// either spelling, but watch can track only one.
+var errEscapedID = errors.New("ambiguous id: the leading apostrophe may be a spreadsheet escape " +
+	"character. Export the ids unescaped, so that no opt-out is missed")
 
 func (l *watchList) open() (*lists.Reader, error) {
 	// Stat the files before reading them, so that a concurrent change is detected.

@@ -128,7 +128,7 @@ func (w *watcher) follow(ctx context.Context) error {
 	}
 }
 
-// readChanged reads the answers that the policy, events or time may have changed.
+// readChanged rechecks the subjects that may be affected by a new policy, new events or expiry.
 func (w *watcher) readChanged(ctx context.Context) error {
 	view, err := w.near.View(ctx, consent.Consistency{})
 	if err != nil {
@@ -161,8 +161,8 @@ func (w *watcher) readChanged(ctx context.Context) error {
 	return w.read(ctx, view, w.takeDue(view.Interval(time.Now()).Latest), causeTime)
 }
 
-// takeDue returns the ids of all groups in which time may have changed an answer. It clears the
-// times of these groups, which the new answers set again.
+// takeDue returns the ids of all groups whose recheck time has passed. It clears those times, and
+// the recheck sets new ones.
 func (w *watcher) takeDue(now consent.Time) []int {
 	var due []int
 	for group, next := range w.next {

@@ -79,9 +79,9 @@ func restore(
 		return err
 	}
 	if isKept && now.GetRules() < uint32(consent.ThirdRules) {
-		return errors.New("an older replica can't keep the opt-outs since the backup, so " +
-			"people who opted out could be contacted again: upgrade all replicas (see " +
-			"'consentd cluster status'), or accept the loss with --drop-denials")
+		return errors.New("restoring would lose the opt-outs recorded since the backup, because " +
+			"a replica runs an older version: upgrade all replicas (see 'consentd cluster " +
+			"status'), or accept the loss with --drop-denials")
 	}
 	in, size, err := c.OpenInput(path)
 	if err != nil {
@@ -251,7 +251,7 @@ const (
 // restoreWatch tracks a restore's progress by polling the replica that received the upload.
 type restoreWatch struct {
 	limit time.Duration // the longest time without progress
-	// unseenVerify is added to the limit until the replica has shown any work for the restore.
+	// unseenVerify extends the limit until the replica first reports progress.
 	unseenVerify time.Duration
 
 	work, applied uint64
@@ -305,7 +305,7 @@ func (w *restoreWatch) observe(status *consentv1.GetClusterStatusResponse, now t
 		w.unseenVerify = 0
 	}
 
-	// Without a pending restore, the index rises only by other writes.
+	// If no restore is pending, a rising index comes from unrelated writes, and isn't progress.
 	for _, member := range status.GetMembers() {
 		isReceiver := member.GetId() == status.GetNodeId()
 		if isReceiver && isRestorePending(status) && member.GetApplied() > w.applied {

@@ -332,10 +332,11 @@ func (out *clusterOutput) printProblems(w io.Writer) {
 func (out *clusterOutput) printUpgrade(w io.Writer) {
 	switch holders := strings.Join(out.UpgradeHolders, ", "); {
 	case out.UpgradeHeld:
-		fmt.Fprintf(w, "upgrade: held by %s, so a rolling rollback is possible. To finish it, run "+
-			"'consentd cluster finalize-upgrade'\n", holders)
+		fmt.Fprintf(w, "upgrade: held by %s (rollback is still possible). To complete the "+
+			"upgrade, run 'consentd cluster finalize-upgrade'\n", holders)
 	case holders != "":
-		fmt.Fprintf(w, "upgrade: finalized. The next one will be held by %s\n", holders)
+		fmt.Fprintf(w, "upgrade: finalized. --hold-upgrade is still set on %s, and applies to "+
+			"the next upgrade\n", holders)
 	}
 }
 
@@ -466,7 +467,7 @@ func readClusterStatus(
 			out.differences = append(out.differences, text)
 		}
 
-		// The best view lacks the warnings of a replica that it can't reach.
+		// Merge the warnings of all replicas, because the selected replica may not reach them all.
 		for _, warning := range view.reply.GetWarnings() {
 			if view.ClusterID == best.ClusterID && !slices.Contains(out.Warnings, warning) {
 				out.Warnings = append(out.Warnings, warning)

@@ -202,7 +202,7 @@ func (f *consoleFlags) servePages(
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 
-	c.Messagef("consentd: the console is at %s until Ctrl-C", pages.Link())
+	c.Messagef("consentd: the console is at %s (press Ctrl-C to stop)", pages.Link())
 	if c.OnTerminal() && !f.noBrowser {
 		remove, err := openBrowser(ctx, pages.Link())
 		if err != nil {

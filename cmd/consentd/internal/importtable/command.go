@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/people"
 )
 
-// heapGrowth is the allocation between two garbage collections. Little is live, so the default
-// would collect hundreds of times a second.
+// heapGrowth is the minimum heap growth between garbage collections. The live heap is small, so the
+// default GOGC would trigger hundreds of collections per second.
 const heapGrowth = 16 << 20
 
 // NewCommand returns the import-table command.
@@ -91,7 +91,8 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 // openJob checks the flags against the policy, and reads the table.
 func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *job, err error) {
 	if len(paths) == 0 {
-		return nil, cli.UsageErrorf("missing FILE: name the export, or - for standard input")
+		return nil, cli.UsageErrorf("missing FILE argument: specify a file, or - for standard " +
+			"input")
 	}
 	layout, err := f.parseLayout(cmd.Flags())
 	if err != nil {
@@ -189,10 +190,10 @@ func unnamedRows(numbers []uint64) ([]importer.LaterRow, error) {
 func (j *job) nameRows(numbers []uint64) ([]importer.LaterRow, error) {
 	places, err := j.table.Locate(numbers)
 	if err == nil && len(places) < len(numbers) {
-		err = errors.New("these aren't the files or flags of that import")
+		err = errors.New("the files or flags differ from the original import")
 	}
 	if err != nil {
-		rows, _ := unnamedRows(numbers) // without a list there is no error
+		rows, _ := unnamedRows(numbers) // can't fail without a list to read
 		return rows, fmt.Errorf("failed to look up the ids of the listed rows: %w", err)
 	}
 

@@ -126,8 +126,8 @@ func (f *flags) setValue(text string) error {
 	return nil
 }
 
-// setMethod rejects the methods that make a consent invalid. Each yes would be a blocking event,
-// and cancel the valid consents of the same person.
+// setMethod parses --method. It rejects methods that make a consent invalid, because each imported
+// consent would then be a blocking event that cancels the person's valid consents.
 func (f *flags) setMethod(name string) error {
 	method, err := cli.ParseEnum[consentv1.Method](name)
 	if err != nil {
@@ -138,7 +138,8 @@ func (f *flags) setMethod(name string) error {
 	event.Evidence.Method = consent.Method(method)
 	if event.IsDenial() {
 		return fmt.Errorf("%s doesn't produce valid consents: to import only the opt-outs, use "+
-			"--value true=none --value false=no, in the spelling of your table", name)
+			"--value true=none --value false=no (replace true and false with your table's values)",
+			name)
 	}
 	f.layout.Evidence.Method = method
 	return nil
@@ -172,7 +173,8 @@ func (f *flags) parseLayout(set *pflag.FlagSet) (*consenttable.Layout, error) {
 		return nil, err
 	}
 
-	// A forgotten flag must not allow everybody who has revoked a consent.
+	// Require --revoked-at explicitly. If it were forgotten, revoked consents would be imported as
+	// valid.
 	if l.GrantedAt != "" && !set.Changed("revoked-at") {
 		return nil, errors.New("missing --revoked-at: name the column with the withdrawals, or " +
 			"use --revoked-at '' if the table has none")

@@ -33,7 +33,8 @@ func (j *job) close() {
 
 // validateSamples dry-runs sample rows to catch server-side errors, such as a missing role.
 func (j *job) validateSamples(ctx context.Context) error {
-	// A row of the table may have two samples, which need different numbers.
+	// Send the samples without their row numbers. A table row can yield both a consent sample and
+	// an opt-out sample, and row numbers must be unique within an import.
 	samples := j.table.Samples
 	renumbered := func(yield func(*consentv1.ImportRow, error) bool) {
 		for _, sample := range samples {
@@ -72,11 +73,11 @@ func (j *job) write(ctx context.Context) error {
 		return nil
 	}
 
-	j.cli.Messagef("consentd: the import is incomplete, after writing %s with opt-outs and %d "+
-		"with consents. Run the command again: it is idempotent",
+	j.cli.Messagef("consentd: the import is incomplete: wrote %s with opt-outs and %d with "+
+		"consents. It is safe to run the command again",
 		cli.CountOf(j.out.OptOuts.Written, "row"), j.out.Consents.Written)
 	if j.out.Number != 0 {
-		j.cli.Messagef("consentd: to undo it instead, add --undo %d", j.out.Number)
+		j.cli.Messagef("consentd: to undo the partial import, add --undo %d", j.out.Number)
 	}
 	return err
 }

@@ -79,7 +79,7 @@ func (out *output) table(w io.Writer) {
 func (j *job) warn() {
 	for _, counts := range j.out.Permissions {
 		if reason := j.whyIneffective(counts.Permission); reason != "" && counts.Consents > 0 {
-			j.cli.Messagef("consentd: warning: %s to %s won't allow anything: %s",
+			j.cli.Messagef("consentd: warning: %s to %s will have no effect: %s",
 				cli.CountOf(counts.Consents, "consent"), counts.Permission, reason)
 		}
 	}
@@ -91,11 +91,12 @@ func (j *job) warn() {
 		j.layout.UpdatedAt)
 	switch {
 	case j.out.DryRun:
-		j.cli.Messagef("consentd: note: with --updated-at, a yes never overrides an opt-out. %s",
+		j.cli.Messagef("consentd: note: with --updated-at, an imported consent never overrides "+
+			"an opt-out. %s",
 			remedy)
 	case j.out.Consents.Superseded > 0:
-		j.cli.Messagef("consentd: warning: the yes in %s has no effect, because with "+
-			"--updated-at it overrides no opt-out, not even an earlier one. %s",
+		j.cli.Messagef("consentd: warning: the consent in %s has no effect: with --updated-at, "+
+			"consents never override opt-outs, even earlier ones. %s",
 			cli.CountOf(j.out.Consents.Superseded, "row"), remedy)
 	}
 }

@@ -190,7 +190,7 @@ func (f *follower) unreadableError(at int) error {
 			"restart %s", line.name(), line.err, f.resumeText())
 	}
 
-	// Starting after this line would also skip the open lines before it, which may be opt-outs.
+	// Resuming after this line would also skip earlier unrecorded lines, which may be opt-outs.
 	if at > 0 {
 		return fmt.Errorf("%s may be an opt-out, and can't be recorded: %w.\nDon't skip it yet, "+
 			"because earlier lines aren't recorded either: restart %s", line.name(), line.err,
@@ -298,15 +298,16 @@ func (f *follower) probe(ctx context.Context) error {
 		return err
 	}
 
-	// Resend the later lines, because an opt-out among them may have to override the probe.
+	// Resend the later lines, because an opt-out among them may have to override the event that was
+	// just accepted.
 	for i := range f.open[1:] {
 		f.open[1+i].reopen()
 	}
 	return nil
 }
 
-// shrinkBacklog removes the lines whose positions can be printed. If the backlog is full of
-// rejected consents, or has been, it drops lines instead.
+// shrinkBacklog acknowledges and removes the completed lines at the start of the backlog. Once the
+// backlog has overflowed with rejected consents, it drops lines without acknowledging them.
 func (f *follower) shrinkBacklog() error {
 	if f.dropped == 0 {
 		if err := f.printPositions(); err != nil {
@@ -317,7 +318,7 @@ func (f *follower) shrinkBacklog() error {
 		}
 	}
 
-	// Keep the probe, and the opt-outs that must be resent after it.
+	// Keep the first line, which probe retries, and the opt-outs that must be resent after it.
 	probe := people.EventOf(f.open[0].event)
 	kept := slices.DeleteFunc(f.open[1:], func(line streamLine) bool {
 		event := people.EventOf(line.event)
@@ -454,8 +455,8 @@ func (f *follower) noteEpoch(revision string) {
 	}
 
 	if f.epoch != 0 && at.Epoch != f.epoch {
-		f.cli.Messagef("consentd: a backup was restored, and consents since then are missing: " +
-			"send the stream again from a position before the backup")
+		f.cli.Messagef("consentd: a backup was restored, so consents recorded after the backup " +
+			"are missing: replay the stream from a position before the backup")
 	}
 	f.epoch = at.Epoch
 }
@@ -499,8 +500,8 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 			err = nil
 		}
 	case "STORAGE_FULL", "RESTORING", "UNKNOWN_TENANT", "UPGRADE_REPLICAS":
-		// The line waits. A tenant is unknown until it has a policy. The server has recorded the
-		// line's blocking attributes if it can.
+		// Keep the line for a retry. An unknown tenant is retryable too, because applying a policy
+		// creates it. The server has already recorded any blocking attributes that it could.
 		f.isHeld = true
 		line.isUrgent = timeflag.IsDenial(line.event)
 		if !f.retryAt.IsZero() {

@@ -109,8 +109,9 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 		return line
 	}
 
-	// An import treats a blocking event without a time as a replay, but a streamed event is new.
-	// Give it a future time, which the server replaces with the arrival time.
+	// The server may treat an imported blocking event without a timestamp as a replay, but a
+	// streamed event has just happened. Give it a future timestamp, which the server replaces with
+	// the arrival time.
 	known := people.EventOf(line.event)
 	if known.IsDenial() && !known.Undated && known.WithPlausibleTime().OccurredAt == 0 {
 		line.event.OccurredAt = timestamppb.New(consent.MaxTime.Std())

@@ -161,7 +161,8 @@ func TestFollow(t *testing.T) {
 		wantAnswer(t, addr, "CONSENT")
 	}
 	code, stderr := f.finish()
-	if code != cli.ExitDone || !strings.Contains(stderr, "8 events recorded, 0 rejected (to undo it: ") {
+	if code != cli.ExitDone ||
+		!strings.Contains(stderr, "8 events recorded, 0 rejected (to undo it: ") {
 		t.Errorf("exit code %d:\n%s", code, stderr)
 	}
 	_, number, _ := strings.Cut(stderr, "--undo ")
@@ -274,7 +275,8 @@ func TestFollowThroughOutage(t *testing.T) {
 	f.want(t, "2")
 	wantAnswer(t, addr, "WITHDRAWN")
 	f.stop()
-	if code := <-f.ended; code != cli.ExitDone || !strings.Contains(f.stderr.String(), "writes resumed") {
+	if code := <-f.ended; code != cli.ExitDone ||
+		!strings.Contains(f.stderr.String(), "writes resumed") {
 		t.Errorf("exit code %d:\n%s", code, f.stderr.String())
 	}
 }

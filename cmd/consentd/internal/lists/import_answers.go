@@ -119,7 +119,7 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 	return hasPolicy, nil
 }
 
-// mixesPurposes reports whether a list has rows for other purposes, which no answer makes usable.
+// mixesPurposes reports whether a list has rows for other purposes. Prompting can't fix that.
 func mixesPurposes(list *lists.Reader) bool {
 	table := unclear.Of(list)
 	return table != nil && table.MixesPurposes
@@ -185,8 +185,8 @@ func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
 
 	if !hasEvents || mayAllow {
 		return fmt.Errorf("tenant %q has no policy: add one with 'consentd policy apply FILE', "+
-			"or select another tenant with --tenant. If you are about to restore a backup, do "+
-			"that first: until then, import only lists without consents", tenant)
+			"or select another tenant with --tenant. If you are about to restore a backup, "+
+			"restore it before you import any consents", tenant)
 	}
 	return nil
 }
@@ -293,7 +293,7 @@ func (q *questions) add(row lists.Row, err error, answersPath string) int {
 		message = "add " + missingFlags[why.Missing()]
 	}
 
-	// Rows have the same question if they lack the same flag, or else have the same message.
+	// Group rows by the missing flag, or by message if no flag is missing.
 	for i := range *q {
 		known := &(*q)[i]
 		if known.option == why.Missing() && (known.option != "" || known.Message == message) {
@@ -360,7 +360,8 @@ type proofGaps struct {
 	consents int
 	missing  [3]int // indexed like proofFlags
 	all      int    // all consents, complete or not
-	// An id with a consent, preferably not from the ends of the list, where new people appear.
+	// sample is an id with a consent, used to detect an earlier import. Ids in the middle of the
+	// list are preferred, because new people are usually added at either end.
 	sample string
 
 	// unversioned counts the consents without a notice version, by permission. The version is

@@ -42,8 +42,8 @@ func printChanges(w io.Writer, changes *importer.Changes) {
 
 	switch {
 	case changes.Incomplete:
-		fmt.Fprintln(w, "warning: more answers may change. A full comparison requires the check "+
-			"or read role, a file as input, and valid rows")
+		fmt.Fprintln(w, "warning: the list of changes may be incomplete. A full comparison "+
+			"requires the check or read role, a file as input, and valid rows")
 	case len(changes.Permissions) == 0:
 		fmt.Fprintln(w, "no answer would change")
 	}

@@ -81,7 +81,7 @@ func (s *listPrompter) ask(
 // lacksOrigin reports whether to prompt for the list's origin. openErr is the error from
 // lists.Open.
 func (s *listPrompter) lacksOrigin(openErr error) bool {
-	// A RowError may go away with the answers. Any other error ends the command.
+	// The prompts may resolve a RowError. Any other error is fatal.
 	_, isRowError := errors.AsType[*lists.RowError](openErr)
 	if openErr != nil && !isRowError {
 		return false
@@ -190,10 +190,10 @@ func (s *listPrompter) askForContacts(ctx context.Context, names []string) error
 	for i, name := range names {
 		s.cli.Messagef("  %d  %s", i+1, cli.OneLine(name))
 	}
-	s.cli.Messagef("An opt-out in a row applies to its other addresses too.")
+	s.cli.Messagef("An opt-out applies to all addresses in the same row.")
 	if s.flags.readsSeveral {
-		s.cli.Messagef("If they belong to different people, type all numbers, such as 1 2: then " +
-			"each column is\nread on its own.")
+		s.cli.Messagef("If the columns belong to different people, enter all their numbers (such " +
+			"as 1 2)\nto import each column separately.")
 	}
 
 	for {
@@ -280,7 +280,7 @@ func newColumnLine(choice *lists.Choice) meaningLine {
 		name: cli.OneLine(choice.Column), readAs: choice.ReadAs, meaning: choice.Proposal,
 		isDenial: choice.Proposal == lists.WantsNoMail,
 	}
-	// A column of opt-outs counts as set, so that the word "rest" skips it.
+	// Mark opt-out columns as set, so that the "rest" shortcut doesn't overwrite them.
 	column.isSet = column.isDenial || choice.ReadAs != "" || choice.Proposal == ""
 
 	canBeYesOrNo := len(choice.Questions) > 1 && !choice.HasRemarks
@@ -326,7 +326,7 @@ func newTextLine(column, single *lists.Choice) meaningLine {
 	case column.ReadAs != "":
 		text.meaning = lists.AsRead
 	case question.IsNo() && column.Proposal == lists.WantsNoMail && !column.HasRemarks:
-		// Anna has "no" in a column of opt-outs. She hasn't opted out, and hasn't consented either.
+		// "no" in an opt-out column is neither an opt-out nor a consent.
 		text.meaning = lists.SaysNothing
 	case question.IsNo():
 		text.meaning = lists.WantsNoMail
@@ -355,7 +355,8 @@ func (l *meaningLine) addText(text meaningLine, total int) {
 	}
 }
 
-// adoptOnlyText shows a column's only remark on the column's line, which saves a screen.
+// adoptOnlyText shows a column's only free-text value on the column's own line, which avoids a
+// second prompt.
 func (l *meaningLine) adoptOnlyText() {
 	text := l.texts[0]
 	l.meaning = text.meaning
@@ -388,8 +389,7 @@ func (l *meaningLine) set(word string) error {
 		return err
 	}
 
-	// In a column with yes and no, the word "no" is about the people who said no. Anna, who said
-	// yes, doesn't opt out by it.
+	// If the user answers "no" for a yes/no column, only the rows with "no" become opt-outs.
 	sparesYes := word == "no" && l.hasNo && !l.isDenial
 	hasTextScreen := l.readAs == "" && (l.isLong || l.meaning == eachText)
 
@@ -416,11 +416,11 @@ func (l *meaningLine) checkWord(word string) error {
 		return fmt.Errorf("invalid meaning %q for %s", word, l.name)
 	}
 	if l.readAs != "" && !slices.Contains([]string{"nothing", "out", "texts", "read"}, word) {
-		return fmt.Errorf("%s was read as %s: type nothing, out, or texts (to define "+
-			"individual values)", l.name, l.readAs)
+		return fmt.Errorf("invalid choice for %s, which was read as %s: enter 'nothing', 'out', "+
+			"or 'texts' (to define individual values)", l.name, l.readAs)
 	}
 	if l.isRest && word != "no" && word != "out" {
-		return errors.New("values that aren't shown can only be set to no or out")
+		return errors.New("values that aren't shown can only be set to 'no' or 'out'")
 	}
 	return nil
 }
@@ -471,7 +471,7 @@ func (s *listPrompter) askAboutFiles(ctx context.Context, list *lists.Reader) er
 	return nil
 }
 
-// askAboutFile prompts for the meaning of a file's columns, and then of individual remarks.
+// askAboutFile prompts for the meaning of a file's columns, and then of individual cell values.
 func (s *listPrompter) askAboutFile(
 	ctx context.Context, list *lists.Reader, choices []lists.Choice,
 ) error {
@@ -487,7 +487,7 @@ func (s *listPrompter) askAboutFile(
 	}
 	title += ": what do these columns mean?"
 
-	// The user may go back from the texts to the columns.
+	// Loop, because the user can go back from the value prompt to the column prompt.
 	for isDone := false; !isDone; {
 		_, err := s.askForMeanings(ctx, title, columns, true)
 		if err != nil {
@@ -505,8 +505,8 @@ func (s *listPrompter) askAboutFile(
 	return nil
 }
 
-// splitFewRemarks returns the choices for the column screen. A column with only a few remarks is
-// replaced by one choice per remark.
+// splitFewRemarks returns the choices for the column prompt. A column with only a few free-text
+// values is replaced by one choice per value.
 func splitFewRemarks(choices []lists.Choice) []lists.Choice {
 	const fewTexts = 12
 
@@ -521,8 +521,8 @@ func splitFewRemarks(choices []lists.Choice) []lists.Choice {
 	return shown
 }
 
-// askAboutTexts shows the texts of each column whose meaning is eachText. It returns false if the
-// user wants to go back to the columns.
+// askAboutTexts prompts for the meaning of each value in the columns marked eachText. It returns
+// false if the user types "back" to return to the column prompt.
 func (s *listPrompter) askAboutTexts(
 	ctx context.Context, columns []meaningLine,
 ) (isDone bool, err error) {
@@ -544,7 +544,7 @@ func (s *listPrompter) askAboutTexts(
 	return true, err
 }
 
-// keepAnswer adds the meaning of a column, or of each of its texts, to the answers.
+// keepAnswer stores the meaning that the user chose for a column, or for each of its values.
 func (s *listPrompter) keepAnswer(list *lists.Reader, choice *lists.Choice, column *meaningLine) {
 	options := &s.flags.options
 	if column.meaning != eachText {
@@ -562,11 +562,11 @@ func (s *listPrompter) keepAnswer(list *lists.Reader, choice *lists.Choice, colu
 	}
 }
 
-// typedMeaning matches a part of the answer to a screen, such as "2 3-5 no".
+// typedMeaning matches a line selection followed by a keyword, such as "2 3-5 no".
 var typedMeaning = regexp.MustCompile(`^(rest|[0-9][0-9 ,-]*)\s*([a-z]+)[\s,;]*`)
 
-// askForMeanings shows lines with their meanings, until the user confirms them. It returns false if
-// the user wants to go back to the columns.
+// askForMeanings prints a numbered list of columns or values, and lets the user edit how each is
+// interpreted until they press Enter. It returns false if the user types "back".
 func (s *listPrompter) askForMeanings(
 	ctx context.Context, title string, lines []meaningLine, isColumns bool,
 ) (isDone bool, err error) {
@@ -586,7 +586,8 @@ func (s *listPrompter) askForMeanings(
 
 		switch {
 		case typed == "" && slices.ContainsFunc(lines, isUnanswered):
-			s.cli.Messagef("lines marked ? need a meaning: type the number and a meaning")
+			s.cli.Messagef("lines marked ? are unanswered: enter a line number and its meaning, " +
+				"such as 2 no")
 		case typed == "":
 			return true, nil
 		case typed == "back" && !isColumns:
@@ -599,7 +600,7 @@ func (s *listPrompter) askForMeanings(
 	}
 }
 
-// meaningsPrompt returns the prompt of a screen, with the words that its lines offer.
+// meaningsPrompt returns the prompt text, which lists the keywords that are valid for lines.
 func meaningsPrompt(lines []meaningLine, isColumns bool) string {
 	prompt := "Press Enter to accept, or type line numbers and a meaning, such as 2 no or " +
 		"1 3-5 nothing.\nUse rest instead of numbers for all lines that you haven't set." +
@@ -618,7 +619,7 @@ func meaningsPrompt(lines []meaningLine, isColumns bool) string {
 	return prompt + "\n> "
 }
 
-// showLines prints the lines of a screen with their numbers and meanings.
+// showLines prints the numbered columns or values, each with its current interpretation.
 func (s *listPrompter) showLines(title string, lines []meaningLine) error {
 	var table strings.Builder
 	err := cli.Tabulate(&table, func(w io.Writer) {
@@ -709,8 +710,8 @@ func (s *listPrompter) askForProof(
 			continue
 		}
 
-		// Consents without a date can't be used. If no other consent lacks anything, the remaining
-		// questions are pointless.
+		// Undated consents can't be imported, so skip the remaining prompts unless a dated consent
+		// is missing evidence.
 		hasGaps := gaps.consents > 0 || len(gaps.unversioned) > 0
 		if undated > 0 && s.flags.at.IsZero() && !hasGaps {
 			return false, nil

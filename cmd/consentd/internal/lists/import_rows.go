@@ -211,7 +211,8 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 		for _, person := range reply.GetComparison().GetSubjects() {
 			if losesPermission(person) {
 				id := cmp.Or(person.GetSubject(), "under an id linked to "+row.Subject)
-				i.cli.Messagef("%s:%d: blocks your own subscriber %s", row.File, row.Line,
+				i.cli.Messagef("%s:%d: this row opts out your existing subscriber %s",
+					row.File, row.Line,
 					cli.OneLine(id))
 			}
 		}
@@ -387,7 +388,8 @@ func (i *importRun) printShortfalls(w io.Writer) {
 	out := &i.out
 	if i.flags.options.IsBought() {
 		fmt.Fprintln(w, "warning:", boughtText(&i.flags.options, i.ignored))
-		fmt.Fprintln(w, "hint: if you imported this list as your own before, revert it with --undo")
+		fmt.Fprintln(w, "hint: if you imported this list before without --method bought_list, "+
+			"revert that import with --undo")
 	}
 
 	if out.MissedPhones > 0 {
@@ -399,7 +401,8 @@ func (i *importRun) printShortfalls(w io.Writer) {
 	}
 
 	if out.ByReason[leftOut] > 0 {
-		fmt.Fprintln(w, "warning: earlier events still apply to the people who were left out")
+		fmt.Fprintln(w, "warning: some rows were skipped. Previously recorded consents and "+
+			"opt-outs of those people remain in effect")
 	}
 }
 
@@ -414,15 +417,16 @@ func (i *importRun) printProofAdvice(w io.Writer) {
 		}
 	}
 
-	// Events have their own evidence, so the flags for a proof are only of use for lists.
+	// Suggest the proof flags only for lists. Event files carry their own evidence.
 	switch hasLists := len(out.Lists) > 0; {
 	case hasLists && len(missingProof) > 0:
 		fmt.Fprintf(w, "warning: %s with incomplete proof. If one proof covers the whole list, "+
 			"import it again with %s\n", cli.CountOf(i.proofGaps.consents, "consent"),
 			strings.Join(missingProof, " "))
 	case !hasLists && out.FromSale > 0:
-		fmt.Fprintf(w, "warning: %s with an address from a sale, which only the seller may use "+
-			"without consent. If you aren't the seller, record address_from_sale=false\n",
+		fmt.Fprintf(w, "warning: found %s with address_from_sale=true. Only the seller may use "+
+			"such addresses without consent. If you aren't the seller, record "+
+			"address_from_sale=false\n",
 			cli.CountOf(out.FromSale, "row"))
 	}
 

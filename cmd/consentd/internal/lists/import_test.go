@@ -385,7 +385,7 @@ func TestImportWithoutPolicy(t *testing.T) {
 		{"denials", "Email\nanna@example.com\n", []string{"--all-rows", "withdrawn"},
 			cli.ExitUncovered, "no policy, so this changes no decision until it has one"},
 		{"consents too", "Email,Newsletter\nberta@example.com,no\nclara@example.com,yes\n",
-			[]string{"--at", "2024-05-25"}, cli.ExitFailed, "import only lists without consents"},
+			[]string{"--at", "2024-05-25"}, cli.ExitFailed, "before you import any consents"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			args := append([]string{"import", clitest.WriteFile(t, "list.csv", tt.list), "--tenant",

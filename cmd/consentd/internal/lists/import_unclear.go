@@ -169,7 +169,7 @@ func (c *explicitCommand) suspectPurposes() {
 func (c *explicitCommand) unreadable() (parts []string) {
 	t := c.table
 	for _, name := range t.Header {
-		// A table with purposes has no open questions, because none of its rows is read.
+		// t.Open is empty for a table that mixes purposes, because its rows aren't parsed.
 		isOpen := t.MixesPurposes || slices.ContainsFunc(t.Open,
 			func(cell unclear.Cell) bool { return cell.Column == name })
 		isRead := slices.Contains([]string{t.Purpose, t.GrantedAt, t.RevokedAt}, name) ||
@@ -428,7 +428,7 @@ func (c *explicitCommand) addWideAnswers() {
 	}
 }
 
-// areBuiltIn reports whether import-table gives all values their meanings without --value.
+// areBuiltIn reports whether import-table recognizes all the values without --value.
 func areBuiltIn(values map[string]unclear.Meaning) bool {
 	meanings := map[consenttable.Answer]unclear.Meaning{
 		consenttable.Yes: unclear.Yes, consenttable.No: unclear.No,

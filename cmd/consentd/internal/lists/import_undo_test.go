@@ -95,7 +95,8 @@ func TestUndoWithAnotherList(t *testing.T) {
 			clitest.Must(t, addr, "record", "object", "fiona@example.com", permission)
 			got := clitest.Ask(t, addr, append(args, "import", list("wrong.csv", other...),
 				"--undo", fmt.Sprint(imported.Number))...)
-			if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "differ from the original import") {
+			if got.Code != cli.ExitFailed ||
+				!strings.Contains(got.Stderr, "differ from the original import") {
 				t.Errorf("%+v", got)
 			}
 			want := []importer.LaterRow{{Row: 2}}

@@ -91,7 +91,7 @@ type estimateOutput struct {
 	MayMiss         int64   `json:"may_miss"` // largest change, in ids, that the sample may miss
 }
 
-// retitledOutput is a permission with a changed title and the old notice.
+// retitledOutput is a permission whose title changed without a new notice version.
 type retitledOutput struct {
 	Permission string `json:"permission"`
 	People     int64  `json:"people"` // consented under the old title, and still allowed
@@ -181,7 +181,7 @@ func putPolicy(
 func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicyResponse) {
 	switch {
 	case out.Changed && out.Opened == nil:
-		c.Messagef("warning: newly allowed people weren't counted: the server is too " +
+		c.Messagef("warning: failed to count the people who become allowed: the server is too " +
 			"old, or --timeout is too short")
 	case out.Changed && out.Opened.Number > 0:
 		text := out.Opened.Opening()
@@ -193,23 +193,25 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 		}
 		c.Messagef("warning: %s", text)
 	case out.Changed && out.Estimate != nil:
-		c.Messagef("warning: nobody in the sample becomes allowed, but up to %s outside it may",
+		c.Messagef("warning: nobody in the sample changes from DENY to ALLOW, but the sample may "+
+			"have missed up to %s",
 			impact.People{Number: out.Estimate.MayMiss})
 	}
 
 	if n := reply.GetWithoutSaleDay(); n > 0 {
-		c.Messagef("warning: %s with no last sale date: customer_for denies marketing to "+
-			"them as existing customers until you record last_sale=DATE", out.peopleText(n))
+		c.Messagef("warning: %s with no last sale date. The policy sets customer_for, so they "+
+			"don't count as existing customers until you record last_sale=DATE", out.peopleText(n))
 	}
 
 	if out.Retention != nil && out.DryRun {
-		c.Messagef("warning: once forget_after has deleted an id, its replays aren't recognized, " +
-			"and its permissions can't get another basis: see docs/retention.md")
+		c.Messagef("warning: after forget_after deletes an id, replays of its events are no " +
+			"longer detected, and you can't add a legal basis to the affected permissions. See " +
+			"docs/retention.md")
 	}
 
 	for _, r := range out.Retitled {
-		c.Messagef("warning: %s has a new title, but the same notice: consents of %s under "+
-			"the old title remain valid. If the purpose has changed, raise notice.current and "+
+		c.Messagef("warning: the title of %s changed, but its notice version didn't, so existing "+
+			"consents from %s remain valid. If the purpose has changed, raise notice.current and "+
 			"notice.min_material", r.Permission, out.peopleText(r.People))
 	}
 }
@@ -245,10 +247,11 @@ func (out *applyOutput) printRetention(w io.Writer) {
 	if out.DryRun {
 		verb = "would delete"
 	}
-	fmt.Fprintf(w, "forget_after %s %s now\n", verb, out.countText(r.DeletedSubjects, "id"))
+	fmt.Fprintf(w, "forget_after %s %s immediately\n", verb, out.countText(r.DeletedSubjects, "id"))
 
 	if r.KeptSubjects > 0 {
-		fmt.Fprintf(w, "forget_after keeps %s that an answer depends on: see docs/retention.md\n",
+		fmt.Fprintf(w, "forget_after keeps %s whose deletion would change a decision: see "+
+			"docs/retention.md\n",
 			out.countText(r.KeptSubjects, "old id"))
 	}
 }
@@ -263,7 +266,7 @@ func (out *applyOutput) comparePermissions(
 		var err error
 		before, err = c.Permissions(ctx, out.Version-1)
 
-		// After a real run the policy applies anyway, so the command doesn't fail.
+		// Outside a dry run, the policy has already been applied, so this error isn't fatal.
 		if err != nil && dryRun {
 			return err
 		}
@@ -274,7 +277,7 @@ func (out *applyOutput) comparePermissions(
 		out.Added = cli.Without(after, before)
 		out.Removed = removed
 	} else if len(removed) > 0 {
-		c.Messagef("removed permissions, which can no longer be checked: %s",
+		c.Messagef("removed permissions (checks for them will fail): %s",
 			strings.Join(removed, ", "))
 	}
 	return nil
@@ -346,7 +349,8 @@ func (out *applyOutput) table(w io.Writer) {
 	}
 	if len(out.Removed) > 0 {
 		fmt.Fprintf(w,
-			"removed permissions, which could no longer be checked: %s\n", strings.Join(out.Removed, ", "))
+			"removed permissions (checks for them would fail): %s\n",
+			strings.Join(out.Removed, ", "))
 	}
 
 	out.printRetention(w)
@@ -369,8 +373,9 @@ func (out *applyOutput) table(w io.Writer) {
 // printEstimate prints the sample, and the changed decisions as estimated from it.
 func (out *applyOutput) printEstimate(w io.Writer) {
 	e := out.Estimate
-	fmt.Fprintf(w, "estimate from a random sample of %s (%.3g %%): it may miss a change of up to "+
-		"%s. A longer --timeout gives exact numbers\n", cli.CountOf(e.SampledSubjects, "id"),
+	fmt.Fprintf(w, "estimated from a random sample of %s (%.3g %%). Changes that affect up to %s "+
+		"may be missed. Increase --timeout for exact counts\n",
+		cli.CountOf(e.SampledSubjects, "id"),
 		100*e.SampledFraction, cli.CountOf(e.MayMiss, "id"))
 
 	if len(out.Flips) == 0 {
@@ -381,7 +386,7 @@ func (out *applyOutput) printEstimate(w io.Writer) {
 	out.flipTable(w, "~")
 }
 
-// flipTable prints a row for each flip, with a mark before each number.
+// flipTable prints a row for each kind of decision change. mark is a prefix for the counts.
 func (out *applyOutput) flipTable(w io.Writer, mark string) {
 	fmt.Fprint(w, "\nPERMISSION\tFROM\tTO\tIDS\tWITH AN OPT-OUT\n")
 	for _, flip := range out.Flips {

@@ -36,12 +36,13 @@ func TestEstimatesAreLabeled(t *testing.T) {
 	}{
 		{"a frequent change", 400, []string{
 			"warning: an estimated 400 people become allowed",
-			"consents of an estimated 400 people",
+			"consents from an estimated 400 people",
 			"random sample of 250 ids (25 %)", "for about 1000 ids", "~400",
 		}},
 		{"a rare change", 0, []string{
-			"warning: nobody in the sample becomes allowed, but up to 11 people outside it may",
-			"consents of people outside the sample", "no decision changes in the sample",
+			"warning: nobody in the sample changes from DENY to ALLOW, but the sample may have " +
+				"missed up to 11 people",
+			"consents from people outside the sample", "no decision changes in the sample",
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

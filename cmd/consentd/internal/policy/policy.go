@@ -171,7 +171,8 @@ data, or when no application will ever check these people again. It requires the
 		Args: cli.ExactArgs(1, "expected one tenant"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("tenant") {
-				return cli.UsageErrorf("set the tenant as an argument, without --tenant")
+				return cli.UsageErrorf("--tenant isn't supported by this command: pass the " +
+					"tenant as an argument")
 			}
 			if purge {
 				return purgeTenant(cmd.Context(), c, args[0], yes)
@@ -219,7 +220,7 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 	}
 	if contents.IsPartial {
 		contents = erased
-		fmt.Fprintf(c.Stderr, "Kept the policy of tenant %s, and:\n%s",
+		fmt.Fprintf(c.Stderr, "Kept the policy of tenant %s and the following data:\n%s",
 			tenant, keptText(contents))
 	}
 	if contents.IsPartial {

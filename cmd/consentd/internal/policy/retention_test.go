@@ -82,12 +82,13 @@ func TestApplyWithForgetAfter(t *testing.T) {
 	grant("carl")
 	grant("dora", "--at", daysAgo(10))
 	checkOutput(t, ads.apply(forgettingPolicy, "--dry-run"), cli.ExitDone,
-		"forget_after would delete 2 ids now", "forget_after keeps 1 old id")
+		"forget_after would delete 2 ids immediately", "forget_after keeps 1 old id")
 	checkOutput(t, ads.apply(forgettingPolicy, "--dry-run", "-o", "json"), cli.ExitDone,
 		`"deleted_subjects"`, `"untimed_consents"`, `"held_subjects"`, `"held_until"`)
 	checkOutput(t, ads.ask("check", "anna", "ads"), cli.ExitDenied, "REFUSED")
 
-	checkOutput(t, ads.apply(forgettingPolicy), cli.ExitDone, "forget_after deletes 2 ids now")
+	checkOutput(t, ads.apply(forgettingPolicy), cli.ExitDone,
+		"forget_after deletes 2 ids immediately")
 	ads.waitAnswer("anna", "ads", "NO_CONSENT")
 	checkOutput(t, ads.ask("check", "bert", "stats"), cli.ExitDenied, "OBJECTED")
 	ads.waitAnswer("dora", "ads", "NO_CONSENT")

@@ -19,7 +19,8 @@ var (
 	marketingLaw string
 	//go:embed policy_template.yaml
 	policyTemplate string
-	// presets are the shortest policies for common cases. They demand consent wherever a country does.
+	// presets are minimal policies for common use cases. They require consent for every use that
+	// needs it in at least one country.
 	//go:embed presets
 	presets embed.FS
 )
@@ -109,7 +110,7 @@ type templateData struct {
 	Channels  []templateChannel // the newsletter's channels
 }
 
-// templateChannel is a channel with the bases that the law of some country allows there.
+// templateChannel is a channel and the legal bases that any selected country allows for it.
 type templateChannel struct {
 	Kind  string
 	bases uint16 // a set of 1 << consent.Basis

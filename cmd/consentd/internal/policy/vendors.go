@@ -105,8 +105,8 @@ func updateVendors(c *cli.Context, f *vendorsFlags, policyPath, listPath string)
 		return describeUpdateError(policyPath, err)
 	}
 	if result.Policy.Vendors == nil {
-		return cli.UsageErrorf("--listed: %s lists no vendors yet: name them with --vendor, or "+
-			"omit the flag for all", policyPath)
+		return cli.UsageErrorf("--listed: %s lists no vendors yet: select vendors with --vendor, "+
+			"or omit --listed to add all vendors", policyPath)
 	}
 
 	out := newVendorsOutput(policyPath, list, result, f.dryRun)
@@ -115,12 +115,13 @@ func updateVendors(c *cli.Context, f *vendorsFlags, policyPath, listPath string)
 	}
 	isChanged := func(change gvl.Change) bool { return change.Before != nil && change.After != nil }
 	if list.Version == 0 && slices.ContainsFunc(result.Changes, isChanged) {
-		c.Messagef("warning: the list has no vendorListVersion, so old strings allow the purposes " +
-			"that vendors have gained: use the IAB's original file")
+		c.Messagef("warning: the vendor list has no vendorListVersion, so existing consent " +
+			"strings will also allow purposes that vendors registered later. Use the unmodified " +
+			"file from the IAB")
 	}
 	if result.Outdated > 0 {
-		c.Messagef("warning: the entries of %s that you didn't name are outdated: add --listed "+
-			"to update them", cli.CountOf(result.Outdated, "vendor"))
+		c.Messagef("warning: the policy has outdated entries for %s not selected with --vendor: "+
+			"add --listed to update them", cli.CountOf(result.Outdated, "vendor"))
 	}
 
 	switch {
@@ -262,7 +263,7 @@ func (out *vendorsOutput) table(w io.Writer) {
 		return
 	}
 
-	fmt.Fprintf(w, "%d added, %d changed, %d removed, according to %s\n", counts["added"],
+	fmt.Fprintf(w, "%d added, %d changed, %d removed (source: %s)\n", counts["added"],
 		counts["changed"], counts["removed"], source)
 	switch {
 	case out.DryRun:

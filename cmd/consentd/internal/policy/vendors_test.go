@@ -29,7 +29,7 @@ purposes: {ads: {bases: [consent], tcf: [1, 3, 4]}}
 + 12: {consent: [1, 3, 4], interest: [2]} # Twelve
 - 32: {consent: [1]} # Gone
 + 32: {consent: [1], deleted: 2026-05-28} # Gone
-1 added, 1 changed, 1 removed, according to version 170 of the list
+1 added, 1 changed, 1 removed (source: version 170 of the list)
 `
 )
 
@@ -89,7 +89,7 @@ func TestPolicyVendorsByName(t *testing.T) {
 	if diff := cmp.Diff(want, out.Changes); diff != "" || out.Vendors != 3 {
 		t.Errorf("%d vendors, and the changes (-want +got):\n%s", out.Vendors, diff)
 	}
-	if !strings.Contains(named.Stderr, "2 vendors that you didn't name") {
+	if !strings.Contains(named.Stderr, "2 vendors not selected with --vendor") {
 		t.Errorf("no warning of outdated vendors: %q", named.Stderr)
 	}
 

@@ -75,7 +75,7 @@ func isAllowed(a *consentv1.Answer) bool {
 	return a.GetDecision() == consentv1.Decision_DECISION_ALLOW
 }
 
-// fewAnswers is the maximum number of answers for which unaffected answers are listed too.
+// fewAnswers is the size up to which the output lists all answers, including unchanged ones.
 const fewAnswers = 5
 
 // compare returns the answers that the event affects, and the changes, ordered by subject and then
@@ -99,8 +99,8 @@ func (w *recordWrite) compare(
 	// A short list is shown in full. In a long list, unchanged answers would hide the changes.
 	listsAll := len(named)*len(permissions) <= fewAnswers
 
-	// A confirmation also reports known permissions as uncovered if its method can't confirm their
-	// channel. These aren't typos.
+	// For a double opt-in confirmation, the server also reports a valid permission as uncovered if
+	// --method doesn't match its channel. Don't treat those names as typos.
 	misspelled := slices.DeleteFunc(slices.Clone(uncovered), func(name uncoveredName) bool {
 		return slices.Contains(permissions, name.Name)
 	})

@@ -134,7 +134,7 @@ func TestWriteWhileChecksPause(t *testing.T) {
 		})
 
 		got := clitest.Ask(t, addr, "record", "withdraw", "anna", "p")
-		want := "the event is written, but the answers can't be shown, " +
+		want := "event recorded, but the answers can't be shown, " +
 			"because checks are failing: " +
 			"the replicas were upgraded (" + reason + ")"
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, want) {
@@ -153,7 +153,7 @@ func TestWriteWithoutAnswers(t *testing.T) {
 		written := len(records.requests)
 		got := clitest.Ask(t, addr, append([]string{"record"}, strings.Fields(args)...)...)
 		if got.Code != cli.ExitDone || len(records.requests) != written+1 ||
-			!strings.Contains(got.Stderr, "the event is written, but the answers can't be shown") {
+			!strings.Contains(got.Stderr, "event recorded, but the answers can't be shown") {
 			t.Errorf("%s: %+v", args, got)
 		}
 		if strings.Contains(got.Stdout, "BEFORE") || strings.Contains(got.Stdout, "changed") {
@@ -239,7 +239,7 @@ func TestLaterConsentsAreNamed(t *testing.T) {
 	}
 	if got := clitest.Ask(t, addr, withdraw...); strings.Contains(got.Stderr, generic) ||
 		!strings.Contains(got.Stderr, "a later consent still applies: news/email since "+
-			"2026-07-12T09:00:00Z, news/post since 2026-07-13T09:00:00Z. If the person opted out") {
+			"2026-07-12T09:00:00Z, news/post since 2026-07-13T09:00:00Z. If the opt-out is") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -255,7 +255,7 @@ func TestWithdrawalBeforeConsent(t *testing.T) {
 		"2026-07-09")
 	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
 		!strings.Contains(got.Stderr, "still applies") ||
-		!strings.Contains(got.Stderr, "If the person opted out after that, record the opt-out again") {
+		!strings.Contains(got.Stderr, "If the opt-out is more recent, record it again") {
 		t.Errorf("%+v", got)
 	}
 	clitest.Must(t, addr, "check", "anna@example.com", "newsletter/phone")

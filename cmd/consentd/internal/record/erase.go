@@ -56,7 +56,7 @@ func (f *recordFlags) erasures(v verb, ids []string) ([]*consentv1.Event, error)
 			}
 		case strings.Contains(id, "/") && consent.ValidPermission(strings.ToLower(id)) == nil:
 			return nil, cli.UsageErrorf("record %s applies to the whole person: remove the "+
-				"permission %s, or name it first if it is an id", v.name, id)
+				"permission %s, or pass it as the first argument if it is an id", v.name, id)
 		case strings.TrimSpace(id) == "":
 			return nil, cli.UsageErrorf("one of the ids is empty")
 		}

@@ -147,7 +147,7 @@ func (f *recordFlags) setLinked(event *consentv1.Event, ids []string) error {
 	case len(ids) == 0:
 		return cli.UsageErrorf("expected the other ids of the person, such as anna@example.com")
 	case slices.Contains(ids, event.GetSubject()):
-		return cli.UsageErrorf("one of the other ids is the same as the first: remove it")
+		return cli.UsageErrorf("can't link an id to itself: remove the duplicate id")
 	}
 
 	event.Linked = ids
@@ -210,13 +210,14 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 	case revokes && ahead > 0 && ahead <= day:
 		return nil // the date is today, so the current time is used
 	case ahead > 0 && facts != nil:
-		return cli.UsageErrorf("--at %s is in the future%s: record it on that day. Until then, "+
-			"the current attributes apply", cli.TimeText(at), f.times.ZoneHint())
+		return cli.UsageErrorf("--at %s is in the future%s: attribute changes can't be "+
+			"scheduled, so record them when they take effect", cli.TimeText(at), f.times.ZoneHint())
 	case ahead > 0 && !timeflag.IsDenial(event):
 		return cli.UsageErrorf("--at %s is in the future%s: omit it. For a consent that starts "+
 			"later, set valid_from=TIME", cli.TimeText(at), f.times.ZoneHint())
 	case facts != nil && isJustNow(at):
-		// Truncated to seconds, the attributes would predate events recorded a moment ago.
+		// --at has only second precision. Use the exact time, so that the attributes don't sort
+		// before events that were recorded a moment ago.
 		at = time.Now()
 	}
 	event.OccurredAt = timestamppb.New(at)
@@ -256,17 +257,17 @@ func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 	case f.consentsOnly && f.all:
 		return cli.UsageErrorf("--all and --consents-only can't be combined")
 	case f.consentsOnly && f.requestID != "":
-		return cli.UsageErrorf("--consents-only can't be combined with --request-id: repeat the " +
-			"command without --request-id, which is safe")
+		return cli.UsageErrorf("--consents-only can't be combined with --request-id: the command " +
+			"is safe to retry without a request id")
 	case f.consentsOnly && scoped:
-		return cli.UsageErrorf("--consents-only applies to every consent: remove the permissions")
+		return cli.UsageErrorf("--consents-only can't be combined with a list of permissions")
 	case f.consentsOnly:
 		return nil
 	case v.scope == anyScope && !scoped && !f.all:
 		return cli.UsageErrorf("expected one or more permissions, such as newsletter/email, or " +
 			"--all")
 	case v.scope == anyScope && scoped && f.all:
-		return cli.UsageErrorf("--all applies to everything: remove the permissions")
+		return cli.UsageErrorf("--all can't be combined with a list of permissions")
 	}
 	return nil
 }

@@ -122,7 +122,7 @@ func TestEraseLinked(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
 	clitest.Must(t, addr, "record", "link", "anna@example.com", "1001")
-	const still = "It doesn't erase their data: erase each of them"
+	const still = "To erase their data as well, run 'consentd record erase' for each linked id"
 	if got := clitest.Ask(t, addr, "record", "erase", "1001"); got.Code != cli.ExitDone ||
 		!strings.Contains(got.Stderr, still) {
 		t.Errorf("%+v", got)
@@ -152,7 +152,7 @@ func TestLinkArguments(t *testing.T) {
 	}
 	for args, fault := range map[string]string{
 		"1001":                   "expected the other ids",
-		"1001 1001":              "the same as the first",
+		"1001 1001":              "can't link an id to itself",
 		"1001 a b c d e f g h":   "the limit is 7",
 		"1001 anna --all":        "unknown flag",
 		"1001 anna --at 2999-01": "--at",

@@ -173,7 +173,7 @@ func TestConfirmationWithoutGrant(t *testing.T) {
 	clitest.Must(t, addr, "record", "grant", "anna@example.com", "newsletter/email")
 	confirm := []string{"record", "confirm", "anna@example.com", "newsletter/email"}
 	if got := clitest.Ask(t, addr, append(confirm, "--dry-run")...); !strings.Contains(got.Stderr,
-		"identify the form that it confirms with --proof") {
+		"Use --proof to identify the sign-up form") {
 		t.Errorf("it may be an old one: %+v", got)
 	}
 	if got := clitest.Ask(t, addr, append(confirm, "--proof", "forms/1")...); got.Stderr != "" {

@@ -222,9 +222,9 @@ func linksBetween(
 			continue
 		}
 		if all := int(link.GetLinkedIds()); named < all {
-			return nil, fmt.Errorf("nothing was written, because the link of %s includes %s, and "+
-				"SUBJECT would be unlinked from all of them: name the others too and link the "+
-				"right ones again, or use 'consentd record retract SUBJECT %s'",
+			return nil, fmt.Errorf("nothing was written: the link created at %s includes %s, and "+
+				"can only be retracted as a whole. Pass all of its ids and then relink the "+
+				"correct ones, or use 'consentd record retract SUBJECT %s'",
 				cli.TimeCell(link.GetEvent().GetOccurredAt()), cli.CountOf(uint64(all), "other id"),
 				cli.NamedEvent(link.GetRevision(), link.Position))
 		}
@@ -257,9 +257,9 @@ func idsByLink(
 			}
 		}
 		if !isLinked {
-			return nil, fmt.Errorf("nothing was written, because no link names both SUBJECT and "+
-				"id %d of %d: they aren't linked, or only through another id. Pass that id, or "+
-				"pass only SUBJECT to unlink it from all ids", i+1, len(ids))
+			return nil, fmt.Errorf("nothing was written: id %d of %d isn't directly linked to "+
+				"SUBJECT. Pass a directly linked id, or pass only SUBJECT to unlink it from all "+
+				"ids", i+1, len(ids))
 		}
 	}
 	return byLink, nil
@@ -294,21 +294,20 @@ func reportLinked(c *cli.Context, w *recordWrite) {
 	switch kind := w.events[0].GetKind(); {
 	case kind == consentv1.EventKind_EVENT_KIND_UNLINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
-		c.Messagef("consentd: existing opt-outs still apply to all formerly linked ids, "+
-			"except an id that was reassigned with 'invalidate --all' at an exact time. "+
-			"Later ones only apply to their own id. "+
-			"If the ids never belonged to one person, as with a shared address, "+
-			"%sretract the links: 'consentd record unlink SUBJECT ID'", takeBack)
+		c.Messagef("consentd: existing opt-outs still apply to all formerly linked ids, but new "+
+			"opt-outs won't be shared. If the ids were linked by mistake, %srun 'consentd record "+
+			"unlink SUBJECT ID'. If the id has a new owner, see 'consentd record unlink --help'",
+			takeBack)
 	case !isLinked:
 	case kind == consentv1.EventKind_EVENT_KIND_LINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
-		c.Messagef("consentd: one of these ids was already linked with others, so an opt-out "+
-			"under any of them now applies to all. If several people share that id, %scheck each "+
-			"person's own id",
+		c.Messagef("consentd: one of these ids was already linked with others, so all of them "+
+			"now share their opt-outs. If several people use that id, %suse a separate id for "+
+			"each person in checks",
 			takeBack)
 	case kind == consentv1.EventKind_EVENT_KIND_ERASED && keepsData:
-		c.Messagef("consentd: this opt-out applies to the linked ids too. It doesn't erase their " +
-			"data: erase each of them")
+		c.Messagef("consentd: this opt-out applies to the linked ids too. To erase their data as " +
+			"well, run 'consentd record erase' for each linked id")
 	case people.EventOf(w.events[0]).CountsForLinked():
 		c.Messagef(`consentd: this opt-out applies to the linked ids too`)
 	}

@@ -151,7 +151,7 @@ func TestUnlinkIDs(t *testing.T) {
 		t.Errorf("the history says\n%s", line)
 	}
 	if again := clitest.Ask(t, addr, unlink...); again.Code != cli.ExitFailed ||
-		!strings.Contains(again.Stderr, "no link names both") {
+		!strings.Contains(again.Stderr, "isn't directly linked") {
 		t.Errorf("again: %+v", again)
 	}
 }
@@ -163,7 +163,7 @@ func TestUnlinkWithoutIDs(t *testing.T) {
 	expectNoCheckAfterDryRun(t, addr, "record", "unlink", "6002")
 	expectNoCheckAfterDryRun(t, addr, "record", "unlink", "6002", "6001")
 	got := clitest.Ask(t, addr, "record", "unlink", "6002")
-	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "retract the links") {
+	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "linked by mistake") {
 		t.Errorf("%+v", got)
 	}
 	expectLetters(t, addr, map[string]int{"6001": cli.ExitDenied, "n2@example.com": cli.ExitDenied})
@@ -175,7 +175,7 @@ func TestUnlinkWithoutIDs(t *testing.T) {
 	expectLetters(t, addr, map[string]int{"6001": cli.ExitDone, "n2@example.com": cli.ExitDenied})
 
 	if got := clitest.Ask(t, addr, "record", "unlink", "nobody"); strings.Contains(got.Stderr,
-		"retract the links") {
+		"linked by mistake") {
 		t.Errorf("nobody was linked: %+v", got)
 	}
 }
@@ -187,9 +187,9 @@ func TestUnlinkRefuses(t *testing.T) {
 	clitest.Must(t, addr, "record", "link", "1001", "anna@example.com", "+491713920001")
 	clitest.Must(t, addr, "record", "link", "1001", "1002")
 	for args, fault := range map[string]string{
-		"1001 nobody":                            "id 1 of 1: they aren't linked",
+		"1001 nobody":                            "id 1 of 1 isn't directly linked",
 		"1001 1002 nobody":                       "id 2 of 2",
-		"anna@example.com 1002":                  "only through another id",
+		"anna@example.com 1002":                  "Pass a directly linked id",
 		"1001 anna@example.com":                  "includes 2 other ids",
 		"1001 anna@example.com Anna@Example.com": "includes 2 other ids",
 		"1001 1002 --at 2026-01-10":              "--at can't be combined with additional ids",
@@ -202,7 +202,7 @@ func TestUnlinkRefuses(t *testing.T) {
 		}
 	}
 	got := clitest.Ask(t, addr, "record", "unlink", "1001", "anna@example.com", "+491713920001")
-	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "stays linked with other ids") {
+	if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "still linked to other ids") {
 		t.Errorf("one link of two: %+v", got)
 	}
 	clitest.Must(t, addr, "record", "unlink", "1001", "1002")

@@ -115,7 +115,7 @@ func recordSignal(
 	isWritten := !f.dryRun && len(reply.GetRecorded()) > 0
 	if err != nil && isWritten && !cli.IsDenied(err) {
 		text, _ := c.ErrorText(err)
-		c.Messagef("consentd: the event is written, but the answers can't be shown: %s", text)
+		c.Messagef("consentd: event recorded, but the follow-up check failed: %s", text)
 	}
 
 	var reported []string
@@ -130,7 +130,7 @@ func recordSignal(
 		}
 		out.Recorded = append(out.Recorded, recorded)
 
-		// Each explanation is printed once, and reportStillDenied has explained its permissions.
+		// Skip duplicate messages, and permissions that reportStillDenied already covered.
 		text := effectText(&consentv1.Event{Kind: r.GetKind()}, r.GetEffect())
 		if text != "" && !slices.Contains(reported, text) &&
 			!slices.Contains(standing, r.GetPermission()) {
@@ -140,12 +140,14 @@ func recordSignal(
 	}
 
 	if ignored := wire.SignalSetOf(out.IgnoredSignals...); ignored != 0 {
-		c.Messagef("consentd: nothing was written for %s: send it alone to see why",
+		c.Messagef("consentd: nothing was written for %s: run the command with only that signal "+
+			"to see why",
 			cli.SignalFlagNames(ignored))
 	}
 	if len(out.Recorded) == 0 {
-		c.Messagef("consentd: nothing was written: the string has neither an opt-out nor a valid "+
-			"consent; 'consentd check %s --explain' with the same string says why",
+		c.Messagef("consentd: nothing was written: the consent string has neither an opt-out nor "+
+			"a valid consent. For details, run 'consentd check %s --explain' with the same "+
+			"consent string",
 			request.GetSubject())
 	}
 	if f.dryRun {
@@ -239,8 +241,8 @@ func addAnswers(
 	return nil
 }
 
-// reportStillDenied prints the permissions that an earlier opt-out still denies, although the
-// string doesn't refuse them. It returns the subset that the string consents to.
+// reportStillDenied prints the permissions that the consent string doesn't refuse, but that a
+// recorded opt-out still denies. It returns those for which the string grants consent.
 func reportStillDenied(
 	c *cli.Context, request *consentv1.RecordSignalRequest, reply *consentv1.RecordSignalResponse,
 	held map[string]*consentv1.Answer, settable []string,
@@ -273,17 +275,18 @@ func reportStillDenied(
 	switch {
 	case len(agreed) == 0:
 	case request.GetOccurredAt() == nil:
-		c.Messagef("consentd: an earlier opt-out still applies to %s: a consent string names only the "+
-			"day of its last change. If the person agreed after the opt-out, repeat this with --at and "+
-			"the time of the answer", joinNames(agreed))
+		c.Messagef("consentd: an earlier opt-out still applies to %s. Consent strings have a "+
+			"date but no time of day. If the person consented after opting out, run the command "+
+			"again with --at set to the time of the consent", joinNames(agreed))
 	default:
-		c.Messagef("consentd: an opt-out still applies to %s: it is later than the answer or than "+
-			"the first record of this string, or it came from Global Privacy Control or \"do not "+
-			"sell\". Record a new consent with 'consentd record grant'", joinNames(agreed))
+		c.Messagef("consentd: an opt-out still applies to %s. Either the opt-out is newer than "+
+			"--at, or this consent string was first recorded before it, or it came from Global "+
+			"Privacy Control or \"do not sell\". To override it, record a new consent with "+
+			"'consentd record grant'", joinNames(agreed))
 	}
 	if len(silent) > 0 {
-		c.Messagef("consentd: an earlier opt-out still applies to %s, because the string has no "+
-			"consent to it: if the person revoked the opt-out, record that with 'consentd record "+
+		c.Messagef("consentd: an earlier opt-out still applies to %s, for which the consent "+
+			"string grants no consent. If the person revoked the opt-out, run 'consentd record "+
 			"lift-objection'", joinNames(silent))
 	}
 	return agreed

@@ -211,8 +211,10 @@ purposes:
 	for _, tt := range []struct{ name, text, says string }{
 		{"yes", allAgreed, ""},
 		{"no", allRefused, ""},
-		{"yes again", allAgreed, "still applies to ads/web: a consent string names only the day"},
-		{"yes again", allAgreed, "still applies to reports/web, because the string has no consent"},
+		{"yes again", allAgreed,
+			"still applies to ads/web. Consent strings have a date but no time"},
+		{"yes again", allAgreed,
+			"still applies to reports/web, for which the consent string grants no consent"},
 	} {
 		got := clitest.Ask(t, addr, "record", "signal", "anna", "--tc-string", tt.text)
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, tt.says) ||

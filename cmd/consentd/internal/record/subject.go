@@ -154,7 +154,8 @@ func newSubjectHistoryCommand(c *cli.Context) *cobra.Command {
 		Short:   "Show an id's events, oldest first (the audit log of writes)",
 		Example: "  consentd subject history user-42 -o json", Args: oneSubject,
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			events, revision, err := timeflag.History(cmd.Context(), c, args[0], q.Consistency(), retained)
+			events, revision, err := timeflag.History(
+				cmd.Context(), c, args[0], q.Consistency(), retained)
 			if err != nil {
 				return err
 			}

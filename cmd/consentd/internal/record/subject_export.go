@@ -158,8 +158,8 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 			cli.CountOf(n, "time"))
 	}
 	if n := file.LinkedIDs(); n > 0 {
-		c.Messagef("consentd: only the opt-outs of %s are included: to export all their events, "+
-			"name them with --also", cli.CountOf(n, "linked id"))
+		c.Messagef("consentd: the export includes only the opt-outs of %s. To include all "+
+			"events, pass each id with --also", cli.CountOf(n, "linked id"))
 	}
 	return out.Flush()
 }

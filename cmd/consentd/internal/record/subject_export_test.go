@@ -120,7 +120,7 @@ func TestEraseWithReceipt(t *testing.T) {
 		receipts := clitest.Decode[record.Output](t, got.Stdout).Receipts
 		if got.Code != cli.ExitDone || len(receipts) != 2 ||
 			receipts[0].Erased["ATTRIBUTES_SET"] == 0 ||
-			receipts[0].LinkedIDs != 0 || strings.Contains(got.Stderr, "erase each of them") {
+			receipts[0].LinkedIDs != 0 || strings.Contains(got.Stderr, "To erase their data") {
 			t.Fatalf("%s: %+v", dryRun, got)
 		}
 		var proofs, denials people.Kept

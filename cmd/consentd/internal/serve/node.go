@@ -130,8 +130,8 @@ func (r *replica) nodeOptions() cluster.Options {
 	return o
 }
 
-// start runs the node, waits until it is ready, and applies the policy, so that the first caller
-// finds it. It returns false if a signal comes first.
+// start runs the node, waits until it is ready, and applies the policy before any client request is
+// served. It returns false if a signal interrupts it.
 func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, err error) {
 	if err := r.peering.serve(node, r.Log, r.Metrics, r.served); err != nil {
 		return false, err

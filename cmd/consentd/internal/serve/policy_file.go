@@ -93,7 +93,8 @@ func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, re
 		return fmt.Errorf("%w: another policy was applied concurrently: %w",
 			consent.ErrNotReady, err)
 	case errors.Is(err, consent.ErrUpgrade):
-		// Don't fail: during a rolling upgrade, no upgraded replica could start.
+		// Only warn. Failing here would keep upgraded replicas from starting during a rolling
+		// upgrade.
 		f.log.Warn("policy file needs newer replicas, keeping the tenant's policy until all are "+
 			"upgraded", append(f.logAttrs(newest), "error", err, "hint", f.command())...)
 		return nil
@@ -133,7 +134,8 @@ func (f *policyFile) decide(
 			"last start"}, nil
 	}
 
-	// The file has changed. But if it was applied since the note, a later policy has replaced it.
+	// The file has changed since its checksum was saved. If it matches a policy version created
+	// since then, it was already applied and later replaced, so don't apply it again.
 	for version := newest.Version - 1; version > note.Version; version-- {
 		earlier, err := f.node.Policy(ctx, f.tenant, version)
 		if err != nil {
@@ -162,7 +164,7 @@ func (f *policyFile) logAttrs(v consent.PolicyVersion) []any {
 	return []any{"file", f.path, "tenant", f.tenant, "version", v.Version}
 }
 
-// command returns the command that applies the file regardless.
+// command returns the command line for applying the file manually.
 func (f *policyFile) command() string {
 	return fmt.Sprintf("consentd policy apply %s --tenant %s", f.path, f.tenant)
 }

@@ -347,7 +347,7 @@ func TestSidecarUsage(t *testing.T) {
 		args  []string
 		words string
 	}{
-		{"nobody to ask", nil, "--upstream, such as n1:7433"},
+		{"nobody to ask", nil, "--upstream: specify the replica addresses, such as n1:7433"},
 		{"an address without a port", []string{"--upstream", "localhost"}, "host:port"},
 		{"a URL", []string{"--upstream", "http://localhost:7433"}, "host:port"},
 		{"another machine", []string{"--upstream", "192.0.2.1:7433"}, "--allow-plaintext-upstream"},
