@@ -108,7 +108,7 @@ func TestElectionsAreExplained(t *testing.T) {
 		}
 		c.kill(c.leader())
 		testwait.For(t, "an election that is explained", func() bool {
-			return explained(slog.LevelWarn, "starting an election: no heartbeat")
+			return explained(slog.LevelInfo, "starting an election: no heartbeat")
 		})
 		c.kill(c.followers()[0])
 		testwait.For(t, "a leader that says why it stops", func() bool {

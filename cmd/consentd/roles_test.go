@@ -71,7 +71,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 	addr, tokens := startWithCallers(t)
 	list := clitest.WriteFile(t, "list.csv", "email,status\nben@example.com,unsubscribed\n")
 	backup := filepath.Join(t.TempDir(), "hourly.backup")
-	const unseen = "the event is written, but the answers can't be shown: the caller's roles"
+	const unseen = "event recorded, but the answers can't be shown: the caller's roles"
 	tests := []struct {
 		role, args string
 		code       int
@@ -102,7 +102,7 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitDone, ""}, // a "no"
 		{"check", "check anna newsletter/email -o json", cli.ExitDenied, ""},
 		{"check", "check anna newsletter/pigeon", cli.ExitFailed, "UNKNOWN_PERMISSION"},
-		{"check", "check anna", cli.ExitFailed, "specify the permissions to check"},
+		{"check", "check anna", cli.ExitFailed, "no permissions specified"},
 		{"check", "check anna newsletter/email --explain", cli.ExitFailed,
 			"this call requires read. Try without --explain, --steps " +
 				"or --at (PERMISSION_DENIED): an operator can add"},

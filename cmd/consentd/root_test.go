@@ -162,7 +162,7 @@ func TestUsage(t *testing.T) {
 		{
 			"withdraw everything and something",
 			[]string{"record", "withdraw", "anna", "newsletter/email", "--all"},
-			"remove the permissions",
+			"--all can't be combined with a list of permissions",
 		},
 		{
 			"erase a permission", []string{"record", "erase", "anna", "newsletter/email"},
@@ -177,9 +177,9 @@ func TestUsage(t *testing.T) {
 			"--all"}, "consents-only"},
 		{"consents again",
 			[]string{"record", "withdraw", "anna", "--consents-only", "--request-id", "x"},
-			"repeat the command without --request-id"},
+			"safe to retry without a request id"},
 		{"consents and something", []string{"record", "withdraw", "anna", "p", "--consents-only"},
-			"--consents-only applies to every consent"},
+			"--consents-only can't be combined with a list of permissions"},
 		{"consents alone of an objection", []string{"record", "object", "anna", "--consents-only"},
 			"--consents-only"},
 		{"no sale", []string{"record", "set", "anna", "last_sale=31.02.2026"},

@@ -168,7 +168,11 @@ func TestExpires(t *testing.T) {
 			if tt.withIssuer {
 				appendFile(t, files.Cert, files.CA)
 			}
-			left := time.Until(open(t, files, &logtest.Recorder{}).Current().Expires())
+			set := open(t, files, &logtest.Recorder{}).Current()
+			if got, want := set.Lifetime().Round(time.Hour), tt.want+time.Hour; got != want {
+				t.Errorf("Lifetime() = %s, want %s", got, want)
+			}
+			left := time.Until(set.Expires())
 			if left > tt.want || left < tt.want-10*time.Minute {
 				t.Errorf("it expires in %s, want %s", left, tt.want)
 			}

@@ -101,12 +101,22 @@ func (s *Set) Verify(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 // ValidUntil verifies a chain against the CA, and returns its expiry. With several verification
 // paths, it returns the latest expiry.
 func (s *Set) ValidUntil(chain []*x509.Certificate, use x509.ExtKeyUsage) (time.Time, error) {
-	var latest time.Time
+	limiting, err := s.limitingCertificate(chain, use)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return limiting.NotAfter, nil
+}
+
+// limitingCertificate verifies a chain, and returns the certificate that determines its expiry.
+func (s *Set) limitingCertificate(
+	chain []*x509.Certificate, use x509.ExtKeyUsage,
+) (latest *x509.Certificate, err error) {
 	if len(chain) == 0 {
-		return latest, errors.New("no certificate")
+		return nil, errors.New("no certificate")
 	}
 	if s.Authorities == nil {
-		return latest, errors.New("can't verify the certificate: no CA certificate is configured")
+		return nil, errors.New("can't verify the certificate: no CA certificate is configured")
 	}
 	intermediates := x509.NewCertPool()
 	for _, certificate := range chain[1:] {
@@ -117,8 +127,8 @@ func (s *Set) ValidUntil(chain []*x509.Certificate, use x509.ExtKeyUsage) (time.
 		CurrentTime: s.now(),
 	})
 	for _, verified := range chains {
-		if end := earliestExpiry(verified); end.After(latest) {
-			latest = end
+		if c := firstToExpire(verified); latest == nil || c.NotAfter.After(latest.NotAfter) {
+			latest = c
 		}
 	}
 	return latest, err
@@ -126,19 +136,28 @@ func (s *Set) ValidUntil(chain []*x509.Certificate, use x509.ExtKeyUsage) (time.
 
 // Expires returns when peers stop accepting the certificate. Without Options.Mutual, only the
 // certificate and its issuer, if that is in the same file, are considered.
-func (s *Set) Expires() time.Time {
-	if !s.mutual {
-		return earliestExpiry(s.Chain[:min(2, len(s.Chain))])
-	}
-	end, err := s.ValidUntil(s.Chain, x509.ExtKeyUsageServerAuth)
-	if err != nil {
-		return s.Chain[0].NotAfter
-	}
-	return end
+func (s *Set) Expires() time.Time { return s.expiring().NotAfter }
+
+// Lifetime returns the total validity period of the certificate that determines Expires. That may
+// be a long-lived CA, which needs an early warning even if the leaf is renewed daily.
+func (s *Set) Lifetime() time.Duration {
+	c := s.expiring()
+	return c.NotAfter.Sub(c.NotBefore)
 }
 
-func earliestExpiry(chain []*x509.Certificate) time.Time {
+func (s *Set) expiring() *x509.Certificate {
+	if !s.mutual {
+		return firstToExpire(s.Chain[:min(2, len(s.Chain))])
+	}
+	limiting, err := s.limitingCertificate(s.Chain, x509.ExtKeyUsageServerAuth)
+	if err != nil {
+		return s.Chain[0]
+	}
+	return limiting
+}
+
+func firstToExpire(chain []*x509.Certificate) *x509.Certificate {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int {
 		return a.NotAfter.Compare(b.NotAfter)
-	}).NotAfter
+	})
 }

@@ -56,8 +56,13 @@ func (s *Store) Ref() Ref { return Ref{s} }
 
 func (r Ref) deref() *Store { return r.store }
 
-// StoreOf returns the store of a value that embeds a Ref.
-func StoreOf(owner interface{ deref() *Store }) *Store { return owner.deref() }
+// StoreOf returns the store of a value that embeds a Ref, and otherwise nil.
+func StoreOf(owner any) *Store {
+	if ref, ok := owner.(interface{ deref() *Store }); ok {
+		return ref.deref()
+	}
+	return nil
+}
 
 // Open reads the files for the first time. Its error names the unusable file and the cause.
 func Open(o Options) (*Store, error) {
@@ -108,7 +113,7 @@ func (s *Store) Refresh() {
 	s.reload()
 	expires := s.current.Expires()
 	left := expires.Sub(s.o.Now())
-	notice := min(expiryNotice, expires.Sub(s.current.Chain[0].NotBefore)/expiryShare)
+	notice := min(expiryNotice, s.current.Lifetime()/expiryShare)
 	switch key := expires.String(); {
 	case left <= 0 && s.expiredLimiter.Allow(key):
 		s.o.Logger.Error("certificate has expired, connections will fail", "hint",

@@ -51,13 +51,13 @@ func (c People) String() string {
 func (c People) Opening() string {
 	switch {
 	case c.Number == 1 && c.Refused == 1:
-		return "1 person becomes allowed, who had opted out of something"
+		return "1 person becomes allowed after an earlier opt-out"
 	case c.Number == 1:
 		return "1 person becomes allowed"
 	case c.Refused == 0:
 		return c.String() + " become allowed"
 	}
-	return fmt.Sprintf("%s become allowed; %d of them had opted out of something", c, c.Refused)
+	return fmt.Sprintf("%s become allowed; %d of them after an earlier opt-out", c, c.Refused)
 }
 
 // MostPermissive returns the check parameters that allow the most.

@@ -71,7 +71,7 @@ func TestCompare(t *testing.T) {
 		"without double opt-in": {
 			from: before, to: retitled, opened: People{2, 1},
 			flips: map[Flip]People{opened: {2, 1}},
-			text:  "2 people become allowed; 1 of them had opted out of something",
+			text:  "2 people become allowed; 1 of them after an earlier opt-out",
 		},
 		"stricter": {
 			from: retitled, to: before,
@@ -81,7 +81,7 @@ func TestCompare(t *testing.T) {
 		"a returning name": {
 			from: "purposes: {calls: {bases: [consent], channels: {phone: }}}", to: retitled,
 			opened: People{2, 1}, flips: map[Flip]People{{news, 0, consent.ReasonConsent}: {2, 1}},
-			text: "2 people become allowed; 1 of them had opted out of something",
+			text: "2 people become allowed; 1 of them after an earlier opt-out",
 		},
 		"a new title": {
 			from: retitled, to: "purposes: {news: {title: Cars, bases: [consent], channels: {email: }}}",
@@ -119,7 +119,7 @@ func TestCompareRecords(t *testing.T) {
 	c.Add(before, after, consent.Question{}, onDay(5))
 	c.Add(after, after, consent.Question{}, onDay(5))
 	c.Add(nil, nil, consent.Question{}, onDay(5))
-	const text = "1 person becomes allowed, who had opted out of something"
+	const text = "1 person becomes allowed after an earlier opt-out"
 	if got := c.Opened.Opening(); got != text {
 		t.Errorf("%q, want %q", got, text)
 	}

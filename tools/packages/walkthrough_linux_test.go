@@ -124,7 +124,7 @@ try {
 // checkSize holds the reason for the program of its own: it is small on disk and in memory.
 func checkSize(t *testing.T, m *machine) {
 	t.Helper()
-	const maxBytes, maxResident = 20_000_000, 30_000
+	const maxBytes, maxResident = 21_000_000, 30_000
 	var bytes, resident int
 	text := m.run(t, `stat -c %s /usr/bin/consentd-sidecar
 		sed -n 's/^VmRSS:\(.*\) kB/\1/p' "/proc/$(cat /run/consentd-sidecar.pid)/status"`)

@@ -49,6 +49,8 @@ type Options struct {
 // contains its node id, its private key, and the certificates of the replicas' own CA.
 type TLSFiles = certs.Files
 
+type certsRef = certs.Ref
+
 // Limits for handshakes: the time for TLS and preface, and the number of concurrent handshakes.
 const (
 	defaultHandshakeTimeout = 5 * time.Second
@@ -69,6 +71,7 @@ var keepAlive = net.KeepAliveConfig{
 // connections. Every connection starts with a preface that contains the ids of the cluster and both
 // nodes, and the protocol. Connections with a preface for another replica are refused.
 type Mux struct {
+	certsRef
 	options  Options
 	log      *slog.Logger
 	warnings *logs.Remote
@@ -126,6 +129,7 @@ func Open(ctx context.Context, o Options) (*Mux, error) {
 		if m.certs, err = openCerts(*o.TLS, log, o.now); err != nil {
 			return nil, err
 		}
+		m.certsRef = m.certs.Ref()
 	}
 
 	config := net.ListenConfig{KeepAliveConfig: keepAlive}

@@ -76,7 +76,8 @@ func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 	switch {
 	case msg == "heartbeat timeout reached, starting election":
 		if namesLastLeader(args) {
-			l.write(slog.LevelWarn, "starting an election: no heartbeat from the leader"+advice,
+			// A failover needs no operator. The node warns if no new leader is elected.
+			l.write(slog.LevelInfo, "starting an election: no heartbeat from the leader"+advice,
 				args)
 		} else {
 			// No leader was lost: the replica has just started, or its last candidacy has failed.

@@ -89,8 +89,8 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	reason, details := StatusDetails(s)
 	switch {
 	case s.Code() == codes.DeadlineExceeded:
-		return fmt.Sprintf("request to %s timed out after %s: retry, or increase --timeout",
-			c.Addr, c.Timeout), false
+		return fmt.Sprintf("request to %s timed out after %s: run 'consentd cluster status' to "+
+			"check for a loss of quorum, or increase --timeout", c.Addr, c.Timeout), false
 	case s.Code() == codes.Canceled:
 		return "interrupted", false
 	case !isAnswer:

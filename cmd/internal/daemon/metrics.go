@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"crypto/tls"
 	"math"
 	"strings"
 	"time"
@@ -166,23 +165,25 @@ func (s Security) Metrics() []Metric {
 // lifetimeMetrics returns the total lifetime of each certificate, so that alerts can tell a
 // short-lived certificate from an overdue renewal. peers may be nil.
 func (s Security) lifetimeMetrics(peers server.PeerTLS) []Metric {
-	lifetime := func(c tls.Certificate) any { return c.Leaf.NotAfter.Sub(c.Leaf.NotBefore) }
-
-	var own, peer, upstream any
-	if s.TLS != nil && certs.StoreOf(s.TLS) != nil {
-		own = lifetime(certs.StoreOf(s.TLS).Current().Certificate)
-	}
-	if peers != nil {
-		peer = lifetime(peers.ServerTLS().Certificates[0])
-	}
-	if s.Upstream != nil {
-		upstream = lifetime(s.Upstream.Current().Certificate)
+	var own *certs.Store
+	if s.TLS != nil {
+		own = certs.StoreOf(s.TLS)
 	}
 
-	const help = "Total validity period in seconds of the certificate in "
+	lifetime := func(prefix string, store *certs.Store) Metric {
+		m := Metric{
+			Name: prefix + "_certificate_lifetime_seconds",
+			Help: "Total validity period in seconds of the certificate that determines consentd_" +
+				prefix + "_certificate_expiry_timestamp_seconds.",
+		}
+		if store != nil {
+			m.Value = store.Current().Lifetime()
+		}
+		return m
+	}
 	return []Metric{
-		{"tls_certificate_lifetime_seconds", help + "--tls-cert.", own},
-		{"peer_certificate_lifetime_seconds", help + "--peer-tls-cert.", peer},
-		{"upstream_certificate_lifetime_seconds", help + "--upstream-tls-cert.", upstream},
+		lifetime("tls", own),
+		lifetime("peer", certs.StoreOf(peers)),
+		lifetime("upstream", s.Upstream),
 	}
 }

@@ -86,7 +86,8 @@ func upstreamConnectionError(method string, err error, sent bool) error {
 			"same request id if it is a write")
 	default:
 		return rpcerror.WithText(consent.ErrNotWritten,
-			"no replica can be reached ("+cause+"), so nothing was done: try again")
+			"no replica can be reached ("+cause+"), so nothing was written: the cluster may have "+
+				"lost its quorum; run 'consentd cluster status' against the replicas, and retry")
 	}
 }
 

@@ -381,7 +381,7 @@ func TestRestoreNamesPeople(t *testing.T) {
 	for _, want := range []string{
 		"kept 1 event not in the backup", "tenant default: kept policy version 3",
 		"policy show --tenant default --version 2 | ",
-		"1 person becomes allowed, who had opted out of something",
+		"1 person becomes allowed after an earlier opt-out",
 		pseudonym + "  letters/post of tenant default",
 	} {
 		if pseudonym == "" || !strings.Contains(got, want) {

@@ -101,7 +101,7 @@ func TestOpenedAndClosed(t *testing.T) {
 	for _, test := range []struct{ args, says string }{
 		{"link 1001 anna@example.com", "no longer allowed: newsletter/post for " +
 			"anna@example.com, newsletter/phone for anna@example.com"},
-		{"unlink 1001 anna@example.com", "1 person becomes allowed, who had opted out of something: " +
+		{"unlink 1001 anna@example.com", "1 person becomes allowed after an earlier opt-out: " +
 			"newsletter/post for anna@example.com, newsletter/phone for anna@example.com"},
 		{"set anna@example.com birth_date=2015-01-01",
 			"no longer allowed: newsletter/post, newsletter/phone"},

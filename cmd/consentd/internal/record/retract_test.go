@@ -132,7 +132,7 @@ func TestUnlinkIDs(t *testing.T) {
 	back := changeOutput{
 		"6001", "newsletter/post", "DENY", "OBJECTED_MARKETING", "ALLOW", "LEGITIMATE_INTEREST",
 	}
-	const opened = "2 people become allowed; 2 of them had opted out of something: " +
+	const opened = "2 people become allowed; 2 of them after an earlier opt-out: " +
 		"newsletter/post for 6001, newsletter/post for other linked ids"
 	for _, got := range []clitest.Result{trial, clitest.Ask(t, addr, unlink...)} {
 		out := clitest.Decode[Output](t, got.Stdout)

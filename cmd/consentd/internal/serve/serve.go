@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -431,6 +432,9 @@ func (r *replica) printDev() error {
 	}
 	shown := &policy.Permissions[max(0, slices.IndexFunc(policy.Permissions,
 		func(p consent.Permission) bool { return slices.Contains(p.Bases, consent.BasisConsent) }))]
+
+	// A container listens on all interfaces, but its user connects to a port published on loopback.
+	loopback := strings.NewReplacer("[::]:", "127.0.0.1:")
 	return r.cli.Print(nil, func(w io.Writer) {
 		fmt.Fprintf(w, `consentd is ready. Data is in memory and lost on exit. In another terminal:
 
@@ -441,6 +445,7 @@ func (r *replica) printDev() error {
   consentd check anna@example.com %[2]s --explain
   curl -s http://%[4]s/v1/check -H 'Content-Type: application/json' \
       -d '{"subject": "anna@example.com", "permissions": ["%[2]s"]}'
-`, ready.Listen[0], shown.Name, cmp.Or(shown.NoticeCurrent, 1), ready.HTTPListen)
+`, loopback.Replace(ready.Listen[0]), shown.Name, cmp.Or(shown.NoticeCurrent, 1),
+			loopback.Replace(ready.HTTPListen))
 	})
 }
