@@ -35,7 +35,7 @@ func (s attributeFields) each(yield func(attributeField) bool) {
 	}
 }
 
-// fields returns the fields with a value.
+// fields returns the set of fields that are present in a.
 func (a *Attributes) fields() (set attributeFields) {
 	for field := range attributeFieldCount {
 		if a.value(field) != 0 {
@@ -192,7 +192,8 @@ func (f *foldState) isOldAttribute(
 		isNewSale := !replay.replayed.has(fieldLastSale) && f.hasSaleSinceErasure(event)
 		return !wasDropped || !isNewSale
 	case !overwrites:
-		// The remaining cases only prevent overwriting a different recorded value.
+		// The value doesn't overwrite a different one, which is all that the cases below guard
+		// against.
 		return false
 	case replay.weak.has(field):
 		// The original was retracted later, so this value may set an empty field but not overwrite

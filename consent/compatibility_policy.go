@@ -66,7 +66,7 @@ func (p *Policy) downgradeVendors(document []byte, reader Rules) DowngradedPolic
 
 // downgradeKeys implements Downgrade for the keys that the reader's parser rejects.
 func (p *Policy) downgradeKeys(document []byte, reader Rules) DowngradedPolicy {
-	// Each attempt drops more of the document than the attempt before.
+	// Strip progressively more of the document until the reader can parse it.
 	if _, err := ParsePolicyBy(document, reader); err == nil {
 		return DowngradedPolicy{Document: document}
 	}
@@ -140,7 +140,7 @@ func (p *Policy) replacePurposes(root *yaml.Node, denied map[string]bool) bool {
 			return false
 		}
 		if err := purpose.Encode(plain); err != nil {
-			// The node may still have the settings that the reader doesn't know.
+			// The node may still contain settings that the reader doesn't support.
 			return false
 		}
 	}
@@ -161,7 +161,7 @@ var noteKeys = map[string]Rules{
 // replaces ages of consent that the reader can't parse.
 func withoutNotes(document []byte, reader Rules) []byte {
 	return editYAML(document, func(root *yaml.Node) bool {
-		// Settings may be at the top, in a purpose, or in a channel of a purpose.
+		// Settings can appear at the top level, per purpose, or per channel.
 		levels := []*yaml.Node{root}
 		for _, purpose := range valuesOf(valueOf(root, "purposes")) {
 			levels = append(levels, purpose)
@@ -192,7 +192,7 @@ func replaceDatedAges(ages *yaml.Node) {
 	}
 }
 
-// plainPurpose is a purpose in a document, without any settings.
+// plainPurpose is the YAML form of a purpose with no settings.
 type plainPurpose struct {
 	Bases    []string
 	Channels map[string]struct{} `yaml:",omitempty"`
@@ -261,8 +261,8 @@ func editYAML(document []byte, edit func(root *yaml.Node) bool) []byte {
 	return edited
 }
 
-// valuesOf returns the values of a mapping, which may be nil. In its Content, keys and values
-// alternate.
+// valuesOf returns the values of a YAML mapping, whose Content alternates keys and values. mapping
+// may be nil.
 func valuesOf(mapping *yaml.Node) (values []*yaml.Node) {
 	for i := 1; mapping != nil && i < len(mapping.Content); i += 2 {
 		values = append(values, mapping.Content[i])
@@ -280,7 +280,7 @@ func valueOf(mapping *yaml.Node, key string) *yaml.Node {
 	return nil
 }
 
-// removeKey removes a key and its value from a mapping, if the mapping has the key.
+// removeKey deletes key from mapping, if present.
 func removeKey(mapping *yaml.Node, key string) {
 	if i := slices.Index(mapping.Content, valueOf(mapping, key)); i > 0 {
 		mapping.Content = slices.Delete(mapping.Content, i-1, i+1)

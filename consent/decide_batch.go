@@ -1,11 +1,11 @@
 package consent
 
-// BatchDecider decides one permission for many people. It gives the same decisions as Decide, in
-// less than half of the time.
+// BatchDecider decides one permission for many people. It returns the same decisions as Decide in
+// less than half the time.
 //
-// For one permission, most records belong to a few classes: never asked, withdrawn, or with one
-// consent that is proven, confirmed, and under a notice that is new enough. BatchDecider decides
-// the first record of each class, and gives the rest of the class the same decision.
+// For a given permission, most records fall into a few equivalence classes, such as never asked,
+// withdrawn, or a single proven and confirmed consent under a valid notice. BatchDecider evaluates
+// the first record in each class, and caches the decision for the rest.
 //
 // Records in the same class are indistinguishable to the rules. Each has at most one fact or one
 // consent, so there are no timestamps to compare, and the expiry is cheap to compute. All other
@@ -35,7 +35,8 @@ const (
 	grantClasses        = 1 << 4
 )
 
-// Reset sets the permission and the question. It must be called before the first decision.
+// Reset prepares d to decide p with the request parameters q. It must be called before the first
+// decision.
 func (d *BatchDecider) Reset(p *Permission, q Question) {
 	*d = BatchDecider{permission: p, question: q, lifetime: Time(p.ExpiresAfter)}
 	if p.DormantAfter > 0 {
@@ -125,7 +126,8 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 		consentEnd = consent.at + d.lifetime
 	}
 
-	// grantOverridesRestriction needs no bit, because a restriction would be a fact.
+	// The class can ignore grantOverridesRestriction. Restrictions are stored as facts, and this
+	// record has none.
 	class = grantClass
 	if consent.flags&grantExplicit != 0 {
 		class += grantIsExplicit

@@ -1,8 +1,8 @@
 package consent
 
-// This file and decide_rules_bases.go are the decision table. Decide, Explain and docs/decisions.md
-// use the same rules. A new reason needs its number and name in reason.go, a rule in the table, and
-// its sentences in reason_sentences.go.
+// This file and decide_rules_bases.go define the decision table, which is shared by Decide, Explain
+// and docs/decisions.md. To add a reason, add its number and name to reason.go, a rule to the
+// table, and its messages to reason_sentences.go.
 
 // ruleID is the index of a rule in the decision table. Rules are evaluated in this order.
 type ruleID uint8

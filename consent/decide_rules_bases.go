@@ -260,8 +260,8 @@ var basisRules = [ruleCount]rule{
 		},
 	},
 
-	// This rule can't require withTerms, because the policy can expire a consent that has no end
-	// date.
+	// Don't restrict this rule to records with the withTerms trait, because the policy can expire a
+	// consent that has no end date.
 	ruleExpired: {
 		reason: ReasonExpired,
 		number: "23",
@@ -361,7 +361,7 @@ var basisRules = [ruleCount]rule{
 		},
 	},
 
-	// A rule that allows is only reached if no rule before it has denied the basis.
+	// The allow rules are reached only if no earlier rule denied the basis.
 	ruleConsent: {
 		reason: ReasonConsent,
 		number: "26",
@@ -501,8 +501,8 @@ var basisRules = [ruleCount]rule{
 		remedy:    RemedyMendPolicy,
 		advice:    "Add a basis to the permission in the policy, if there is one.",
 		advise: func(e *evaluation, b Basis) (Remedy, string) {
-			// The policy is complete, so rulePresumed has failed only because the person isn't
-			// known as a business.
+			// The policy configures presumed consent, so rulePresumed failed only because the
+			// person isn't known to be a business.
 			if b == BasisPresumedConsent && e.permission.presumesConsent() {
 				return RemedyRecordFacts, recordBusiness
 			}

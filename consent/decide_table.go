@@ -18,8 +18,8 @@ type rule struct {
 	// ends is set if a denial by this rule excludes all remaining bases except existing_customer.
 	ends bool
 
-	// The condition has four parts, and matches if all of them do. A zero part always matches. Only
-	// holds is called for each decision: the other parts are looked up in precomputed sets.
+	// The rule matches if all four of the following fields match. A zero field always matches. Only
+	// the holds function runs on each decision; the other fields are precomputed into rule sets.
 	states uint8  // bitmask of the matching consent states
 	needs  traits // the traits that the record must have
 	policy func(p *Permission, b Basis) bool
@@ -192,14 +192,14 @@ func (t *table) index(id ruleID) {
 // is valid until the permission is modified.
 type Prepared struct {
 	rules rulesByBasis
-	// from is a copy of the permission when it was prepared.
+	// from is a snapshot of the permission, taken by prepare.
 	from *Permission
 }
 
 // Equal always returns true, so that comparisons of permissions ignore this cached data.
 func (Prepared) Equal(Prepared) bool { return true }
 
-// prepare evaluates the policy's part of each condition once, for all later decisions.
+// prepare precomputes the policy-dependent part of each rule's condition.
 func (p *Permission) prepare() {
 	from := *p
 	p.Prepared = Prepared{from: &from}
@@ -223,7 +223,7 @@ func (p *Permission) memory() string {
 	return unsafe.String((*byte)(unsafe.Pointer(p)), unsafe.Offsetof(p.Prepared))
 }
 
-// filterByPolicy returns a set without the rules that can't match for a basis under the policy.
+// filterByPolicy returns the subset of rules that can match the given basis under the policy.
 func (t *table) filterByPolicy(p *Permission, rules ruleSet, basis Basis) ruleSet {
 	// Iterate over the set bits, lowest first.
 	for left := rules; left != 0; left &= left - 1 {
@@ -304,8 +304,8 @@ func (eval *evaluation) matches(id ruleID, basis Basis) bool {
 		(rule.holds == nil || rule.holds(eval, basis))
 }
 
-// noescape returns its argument, but hides that from the compiler's escape analysis. So the
-// evaluation stays on the stack, and no condition may keep a pointer to it.
+// noescape hides its argument from escape analysis, so that the evaluation stays on the stack. Rule
+// conditions must not retain the pointer.
 //
 // It must not be inlined. The caller would then hold the address as a number, which the runtime
 // doesn't update when it moves the stack. Later conditions would use the old stack's memory.

@@ -97,8 +97,8 @@ func (eval *evaluation) validityIfUnused(consent grant, position int) validity {
 	return validity{from, cmp.Or(until, MaxTime+1)}
 }
 
-// unusedConsents holds the validity of a permission's consents, by position. A consent that is used
-// up has the zero value.
+// unusedConsents holds the validity periods of a permission's consents, indexed by position.
+// Entries are zeroed when consumed.
 type unusedConsents [maxGrants]validity
 
 // useOldest applies a use that occurred between earliest and latest to the first count consents. It
@@ -252,8 +252,8 @@ func (eval *evaluation) latestProvenConsent() int {
 }
 
 // endOfPause returns the sentinel end date stored for a consent that was canceled before its start
-// date. The pause that the person asked for then lasts until the next revocation. So the value is
-// the earliest time that the revocation at liftedAt doesn't cover.
+// date. The start date acts as an opt-out, which then lasts until the next revocation. The sentinel
+// is the earliest time not covered by the revocation at liftedAt.
 func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 
 // endOfConsent returns the end date that the person chose for the consent, or zero.

@@ -59,7 +59,7 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 	return e
 }
 
-// valueLimits is Attributes.limits for the value of one field of sent.
+// valueLimits is like Attributes.limits, but takes the value of a field in sent.
 func valueLimits(value any, sent, recorded *Attributes) bool {
 	switch value := value.(type) {
 	case *bool:
@@ -78,7 +78,7 @@ func valueLimits(value any, sent, recorded *Attributes) bool {
 	case Relationship:
 		return value != RelationshipCustomer
 	default:
-		// The remaining field is the country, whose law may allow more.
+		// The only remaining field is Country, which may select a more permissive law.
 		return false
 	}
 }

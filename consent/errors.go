@@ -23,7 +23,7 @@ var (
 	// revision is from another cluster.
 	ErrEpoch = errors.New("the revision is from before a restore: read again, and use the " +
 		"revision from that response")
-	// ErrNotWritten is returned when a write has certainly not happened, and can be retried.
+	// ErrNotWritten is returned when a write definitely wasn't applied, and is safe to retry.
 	ErrNotWritten = errors.New("not written: try again")
 	// ErrOutcomeUnknown is returned when a write may or may not have happened.
 	ErrOutcomeUnknown = errors.New("the outcome of the write is unknown: retry with the same " +
@@ -57,7 +57,7 @@ var (
 	// ErrUnknownImport is returned for an import that can't be undone.
 	ErrUnknownImport = errors.New("import not found: check the import number. Imports that " +
 		"predate an upgrade or a restore may not support undo")
-	// ErrImportUndone is returned for rows of an import that was undone meanwhile.
+	// ErrImportUndone is returned when writing rows to an import that has been undone.
 	ErrImportUndone = errors.New("the import was undone: import the list again")
 	// ErrUnknownTenant is returned for a tenant without any writes.
 	ErrUnknownTenant = errors.New("unknown tenant: check its name, or apply a policy first")
@@ -70,11 +70,11 @@ var (
 	// Blocking events have lower thresholds, so the blocking events in the write may have been
 	// recorded. The wrapping error reports that, and names the resource.
 	ErrStorageFull = errors.New("the disk is nearly full: free some space; writes then resume")
-	// ErrRestoring is returned while a backup is restored, for all writes but blocking events.
+	// ErrRestoring is returned for writes other than blocking events while a restore is in
+	// progress.
 	ErrRestoring = errors.New("a backup is being restored: retry when the restore finishes " +
 		"(opt-outs are still accepted)")
-	// ErrNoLeader is returned for an operation that only a leader can do, while none can be
-	// reached.
+	// ErrNoLeader is returned when an operation requires the leader, and no leader is reachable.
 	ErrNoLeader = errors.New("no leader: try again in a moment. If that doesn't help, run " +
 		"'consentd cluster status'")
 	// ErrUnreached is returned when a call definitely didn't reach the other replica. With any
@@ -99,7 +99,7 @@ var (
 	ErrBackup = errors.New("invalid backup")
 )
 
-// RequestTimeError is an ErrRequestExpired or ErrRequestFuture with the times that led to it.
+// RequestTimeError wraps ErrRequestExpired or ErrRequestFuture with the relevant timestamps.
 type RequestTimeError struct {
 	Err    error
 	Made   Time // the time in the request id
@@ -108,8 +108,8 @@ type RequestTimeError struct {
 	Stamp  Time // the time of the newest log entry
 }
 
-// requestWindow is the maximum distance between the times of a request id and of its log entry, in
-// either direction.
+// requestWindow is the maximum absolute difference between a request id's timestamp and its log
+// entry's timestamp.
 const requestWindow Time = 10 * 60 * 1000
 
 // Error returns both times, the likely cause, and what to do.

@@ -28,7 +28,7 @@ type EventError struct {
 // Error implements the error interface.
 func (e *EventError) Error() string { return e.Field + ": " + e.Message }
 
-// fault returns an *EventError about a field.
+// fault returns an *EventError for the given field.
 func fault(field, format string, args ...any) error {
 	return &EventError{Field: field, Message: fmt.Sprintf(format, args...)}
 }
@@ -73,7 +73,8 @@ func checkText(field, text string, most int) error {
 func checkScope(e *Event) error {
 	rule, scope := e.Kind.scope(), &e.Scope
 
-	// A consent by an invalid method is a blocking event, and may apply to everything.
+	// A consent obtained by an invalid method is treated as a blocking event, so its scope may be
+	// empty.
 	if rule == scopePermissions && len(scope.Permissions) == 0 && !e.IsDenial() {
 		return fault("scope.permissions", "%s requires at least one permission: set "+
 			"scope.permissions", e.Kind)
@@ -97,7 +98,7 @@ func checkScope(e *Event) error {
 		checkNames(e.Kind, "scope.channels", scope.Channels, rule == scopeAny, ValidName))
 }
 
-// checkNames checks one list of a scope. Unless allowed is set, the list must be empty.
+// checkNames validates one of a scope's name lists. If allowed is false, the list must be empty.
 func checkNames(
 	kind EventKind, field string, names []string, allowed bool, validate func(string) error,
 ) error {
@@ -137,7 +138,8 @@ func checkEvidence(e *Event) error {
 		return fault("evidence.notice_hash", "invalid SHA-256 hash: got %d bytes, expected %d",
 			hashLength, hashBytes)
 	case evidence.Method > MethodBanner && !evidence.Method.isInvalid():
-		// The invalid methods are the only known methods after MethodBanner.
+		// The value is outside the enum. The only constants above MethodBanner are those matched by
+		// isInvalid, such as pre-ticked boxes.
 		return fault("evidence.method", "unknown method %d: use a defined enum value, or omit it",
 			evidence.Method)
 	}
@@ -185,7 +187,7 @@ func checkObjection(e *Event) error {
 	return nil
 }
 
-// checkGrantAt checks the time of the consent that evidence is for.
+// checkGrantAt validates GrantAt, which identifies the consent that added evidence refers to.
 func checkGrantAt(e *Event) error {
 	switch {
 	case e.GrantAt == 0:
@@ -196,7 +198,7 @@ func checkGrantAt(e *Event) error {
 			"evidence_added",
 			e.Kind)
 	case e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:
-		// An event without a time gets one later, so there is nothing to compare yet.
+		// The comparison is skipped if OccurredAt is unset, because it will be assigned later.
 		return fault("grant_at", "%s is after the time of the evidence (%s): use the time of an "+
 			"earlier consent",
 			e.GrantAt, e.OccurredAt)
@@ -235,7 +237,8 @@ func checkAttributes(e *Event) error {
 	return nil
 }
 
-// checkRetraction checks the fields alone. The store checks whether the retracted event exists.
+// checkRetraction validates the retraction's fields. The store verifies that the retracted event
+// exists.
 func checkRetraction(e *Event) error {
 	r := &e.Retraction
 	switch {
@@ -275,7 +278,7 @@ func isSaleDate(d Date, reported Time) bool {
 // isPast reports whether d is a valid calendar date no later than latest. A zero latest means
 // MaxTime.
 func (d Date) isPast(latest Time) bool {
-	// time.Date turns a day that doesn't exist, such as 30 February, into another day.
+	// time.Date normalizes invalid dates, such as 30 February.
 	day := time.Date(int(d.Year), time.Month(d.Month), int(d.Day), 0, 0, 0, 0, time.UTC)
 	exists := day.Year() == int(d.Year) && day.Month() == time.Month(d.Month) &&
 		day.Day() == int(d.Day)

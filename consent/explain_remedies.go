@@ -27,7 +27,7 @@ var remedyNames = [...]string{
 	"RECORD_CONFIRMATION", "MEND_POLICY", "RECORD_FACTS", "WAIT", "LIFT",
 }
 
-// String returns the remedy's name in the proto, without its prefix.
+// String returns the remedy's proto enum name, without the prefix.
 func (r Remedy) String() string { return nameOf(remedyNames[:], int(r)) }
 
 // remedy returns the remedy for a failed condition, and its human-readable advice.

@@ -176,8 +176,8 @@ func (r Record) shows(event *Event, names *Names) bool {
 	})
 }
 
-// dropErased marks the new events that an erasure covers as not kept, as FoldLate does. folded has
-// all events that were folded.
+// dropErased clears Keep for new events that an erasure covers, as FoldLate does. folded lists all
+// events that were folded.
 func (c *FoldContext) dropErased(outcomes []LateOutcome, events, folded []Event, erasedAt Time) {
 	if erasedAt == 0 {
 		return

@@ -52,7 +52,8 @@ func (c *FoldContext) mayBeReplay(e *Event) bool {
 type Removal struct {
 	// IsErasure is false for an undo or a restore.
 	IsErasure bool
-	// HasRetraction is set if a retraction names the event, whether or not that retraction applies.
+	// HasRetraction is set if a retraction targets the event, even if that retraction isn't in
+	// effect.
 	HasRetraction bool
 }
 

@@ -12,8 +12,8 @@ import (
 // isSubmission reports whether the event is a consent with a reference. It may be invalid.
 func (e *Event) isSubmission() bool { return e.Kind == Granted && e.Evidence.Reference != "" }
 
-// FormPermission returns the permission of an event that SplitByPermission has returned. It is
-// empty for the kinds of event that name no permissions.
+// FormPermission returns the single permission of an event produced by SplitByPermission. It
+// returns "" for event kinds that don't take permissions.
 func (e *Event) FormPermission() string {
 	if e.Kind.scope() != scopePermissions || len(e.Scope.Permissions) == 0 {
 		return ""
@@ -165,7 +165,7 @@ func (e *Event) DependsOnHistory(r Record) bool {
 	}
 }
 
-// submissionKey identifies a submission in the history that is folded.
+// submissionKey identifies a submission within the history being folded.
 type submissionKey struct {
 	permission NameID
 	reference  string
@@ -275,9 +275,8 @@ func (e *Event) matchesAtAnyTime() bool { return e.Undated && e.Kind != Attribut
 // Exact replays needn't be stored. If event has no explicit time, the comparison ignores
 // OccurredAt, Undated and Stamped.
 func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
-	// A revocation without time and reference is an exact replay if it equals its source's latest
-	// event. The loop below can't tell that, because the source may have blocked something in
-	// between.
+	// A revocation with no time or reference is an exact replay if it equals its source's latest
+	// event. The generic loop below would miss an intervening blocking event from that source.
 	if event.isBareRevocation() && event.lacksTime() {
 		s := c.statementsOf(append(slices.Clip(history), event))
 		last := s.findSourceReplays().revocations[len(history)].last

@@ -46,8 +46,8 @@ func Retractions(history []Event) (retractedBy []int) {
 	return retractedBy
 }
 
-// hasRetraction reports whether a history has a retraction. slices.ContainsFunc would copy each
-// event.
+// hasRetraction reports whether history contains a retraction. It avoids slices.ContainsFunc, which
+// would copy each event.
 func hasRetraction(history []Event) bool {
 	for i := range history {
 		if history[i].Kind == Retracted {
@@ -57,13 +57,14 @@ func hasRetraction(history []Event) bool {
 	return false
 }
 
-// isRetractedAt reports whether the event at an index is retracted, by the result of Retractions.
+// isRetractedAt reports whether the event at index is retracted. retractedBy is the result of
+// Retractions.
 func isRetractedAt(retractedBy []int, index int) bool {
 	return len(retractedBy) > 0 && retractedBy[index] >= 0
 }
 
-// isEffective reports whether the event at an index is folded: it is neither a retraction nor
-// retracted.
+// isEffective reports whether the indexed event is neither a retraction nor retracted. Only such
+// events are folded.
 func isEffective(events []Event, retractedBy []int, index int) bool {
 	return events[index].Kind != Retracted && !isRetractedAt(retractedBy, index)
 }

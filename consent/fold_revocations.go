@@ -29,7 +29,7 @@ type renewal struct {
 	objection ObjectionKind
 }
 
-// findRevocationReplay finds the original of a revocation without time and reference.
+// findRevocationReplay finds the original of a revocation that has no explicit time or reference.
 func (s *sources) findRevocationReplay(index int) *revocationReplay {
 	revocation := &s.events[index]
 	key := revocation.statementKey()

@@ -30,7 +30,7 @@ type LinkedHistory interface {
 	// EventsWith returns the events with any of the given references, which must be sorted. Only
 	// consents, proofs and uses are required.
 	EventsWith(references []string) []*Event
-	// Erased is FoldContext.Erased.
+	// Erased has the same semantics as FoldContext.Erased.
 	Erased(event *Event) Time
 }
 
@@ -131,7 +131,7 @@ func (r Record) submissionsSince(before Record) Record {
 	return added.record
 }
 
-// hasGrant reports whether the record has an equal grant.
+// hasGrant reports whether the record contains a grant equal to g.
 func (r Record) hasGrant(g grant) bool {
 	for i, end := r.grantsOf(g.permission); i < end; i++ {
 		if r.grant(i) == g {
@@ -280,7 +280,7 @@ func (m *submissionMatcher) of(g grant) []consentEvent {
 	return m.own.of(g)
 }
 
-// eventsOf returns the other id's events with the reference of a submission.
+// eventsOf returns the other id's events that share c's reference.
 func (m *submissionMatcher) eventsOf(c consentEvent) []*Event {
 	if !m.isRead {
 		m.isRead = true
@@ -301,7 +301,7 @@ func groupByReference(events []*Event) (grouped map[string][]*Event) {
 	return grouped
 }
 
-// isKnown reports whether the other id has or had any event with the reference of a submission.
+// isKnown reports whether any current or removed event of the other id shares c's reference.
 func (m *submissionMatcher) isKnown(c consentEvent) bool {
 	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.Erased(c) != 0)
 }

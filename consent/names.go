@@ -63,8 +63,8 @@ func SplitPermission(permission string) (purpose, channel string) {
 	return purpose, channel
 }
 
-// ValidName returns an error if text can't be the name of a purpose or a channel. Names are 1 to 64
-// characters long, of lowercase ASCII letters, digits, underscores, hyphens and dots.
+// ValidName returns an error if text isn't a valid purpose or channel name. Names consist of 1 to
+// 64 lowercase ASCII letters, digits, underscores, hyphens and dots.
 func ValidName(text string) error {
 	isInvalid := func(c rune) bool {
 		isLetter := c >= 'a' && c <= 'z'
@@ -86,8 +86,8 @@ func ValidName(text string) error {
 	return nil
 }
 
-// ValidPermission returns an error if text can't be the name of a permission: a purpose, or a
-// purpose and a channel with a slash between them.
+// ValidPermission returns an error unless text is a valid permission name, of the form "purpose" or
+// "purpose/channel".
 func ValidPermission(text string) error {
 	purpose, channel, hasChannel := strings.Cut(text, "/")
 	if err := ValidName(purpose); err != nil {
@@ -117,7 +117,7 @@ func (n *Names) search(kind NameKind, text string) (run, at int, found bool) {
 		return cmp.Or(cmp.Compare(have.kind, kind), cmp.Compare(have.text, text))
 	}
 
-	// The name belongs to the first run that doesn't end before it, or else to the last run.
+	// Find the first run whose last name is >= the target, falling back to the last run.
 	run, _ = slices.BinarySearchFunc(n.runs, text,
 		func(run []NameID, text string) int { return compare(run[len(run)-1], text) })
 	run = min(run, len(n.runs)-1)
@@ -262,7 +262,7 @@ func (n *Names) append(fresh name) {
 	}
 }
 
-// clone returns a copy to which append may add. It shares all runs, and all chunks but the last.
+// clone returns a copy that is safe to append to. It shares all runs, and all chunks but the last.
 func (n *Names) clone() *Names {
 	if n == nil {
 		return &Names{}

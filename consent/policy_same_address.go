@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// An opt-out must not get lost when a newsletter or a channel is renamed. So each permission has
-// two lists of other names, whose opt-outs apply to it too. They come from all names of the tenant,
-// because an opt-out may be recorded under a name that the policy doesn't declare.
+// Opt-outs must survive the renaming of a newsletter or channel, so each permission keeps two lists
+// of related names whose opt-outs also apply to it. The lists are built from all of the tenant's
+// names, because an opt-out may be recorded under a name that the policy doesn't declare.
 //
 //   - SameAddress has the direct marketing over the same kind of channel: its permissions, their
 //     purposes, and the channels of that kind. An undeclared permission is treated as marketing.
@@ -82,7 +82,8 @@ func newNameLists(p *Policy, n *Names) *nameLists {
 	return lists
 }
 
-// mayBeOfKind reports whether a channel has or had a kind, or was never declared.
+// mayBeOfKind reports whether channel is or was of the given kind. It also returns true if channel
+// was never declared.
 func (l *nameLists) mayBeOfKind(channel NameID, kind Kind) bool {
 	kinds, isDeclared := l.channelKinds[l.names.at(channel).text]
 	return !isDeclared || kinds>>kind&1 != 0
@@ -161,7 +162,7 @@ func (l *nameLists) result() map[NameID][]ScopeID {
 		lists[permission.ChannelID] = l.sameAddress[permission.Kind]
 	}
 
-	// findScope needs sorted lists. Channels of one kind share a list, so copies are sorted.
+	// findScope requires sorted lists. Sort copies, because channels of the same kind share a list.
 	byNumber := func(a, b ScopeID) int { return cmp.Compare(a.ID, b.ID) }
 	for id, list := range lists {
 		lists[id] = slices.Compact(slices.SortedFunc(slices.Values(list), byNumber))

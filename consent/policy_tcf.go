@@ -178,7 +178,7 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 		reasons = append(reasons, "they only apply to consent and legitimate_interest: list "+
 			"one of these bases, or remove tcf")
 	} else if unobjectable := d.unobjectableBases(); unobjectable != "" {
-		// Such a basis would still allow after an opt-out in the consent string.
+		// A basis that people can't opt out of would ignore an opt-out in the consent string.
 		reasons = append(reasons, "an opt-out in a consent string has no effect on "+unobjectable+
 			": remove that basis or the tcf key")
 	}

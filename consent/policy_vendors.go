@@ -81,7 +81,7 @@ func hasDuplicateVendor(all []tcf.Registration) bool {
 	return false
 }
 
-// vendorID reads the key of a vendor's entry, or returns 0. It may be quoted, as keys in JSON are.
+// vendorID parses a mapping key as a vendor id, or returns 0. The key may be quoted, as in JSON.
 func (p *policyParser) vendorID(key node) int {
 	id, err := strconv.Atoi(key.Value)
 	isCanonical := err == nil && strconv.Itoa(id) == key.Value
@@ -118,7 +118,7 @@ func (p *policyParser) vendorEntry(n node) (entry tcf.Registration) {
 	return entry
 }
 
-// optionalPurposes is iabPurposes for a list that may be empty, as in the Global Vendor List.
+// optionalPurposes is like iabPurposes, but accepts an empty list, as the Global Vendor List does.
 func (p *policyParser) optionalPurposes(n node) (set uint32, ok bool) {
 	if n.Kind == yaml.SequenceNode && len(n.Content) == 0 {
 		return 0, true
@@ -129,7 +129,7 @@ func (p *policyParser) optionalPurposes(n node) (set uint32, ok bool) {
 // listVersions reads a mapping from purposes to versions of the Global Vendor List.
 func (p *policyParser) listVersions(n node) (versions vendorlines.Versions, ok bool) {
 	ok = p.Mapping(n, func(key, value node) bool {
-		// The key may be quoted, as keys in JSON are.
+		// The key may be quoted, as in JSON.
 		purpose, err := strconv.Atoi(key.Value)
 		isCanonical := err == nil && strconv.Itoa(purpose) == key.Value
 		if !isCanonical || purpose < 1 || purpose > vendorlines.LastPurpose {

@@ -2,54 +2,54 @@ package consent
 
 import "log/slog"
 
-// Reason names the rule of the decision table that decided. The values match the proto enum, which
-// explains each with its legal source.
+// Reason identifies the decision table rule that produced a decision. The values match the proto
+// enum, which documents each reason and its legal source.
 type Reason uint8
 
-// The reasons of an ALLOW.
+// Reasons for ALLOW decisions.
 const (
 	ReasonConsent            Reason = 1 // the consent meets every condition
-	ReasonExistingCustomer   Reason = 2 // an existing customer, and similar goods
+	ReasonExistingCustomer   Reason = 2 // marketing of similar goods to an existing customer
 	ReasonLegitimateInterest Reason = 3 // a documented legitimate interest
-	ReasonPresumedConsent    Reason = 4 // presumed consent of a business, by phone
-	ReasonContract           Reason = 5 // necessary for a contract that is active
-	ReasonLegalObligation    Reason = 6 // a statute that the policy names requires it
+	ReasonPresumedConsent    Reason = 4 // a business is presumed to consent to phone calls
+	ReasonContract           Reason = 5 // necessary for an active contract
+	ReasonLegalObligation    Reason = 6 // required by a statute cited in the policy
 	ReasonVitalInterest      Reason = 7 // a vital interest
 	ReasonPublicTask         Reason = 8 // a public task
 )
 
-// The reasons of a DENY.
+// Reasons for DENY decisions.
 const (
-	ReasonMinorProtected             Reason = 20 // under 18, and profiled ads or marketing
-	ReasonSpecialCategory            Reason = 21 // special categories of data
+	ReasonMinorProtected             Reason = 20 // advertising to minors is restricted
+	ReasonSpecialCategory            Reason = 21 // use of special-category data is restricted
 	ReasonErased                     Reason = 22 // erased, and nothing newer is recorded
 	ReasonSuppressed                 Reason = 23 // on the suppression list
 	ReasonRestricted                 Reason = 24 // processing is restricted
 	ReasonObjectedMarketing          Reason = 25 // objected to marketing
-	ReasonUndeliverable              Reason = 26 // messages bounce; a new delivery lifts it
+	ReasonUndeliverable              Reason = 26 // bounced, with no successful delivery since
 	ReasonWithdrawn                  Reason = 27 // consent was withdrawn
 	ReasonRefused                    Reason = 28 // consent was asked for and refused
 	ReasonObjected                   Reason = 29 // objected to this processing
 	ReasonAutomatedDecision          Reason = 30 // an automated decision lacks a valid basis
 	ReasonTerminalConsentRequired    Reason = 31 // access to a device needs consent
-	ReasonMinorNoGuardian            Reason = 32 // too young, and no guardian authorized it
+	ReasonMinorNoGuardian            Reason = 32 // underage, without guardian authorization
 	ReasonChannelConsentRequired     Reason = 33 // marketing over this channel needs consent
-	ReasonNoConsent                  Reason = 34 // consent was never asked for
-	ReasonPending                    Reason = 35 // consent was asked for, without an answer
-	ReasonInvalidated                Reason = 36 // invalid: pre-ticked, bought, failed an audit
-	ReasonUnproven                   Reason = 37 // nothing proves the consent
+	ReasonNoConsent                  Reason = 34 // consent was never requested
+	ReasonPending                    Reason = 35 // a consent request is awaiting a response
+	ReasonInvalidated                Reason = 36 // consent is invalid, e.g. a pre-ticked box
+	ReasonUnproven                   Reason = 37 // the consent lacks proof
 	ReasonUnconfirmed                Reason = 38 // the double opt-in wasn't confirmed
 	ReasonNotYetValid                Reason = 39 // the consent becomes valid later
 	ReasonExpired                    Reason = 40 // expired by policy or by its end date
-	ReasonDormant                    Reason = 41 // the consent wasn't used for too long
+	ReasonDormant                    Reason = 41 // the consent has been unused for too long
 	ReasonNoticeOutdated             Reason = 42 // given under an outdated notice
 	ReasonExistingCustomerConditions Reason = 43 // a condition of Sec. 7(3) UWG isn't met
-	ReasonInterestUndocumented       Reason = 44 // no assessment or notice for an interest
+	ReasonInterestUndocumented       Reason = 44 // legitimate interest lacks assessment or notice
 	ReasonNoRelationship             Reason = 45 // the relationship isn't recorded
-	ReasonNoContract                 Reason = 46 // no active contract needs this
+	ReasonNoContract                 Reason = 46 // not required by an active contract
 	ReasonNoBasis                    Reason = 47 // no rule allows it
 	ReasonSignalRefused              Reason = 48 // the request's consent string refuses it
-	ReasonSignalObjected             Reason = 49 // the request objects, by GPC or GPP
+	ReasonSignalObjected             Reason = 49 // the request carries a GPC or GPP opt-out
 	ReasonSignalInvalid              Reason = 50 // the request's consent string is unusable
 )
 
@@ -64,7 +64,7 @@ var reasonNames = [...]string{
 	"NO_CONTRACT", "NO_BASIS", "SIGNAL_REFUSED", "SIGNAL_OBJECTED", "SIGNAL_INVALID",
 }
 
-// String returns the reason's name in the proto, without its prefix.
+// String returns the reason's proto enum name, without the prefix.
 func (r Reason) String() string {
 	if int(r) < len(reasonNames) && reasonNames[r] != "" {
 		return reasonNames[r]
@@ -79,5 +79,5 @@ func (r Reason) LogValue() slog.Value { return slog.StringValue(r.String()) }
 // older callers classify unknown reasons by number.
 const lastAllowing Reason = 19
 
-// Allows reports whether the reason belongs to an ALLOW. Such reasons are numbered 1 to 19.
+// Allows reports whether r is an ALLOW reason. Such reasons are numbered 1 to 19.
 func (r Reason) Allows() bool { return r >= ReasonConsent && r <= lastAllowing }

@@ -154,7 +154,7 @@ func (s *factSet) attributes() attributes { return attributes(s[factAttributes])
 
 func (s *factSet) isTrue(of answer) bool { return s.attributes().isTrue(of) }
 
-// isSaleErased reports whether the person was erased, and has bought nothing since.
+// isSaleErased reports whether the person was erased, with no sale since.
 func (s *factSet) isSaleErased() bool {
 	erasedAt := s.at(factErased)
 	return erasedAt != 0 && s.at(factLastSale) <= erasedAt
@@ -173,7 +173,7 @@ func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 		// Without a birth date, a person is assumed to be an adult.
 		return false
 	case givenAt <= authorisedUntil:
-		// An authorization applies to the consents up to its time, and not to later ones.
+		// The guardian's authorization covers consents given up to its cutoff time.
 		return false
 	case authorisedUntil == 0 && attrs.isTrue(answerGuardian):
 		// An authorization written by the first release has no time, and covers all consents.

@@ -127,7 +127,7 @@ func (r Record) UntimedConsents(p *Policy) iter.Seq[UntimedConsent] {
 	}
 }
 
-// limitsOfGrant returns the start and end dates of the grant at an index.
+// limitsOfGrant returns the start and end dates of grant i.
 func (r Record) limitsOfGrant(i int) (validFrom, expiresAt Time) {
 	permission := r.grant(i).permission
 	first, _ := r.grantsOf(permission)

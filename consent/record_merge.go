@@ -67,7 +67,8 @@ func (f *foldState) mergeFact(kind factKind, id NameID, value uint64) {
 		// The attributes of the first record take precedence.
 		value = uint64(attributes(value).with(attributes(known).expand()))
 	case kind == factEnded, kind == factAuthorised:
-		// The earlier time is the stricter one. A guardian's refusal is the lowest value.
+		// Keep the earlier time, which is stricter. A guardian's refusal is encoded as the minimum,
+		// so it always wins.
 		value = min(known, value)
 	case kind == factSubject && id >= revocationFacts && id < residenceFacts:
 		// These facts store when a submission or revocation was first seen, so keep the earlier

@@ -158,8 +158,8 @@ func (m *denialMerger) backdatePlainReplay(i int, other Record) {
 	m.record[offset], m.record[offset+1] = g.words()
 }
 
-// backdateReplaysOf backdates the replays among the grants of one permission. That may change the
-// order of the grants, which must not widen the dates of any of them.
+// backdateReplaysOf backdates the replayed grants of one permission. This may reorder the grants,
+// but must not extend any grant's validity period.
 func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 	var space, otherSpace grantBuffer
 	before := m.record.limitedGrants(space[:0], id)

@@ -26,7 +26,7 @@ func (r Record) Validate() error {
 	return nil
 }
 
-// hasValidHeader reports whether the header fits the length and the facts of the record.
+// hasValidHeader reports whether the header is consistent with the record's length and facts.
 func (r Record) hasValidHeader() bool {
 	// This also rejects a record that is too short for a header, for which grantCount returns zero.
 	if len(r) < headerWords+grantWords*r.grantCount() || len(r) > MaxRecordWords {
@@ -150,7 +150,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 func validSubjectFact(id NameID, isPast bool) bool {
 	switch {
 	case id >= residenceFacts:
-		// The time isn't tested, because a residence that still applies ends at MaxTime.
+		// Don't validate the time, because a current residence ends at MaxTime.
 		_, country := residenceOf(factKey(factSubject, id))
 		return isCountry(countryText(country))
 	case id >= lastSubmissionFacts:

@@ -11,8 +11,8 @@ import (
 // ErrRevision is returned for a malformed revision token.
 var ErrRevision = errors.New("not a valid revision: copy it unchanged from a response")
 
-// Revision is a position of the replicated state: a Raft index, and the epoch of the cluster that
-// it belongs to. The zero Revision is before everything.
+// Revision identifies a version of the replicated state by its Raft index and cluster epoch. The
+// zero Revision precedes all others.
 type Revision struct {
 	Epoch uint64
 	Index uint64
@@ -41,8 +41,8 @@ func (r Revision) String() string {
 // LogValue implements slog.LogValuer, so that JSON handlers log the token instead of two numbers.
 func (r Revision) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
-// ParseRevision returns the revision of a token, the zero Revision for an empty token, or
-// ErrRevision.
+// ParseRevision decodes a revision token. It returns the zero Revision for an empty token, and
+// ErrRevision for a malformed one.
 func ParseRevision(token string) (Revision, error) {
 	if token == "" {
 		return Revision{}, nil
@@ -58,8 +58,8 @@ func ParseRevision(token string) (Revision, error) {
 	return Revision{binary.BigEndian.Uint64(raw[1:]), binary.BigEndian.Uint64(raw[9:])}, nil
 }
 
-// Consistency is the required freshness of the state behind an answer. The zero value gives the
-// lowest latency: the local state, within the staleness bound.
+// Consistency specifies how fresh the state used for a read must be. The zero value reads the local
+// state, within the staleness bound, and has the lowest latency.
 type Consistency struct {
 	AtLeast Revision // if not zero, the state includes this write
 	Full    bool     // the state includes every write acknowledged before the request

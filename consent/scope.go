@@ -96,7 +96,7 @@ func (r Record) eachCovered(denial *Event, n *Names, visit func(permission strin
 	}
 }
 
-// LaterConsent is a consent that was given after a blocking event about its permission.
+// LaterConsent is a consent given after a blocking event for the same permission.
 type LaterConsent struct {
 	Permission string
 	At         Time

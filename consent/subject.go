@@ -12,10 +12,10 @@ const MaxSubjectBytes = subjectid.MaxBytes
 // UnusableID is the text that explains why an id can't be normalized.
 const UnusableID = subjectid.Unusable
 
-// NormalizeSubject returns the canonical form of a subject's id, or false if the id can't be used:
-// ids are 1 to 256 bytes of UTF-8. Unless keepCase is set, it trims and lowercases an id that is an
-// email address, so that Anna@X.de and anna@x.de are one subject, and so are the spellings of an
-// internationalized address. Any other id is unchanged. It doesn't allocate for a plain id.
+// NormalizeSubject returns the canonical form of a subject's id, or false if the id is invalid.
+// Valid ids are 1 to 256 bytes of UTF-8. Unless keepCase is set, email addresses are trimmed and
+// lowercased, so that Anna@X.de and anna@x.de are the same subject, as are equivalent spellings of
+// an internationalized address. Other ids are unchanged. It doesn't allocate for a plain id.
 func NormalizeSubject(id string, keepCase bool) (form string, usable bool) {
 	return subjectid.Normalize(id, keepCase)
 }

@@ -21,7 +21,7 @@ type SummaryKey struct {
 	Content                       EventID
 }
 
-// SummaryEntry is the entry of a summary under one key. Callers only store entries.
+// SummaryEntry is the value stored under a SummaryKey. It is opaque to callers.
 type SummaryEntry struct {
 	Flags                SummaryFlags
 	At                   Time
@@ -45,8 +45,8 @@ const (
 	historyHasSeveralConsents SummaryFlags = 1 << 7
 )
 
-// The flags of a submission's entry. Its At is the time from which the submission applies, and its
-// ValidFrom and ExpiresAt are the narrowest dates that the submission was sent with.
+// Flags of a submission entry. At is the submission's effective time. ValidFrom and ExpiresAt are
+// the narrowest validity dates that it was sent with.
 const (
 	submissionHasConsent SummaryFlags = 1 << 0
 	// submissionHasUnclearTime is set if At is insufficient for backdating a replay, because the
@@ -130,8 +130,8 @@ func (e *Event) entryKeys() entryKeys {
 	return keys
 }
 
-// namedKeys returns the keys of the submissions that the event names, in the order of its
-// permissions. For a revocation or a guardian's authorization, it returns the key of the reference.
+// namedKeys returns the keys of the submissions that the event references, in permission order. For
+// a revocation or a guardian's authorization, it returns the key for the event's reference.
 func (e *Event) namedKeys() (keys []SummaryKey) {
 	reference := e.Evidence.Reference
 	switch {
@@ -209,7 +209,7 @@ func (f *foldState) updateSummary(
 	}
 }
 
-// nextHistoryEntry returns the entry for the whole history after one more event.
+// nextHistoryEntry returns the history-wide entry updated for event.
 func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 	if event.Kind == Retracted {
 		entry.Flags |= historyHasRetraction

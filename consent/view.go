@@ -21,7 +21,7 @@ type Head struct {
 	// Stamp is the time of the last log entry. It is later than all earlier stamps and event times,
 	// so it may be ahead of all clocks.
 	Stamp   Time
-	Now     Time // the cluster's clock when the last entry was made
+	Now     Time // cluster time when the last entry was created
 	DueBy   Time // retained evidence that expired by this time has been deleted
 	Tenants map[string]*Tenant
 	// MaxStaleness is the cluster's staleness bound, or 0 while it is unknown.

@@ -6,9 +6,9 @@ import "context"
 // events are safe to retry. Other UUID versions aren't deduplicated.
 type RequestID [16]byte
 
-// HasTime reports whether the id is a UUIDv7, which contains the time at which it was made.
+// HasTime reports whether the id is a UUIDv7, which embeds its creation time.
 func (id RequestID) HasTime() bool {
-	// RFC 9562 defines both fields.
+	// Extract the UUID version and variant fields (RFC 9562).
 	version, variant := id[6]>>4, id[8]>>6
 	return version == 7 && variant == 2
 }
@@ -78,7 +78,7 @@ type PolicyPut struct {
 	RequestID RequestID
 	Document  []byte
 	ETag      string // if not empty, the ETag that the newest version must have, or ETagNone
-	Note      []byte // a note that is stored with the version, if all replicas can read notes
+	Note      []byte // stored with the version if all replicas support notes
 }
 
 // ETagNone is the ETag if there is no version yet.
@@ -92,7 +92,7 @@ type PolicyVersion struct {
 	PutAt    Time
 	Revision Revision
 	Rules    Rules  // the rules version used to parse Document
-	Caller   string // the caller that put the version; empty if unknown
+	Caller   string // the caller that stored this version; empty if unknown
 	Note     []byte // copied from PolicyPut; doesn't affect decisions
 }
 
@@ -112,8 +112,8 @@ func CallerOf(ctx context.Context) string {
 
 type callersKey struct{}
 
-// WithCallers returns a context for a batch of commands that a replica sends to the leader, with
-// the name of each command's caller.
+// WithCallers returns a context that carries the caller name for each command in a batch forwarded
+// to the leader.
 func WithCallers(ctx context.Context, names []string) context.Context {
 	return context.WithValue(ctx, callersKey{}, names)
 }
