@@ -45,7 +45,8 @@ func (a *appliedIndex) close() {
 	clear(a.waiters)
 }
 
-// waitAfter returns a channel that is closed once an index is exceeded, or the store closed.
+// waitAfter returns a channel that is closed once the applied index exceeds index, or the store is
+// closed.
 func (a *appliedIndex) waitAfter(index uint64) (reached <-chan struct{}, cancel func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -67,7 +68,8 @@ func (a *appliedIndex) waitAfter(index uint64) (reached <-chan struct{}, cancel 
 	}
 }
 
-// wait returns nil once the index is applied, the context's error, or ErrClosed.
+// wait blocks until index is applied. If the wait is interrupted, it returns the context's error or
+// ErrClosed.
 func (a *appliedIndex) wait(ctx context.Context, index uint64) error {
 	if a.get() >= index {
 		return nil

@@ -28,7 +28,8 @@ func (c *blockCache) resize(change, limit int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	// Pebble rounds the share of each shard, so small steps would add up to an error.
+	// Resize in large steps: Pebble rounds each shard's share, so small steps would accumulate
+	// rounding errors.
 	const step = 1 << 20
 	extra := max(0, c.extra+min(change, limit-c.extra)) / step * step
 	if extra != c.extra {

@@ -47,7 +47,7 @@ type changeLog struct {
 
 	tenants []tenantChange // the newest tenant changes, in order
 
-	// pending has the changes of the entry being applied. Only Apply uses it, without the lock.
+	// pending buffers the changes of the entry being applied. Only Apply uses it, without the lock.
 	pending []recordChange
 }
 
@@ -67,7 +67,7 @@ func newChangeLog(size int) *changeLog {
 	return &changeLog{ring: make([]recordChange, size)}
 }
 
-// reset sets the head at which the state becomes the current one.
+// reset starts the log at head. It is called when the state becomes current.
 func (c *changeLog) reset(head *consent.Head) {
 	c.head = head
 	c.start = head.Revision.Index
@@ -115,7 +115,7 @@ func (c *changeLog) addToRing(entry []recordChange) {
 		c.base = max(c.base, lastDropped.index)
 	}
 
-	// The changes that don't fit before the end of the ring continue at its start.
+	// Copy the changes, wrapping around at the end of the ring.
 	for offset := int(c.next % size); len(entry) > 0; offset = 0 {
 		n := copy(c.ring[offset:], entry)
 		entry = entry[n:]
@@ -140,7 +140,8 @@ func (c *changeLog) addTenants(entry []tenantChange) {
 	c.tenants = slices.Delete(c.tenants, 0, len(c.tenants)-kept)
 }
 
-// firstAfter returns the number of the first change after an index, or next if there is none.
+// firstAfter returns the sequence number of the first change after index, or c.next if there is
+// none.
 func (c *changeLog) firstAfter(index uint64) uint64 {
 	skipped := sort.Search(int(c.next-c.first), func(i int) bool {
 		return c.at(c.first+uint64(i)).index > index
@@ -221,17 +222,17 @@ func (c *changeLog) endOfWholeEntries(first uint64, limit int) uint64 {
 	return c.firstAfter(crossing)
 }
 
-// Changes returns the changes after a position, up to the newest position. If there are more than
-// limit subjects, it returns those up to an earlier end of an entry; a single entry isn't split.
-// One call returns the tenant changes of at most one entry.
+// Changes returns the changes after the given position. If more than limit subjects have changed,
+// it stops at an earlier entry boundary; an entry is never split. One call returns the tenant
+// changes of at most one entry.
 //
 // For the zero position, Changes returns the newest position and all tenants, but no subjects,
 // because the caller can't have copies yet. It returns the given position if nothing has changed,
 // or if that position is ahead of this replica.
 //
-// Subjects are appended to buf[:0]. The error is consent.ErrEpoch if the position has another
-// epoch, consent.ErrPositionGone if it is before the state that a start or a snapshot loaded,
-// consent.ErrOverrun if the log doesn't reach back that far, and ErrClosed.
+// Subjects are appended to buf[:0]. Changes returns consent.ErrEpoch if the position is from
+// another epoch, consent.ErrPositionGone if it predates the last restart or snapshot install,
+// consent.ErrOverrun if the changes were already dropped from the log, and ErrClosed after Close.
 func (s *Store) Changes(
 	after consent.Revision, limit int, buf []consent.ChangedSubject,
 ) (consent.Changes, error) {

@@ -56,7 +56,7 @@ func (s *Store) RecountChecksum() bool {
 	return s.recountChecksum(loop.Pace)
 }
 
-// recountChecksum is RecountChecksum with a function that is called for each record.
+// recountChecksum implements RecountChecksum. It calls pace for each record.
 func (s *Store) recountChecksum(pace func()) bool {
 	st := s.state.Load()
 	recount := &st.recount
@@ -104,8 +104,8 @@ type checksumRecount struct {
 	running sync.Mutex // held during a recount
 	mu      sync.Mutex // guards the contents of original
 
-	// original has the first hash of each record that has changed during the recount, by shard. It
-	// is nil at other times. Only the running recount assigns it, under Store.applying.
+	// original holds, per shard, the initial hash of each record that changed during the recount.
+	// It is nil at other times. Only the running recount assigns it, under Store.applying.
 	original map[int]map[Key]uint64
 }
 
@@ -127,8 +127,8 @@ func (r *checksumRecount) keep(key Key, hash uint64) {
 	}
 }
 
-// originalSum returns the sum that a shard had at the beginning of the recount. It changes current,
-// which has the hashes of the shard's records as the scan has read them.
+// originalSum returns a shard's sum as of the start of the recount. current holds the record hashes
+// read by the scan, and is modified in place.
 func (r *checksumRecount) originalSum(shard int, current map[Key]uint64) (sum uint64) {
 	r.mu.Lock()
 	maps.Copy(current, r.original[shard])

@@ -33,7 +33,7 @@ func appendBool(dst []byte, b bool) []byte {
 	return append(dst, 0)
 }
 
-// appendTime appends a time in eight bytes.
+// appendTime appends t as eight bytes.
 func appendTime(dst []byte, t consent.Time) []byte {
 	return binary.LittleEndian.AppendUint64(dst, uint64(t))
 }
@@ -123,7 +123,7 @@ func (r *fieldReader) milliseconds() time.Duration {
 	return time.Duration(min(r.uint64(), uint64(longest))) * time.Millisecond
 }
 
-// bool reads the result of appendBool. Any other byte fails the reader.
+// bool reads a value written by appendBool. Any byte other than 0 or 1 is an error.
 func (r *fieldReader) bool() bool {
 	b := r.byte()
 	if b > 1 {

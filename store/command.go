@@ -52,7 +52,7 @@ func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
 	case c.Retention != nil:
 		return max(c.Rules, consent.EighthRules), nil
 	default:
-		// The first release knows all other kinds.
+		// All other kinds have been supported since the first release.
 		return c.Rules, nil
 	}
 }
@@ -64,8 +64,8 @@ type WriteCommand struct {
 	Events    []KeyedEvent
 	Import    bool // an import: the events' own times are authoritative
 
-	// ImportNumber is the number of an import that can be undone, or 0. Rows then has the row of
-	// each event in the imported list.
+	// ImportNumber identifies an undoable import, or is 0. If it is set, Rows holds each event's
+	// row number in the imported list.
 	ImportNumber uint64
 	Rows         []uint64
 
@@ -90,7 +90,7 @@ func (w *WriteCommand) requiredRules() consent.Rules {
 	return needs
 }
 
-// row returns the row of the event at a position of the write, or 0 if it isn't known.
+// row returns the import row number of the event at position, or 0 if it is unknown.
 func (w *WriteCommand) row(position int) uint64 {
 	if position < len(w.Rows) {
 		return w.Rows[position]
@@ -117,7 +117,7 @@ type KeyedEvent struct {
 	Event consent.Event
 }
 
-// PolicyCommand makes a document the tenant's newest policy, unless it already is.
+// PolicyCommand stores a document as the tenant's newest policy version, unless it is unchanged.
 type PolicyCommand struct {
 	Tenant    string
 	RequestID consent.RequestID
@@ -139,10 +139,10 @@ type TermStart struct {
 	// rejects a TermStart with a different one.
 	CheckValue [16]byte
 
-	// Epoch becomes the epoch if there is none yet.
+	// Epoch initializes the cluster's epoch if it is unset.
 	Epoch uint64
 
-	// Bound, in whole milliseconds, becomes the staleness bound if there is none yet.
+	// Bound initializes the staleness bound if it is unset. It is in whole milliseconds.
 	Bound time.Duration
 }
 
@@ -361,7 +361,7 @@ const (
 	restoreHasSize      = 4
 )
 
-// appendRestore appends the fields of a step of a restore.
+// appendRestore appends the fields of a restore step.
 func appendRestore(dst []byte, c *RestoreCommand, rules consent.Rules) []byte {
 	options := byte(0)
 	if c.Replace {
@@ -473,7 +473,7 @@ func decodeCommand(text []byte, known consent.Rules) (decodedCommand, error) {
 // read reads a command's headers and kind. A header that the command's rules don't support is
 // treated as the kind, which decodeCommand then rejects as unknown.
 func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
-	// The first release doesn't know the wrapper.
+	// The first release doesn't support the version wrapper.
 	isWrapped := len(reader.rest) > 0 && reader.rest[0] == kindVersioned
 	if isWrapped && known > consent.FirstRules {
 		h.readWrapper(reader, known)
@@ -510,8 +510,8 @@ func (h *commandHeaders) readNote(reader *fieldReader) {
 	}
 }
 
-// readImport reads the number and the rows of an import, and the next kind, which must be the write
-// of an import. No import has the number 0.
+// readImport reads an import's number and rows, and the next kind, which must be kindImport. Import
+// number 0 is invalid.
 func (h *commandHeaders) readImport(reader *fieldReader) {
 	h.importNumber = reader.uvarint()
 	h.rows = reader.bytes()
@@ -524,8 +524,8 @@ func (h *commandHeaders) readImport(reader *fieldReader) {
 	}
 }
 
-// readWrapper reads the rules of a command, and the version that wrote it. It fails the reader if
-// the rules are newer than known.
+// readWrapper reads a command's rules version and writer version. It sets the reader's error if the
+// rules are newer than known.
 func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
 	reader.byte() // kindVersioned
 	number := reader.uvarint()
@@ -545,7 +545,7 @@ func (h *commandHeaders) readWrapper(reader *fieldReader, known consent.Rules) {
 	}
 }
 
-// mayNameCaller reports whether a command or header of a kind may follow the name of a caller.
+// mayNameCaller reports whether the given kind may follow a caller header.
 func mayNameCaller(kind byte, rules consent.Rules) bool {
 	switch kind {
 	case kindWrite, kindImport, kindNumbered:
@@ -557,7 +557,7 @@ func mayNameCaller(kind byte, rules consent.Rules) bool {
 	}
 }
 
-// decodeWrite decodes a write after its kind. The payload is everything after the request id.
+// decodeWrite decodes the fields of a write. The hashed payload is everything after the request id.
 func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, payloadHash) {
 	write := &WriteCommand{
 		RequestID:    consent.RequestID(reader.array()),
@@ -577,7 +577,7 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 		write.Events = append(write.Events, keyed)
 	}
 
-	// Only an import that can be undone has rows.
+	// Row numbers are encoded only for undoable imports.
 	if write.ImportNumber != 0 {
 		var match bool
 		write.Rows, match = decodeRows(headers.rows, len(write.Events))
@@ -600,8 +600,8 @@ func decodeRows(text []byte, count int) (rows []uint64, match bool) {
 	return rows, reader.err == nil && len(reader.rest) == 0
 }
 
-// decodePolicyCommand decodes a policy command after its kind. The payload is everything after the
-// request id.
+// decodePolicyCommand decodes the fields of a policy command. The hashed payload is everything
+// after the request id.
 func decodePolicyCommand(
 	reader *fieldReader, headers *commandHeaders,
 ) (*PolicyCommand, payloadHash) {
@@ -618,7 +618,7 @@ func decodePolicyCommand(
 	return command, payload
 }
 
-// decodeRestore decodes a step of a restore after its kind.
+// decodeRestore decodes the fields of a restore step.
 func decodeRestore(reader *fieldReader, rules consent.Rules) *RestoreCommand {
 	step := RestoreStep(reader.byte())
 	options := reader.byte()

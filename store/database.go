@@ -81,8 +81,8 @@ func nameDamagedFile(dir string, names []string, o *pebble.Options, openErr erro
 	return WithCorruptFile(openErr)
 }
 
-// isDamagedLog reports whether an error is about damage to Pebble's write-ahead log. Such an error
-// has no path, and only its message shows what is damaged.
+// isDamagedLog reports whether err indicates corruption in Pebble's write-ahead log. Such errors
+// carry no path, and can only be recognized by their message.
 func isDamagedLog(err error) bool {
 	hasPath := pebble.ExtractDataCorruptionInfo(err) != nil
 	return !hasPath && pebble.IsCorruptionError(err) &&

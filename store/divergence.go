@@ -30,8 +30,9 @@ const (
 // agreementKey returns the ledger key of the Agreement value. Storing the value in the ledger makes
 // it change atomically with the state, and includes it in snapshots.
 //
-// The key looks like an event of import 0, which doesn't exist. Release 0.4.0 therefore handles it
-// correctly without knowing it: it accepts the key in a backup, and drops it in a restore.
+// The key has the format of an index entry for import 0, which doesn't exist. Release 0.4.0
+// predates the key but therefore handles it correctly: it accepts the key in a backup, and drops it
+// in a restore.
 func agreementKey() []byte { return importedKey(0, make([]byte, eventKeyBytes)) }
 
 // readAgreement returns the agreement in a ledger. A ledger without the key is Settled.

@@ -2,8 +2,9 @@
 // holds the state that all replicas share: events, records, policies and the outcomes of requests.
 // Equal entries in the same order produce equal state.
 //
-// The store knows neither Raft nor the network. Package cluster owns the log and calls the store.
-// Package consent has the rules: it folds events into a record, and decides from that record.
+// The store is independent of Raft and the network. Package cluster owns the log and calls the
+// store. Package consent implements the rules: it folds events into a record, and decides from that
+// record.
 //
 // # Usage
 //
@@ -29,7 +30,7 @@
 // There are two kinds of errors. [Result.Err] rejects one command, and is the same on every
 // replica. An error from Apply is fatal for this replica.
 //
-// A check reads the head, which has the tenants and their policies, and then the record:
+// A check reads the head, which holds the tenants and their policies, and then the record:
 //
 //	tenant := s.Head().Tenants["shop"]
 //	var buf store.Buffer
@@ -50,7 +51,7 @@
 //  4. End the process after an error from Apply or [Store.Failed]. Other replicas may have applied
 //     the entry, so this replica would answer from a state that lacks an opt-out.
 //
-// A cache gets a record from [Store.Fill], and learns from [Store.Changes] when it is outdated.
+// A cache loads records with [Store.Fill], and invalidates them based on [Store.Changes].
 //
 // # State
 //
@@ -64,9 +65,9 @@
 //
 // # The write path
 //
-// Apply runs each entry in one transaction, an entryTxn. The transaction collects the changes, and
-// its reads include them. It contains no rule of the domain: each rule is a function or a type that
-// takes the transaction.
+// Apply runs each entry in one transaction, an entryTxn. The transaction buffers changes and reads
+// its own writes. It contains no domain logic: each rule is a function or a type that takes the
+// transaction.
 //
 //	Store.Apply                  decodes the entry, and verifies its checksum
 //	  entryApplier               runs the commands
@@ -105,9 +106,9 @@
 // # Linked ids
 //
 // The ids of one person can be linked into a group. A linked id has two records. Its own record is
-// folded from its own history. Its served record also has the blocking events of the whole group.
-// Memory, caches and sidecars have only the served record, so a check reads one record however many
-// ids the person has.
+// folded from its own history. Its served record also includes the blocking events of the whole
+// group. Memory, caches and sidecars hold only the served record, so a check reads one record
+// however many ids the person has.
 //
 // After an unlink, each side keeps the blocking events that the other side had until then. A
 // reassigned id, such as a phone number with a new owner, begins a new record.

@@ -27,14 +27,15 @@ var (
 	// with such a stream returns it together with consent.ErrBackup. The state is unchanged.
 	ErrSnapshot = errors.New("damaged or incomplete: use another copy")
 
-	// ErrNotEmpty is the result of a restore's first step without Replace if there are tenants.
+	// ErrNotEmpty is returned when a restore begins without Replace and the store already has
+	// tenants.
 	ErrNotEmpty = apierrors.WithText(consent.ErrBackup, "the cluster isn't empty, and nothing was "+
 		"changed: add --replace to replace its data. Consents since the backup will be lost")
 
-	// ErrRestoring is the result of a command that is rejected during a restore.
+	// ErrRestoring is returned for commands that aren't allowed during a restore.
 	ErrRestoring = fmt.Errorf("%w: %w", consent.ErrNotWritten, consent.ErrRestoring)
 
-	// ErrRestoreEnded is the result of a step of a restore that is no longer pending.
+	// ErrRestoreEnded is returned for a restore step if the restore is no longer pending.
 	ErrRestoreEnded = fmt.Errorf("%w: the restore was interrupted and changed nothing: run it "+
 		"again", consent.ErrBackup)
 
@@ -50,7 +51,8 @@ var (
 	ErrPseudonymKey = errors.New("this isn't the cluster's pseudonym key: copy the key file from " +
 		"another replica")
 
-	// ErrTooManyTenants is the result of a command that adds a tenant when no number is left.
+	// ErrTooManyTenants is returned when a command adds a tenant and all tenant numbers are used
+	// up.
 	ErrTooManyTenants = errors.New("the cluster has reached the limit of 4,194,303 tenants: use " +
 		"another cluster for more")
 
@@ -78,5 +80,5 @@ func (e *newerVersionError) Error() string {
 		"lost", version, e.item, version)
 }
 
-// Is makes the error an ErrFormat, because the entry isn't damaged.
+// Is matches ErrFormat, because the entry is unsupported rather than corrupt.
 func (e *newerVersionError) Is(target error) bool { return target == ErrFormat }

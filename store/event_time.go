@@ -6,8 +6,10 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// An event applies from the caller's timestamp, if that is valid. Otherwise the store assigns one,
-// such that no earlier consent overrides an opt-out, and no replay looks newer than its original.
+// An event normally applies from the caller's timestamp. The store assigns a timestamp if that one
+// is missing or invalid, and may also adjust a valid one: see correctSlowClock and
+// dateReplayOfFutureEvent. The goal is that no earlier consent overrides an opt-out, and no replay
+// looks newer than its original.
 
 // eventDater sets the time from which one event of a write applies.
 type eventDater struct {
@@ -36,8 +38,9 @@ func (d *eventDater) date(names *consent.Names) {
 		d.correctSlowClock(names)
 	}
 
-	// Only a blocking event without an explicit timestamp may be moved later. It denies at least as
-	// much there, whereas a moved consent could override an opt-out.
+	// Break timestamp ties for a blocking event that was sent without a timestamp. Moving it later
+	// is safe because it denies at least as much, whereas a moved consent could override an
+	// opt-out.
 	if blocksFromArrival && d.needsLaterTime() {
 		event.OccurredAt = d.subject.record.Newest() + 1
 	}
@@ -99,7 +102,8 @@ func (d *eventDater) needsLaterTime() bool {
 		weight += d.txn.countEvents(d.key, countedFrom)
 	}
 
-	// An undated event needs the history at any time, so a later time would save nothing.
+	// Folding an undated event reads the history regardless of its timestamp, so moving it would
+	// save nothing.
 	followsAny := !event.Undated && weight >= countedFrom
 
 	return slices.ContainsFunc(s.changes, func(change eventChange) bool {
@@ -122,19 +126,20 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 	event.Stamped = event.Stamped || d.sentAt == 0
 
 	// An event with an explicit timestamp may have been sent before, while that time was still in
-	// the future. This matters only for events that may allow something, which could override an
+	// the future. This matters only for events that may grant a permission, which could override an
 	// opt-out. Releases for which recordsReplays is true didn't check this.
 	if !event.Stamped && event.MayAllow() && !recordsReplays(txn.rules) {
 		d.dateReplayOfFutureEvent()
 	}
 
-	// Only an event without a timestamp can be a replay of an event under a linked id.
+	// Only Stamped events are matched against originals under linked ids.
 	if !event.Stamped || !event.IsReplayable() || s.links == nil {
 		return false
 	}
 
-	// Anna consents under her address, and opts out. The CRM then sends the same consent under her
-	// customer number, without a time. It applies from its first time, so the opt-out still wins.
+	// Example: Anna consents under her address, and opts out. The CRM then replays the consent
+	// under her customer number, without a timestamp. The replay is backdated to the original, so
+	// the opt-out still wins.
 	for _, submission := range event.SplitByPermission() {
 		first := d.firstOfPerson(&submission)
 		noted := txn.erasedAt(key, s)(&submission)

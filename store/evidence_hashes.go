@@ -134,9 +134,8 @@ func (txn *entryTxn) evidenceTimes(subject Key, s *pendingSubject, evidence Key)
 	return times
 }
 
-// hasHashes reports whether the ledger has hashes of the subject's evidence. Few subjects have
-// any. For a subject without a record it returns false, so that a new id costs no read of the
-// ledger.
+// hasHashes reports whether the ledger contains evidence hashes for the subject, which is rare. It
+// returns false for a subject without a record, to avoid a ledger read for each new id.
 func (txn *entryTxn) hasHashes(subject Key, s *pendingSubject) bool {
 	if s.hashesRead || len(s.before) == 0 {
 		return s.hashesFound
@@ -153,11 +152,11 @@ func (txn *entryTxn) hasHashes(subject Key, s *pendingSubject) bool {
 	return s.hashesFound
 }
 
-// assumeHashes makes the transaction look up each hash of the subject, even if it has no record. A
-// restore needs that after it has copied hashes.
+// assumeHashes forces evidence hash lookups for the subject, even if it has no record. A restore
+// calls it after copying hashes.
 func (s *pendingSubject) assumeHashes() { s.hashesRead, s.hashesFound = true, true }
 
-// hasHashesIn reports whether a ledger has hashes of a subject's evidence.
+// hasHashesIn reports whether the given ledger contains evidence hashes for subject.
 func hasHashesIn(from pebble.Reader, subject Key) (found bool, err error) {
 	err = scanPrefix(from, appendKey([]byte{prefixEvidence}, subject), func([]byte, []byte) error {
 		found = true
@@ -176,7 +175,7 @@ func keepHashes(
 	for _, trace := range event.Traces(why) {
 		hash := txn.state.pseudonyms.hashForm(key, &trace)
 
-		// A replay gets the time of its original, so a hash keeps its earliest time.
+		// Keep the earliest time for each hash, because replays are backdated to their original.
 		if first := txn.evidence(key, s, hash); first == 0 || first > trace.OccurredAt {
 			s.keepEvidence(hash, trace.OccurredAt, recorded)
 		}
@@ -198,7 +197,7 @@ func retractionsIn(history []storedEvent) retractionTargets {
 
 func (n retractionTargets) has(event *consent.Event) bool { return len(n) > 0 && n[event.ID()] }
 
-// eraseEvidence replaces the evidence of an event that an erasure removes by its hash.
+// eraseEvidence replaces an erased event's evidence with its hash.
 func eraseEvidence(
 	txn *entryTxn, subject Key, s *pendingSubject, event *consent.Event, named retractionTargets,
 ) {
@@ -206,8 +205,8 @@ func eraseEvidence(
 	keepHashes(txn, subject, s, event, why, txn.recordedAt)
 }
 
-// keepSubmissionHashes keeps the hashes of a removed event's submissions, which may be replayed. A
-// hash that has an earlier time keeps that time.
+// keepSubmissionHashes stores the hashes of a removed event's submissions, for replay detection. It
+// never overwrites an earlier timestamp.
 func keepSubmissionHashes(
 	txn *entryTxn, subject Key, s *pendingSubject, event *consent.Event, recorded consent.Time,
 ) {
@@ -269,7 +268,7 @@ func (s *pendingSubject) keepEvidence(evidence Key, first, recorded consent.Time
 }
 
 // writeEvidence writes the entry's new evidence hashes. A value is valueFormat followed by
-// evidenceTime pairs, newest first. Past answers need the older pairs.
+// evidenceTime pairs, newest first. The older pairs are kept for point-in-time checks.
 func (txn *entryTxn) writeEvidence(subject Key, s *pendingSubject) {
 	for evidence, now := range s.newHashes {
 		value := []byte{valueFormat}

@@ -26,8 +26,8 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 			key: keyed.Key,
 		}
 
-		// An existing link is stored again, because a late unlink or a retraction may change its
-		// meaning. That can't happen to a self-link.
+		// Skip duplicate self-links. Other duplicate links are stored again, because a late unlink
+		// or a retraction may change their meaning.
 		if i < len(linkExists) && linkExists[i] && isSelfLink(&keyed.Event) {
 			effects[i] = consent.Unchanged
 			continue

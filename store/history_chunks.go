@@ -12,8 +12,8 @@ import (
 type chunkReader struct {
 	from pebble.Reader
 	long int // histories with more events are split into chunks
-	// handle gets each event once, in history[first:end]. The events around that range are the
-	// subject's decidingEvents.
+	// handle receives each event once, in history[first:end]. The events outside that range are
+	// context: see decidingEvents.
 	handle func(subject Key, history []storedEvent, first, end int) error
 
 	subject  Key
@@ -65,7 +65,7 @@ func (r *chunkReader) flush() error {
 		return nil
 	}
 
-	// The deciding events within the chunk are left out, because the chunk has them already.
+	// Avoid duplicates by skipping the entries of r.deciding that fall within the chunk.
 	oldest, newest := r.events[0].eventPosition, r.events[n-1].eventPosition
 	before, _ := slices.BinarySearchFunc(r.deciding, oldest, storedEvent.compare)
 	after, isInChunk := slices.BinarySearchFunc(r.deciding, newest, storedEvent.compare)
@@ -115,7 +115,7 @@ func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 	})
 	deciding = slices.AppendSeq(deciding, maps.Values(lastUses))
 
-	// A retraction follows its event, so finding that event takes a second pass.
+	// A retraction sorts after its target, so finding the targets takes a second pass.
 	if len(retracted) > 0 {
 		events.eachEvent(first, nil, func(stored storedEvent) error {
 			if retracted[stored.event.ID()] {

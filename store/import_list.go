@@ -8,8 +8,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Imports returns up to limit imports of a tenant, the newest first. It begins at the number
-// newest, and counts up to maxSubjects subjects of each import.
+// Imports returns up to limit of a tenant's imports in descending order, starting at import number
+// newest. Subject counts are capped at maxSubjects.
 func (s *Store) Imports(
 	tenant string, newest uint64, limit, maxSubjects int,
 ) (imports []consent.ListedImport, err error) {
@@ -23,7 +23,7 @@ func (s *Store) Imports(
 	return imports, err
 }
 
-// listImports is Imports for a snapshot of the ledger.
+// listImports implements Imports on a ledger snapshot.
 func listImports(
 	from pebble.Reader, tenant string, newest uint64, limit, maxSubjects int,
 ) (imports []consent.ListedImport, err error) {
@@ -90,10 +90,10 @@ func describeImport(from pebble.Reader, listed *consent.ListedImport, maxSubject
 	})
 }
 
-// ImportedSubject is a subject with events of an import.
+// ImportedSubject is a subject for which an import recorded events.
 type ImportedSubject struct {
 	Key Key
-	Row uint64 // the last of the import's rows with the subject
+	Row uint64 // the subject's last row in the import
 }
 
 // ImportedSubjects returns up to limit subjects with events that an import recorded first, in key
@@ -117,7 +117,7 @@ func (s *Store) ImportedSubjects(
 	return subjects, err
 }
 
-// importedSubjects is ImportedSubjects for an import of any tenant.
+// importedSubjects implements ImportedSubjects, without the tenant check.
 func importedSubjects(
 	from pebble.Reader, number uint64, after *Key, limit int,
 ) (subjects []ImportedSubject, err error) {

@@ -63,8 +63,8 @@ func Inspect(stream io.Reader) (Contents, error) {
 	return inspector.contents, snapshotError(err)
 }
 
-// importedKeyBytes is the length of the result of importedKey: its type, the import's number, and
-// the event's key without its type.
+// importedKeyBytes is the length of an importedKey: a type byte, the import number, and the event
+// key without its type byte.
 const importedKeyBytes = 1 + 8 + (eventKeyBytes - 1)
 
 // inspector verifies the key-value pairs of a stream. Any error from it means invalid input.
@@ -85,7 +85,7 @@ type inspector struct {
 	// so that finish can read them with the startup code.
 	ledger *ledger
 
-	// recordTenants has the tenants of the records that were read so far.
+	// recordTenants is the set of tenants referenced by the records read so far.
 	recordTenants map[uint32]struct{}
 
 	// linked is the XOR of the pseudonyms of linked subjects, included once for the served record
@@ -177,8 +177,8 @@ func (i *inspector) addLinks(key, value []byte) (err error) {
 	return nil
 }
 
-// addRecord verifies a served record, and counts it. It notes the record's tenant and whether it
-// has links, so that finish can verify that the stream has both.
+// addRecord verifies and counts a served record. It tracks the record's tenant and link status, so
+// that finish can verify that the stream contains the tenant and the links.
 func (i *inspector) addRecord(key, value []byte) (err error) {
 	i.contents.Subjects++
 	if i.last.record, err = decodeRecordValue(i.last.record, key, value); err != nil {
@@ -198,7 +198,7 @@ func (i *inspector) addRecord(key, value []byte) (err error) {
 	return nil
 }
 
-// addPolicy keeps a version of a policy for finish, which reads it with its tenant.
+// addPolicy saves a policy version, which finish later loads along with its tenant.
 func (i *inspector) addPolicy(key, value []byte) error {
 	i.contents.Policies++
 	_, rules := readPolicyRules(value)
@@ -217,7 +217,7 @@ func (i *inspector) toggleLinked(key []byte) {
 	i.linked[1] ^= subject[1]
 }
 
-// checkLength returns ErrLedger unless a key has the length of its type.
+// checkLength returns ErrLedger unless key is want bytes long.
 func checkLength(key []byte, want int) error {
 	if len(key) != want {
 		return fmt.Errorf("%w: key %x has %d bytes, expected %d", ErrLedger, key, len(key), want)
@@ -262,7 +262,7 @@ func acceptsWrites(metadata *meta) bool {
 	return metadata.horizon <= newestRequestSecond
 }
 
-// listTenants adds the tenants to the contents, and verifies that each record has its tenant.
+// listTenants adds the tenants to the contents, and verifies that every record's tenant exists.
 func (i *inspector) listTenants(epoch uint64) error {
 	tenants, err := readTenants(i.ledger.db, epoch, i.rules)
 	if err != nil {

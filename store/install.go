@@ -40,8 +40,8 @@ func (s *Store) Restore(stream io.Reader) error {
 	return s.switchTo(number, restored)
 }
 
-// Interrupt ends a call of Restore promptly, and makes later calls fail. It is for a shutdown that
-// has to wait for the caller of Restore before it calls Close.
+// Interrupt aborts a running Restore, and makes later calls fail. Use it during shutdown if
+// Restore's caller must return before Close is called.
 func (s *Store) Interrupt() { s.interrupt() }
 
 // beginInstall returns the current state with a reference to its ledger, and the number of the new
@@ -55,7 +55,7 @@ func (s *Store) beginInstall() (old *state, number uint64, err error) {
 		return nil, 0, err
 	}
 
-	// The snapshot replaces the state that a pending restore belongs to.
+	// Discard any pending restore, because the snapshot replaces its underlying state.
 	old.pendingRestore.discard()
 	return old, s.dir.nextNumber(), nil
 }
@@ -88,8 +88,7 @@ func (s *Store) buildInPlaceOf(old *state, dir string, stream io.Reader) (_ *sta
 var errLedgerClosed = fmt.Errorf("%w: the read was interrupted by a snapshot install or shutdown",
 	consent.ErrNotReady)
 
-// ledgerRecords reads the records of an evicted memory from its ledger. It implements
-// recordmem.Source.
+// ledgerRecords reads evicted records from the ledger. It implements recordmem.Source.
 type ledgerRecords struct {
 	store  *Store
 	ledger *ledger

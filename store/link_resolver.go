@@ -141,7 +141,7 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 	for i := range r.events {
 		key := r.events[i].Key
 
-		// Each group is counted once, and only if the write may enlarge it.
+		// Check each group once, and only if the write may enlarge it.
 		if counted[key] || len(added[key]) == 0 {
 			continue
 		}
@@ -195,8 +195,8 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	for i := range r.events {
 		key, event := r.events[i].Key, &r.events[i].Event
 
-		// A link that exists changes nothing, unless it is late: it may then belong to the time
-		// before an unlink.
+		// A duplicate link is a no-op unless it arrives out of order, in which case it may predate
+		// an unlink.
 		isLate := event.OccurredAt < r.txn.subject(key).record.Newest()
 		if event.Kind.ChangesLinks() && (!r.exists[i] || isLate) {
 			changed = append(changed, &r.events[i])
@@ -232,7 +232,7 @@ func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from c
 		subjects = append(subjects, keyed.Key)
 		from = min(from, keyed.Event.OccurredAt)
 
-		// A retraction may also concern ids that the subject has left before.
+		// A retraction may also affect ids that the subject was previously linked to.
 		if keyed.Event.Kind == consent.Retracted {
 			from = consent.MinTime
 			for _, earlier := range linkEventsOf(r.txn, keyed.Key) {
@@ -253,7 +253,8 @@ func regroupFrom(txn *entryTxn, changed []Key, from consent.Time) {
 			concerned[other] = true
 		}
 
-		// The search doesn't find an id whose link was just removed.
+		// Add the previously linked ids, because the graph search misses links that were just
+		// removed.
 		if before := txn.subject(key).links; before != nil {
 			for _, other := range before.others {
 				concerned[other.Key] = true

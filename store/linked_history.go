@@ -75,7 +75,7 @@ type loadedHistory struct {
 	events []consent.RecordedEvent
 	erased func(*consent.Event) consent.Time // may be nil
 
-	// link is the link that shares the events, and own is the own record of their id.
+	// link is the link through which the events are shared. own is their id's unmerged record.
 	link link
 	own  consent.Record
 }

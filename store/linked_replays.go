@@ -33,7 +33,7 @@ func dateSharedEvents(txn *entryTxn) {
 	for _, key := range linked {
 		s := txn.subjects[key]
 
-		// New rules may date the same events differently.
+		// A rules upgrade may change the timestamps computed for existing events.
 		changesGroup := s.hasNewRules() || s.hasNewRevocation() || changesSharedTimes(txn, s)
 
 		// Changed links affect only the id itself, not its whole group.
@@ -82,27 +82,27 @@ func changesSharedTimes(txn *entryTxn, s *pendingSubject) bool {
 		case !event.Kind.DecidesSharedTimes():
 			return false
 		case event.Kind != consent.Granted && !event.IsDenial(), c.removed:
-			// A revocation or a proof may need a shared time itself. A retraction or a removal may
-			// take away the event that gave another event its time.
+			// A revocation or proof may itself be a replay that must be backdated. A retraction or
+			// removal may eliminate the original of another replay.
 			return true
 		}
 
-		// A consent or a blocking event matters only to later events. So it changes nothing if it
-		// is the newest event of the whole group.
+		// A consent or blocking event only affects the timestamps of later events, so it can be
+		// ignored if it is the newest event in the group.
 		isLate := func(id *pendingSubject) bool { return event.OccurredAt <= id.before.Newest() }
 		return isLate(s) || slices.ContainsFunc(othersInGroup(txn, s), isLate)
 	})
 }
 
-// sharedDater dates a linked subject's events from the events of its linked ids. It stores each
-// time under a hash, where the fold looks it up.
+// sharedDater backdates a subject's replayed events to their originals under linked ids. It stores
+// each timestamp under a hash, for the fold to look up.
 type sharedDater struct {
 	txn     *entryTxn
 	key     Key
 	subject *pendingSubject
 }
 
-// refold refolds the subject's history, which is the only way for new times to reach the record.
+// refold refolds the subject's history. Updated timestamps don't affect the record until then.
 func (d sharedDater) refold() {
 	txn, key, s := d.txn, d.key, d.subject
 	if txn.loadToFold(key, s, false) == nil {
@@ -378,9 +378,9 @@ func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
 	return optOuts
 }
 
-// eventsOfOtherID returns the events of a linked id that can date the events of other ids. Blocking
-// events are omitted for a very long history. That fails closed, because fewer revocations look new
-// without them.
+// eventsOfOtherID returns the events of a linked id that can affect the timestamps of other ids'
+// events. Blocking events are omitted for a very long history. That fails closed, because fewer
+// revocations look new without them.
 func eventsOfOtherID(txn *entryTxn, key Key) []consent.Event {
 	if txn.isVeryLong(key) {
 		return eventsInLedger(txn, key, mayBeOriginal)

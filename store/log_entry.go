@@ -13,12 +13,12 @@ import (
 //
 //	2 | stamp | commands, each preceded by its length | CRC-32C of everything before, 4 bytes
 //
-// Versions that know consent.SecondRules also read format 3:
+// Versions that support consent.SecondRules also read format 3:
 //
 //	3 | length and version of the writing program | stamp | now | due by | commands | CRC-32C
 //
-// Times have 8 bytes. Later formats must begin like format 3 and end with the same checksum, so
-// that a version that can't read an entry can name the version that can.
+// Timestamps are 8 bytes. Later formats must begin like format 3 and end with the same checksum, so
+// that an older version can report which version is required.
 const (
 	plainFormat   = 2
 	clockedFormat = 3
@@ -28,7 +28,7 @@ const (
 	minEntryBytes = 1 + timeBytes + checksumBytes
 )
 
-// EntryTimes are the times in an entry of format 3.
+// EntryTimes holds the timestamps of a format 3 log entry.
 type EntryTimes struct {
 	// Stamp orders the entries: it is later than all earlier stamps.
 	Stamp consent.Time
@@ -136,10 +136,10 @@ func countCommands(reader fieldReader) int {
 	return count
 }
 
-// readEntryHeader reads an entry up to its commands. It fails the reader if the entry's format
-// needs newer rules than known.
+// readEntryHeader reads the fields that precede an entry's commands. It sets the reader's error if
+// the entry's format requires newer rules than known.
 func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedEntry) {
-	// A version that doesn't know the second rules treats format 3 like any later format.
+	// Without support for SecondRules, format 3 is treated as an unknown future format.
 	switch format := reader.byte(); {
 	case format == plainFormat:
 		stamp := reader.time()

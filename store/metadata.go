@@ -69,9 +69,9 @@ func decodeMeta(value []byte) (meta, error) {
 	return m, reader.valueError("the metadata", []byte{prefixMeta})
 }
 
-// readKeyCheckAndEpochs reads the optional fields at the end of the metadata. Their length shows
-// whether there is a check value: it and the epochs are multiples of eight bytes, and a zero byte
-// takes the place of a missing check value.
+// readKeyCheckAndEpochs reads the optional trailing fields of the metadata. The remaining length
+// indicates whether a check value is present: the check value and the epochs are multiples of eight
+// bytes, whereas a missing check value is encoded as one zero byte.
 func (m *meta) readKeyCheckAndEpochs(reader *fieldReader) {
 	if len(reader.rest) == 0 {
 		return
@@ -131,12 +131,12 @@ const maxEndedEpochs = 16
 
 // addEndedEpoch records a replaced or aborted epoch, which must not be reused.
 func (m *meta) addEndedEpoch(epoch uint64) {
-	// A state has the epoch 0 before its first term, and no restore can begin that epoch.
+	// Epoch 0 only occurs before the first term. No restore can use it, so it needn't be recorded.
 	if epoch == 0 || m.hasEnded(epoch) {
 		return
 	}
 
-	// Copies of the metadata share the array, so it isn't changed in place.
+	// Copy on write, because copies of the metadata share the backing array.
 	dropped := max(0, len(m.endedEpochs)-maxEndedEpochs+1)
 	m.endedEpochs = append(slices.Clone(m.endedEpochs[dropped:]), epoch)
 }
@@ -266,8 +266,8 @@ func (s *Store) KeyCheck() ([16]byte, bool) {
 	return current.keyCheck, current.hasKeyCheck
 }
 
-// NextDue returns the time at which the next retained evidence is due. The first entry with that
-// time or a later one removes it. NextDue takes no lock.
+// NextDue returns the earliest expiry time of any retained evidence. The first entry at or after
+// that time removes the evidence. NextDue takes no lock.
 func (s *Store) NextDue() consent.Time { return s.state.Load().settings.Load().nextDue }
 
 const (
@@ -316,7 +316,7 @@ func applyMember(txn *entryTxn, c *MemberCommand) Result {
 
 func isValidMemberID(id string) bool { return id != "" && len(id) <= maxMemberID }
 
-// readLearners returns the learners in a ledger. Each has a key with its id, and no value.
+// readLearners reads the learners from a ledger. Each is stored as a key with an empty value.
 func readLearners(from pebble.Reader) (learners, error) {
 	found := learners{}
 	err := scanPrefix(from, []byte{prefixLearner}, func(key, _ []byte) error {

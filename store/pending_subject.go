@@ -25,7 +25,7 @@ type pendingSubject struct {
 
 	erasedChanges int           // number of leading changes made by an incremental erasure
 	eraseFrom     consent.Time  // if set, where an incremental erasure starts
-	removed       removedEvents // removed events that past answers would need
+	removed       removedEvents // removed events that affect point-in-time checks
 
 	// newHashes holds the evidence hashes that the entry adds: see evidence_hashes.go.
 	newHashes map[Key]evidenceTime
@@ -71,7 +71,7 @@ func (s *pendingSubject) addNeutralChange(change eventChange) {
 	s.summarizedChanges++
 }
 
-// removeReplay removes a replay that adds nothing to the other events of the history.
+// removeReplay removes a redundant replay from the history.
 func (s *pendingSubject) removeReplay(replay *storedEvent) {
 	s.addNeutralChange(eventChange{event: *replay, removed: true})
 	delete(s.eventsByTime, replay.at)

@@ -10,7 +10,8 @@ import (
 // Key is a subject's pseudonym: 128 bits of a keyed hash.
 type Key = consent.Pseudonym
 
-// Buffer receives the copy of a record without an allocation. One goroutine at a time can reuse it.
+// Buffer is reusable scratch space for copying a record without allocating. It isn't safe for
+// concurrent use.
 type Buffer = consent.Buffer
 
 // Pseudonymizer derives pseudonyms with the cluster's key. It is safe for concurrent use.
@@ -32,7 +33,7 @@ func (p Pseudonymizer) Of(tenant, subject string) Key {
 	return p.hash(appendID(appendID(buf[:0], tenant), subject))
 }
 
-// AllOf stores the pseudonyms of a tenant's subjects in keys, which has the length of subjects.
+// AllOf stores the pseudonyms of a tenant's subjects in keys, which must be as long as subjects.
 func (p Pseudonymizer) AllOf(tenant string, subjects []string, keys []Key) {
 	var buf [usualIDBytes]byte
 	text := appendID(buf[:0], tenant)

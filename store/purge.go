@@ -60,7 +60,7 @@ func (s *Store) BeginPurge(tenant TenantRef, commit Committer) error {
 	}})
 }
 
-// IsPurged reports whether the purge of a tenant has ended.
+// IsPurged reports whether the tenant's purge has completed.
 func (s *Store) IsPurged(tenant TenantRef) bool {
 	_, hasEnded := s.purgeOf(tenant)
 	return hasEnded
@@ -85,7 +85,7 @@ func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
 			return nil
 		}
 
-		// These tenants get no new records, so one pass finds all of them.
+		// No records are added to a tenant during its purge, so one pass finds them all.
 		pass := s.newDeletionPass(ctx, st, commit)
 		if err := pass.run(commands, func(consent.Record) bool { return true }); err != nil {
 			return err

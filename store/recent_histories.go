@@ -100,8 +100,8 @@ func (v *recentView) cachedDecoded(key Key) *recentHistory {
 	return nil
 }
 
-// decodedHistory returns a history from the cache, or nil if the caller has to read the ledger. An
-// entry notes the read, and decodes the history if it is read often.
+// decodedHistory returns a cached history, or nil if the caller must read the ledger. Except in
+// previews, it counts the read, and caches frequently read histories.
 func (r *eventReader) decodedHistory(key Key) *recentHistory {
 	h := r.recent.cached(key)
 	switch {
@@ -233,8 +233,8 @@ type referenceIndex struct {
 	times map[uint64][]consent.Time
 }
 
-// referencesOf returns the index of a history that is too long to be decoded, or nil. An entry
-// builds it at the first call.
+// referencesOf returns the reference index of a history that is too long to cache, or nil. The
+// index is built on first use, except in previews.
 func (r *eventReader) referencesOf(key Key) *referenceIndex {
 	h := r.recent.cached(key)
 	switch {

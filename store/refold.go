@@ -21,7 +21,7 @@ func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
 	// Clamp the command's rules to the range that the fold supports.
 	ofCommand := max(consent.OldestRules, min(txn.rules, foldrules.Newest))
 
-	// A record never returns to older rules.
+	// Never downgrade a record's rules version.
 	return max(ofCommand, subject.record.FoldedBy())
 }
 
@@ -40,7 +40,7 @@ func applyRefold(txn *entryTxn, command *RefoldCommand) Result {
 // refoldOlder refolds a subject's history if its record has older rules, and reports whether it
 // did.
 func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) bool {
-	// A subject without a record has no tenant.
+	// The tenant lookup fails if the subject has no record.
 	subject := txn.subject(key)
 	tenant, hasTenant := tenants[subject.record.Tenant()]
 	if !hasTenant || !subject.record.NeedsRefold(txn.rulesOf(subject)) {

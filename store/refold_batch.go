@@ -13,8 +13,8 @@ import (
 // outside the log, and caps the work per command. That read also warms the leader's block cache.
 
 const (
-	// maxRefoldWork limits the folds of one command, and also its merges of linked ids. The unit is
-	// the work for one short event. BenchmarkRefold shows the resulting time of an entry.
+	// maxRefoldWork limits a command's folding work and, separately, its work merging linked ids.
+	// One unit is the cost of one short event. BenchmarkRefold measures the resulting apply time.
 	maxRefoldWork = 3000
 
 	// bytesPerWorkUnit makes an event with many names count as several events.
@@ -74,7 +74,7 @@ type refoldBatch struct {
 	folds    int // the work of folding the subjects' histories
 	merges   int // the work of merging the served records that the subjects affect
 
-	// linked has the linked subjects, and the ids that they are or were linked with.
+	// linked holds the linked subjects, and their current and former linked ids.
 	linked map[Key]*linkedWork
 
 	inOrder *subjectReader // reads the scanned subjects
@@ -164,7 +164,7 @@ func (b *refoldBatch) add(key Key, hasLinks bool) (hasRoom bool, err error) {
 	return true, nil
 }
 
-// addLinked is add for one linked id.
+// addLinked is like add, but for a single linked id.
 func (b *refoldBatch) addLinked(key Key, id *linkedWork) (hasRoom bool, err error) {
 	if id.isSubject {
 		return true, nil

@@ -23,7 +23,7 @@ func prefetchRefold(txn *entryTxn, subjects []Key) {
 	for _, key := range sortedKeys(slices.Clone(subjects)) {
 		switch served := consent.Record(txn.state.memory.Get(key, &txn.recordBuf)); {
 		case !served.NeedsRefold(txn.rules):
-			// The command skips the subject.
+			// The refold skips this subject, so there is nothing to prefetch.
 		case served.HasLinks():
 			linked = append(linked, key)
 		default:
@@ -91,7 +91,7 @@ func cacheGroups(txn *entryTxn, subjects []Key) (err error) {
 	}
 
 	for _, key := range ids {
-		// The cache may have the history already, or the index of a long one.
+		// The history may already be cached, or indexed if it is long.
 		if h := txn.recent.cached(key); h != nil && h.state != counted {
 			continue
 		}

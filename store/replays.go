@@ -6,9 +6,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Attributes, links and the opt-outs of signals are stored as they were sent, even if they are
-// replays. Each replay then replaces the replay before it, so a history has only the original and
-// the newest replay. DESIGN.md says why a replay isn't dropped on arrival.
+// Attributes, links and privacy signal opt-outs are stored as sent, even if they are replays. Each
+// replay replaces the previous one, so a history contains only the original and the newest replay.
+// DESIGN.md explains why replays aren't dropped on arrival.
 
 // replayPruner removes the earlier replay that a new event of a subject makes unnecessary.
 type replayPruner struct {
@@ -78,19 +78,19 @@ func (p *replayPruner) mayReplaceReplay() bool {
 	// A new subject has no original in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
 
-	// Outdated rules kept each replay, so a retraction in the same log may name any of them.
+	// Outdated rules kept every replay, so a retraction in the same log may refer to any of them.
 	if p.txn.isOutdated() {
 		return false
 	}
 
-	// Late attributes replace nothing. A link may replace a replay even if other events are newer.
+	// Out-of-order attributes never replace a replay, but out-of-order links may.
 	hasLateAttributes := added.at < s.record.Newest() && added.event.Kind != consent.Linked
 
 	return added.event.CanBeReplaced() && !isNewSubject && !hasLateAttributes
 }
 
-// replaceReplay removes the previous replay of the added link or attributes. The original stays. So
-// a nightly sync and a link at each login don't grow the history.
+// replaceReplay removes the previous replay of the added link or attributes, but keeps the
+// original. This stops nightly syncs and per-login links from growing the history.
 func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 	txn, key, s, added := p.txn, p.key, p.subject, &p.added
 
@@ -115,8 +115,8 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 		// An import may be undone, so imported and permanent events don't replace each other.
 		hasSameLifetime := (previous.importedBy() == 0) == (added.importedBy() == 0)
 
-		// Keep a replay that arrived before its original. It determined the answers until the
-		// original arrived, so queries about that period need it.
+		// Keep a replay that arrived before its original. Decisions were based on it until the
+		// original arrived, so point-in-time checks depend on it.
 		hasDecidedPast := previous.recordedAt < first.recordedAt
 		if !hasSameLifetime || hasDecidedPast {
 			continue
@@ -165,16 +165,16 @@ func (p *replayPruner) isNeededRefusal(
 		return false
 	}
 
-	// The refusal is needed if the record differs without it. For example, the record may have the
-	// time of the last refusal before the child came of age.
+	// Keep the refusal if removing it would change the record. For example, the record may store
+	// the time of the last refusal before the child came of age.
 	with := consent.FoldHistory(txn.plainEvents(history), foldCtx)
 	others := slices.Delete(slices.Clone(history), index, index+1)
 	if !with.EqualFacts(consent.FoldHistory(txn.plainEvents(others), foldCtx)) {
 		return true
 	}
 
-	// The refusal is also needed if it ends an authorization that the guardian gave under a linked
-	// id since the previous refusal.
+	// Also keep the refusal if it revokes an authorization that the guardian gave under a linked id
+	// since the previous refusal.
 	isEnded := func(h storedEvent) bool {
 		answer := h.event.Attributes.GuardianAuthorised
 		isAuthorization := answer != nil && *answer

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// requestWindow is the time in milliseconds for which a request id is remembered, and by which
-	// it may be ahead of the clock.
+	// requestWindow is how long a request id is remembered, in milliseconds. It also limits how far
+	// an id's timestamp may be in the future.
 	requestWindow = 10 * 60 * 1000
 	maxRequests   = 1_000_000 // maximum number of request ids in memory
 	second        = 1000      // milliseconds; request ids expire by the second
@@ -85,7 +85,7 @@ func (r *requestSet) evictOldest(limit int, horizon uint64) uint64 {
 	return horizon
 }
 
-// horizonAt returns the newest second whose request ids have all expired at a time.
+// horizonAt returns the latest Unix second whose request ids have all expired as of stamp.
 func horizonAt(stamp consent.Time) uint64 {
 	// The subtraction below would wrap around for such an early time.
 	if stamp < requestWindow+second {
@@ -158,8 +158,8 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 	return decoded, reader.valueError("the outcome of request", key)
 }
 
-// firstOutcome returns the outcome of the earlier command with the same request id, and whether
-// there was one. An error is the command's result.
+// firstOutcome returns the outcome of an earlier command with the same request id, and whether
+// there was one. If it returns an error, the command is rejected with that error.
 func firstOutcome(
 	txn *entryTxn, id consent.RequestID, payload payloadHash,
 ) (first outcome, found bool, err error) {
@@ -170,7 +170,7 @@ func firstOutcome(
 		// Reject ids far in the future, which would stay in memory until they expire.
 		return first, false, consent.ErrRequestFuture
 	case requestSecond(id) <= txn.meta.horizon:
-		// The request may have been executed, and forgotten since.
+		// The id has expired, so it is unknown whether the request was already executed.
 		return first, false, consent.ErrRequestExpired
 	}
 
@@ -193,7 +193,8 @@ func (txn *entryTxn) findOutcome(id consent.RequestID) (_ outcome, found bool) {
 	txn.keyBuf = requestKey(txn.keyBuf[:0], id)
 	value, err := get(txn.reader, txn.keyBuf)
 	if err != nil {
-		// The request was executed, so it must not run again. The error ends the entry.
+		// The request was already executed and must not run again, so a read error fails the whole
+		// entry.
 		txn.fail(err)
 		return outcome{}, true
 	}

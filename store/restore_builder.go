@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/store/internal/spool"
 )
 
-// A backlog of pieces or of writes is kept in memory up to spoolMemoryBytes, and beyond that in
-// files of spoolChunkBytes or more.
+// Queued backup pieces and writes are buffered in memory up to spoolMemoryBytes, and then spill to
+// files of at least spoolChunkBytes.
 const (
 	spoolChunkBytes  = 256 << 10
 	spoolMemoryBytes = 8 << 20
@@ -21,7 +21,7 @@ const (
 // restorePlan holds the parameters of a restore, as set by its first piece.
 type restorePlan struct {
 	epoch        uint64
-	index        uint64 // the index of all content of the restored state
+	index        uint64 // log index assigned to all restored data
 	size         uint64 // the stream's size; 0 if it is unknown
 	rules        consent.Rules
 	keepsDenials bool
@@ -53,13 +53,13 @@ type restoreBuilder struct {
 	built chan struct{}
 	// state is nil after an error, and after discard. The goroutine writes to it until it ends.
 	state  atomic.Pointer[state]
-	report RestoreReport // ReportRestore adds the people who become allowed
+	report RestoreReport // ReportRestore adds the newly allowed subjects
 	err    error
 	// The backup's original values, before any queued write is applied.
 	backupMeta            meta
 	backupRecordsRestores bool
 
-	// done is closed when the goroutine has ended, and writeErr is valid.
+	// done is closed when the goroutine exits. writeErr is valid from then on.
 	done     chan struct{}
 	writeErr error
 }
@@ -105,7 +105,8 @@ func (b *restoreBuilder) run() {
 		return
 	}
 
-	// Save the stamp before queued writes advance it, because the restore's gap begins there.
+	// Save the backup's timestamp before queued writes advance it. It marks the start of the
+	// history lost by the restore: see restoreGap.
 	restored := b.state.Load()
 	b.backupMeta, b.backupRecordsRestores = restored.meta, restored.recordsRestores
 
@@ -193,7 +194,8 @@ func isClosed(signal <-chan struct{}) bool {
 	}
 }
 
-// finish waits until the built state has all writes. The state then belongs to the caller.
+// finish waits until all queued writes are applied to the new state. The caller then owns the
+// state.
 func (b *restoreBuilder) finish() error {
 	b.writes.entries.End()
 	<-b.done

@@ -25,7 +25,8 @@ import (
 // Revocations aren't kept, even if their blocking events are, because the purpose of the restore
 // may be to undo a mistaken bulk revocation.
 
-// survivorKeeper copies the events that may deny from the replaced state to the restored state.
+// survivorKeeper copies events that may cause a denial from the replaced state to the restored
+// state.
 type survivorKeeper struct {
 	from     *replacedState
 	to       *state
@@ -81,8 +82,8 @@ func (s *Store) newSurvivorKeeper(
 	return k
 }
 
-// run writes the events and policies that the replaced state has and the restored state lacks, and
-// that may deny. Without keep, it only compares the policies.
+// run copies the events and policies that are missing from the restored state and may cause a
+// denial. If keep is false, it only compares the policies.
 func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	defer func() {
 		// An unreadable evicted record would have been treated as absent.
@@ -113,7 +114,7 @@ func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	return report, nil
 }
 
-// keepRetention copies what is known about the records that retention has deleted.
+// keepRetention carries over the metadata about records deleted by retention.
 func (k *survivorKeeper) keepRetention() error {
 	if len(k.from.retention.Tenants)+len(k.to.retention.Load().Tenants) == 0 {
 		return nil
@@ -284,7 +285,7 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	}
 	k.next = txn.ordinal
 
-	// redateReplays loads the whole history, so it is left out for a history in several chunks.
+	// Skip redateReplays for a multi-chunk history, because it would load the whole history.
 	if isWholeHistory := len(chunk) == len(history); isWholeHistory && isShort {
 		redateReplays(txn, subject, s)
 	}
@@ -380,8 +381,8 @@ func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantNa
 		Index: k.index, Rules: k.txn.rulesOf(s), ErasedForms: k.txn.erasedForms(key, s),
 	}
 
-	// The backup may lack the subject. It then gets an empty record, because hasHashes doesn't
-	// look for the hashes of a subject without a record.
+	// Create an empty record if the subject isn't in the backup, because hasHashes skips subjects
+	// without a record.
 	if tenant := k.to.tenants()[tenantName]; tenant != nil && len(s.record) == 0 {
 		if len(s.newHashes) > 0 || len(foldCtx.ErasedForms()) > 0 {
 			foldCtx.Tenant = tenant.Number
@@ -488,7 +489,8 @@ func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err 
 		if err != nil {
 			return nil, err
 		}
-		// Equal numbers aren't enough: the backup may have another document under that version.
+		// Matching version numbers aren't enough: the backup may contain a different document under
+		// the same number.
 		if !diverges && backup.Version >= tenant.Policy.Version {
 			continue
 		}
@@ -560,7 +562,7 @@ func (k *survivorKeeper) keepPolicies(
 	return newest, nil
 }
 
-// keepImports copies the imports, and undoes what was undone since the backup.
+// keepImports copies the import metadata, and reapplies any undos made since the backup.
 func (k *survivorKeeper) keepImports() error {
 	var undone []uint64
 	err := scanPrefix(k.from.snapshot.pinned, []byte{prefixImport}, func(key, value []byte) error {
@@ -573,7 +575,7 @@ func (k *survivorKeeper) keepImports() error {
 		number := binary.BigEndian.Uint64(key[1:])
 		restored := txn.importOf(number)
 
-		// The backup may lack the import, or only its undo.
+		// The backup may predate the import, or just the import's undo.
 		if restored == nil || (restored.undoneAt == 0 && replaced.undoneAt != 0) {
 			replaced.changed = true
 			txn.imports[number] = replaced

@@ -15,7 +15,7 @@ import (
 // maxCopiedBytes limits the copy of a history. A longer history isn't compared.
 const maxCopiedBytes = 1 << 20
 
-// historyCopy is a copy of the pairs of one subject's events, including retained ones.
+// historyCopy buffers one subject's encoded events, including retained evidence.
 type historyCopy struct {
 	data []byte // length-prefixed keys and values
 }
@@ -76,7 +76,7 @@ func (r *backupReader) scan(c *cursor, subject Key, f func(key, value []byte) er
 	return c.scanPrefix(r.prefix, f)
 }
 
-// hasHistory reports whether a subject has exactly the events of a history.
+// hasHistory reports whether the subject's events in the restored ledger match history exactly.
 func (r *backupReader) hasHistory(subject Key, history *historyCopy) (bool, error) {
 	r.history.reset()
 	err := r.scan(&r.events, subject, func(key, value []byte) error {
@@ -119,7 +119,8 @@ func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error)
 		return false, nil
 	}
 
-	// Hashes of erased evidence may have been copied, and they change what events mean.
+	// Don't skip a subject with evidence hashes: they may have been copied from the replaced state,
+	// and they affect the fold.
 	hasHashes, err := k.backupReader.hasHashes(subject)
 	return !hasHashes && err == nil, err
 }

@@ -27,7 +27,7 @@ const maxBacklogAtLastStep = 1000
 type writeQueue struct {
 	entries *spool.Spool
 
-	// current has the writes of the entry that is being applied. Store.applying guards it.
+	// current buffers the writes of the entry being applied. It is guarded by Store.applying.
 	current []byte
 
 	effective atomic.Uint64 // accepted events, excluding no-ops
@@ -110,8 +110,8 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 	txn := s.beginTxn(restored, index, times, clocked, 1)
 	defer func() { err = errors.Join(err, txn.batch.Close()) }()
 
-	// All events of the backup have the index of the entry that began the restore, with ordinals
-	// from 0 on. A write in that same entry must not get the key of such an event.
+	// Restored events use the index of the entry that began the restore, with ordinals starting at
+	// 0. Avoid key collisions with writes in that same entry.
 	if index == restored.meta.applied {
 		txn.ordinal = 1 << 31
 	}
@@ -131,7 +131,7 @@ func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err 
 		if _, err := writeEvents(txn, command.Write); err != nil {
 			continue
 		}
-		// A retry of the request gets its first result in the restored state too.
+		// Copy the outcome, so that a retry after the restore still returns the original result.
 		txn.outcomes = append(txn.outcomes, executedRequest{command.Write.RequestID, first})
 	}
 	txn.fail(in.err)

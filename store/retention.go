@@ -212,8 +212,8 @@ func deleteTenant(txn *entryTxn, tenant *consent.Tenant) {
 	}))
 }
 
-// publishRecords publishes the retention state, and then removes the deleted records from memory.
-// So a reader that misses a record sees that its tenant is purged.
+// publishRecords publishes the retention state before removing deleted records from memory, so that
+// a reader that misses a purged record also sees the purge.
 func (r *retentionChanges) publishRecords(st *state, index uint64) {
 	if r.isCopied {
 		st.retention.Store(r.State)
@@ -266,8 +266,8 @@ func (r *retentionChanges) checkName(tenant string) error {
 	return nil
 }
 
-// acceptPolicy returns an error if a tenant's next policy needs records that are deleted. Otherwise
-// it starts or stops the tenant's retention.
+// acceptPolicy returns an error if a tenant's new policy depends on records that were already
+// deleted. Otherwise it enables or disables retention for the tenant.
 func (r *retentionChanges) acceptPolicy(
 	txn *entryTxn, next *consent.Tenant, document []byte, current *consent.Policy,
 ) error {

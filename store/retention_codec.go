@@ -53,7 +53,8 @@ func decodeRetention(key, value []byte) (retention.Tenant, error) {
 	return t, in.valueError("the retention state", key)
 }
 
-// purgedValue returns the value of a purged tenant. The name is empty once the purge has ended.
+// purgedValue encodes the ledger value for a purged tenant. name is empty once the purge is
+// complete.
 func purgedValue(name string) []byte { return append([]byte{valueFormat}, name...) }
 
 // readRetention returns the retention state in a ledger.
@@ -93,7 +94,7 @@ func appendRetentionCommand(dst []byte, c *retention.Command) []byte {
 	return appendKeys(dst, c.Subjects)
 }
 
-// decodeRetentionCommand decodes a step of retention after its kind.
+// decodeRetentionCommand decodes the fields of a retention command.
 func decodeRetentionCommand(in *fieldReader) *retention.Command {
 	step := retention.Step(in.byte())
 	epoch := in.uint64()

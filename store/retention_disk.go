@@ -69,9 +69,9 @@ func (s *Store) ReclaimDisk(ctx context.Context) error {
 	})
 }
 
-// uncompactedDeletions estimates from the tombstones in the ledger's tables how many deleted
-// subjects still take space. So a restart doesn't cancel a compaction that was due. The estimate is
-// unknown until Pebble has read the statistics of all tables.
+// uncompactedDeletions estimates from the tombstone count how many deleted subjects still occupy
+// disk space, so that a due compaction isn't forgotten after a restart. The estimate is unavailable
+// until Pebble has loaded all table statistics.
 func (st *state) uncompactedDeletions() (subjects uint64, isKnown bool) {
 	// Without retention or purges, ignore the tombstones left by erasures and undone imports.
 	if state := st.retention.Load(); len(state.Tenants) == 0 && len(state.Purged) == 0 {

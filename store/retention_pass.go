@@ -19,11 +19,11 @@ import (
 
 // These limits bound a command, so that it delays an opt-out by only a few milliseconds.
 const (
-	// maxKeysPerDeletion limits the ledger's keys that a command deletes. Its last subject may
-	// exceed it.
+	// maxKeysPerDeletion is a soft limit on the ledger keys deleted per command. The last subject
+	// may exceed it.
 	maxKeysPerDeletion = 512
-	// maxSlotsPerDeletion limits the records in the shards whose index a command rebuilds. Its last
-	// shard may exceed it.
+	// maxSlotsPerDeletion is a soft limit on the total number of records in the shards that one
+	// command rebuilds. The last shard may exceed it.
 	maxSlotsPerDeletion = 8192
 )
 
@@ -42,7 +42,7 @@ type Committer func(Command) error
 
 // RetentionPlan describes the retention settings from which the leader schedules its passes.
 type RetentionPlan struct {
-	// Policies has the newest version of each tenant that uses retention, by name.
+	// Policies maps the name of each tenant that uses retention to its newest policy version.
 	Policies map[string]int64
 	Epoch    uint64
 	// Shortest is the shortest forget_after in milliseconds, or zero for none.
@@ -111,7 +111,7 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 	return deleted, err
 }
 
-// deletionPass proposes the deletions in one state.
+// deletionPass is one scan over a state that proposes deletion commands.
 type deletionPass struct {
 	ctx    context.Context
 	store  *Store
@@ -137,7 +137,7 @@ func (p *deletionPass) send(command retention.Command) error {
 	return p.commit(Command{Retention: &command})
 }
 
-// check returns an error if the pass has to end.
+// check returns an error if the pass must be aborted.
 func (p *deletionPass) check() error {
 	switch {
 	case p.store.state.Load() != p.state:
@@ -196,9 +196,8 @@ func (p *deletionPass) run(
 	return nil
 }
 
-// addShard adds the chosen records of a shard to their tenants' batches, and commits the batches
-// that are full. It reads their histories, which tells the size of a command, and brings them into
-// the block cache before the entry needs them.
+// addShard adds a shard's selected records to their tenants' batches, and commits full batches. It
+// reads their histories to size the commands, which also warms the block cache for Apply.
 func (p *deletionPass) addShard(
 	batches map[uint32]*deletionBatch, chosen map[Key]consent.Record, shard, size int,
 ) error {

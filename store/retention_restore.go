@@ -20,8 +20,8 @@ import (
 // errRetentionConflict is returned on all replicas for a restore that conflicts with retention.
 var errRetentionConflict = apierrors.WithText(consent.ErrBackup, "nothing was restored")
 
-// finishPurges ends the purges that were running when the backup was made. Their tenants' names
-// have to be free, because a new tenant may have opt-outs that the restore has to keep.
+// finishPurges completes the purges that were in progress when the backup was taken. This frees the
+// tenant names, because a recreated tenant may have opt-outs that the restore must keep.
 func (k *survivorKeeper) finishPurges() error {
 	purging := k.to.retention.Load().Purging()
 	if len(purging) == 0 {
@@ -62,8 +62,8 @@ func (k *survivorKeeper) isPurged(subject Key) bool {
 	return k.from.retention.IsPurged(replaced.Tenant())
 }
 
-// mergeRetention adds the retention state of the replaced state to a transaction of the restored
-// state, which has the kept policies already.
+// mergeRetention merges the replaced state's retention metadata into txn. The restored state must
+// already contain the policies that were carried over.
 func mergeRetention(replaced *replacedState, txn *entryTxn) error {
 	for _, name := range slices.Sorted(maps.Keys(txn.tenantsBefore)) {
 		tenant := txn.tenantsBefore[name]

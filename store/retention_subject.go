@@ -158,8 +158,8 @@ func (s *deletedSubject) addEvent(key []byte, stored *storedEvent) {
 	s.hasUndatedConsent = s.hasUndatedConsent || retention.IsUndatedConsent(stored.event)
 }
 
-// addIndexesOfLongHistory adds the index keys of the events that read hasn't reached. Only a purge
-// needs them, so a daily pass doesn't read a long history to its end.
+// addIndexesOfLongHistory adds the index keys of the events beyond deletionReader.read's limit.
+// Only a purge needs them, so the daily retention pass avoids reading long histories in full.
 func (s *deletedSubject) addIndexesOfLongHistory(from pebble.Reader) error {
 	events := subjectPrefix(nil, s.key)
 	if !slices.ContainsFunc(s.prefixes, func(p []byte) bool { return bytes.Equal(p, events) }) {
@@ -186,7 +186,7 @@ func (s *deletedSubject) addIndexesOfLongHistory(from pebble.Reader) error {
 	})
 }
 
-// drop forgets the histories of deleted subjects.
+// drop evicts deleted subjects from the cache.
 func (c *historyCache) drop(subjects []Key) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -136,8 +136,8 @@ func (d *storeDir) close() {
 	_ = d.lock.Close()
 }
 
-// stepwiseRemoval is a file system that removes a directory file by file. A replica stops if one
-// operation on its disk takes too long, and removing a whole ledger takes time in proportion to it.
+// stepwiseRemoval is a file system that removes a directory file by file. A replica stops if a
+// single disk operation takes too long, which removing a large ledger in one call could trigger.
 type stepwiseRemoval struct{ vfs.FS }
 
 // RemoveAll implements vfs.FS.

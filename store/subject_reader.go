@@ -20,13 +20,13 @@ type subjectReader struct {
 type accessPattern uint8
 
 const (
-	// scattered subjects may be in any order. The bloom filters show which levels have them.
+	// scattered subjects may be in any order. Lookups use bloom filters to skip LSM levels.
 	scattered accessPattern = iota
 	// adjacent subjects are in strictly ascending order, and mostly neighbors in the ledger.
 	adjacent
 )
 
-// maxSteps is the number of keys up to which stepping over them is cheaper than a seek.
+// maxSteps is the maximum number of keys for which calling Next is cheaper than a seek.
 const maxSteps = 8
 
 // newSubjectReader returns a reader that the caller must close.

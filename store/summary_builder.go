@@ -46,7 +46,7 @@ func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldContext) {
 	txn, key, s := z.txn, z.key, z.subject
 
-	// A summary is never enough for a late event that may allow something.
+	// An out-of-order event that may grant a permission can't be folded from a summary.
 	mayAllow := event.Kind != consent.Used && !event.IsDenial()
 	isLate := event.OccurredAt < s.record.Newest()
 	if s.loaded || s.summary != nil || (isLate && mayAllow) {
@@ -68,7 +68,7 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 		return
 	}
 
-	// An entry takes over the background builder. A preview can't, because it lacks the apply lock.
+	// Take over the background builder, except in a preview, which doesn't hold the apply lock.
 	var builder *summaryBuilder
 	if !txn.isPreview && cache.building != nil && cache.building.key == key {
 		builder = cache.building
@@ -115,8 +115,8 @@ func (b *summaryBuilder) read(
 	return ok && txn.err == nil, limit < 0
 }
 
-// add adds the next event to the summary, and reports whether it could. changes has the earlier
-// events that the ledger still lacks.
+// add adds the next event to the summary, and reports whether it succeeded. changes holds earlier
+// events that aren't in the ledger yet.
 func (b *summaryBuilder) add(
 	txn *entryTxn, changes []eventChange, event *consent.Event, foldCtx consent.FoldContext,
 ) bool {
@@ -141,8 +141,8 @@ func (b *summaryBuilder) add(
 
 	// A retraction and its target are folded without effect.
 	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
-		// A retracted link may bring back the link that it has replaced. Only the whole history
-		// shows whether it does: see consent/fold_links.go.
+		// Retracting a link may restore the one it replaced. Detecting that needs the full history:
+		// see consent/fold_links.go.
 		if event.Replaces != 0 {
 			return false
 		}
@@ -179,8 +179,8 @@ func (s *Store) BuildSummaries(ctx context.Context) error {
 			return s.buildPendingSummaries(ctx, st)
 		}
 
-		// Level 0 has many overwritten values, which slow down the scan. So the ledger is compacted
-		// first if more than a third of it is there.
+		// Compact first if more than a third of the data is in level 0, whose many overwritten
+		// values would slow down the scan.
 		metrics := st.ledger.db.Metrics()
 		if 3*metrics.Levels[0].TablesSize > metrics.Total().TablesSize {
 			if err := st.ledger.compact(ctx); err != nil {
@@ -193,8 +193,8 @@ func (s *Store) BuildSummaries(ctx context.Context) error {
 	})
 }
 
-// scanHistories reads the keys of all events. It notes the subjects with long histories, and the
-// bounds of all histories.
+// scanHistories scans all event keys to find long histories, and to initialize the length bounds of
+// all histories.
 func (s *Store) scanHistories(ctx context.Context, st *state) error {
 	st.histories.beginScan()
 
@@ -240,7 +240,8 @@ func (s *Store) buildPendingSummaries(ctx context.Context, st *state) (err error
 	return err
 }
 
-// buildSummary summarizes a history in steps between entries.
+// buildSummary summarizes a history incrementally, so that log entries can be applied between
+// steps.
 func (s *Store) buildSummary(ctx context.Context, st *state, key Key) error {
 	builder := newSummaryBuilder(&eventReader{reader: st.ledger.db}, key)
 	for isFirst := true; ctx.Err() == nil; isFirst = false {

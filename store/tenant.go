@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// tenant returns a tenant with the entry's changes so far. An unknown tenant gets the next number,
-// which is used up only by putTenant.
+// tenant returns the named tenant, including uncommitted changes. An unknown tenant is assigned the
+// next number, which isn't reserved until putTenant is called.
 func (txn *entryTxn) tenant(name string) consent.Tenant {
 	if t := cmp.Or(txn.tenants[name], txn.tenantsBefore[name]); t != nil {
 		return *t
@@ -133,8 +133,7 @@ func readTenants(
 	return tenants, err
 }
 
-// readNames adds a tenant's names in the order of their numbers, so that each name gets its stored
-// number again.
+// readNames interns a tenant's names in numeric order, so that each is assigned its stored number.
 func readNames(from pebble.Reader, tenant *consent.Tenant) error {
 	const numberBytes = 2
 	prefix := nameKey(nil, tenant.Number, 0)

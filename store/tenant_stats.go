@@ -34,14 +34,14 @@ func (t *TenantStats) addKeptByErasure(
 		history[i] = *events[i].event
 	}
 
-	// An erasure at the latest time reaches every event.
+	// Simulate an erasure at the maximum timestamp, which covers every event.
 	erasure := consent.Event{Kind: consent.Erased, OccurredAt: consent.MaxTime}
 	effects := consent.ErasureEffects(history, erasure, policy)
 
 	for i := first; i < end; i++ {
 		switch kind := history[i].Kind; {
 		case kind == consent.Linked || kind == consent.Unlinked:
-			// An erasure may keep links, but they deny nothing.
+			// Links may also survive an erasure, but don't count as blocking events.
 		case effects[i].Folded:
 			t.Denials++
 		case effects[i].RetainedUntil > now:
@@ -108,15 +108,15 @@ type tenantCounter struct {
 	loop      pacer.Loop
 }
 
-// addPage adds the subjects whose records are in a range of the ledger's keys. If it ends early, it
-// returns the key of the last record that it has read.
+// addPage counts the subjects whose record keys are in [lower, upper). If it stops early, it
+// returns the key of the last record read.
 func (c *tenantCounter) addPage(from pebble.Reader, lower, upper []byte) (next *Key, err error) {
 	maxEvents := c.stats.Events + maxEventsCounted
 	scanned := 0
 	var words []uint64
 	var last Key
 
-	// The key of an event doesn't show its tenant. Only the subject's record does.
+	// Scan the records, because event keys don't identify the tenant.
 	err = scan(from, lower, upper, func(key, value []byte) (err error) {
 		if scanned == maxRecordsScanned || c.stats.Events >= maxEvents {
 			next = &last

@@ -15,8 +15,8 @@ import (
 // The transaction contains no domain logic. That lives in functions and types that take a
 // transaction, so that entries, previews, restores and migrations share it.
 type entryTxn struct {
-	// The reader shows the ledger before the entry. It also holds the transaction's first error,
-	// after which the entry must not be committed.
+	// eventReader reads the ledger as it was before the entry. It also holds the transaction's
+	// first error, after which the entry must not be committed.
 	eventReader
 
 	store *Store
@@ -33,8 +33,8 @@ type entryTxn struct {
 	now     consent.Time // the cluster's clock
 	dueBy   consent.Time // retained evidence that is due by this time may be removed
 	clocked bool         // the entry has the cluster's clock; otherwise all three times are equal
-	// recordedAt is the time of recording that new events and hashes get. It equals now, except for
-	// the events that a restore keeps.
+	// recordedAt is the recording time assigned to new events and hashes. It equals now, except for
+	// events carried over by a restore.
 	recordedAt consent.Time
 
 	rules    consent.Rules            // the rules of the current command
@@ -111,12 +111,13 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 	txn.meta.stamp = times.Stamp
 
 	if clocked {
-		// A clocked entry only lowers the horizon. A horizon set by a fast clock would otherwise
-		// reject all requests until that time. now is clamped to prevent an underflow.
+		// An entry that carries the cluster time only lowers the request expiry horizon. A horizon
+		// set by a fast clock would otherwise reject all requests until that time. now is clamped
+		// to prevent an underflow.
 		now := uint64(max(times.Now, (horizonLag+1)*second)) / second
 		txn.meta.horizon = min(txn.meta.horizon, now-horizonLag)
 	} else {
-		// Without the cluster's clock, requests expire by the stamp.
+		// The entry carries no cluster time, so expire request ids based on its stamp.
 		txn.meta.horizon = max(txn.meta.horizon, horizonAt(times.Stamp))
 	}
 	return txn
@@ -162,7 +163,8 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 	s.summary, s.summaryLinks = txn.state.histories.summaryBefore(txn.index, key)
 	txn.subjects[key] = s
 
-	// Memory has only the served record of a linked id. Events are folded onto its own record.
+	// Only the served record of a linked id is in memory. Load its own record, onto which events
+	// are folded.
 	if record.HasLinks() {
 		stored, err := txn.storedLinks(key)
 		txn.fail(err)

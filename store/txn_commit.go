@@ -9,8 +9,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// commit writes all changes of the entry to the ledger. It doesn't sync, because Raft's log has the
-// entry after a crash. The served records have to be merged already: see mergeAndCommit.
+// commit writes the entry's changes to the ledger. It doesn't sync, because the entry can be
+// reapplied from the Raft log after a crash. The served records must already be merged: see
+// mergeAndCommit.
 func (txn *entryTxn) commit() error {
 	txn.writeSubjects()
 	txn.writeTenants()
@@ -67,8 +68,9 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 	}
 	txn.writeEvidence(key, s)
 
-	// Past answers are unavailable for the period in which the removed events applied. Events that
-	// were recorded just now affected no past answer, and leave no gap.
+	// Record a gap: past decisions can't be reconstructed for the period in which the removed
+	// events applied. Events that were recorded just now affected no past decision, and need no
+	// gap.
 	if g := (gap{s.removed.first, txn.now}); g.from != 0 && g.from < g.until {
 		txn.set(gapKey(subjectGapPrefix(key), g), gapValue(s.removed.importNumber))
 	}
@@ -82,7 +84,7 @@ func (txn *entryTxn) eraseLater(from []byte) {
 	txn.set(dueKey(due, from), []byte{valueFormat})
 }
 
-// writeChange writes or removes one event, with its keys in the indexes of imports and due times.
+// writeChange writes or removes one event, and updates the import and expiry indexes.
 func (txn *entryTxn) writeChange(key Key, change *eventChange) {
 	stored := &change.event
 	txn.keyBuf = eventKey(txn.keyBuf[:0], key, stored.eventPosition)
@@ -126,7 +128,7 @@ func (txn *entryTxn) writeImported(c *eventChange) {
 	txn.set(key, binary.AppendUvarint(nil, c.event.recordings[0].row))
 }
 
-// writeLinks writes the links and the own record of a subject, or removes them with its last link.
+// writeLinks writes a subject's links and own record, or deletes both if no link remains.
 func (txn *entryTxn) writeLinks(key Key, s *pendingSubject) {
 	if !s.changesLinksValue() {
 		return
@@ -197,7 +199,7 @@ func (txn *entryTxn) publishRecords() {
 	}
 }
 
-// replaceRecord puts a record into memory, and updates what the state derives from its records.
+// replaceRecord stores a record in memory, and updates derived state such as the checksum.
 func (st *state) replaceRecord(key Key, before, record consent.Record) {
 	st.trackRules(record)
 

@@ -1,5 +1,5 @@
-// Package enumerate is an executable specification of consentd's answers. It states the manual's
-// promises as predicates, applies all short event histories to a store, and checks the answers
+// Package enumerate is an executable specification of consentd's decisions. It states the manual's
+// promises as predicates, applies all short event histories to a store, and checks the decisions
 // against each promise. It is deterministic.
 //
 // # What to read
@@ -11,7 +11,7 @@
 // 1 is replayed without a date. Each kind of step is a letter. A topic defines an alphabet of
 // letters, a maximum length, and the policies under which each history is checked.
 //
-// The other files, without their _test.go:
+// The other files (the _test.go suffix is omitted):
 //
 //	may_allow, must_allow       when an ALLOW is justified, and when it is required
 //	story, view, links          which steps apply, from when, and for which ids
@@ -38,7 +38,7 @@
 //
 // # Limits
 //
-// Histories with equal answers aren't merged, because hidden state causes most bugs. The last step
+// Histories with equal results aren't merged, because hidden state causes most bugs. The last step
 // of a maximum-length history is usually a preview, so promises that query the store again cover
 // one step less. The server isn't tested: a consent string is recorded as the events that the
 // server derives in the simple cases. Only the newest rules are tested.

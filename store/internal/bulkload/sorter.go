@@ -117,7 +117,8 @@ func appendPair(dst, key, value []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(value))), value...)
 }
 
-// cutPair splits off the result of appendPair. The spool's checksums ensure that it is intact.
+// cutPair decodes the first pair written by appendPair. The spool's checksums ensure that data is
+// intact.
 func cutPair(data []byte) (key, value, rest []byte) {
 	key, rest = cutField(data)
 	value, rest = cutField(rest)

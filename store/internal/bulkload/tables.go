@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// tableBytes is about the size that compactions give to the tables of the lowest level.
+	// tableBytes approximates the target file size of the lowest LSM level.
 	tableBytes = 16 << 20
 	// syncBytes spreads the writeback of a table. One large sync would delay other files' syncs.
 	syncBytes = 512 << 10

@@ -1,9 +1,10 @@
 // Package linkgraph determines which ids belong to one person, and until when, from the links in
 // their histories.
 //
-// A node of the graph is one id in one of its periods: see consent.LinkPeriod. A link joins the
-// periods that have its set of ids, and a group is a connected component. An app that unlinks its
-// id at each logout has thousands of periods in one group, so each group is resolved only once.
+// Each node represents one id during one period: see consent.LinkPeriod. A link connects the
+// periods that contain the same set of ids, and a group is a connected component. An app that
+// unlinks its id at each logout has thousands of periods in one group, so each group is resolved
+// only once.
 package linkgraph
 
 import (
@@ -17,8 +18,8 @@ import (
 // Key is the pseudonym of an id.
 type Key = consent.Pseudonym
 
-// Link is an id with which another id shares blocking events: all of them while the two are linked,
-// and otherwise the events up to Until.
+// Link refers to another id with which blocking events are shared: all events while the ids are
+// linked, and afterward only those up to Until.
 type Link struct {
 	Key   Key
 	Until consent.Time // consent.MaxTime if they are linked
@@ -71,14 +72,14 @@ func New(source Source) *Graph {
 	return &Graph{source: source, ids: map[Key]*id{}, sets: map[string]*set{}}
 }
 
-// id is an id with its nodes.
+// id holds the graph nodes of one pseudonym.
 type id struct {
 	key     Key
 	periods []consent.LinkPeriod
 	nodes   []node // one for each period
 }
 
-// node is an id in one of its periods.
+// node represents one id during one link period.
 type node struct {
 	id     *id
 	period *consent.LinkPeriod
@@ -146,8 +147,8 @@ func latestOfEach(links []Link) []Link {
 	return links
 }
 
-// Connected returns the ids that are or were in a group with an id, whether or not they share
-// anything. The list includes the id itself, and may have an id several times.
+// Connected returns the ids that are or were in a group with key, whether or not they share events.
+// The result includes key, and may contain duplicates.
 func (g *Graph) Connected(key Key) (keys []Key) {
 	for _, found := range g.groupsOf(key) {
 		for _, other := range found.lastEnds {
@@ -262,7 +263,7 @@ func (g *Graph) idOf(key Key) *id {
 	added.nodes = make([]node, len(added.periods))
 	g.ids[key] = added
 
-	// The nodes share one array of sets. It has room for all of them, so it never moves.
+	// The nodes share one backing array of sets, preallocated so that appends never move it.
 	count := 0
 	for i := range added.periods {
 		count += len(added.periods[i].Sets)
@@ -326,7 +327,7 @@ type stretch struct {
 	seenIn int // the last search that has followed the stretch
 }
 
-// stretchOf returns the stretch of a set that a node belongs to.
+// stretchOf returns the time range of s that contains n.
 func (g *Graph) stretchOf(s *set, n *node) *stretch {
 	if s.stretches == nil {
 		for _, key := range s.keys {
@@ -354,7 +355,7 @@ func (g *Graph) stretchOf(s *set, n *node) *stretch {
 // A reunion requires the same link to be the first one after the unlink in every id's history.
 // Ambiguous cases aren't reunions, which errs toward sharing more blocking events.
 func (g *Graph) reunionsOf(s *set) (times []consent.Time) {
-	// An id that has never left rules out any reunion. That is the usual case.
+	// Fast path: the ids can't all have been relinked if one was never unlinked.
 	hasNeverLeft := func(key Key) bool { return len(g.idOf(key).periods) == 1 }
 	if slices.ContainsFunc(s.keys, hasNeverLeft) {
 		return nil

@@ -1,5 +1,5 @@
-// Package lru is a cache that evicts the least recently used values. Unlike ristretto, it applies
-// each change at once, so a value that was replaced is never returned again.
+// Package lru implements a least-recently-used cache. Unlike ristretto, it applies changes
+// synchronously, so a replaced value is never returned.
 package lru
 
 import (

@@ -47,11 +47,11 @@ func (r *region) take(n uint64) (location, bool) {
 // was ever allocated stays readable, though its content may have changed. All words are accessed
 // atomically, even dead ones, because a reader that races with puts may still read them.
 //
-// A chunk is a sequence of blocks, each live or dead. A dead block has its length in its first
-// word, so that a sweep can walk the chunk. The length of a live block is in the index. Dead blocks
-// of records aren't reused one by one: records change their length, and free lists by length hold
-// up to three times the live words. Instead, a sweep moves the live blocks out of a chunk, and the
-// whole chunk is used again.
+// A chunk is a sequence of blocks, each live or dead. A dead block stores its length in its first
+// word, so that a sweep can walk the chunk. The length of a live block is in the index. Dead record
+// blocks aren't reused individually: records change size, and per-size free lists would hold up to
+// three times the live data. Instead, a sweep evacuates a chunk's live blocks, and the whole chunk
+// is reused.
 //
 // Long dead blocks (outgrown index tables, the rest of a chunk) are runs. They are linked through
 // their second word, and records are allocated from them first.
@@ -104,7 +104,7 @@ func (a *arena) write(key Key, record []uint64) location {
 	return at
 }
 
-// writeBlock stores key and record in words that are allocated already.
+// writeBlock stores key and record in an already allocated block.
 func (a *arena) writeBlock(at location, key Key, record []uint64) {
 	block := a.words(at, uint64(keyWords+len(record)))
 	atomic.StoreUint64(&block[0], key[0])
@@ -119,7 +119,7 @@ func (a *arena) alloc(n uint64) location {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	// Prefer runs, whose space is otherwise wasted.
+	// Allocate from the free list first, because that space is otherwise wasted.
 	if at, ok := a.runRest.take(n); ok {
 		return at
 	}
@@ -138,7 +138,7 @@ func (a *arena) alloc(n uint64) location {
 	return at
 }
 
-// beginNextRun takes the first run off the list, and makes it the current run.
+// beginNextRun pops the head of the free list, and makes it the current run.
 func (a *arena) beginNextRun() {
 	leftover := a.runRest
 	start := a.runs
@@ -149,7 +149,7 @@ func (a *arena) beginNextRun() {
 	a.dead.Add(-length)
 	a.runs = a.nextRun(start)
 
-	// The leftover may become the first run of the list, so it is freed last.
+	// Free the leftover last, because it may become the new head of the free list.
 	a.free(leftover)
 }
 
@@ -160,7 +160,7 @@ func (a *arena) release(at location, n uint64) {
 	a.markDead(region{at, at + location(n)})
 }
 
-// releaseRun marks the n words of an index table as dead, and lists them as a run.
+// releaseRun marks the n words of an index table as dead, and adds them to the free list.
 func (a *arena) releaseRun(at location, n uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -196,7 +196,7 @@ func (a *arena) pushRun(r region) {
 	}
 }
 
-// listRun makes a dead block the first run of the list.
+// listRun pushes a dead block onto the free list.
 func (a *arena) listRun(at location) {
 	atomic.StoreUint64(&a.words(at, 2)[1], uint64(a.runs))
 	a.runs = at
@@ -205,7 +205,7 @@ func (a *arena) listRun(at location) {
 // runLength returns the length of the first run in the list.
 func (a *arena) runLength() uint64 { return atomic.LoadUint64(&a.words(a.runs, 1)[0]) }
 
-// nextRun returns the run that follows a run in the list, or 0.
+// nextRun returns the next run in the free list, or 0.
 func (a *arena) nextRun(at location) location {
 	return location(atomic.LoadUint64(&a.words(at, 2)[1]))
 }
@@ -297,7 +297,7 @@ func (a *arena) reset() []*chunk {
 	return chunks
 }
 
-// close unmaps all chunks. No access may follow.
+// close unmaps all chunks. The arena must not be used afterward.
 func (a *arena) close() {
 	a.reset()
 	for _, c := range a.retired {

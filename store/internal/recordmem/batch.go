@@ -12,10 +12,10 @@ import (
 // wait for one miss after another. GetBatch first touches the slots of all keys, then their blocks,
 // and only then reads them, so that the CPU overlaps about two dozen misses.
 //
-// The protocol is that of Get, interleaved: for each key GetBatch loads the version, looks up the
-// slot, copies the block, and loads the version again. Between the steps of one key there are only
-// reads for other keys. So each record was published at some moment during the call. All special
-// cases, such as two keys with the same tag or a put in between, are left to Get.
+// GetBatch follows Get's protocol, interleaved across keys: load the version, look up the slot,
+// copy the block, and reload the version. Only reads for other keys occur between these steps, so
+// each record was current at some point during the call. Special cases, such as tag collisions and
+// concurrent puts, fall back to Get.
 
 // lineWords is the number of words in a cache line.
 const lineWords = 8
@@ -32,8 +32,7 @@ func (m *Memory) GetBatch(keys []Key, into *consent.Block) {
 		versions[i] = m.shards[ShardOf(keys[i])].version.Load()
 	}
 
-	// The slots are prefetched. Many probes continue in the next cache line, and would wait for it
-	// separately, so that line is prefetched too.
+	// Prefetch the slots. Many probes continue into the next cache line, so prefetch that line too.
 	words := space[:0]
 	for i := range keys {
 		table := tableRef(m.shards[ShardOf(keys[i])].table.Load())
@@ -45,7 +44,7 @@ func (m *Memory) GetBatch(keys []Key, into *consent.Block) {
 	}
 	prefetch(words)
 
-	// The blocks are prefetched at both ends, because a block may cross a cache line.
+	// Prefetch both ends of each block, because it may span cache lines.
 	words = space[:0]
 	for i := range keys {
 		found[i] = m.probe(keys[i])
@@ -69,7 +68,7 @@ func prefetch(words []*uint64) {
 	}
 }
 
-// probe returns the first slot of a key's probe that has its tag, or 0 if there is none.
+// probe returns the first slot in key's probe sequence with a matching tag, or 0 if there is none.
 func (m *Memory) probe(key Key) slot {
 	slots := m.slotsOf(tableRef(m.shards[ShardOf(key)].table.Load()))
 	if len(slots) == 0 {

@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// A replica that installs a snapshot may lack the memory for two states. So it evicts the old
-// records before it loads the new ones, and reads the old records from the disk meanwhile.
+// A replica that installs a snapshot may not have enough memory for two states. It therefore evicts
+// the old records before loading the new ones, and serves reads from disk in the meantime.
 //
 // Dropping the memory and refusing reads would be riskier: every reader would have to check for
 // that state, because a missing record can allow what an opt-out forbids. The garbage collector
 // would also free the chunks only after the slowest reader, which may be a full scan.
 //
 // Evict sets the source before it empties a shard, and Reload clears the source after it has filled
-// all shards. A reader that finds no record loads the source before it loads the version again. So
-// without a source, and with an unchanged version, the shard was complete.
+// all shards. On a miss, a reader checks the source before rechecking the version. If there is no
+// source and the version is unchanged, the shard was complete.
 
 // Source is the backing store of a Memory. A record must be in the source before it is put.
 type Source interface {

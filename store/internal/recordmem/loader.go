@@ -80,7 +80,7 @@ func (l *Loader) finishShard() {
 	l.keys, l.slots = l.keys[:0], l.slots[:0]
 }
 
-// Finish publishes the last records. No put may follow.
+// Finish publishes the remaining records. The loader's Put must not be called afterward.
 func (l *Loader) Finish() {
 	l.finishShard()
 	l.freeSpace()

@@ -93,8 +93,8 @@ func New() *Memory {
 	return m
 }
 
-// Get returns key's record, or nil if there is none. The words are a copy for the caller. They are
-// in buf, or allocated if the record is longer.
+// Get returns a copy of key's record, or nil if there is none. The copy is stored in buf if it
+// fits, and allocated otherwise.
 func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
 	s := &m.shards[ShardOf(key)]
 	for range maxReadTries {
@@ -158,8 +158,8 @@ func (m *Memory) Bytes() int {
 }
 
 // Each calls f for every record until f returns false. The words are valid only during the call.
-// The records of one shard are from the same moment; a subject that is put meanwhile may be missed.
-// f may call Get and Put.
+// Each shard is read as a consistent snapshot, but concurrently added subjects may be missed. f may
+// call Get and Put.
 func (m *Memory) Each(f func(key Key, words []uint64) bool) {
 	scanner := m.NewScanner()
 	for number := range Shards {

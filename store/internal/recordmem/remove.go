@@ -16,7 +16,7 @@ func (m *Memory) Remove(keys []Key) {
 			end++
 		}
 
-		// A removal does its share of the sweeping, like a put.
+		// Like Put, do an amortized share of the compaction work.
 		m.compact(sweepWords * m.removeFromShard(keys[:end]))
 		keys = keys[end:]
 	}
@@ -43,7 +43,7 @@ func (m *Memory) removeFromShard(keys []Key) (dead uint64) {
 		return 0
 	}
 
-	// A table that would be more than half empty shrinks.
+	// Shrink the table if it would be more than half empty.
 	left := s.count.Load() - uint64(len(removed))
 	size := min(len(old), max(minTable, 2*int(left))) //nolint:gosec // a table fits into a chunk
 	next, slots := m.newTable(number, size)

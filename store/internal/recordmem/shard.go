@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Shards is the number of parts of the index.
+// Shards is the number of index shards.
 const Shards = 1 << shardBits
 
 const (
@@ -73,8 +73,8 @@ func makeTableRef(at location, slots int) tableRef {
 
 func (t tableRef) slots() int { return int(t >> locationBits) }
 
-// block returns the table's block. The two header words before the slots are at the position of a
-// record's key. They are the block's length, as in a dead block, and the shard's number.
+// block returns the table's block. In place of a record's key, the block begins with two header
+// words: its length, as in a dead block, and the shard number.
 func (t tableRef) block() (at location, words uint64) {
 	return location(t % (1 << locationBits)), tableHeaderWords + uint64(t>>locationBits)
 }
@@ -163,7 +163,7 @@ func copyRecord(record []uint64, buf *consent.Buffer) []uint64 {
 	return words
 }
 
-// publish makes a written block the record of key.
+// publish points key's slot at an already written block.
 func (m *Memory) publish(key Key, entry slot) {
 	s := &m.shards[ShardOf(key)]
 	s.mu.Lock()
@@ -216,7 +216,7 @@ func (m *Memory) newTable(number, slots int) (tableRef, []uint64) {
 			number, m.shards[number].count.Load()))
 	}
 
-	// The words may have been used before.
+	// The allocation may be recycled memory, so it must be cleared.
 	at := m.arena.alloc(n)
 	block := m.arena.words(at, n)
 	for i := range block {

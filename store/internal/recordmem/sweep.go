@@ -69,7 +69,7 @@ func (a *arena) unlistRunsOf(number int) {
 	}
 }
 
-// endSweep makes the swept chunk an empty chunk.
+// endSweep marks the swept chunk as empty.
 func (a *arena) endSweep() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

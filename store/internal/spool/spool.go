@@ -1,5 +1,5 @@
-// Package spool is a queue of bytes whose writer never waits for its reader. The backlog is kept in
-// memory up to a limit, and beyond that in compressed temporary files.
+// Package spool implements a byte queue whose writer never waits for its reader. The backlog is
+// kept in memory up to a limit, and then spills to compressed temporary files.
 package spool
 
 import (
@@ -52,7 +52,7 @@ type Spool struct {
 	stored, decoded []byte // scratch space
 }
 
-// chunk is in memory if it has data, and otherwise in a file.
+// chunk is a segment of the queue. It is stored in data if that is set, and otherwise in a file.
 type chunk struct {
 	data []byte
 

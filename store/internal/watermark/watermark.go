@@ -104,7 +104,7 @@ func (w *Watermarks) Last(
 	}
 	include(otherRevocation, "")
 
-	// The objection to marketing outlasts a revocation of the objection to processing.
+	// Revoking an objection to processing doesn't revoke the objection to marketing.
 	isObjection := optOut == consent.Objected
 	objectsToMarketing := isObjection && (p.DirectMarketing || p.ProfilingForMarketing)
 	if !objectsToMarketing {
