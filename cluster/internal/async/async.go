@@ -1,4 +1,4 @@
-// Package async runs calls concurrently, and cancels them.
+// Package async provides helpers for concurrent calls and cancellation.
 package async
 
 import (
@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Map calls ask for all targets in parallel, and returns the answers in the same order.
+// Map calls ask for all targets in parallel, and returns the results in target order.
 func Map[T, A any](targets []T, ask func(T) A) []A {
 	answers := make([]A, len(targets))
 	var asking sync.WaitGroup
@@ -30,7 +30,7 @@ func Wait(ctx context.Context, f func() error) error {
 	}
 }
 
-// Period is a span of time whose end cancels the calls that depend on it.
+// Period is a cancellation scope. Ending it cancels the contexts returned by Limit.
 type Period struct {
 	ended context.Context // done after End
 	end   context.CancelFunc
@@ -48,7 +48,7 @@ func (p *Period) End() { p.end() }
 // Ended returns a context that is done after End.
 func (p *Period) Ended() context.Context { return p.ended }
 
-// Limit returns a context that also ends with the period.
+// Limit returns a child of ctx that is canceled when the period ends.
 func (p *Period) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(p.ended, cancel)

@@ -12,14 +12,14 @@ import (
 // A replica sends backups uncompressed, so that versions can be mixed. Backup files are compressed.
 // Readers accept both, because the first release wrote uncompressed files.
 
-// zstdMagic is the beginning of each zstd frame. An uncompressed backup begins with its title.
+// zstdMagic starts each zstd frame. An uncompressed backup starts with its own magic string.
 var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 
 // maxWindow limits the memory for reading a compressed backup. Writing uses 8 MiB.
 const maxWindow = 32 << 20
 
-// Compress returns a writer that compresses a backup into w. It has to be closed at the end,
-// which doesn't close w.
+// Compress returns a writer that compresses a backup into w. The caller must close it. Closing it
+// doesn't close w.
 func Compress(w io.Writer) (io.WriteCloser, error) {
 	// More goroutines would compete with the replica for CPU time.
 	encoder, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(8<<20))
@@ -97,7 +97,7 @@ func IsCompressed(r *bufio.Reader) (bool, error) {
 	return bytes.Equal(begin, zstdMagic), nil
 }
 
-// detectFormat sets d.plain to a reader that fits the first bytes of the backup.
+// detectFormat sniffs the first bytes of the backup and sets d.plain to the matching reader.
 func (d *decompressor) detectFormat() error {
 	buffered := bufio.NewReaderSize(d.from, 1<<16)
 	isCompressed, err := IsCompressed(buffered)

@@ -39,7 +39,7 @@ func WriteFile(
 		return nil, err
 	}
 	if target.Info != nil {
-		// The new file gets the owner of the file that it replaces, if that is possible.
+		// Preserve the owner of the replaced file, if possible.
 		_ = fileowner.Keep(file, target.Info)
 	}
 
@@ -107,8 +107,7 @@ func writeCompressed(to io.Writer, write func(io.Writer) error) error {
 	return nil
 }
 
-// createPart creates a temporary file, or empties the file that an interrupted backup has
-// left.
+// createPart creates a temporary file, or truncates the one left by an interrupted backup.
 func createPart(path string) (*os.File, error) {
 	// Opening a symbolic link would truncate its target, and a pipe or device mustn't be renamed.
 	if existing, err := os.Lstat(path); err == nil && !existing.Mode().IsRegular() {
@@ -145,8 +144,8 @@ func (f *syncingFile) Write(p []byte) (int, error) {
 	return n, f.Sync()
 }
 
-// GuardReader returns a reader that fails once a guard has an error, such as a context that has
-// ended or a disk that is full.
+// GuardReader returns a reader that fails once guard.Err returns an error, for example on
+// cancellation or a full disk.
 func GuardReader(guard interface{ Err() error }, r io.Reader) io.Reader {
 	return &guardedReader{guard, r}
 }

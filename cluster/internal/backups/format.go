@@ -143,7 +143,7 @@ func backupError(cause error) error {
 	return fmt.Errorf("%w: %w", consent.ErrBackup, cause)
 }
 
-// Origin says where and when a backup is made.
+// Origin describes where and when a backup was created.
 type Origin struct {
 	MadeAt    time.Time
 	KeyCheck  [16]byte // the check value of the pseudonym key

@@ -92,7 +92,7 @@ func (r *Reader) inspectStream(tap io.Writer, p *pacer.Pacer) (store.Contents, e
 	return contents, nil
 }
 
-// countingReader counts the bytes read, and keeps the error of its reader.
+// countingReader counts the bytes read, and records the underlying reader's error.
 type countingReader struct {
 	from  io.Reader
 	bytes int64

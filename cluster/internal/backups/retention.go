@@ -78,7 +78,7 @@ func (s *Scheduler) deleteOld(ctx context.Context, justMade string) (kept int, e
 	return len(intact) + 1 - surplus, nil
 }
 
-// intactBackups returns the names of the intact backups, in their order.
+// intactBackups filters names down to the intact backups, preserving order.
 func (s *Scheduler) intactBackups(ctx context.Context, names []string) ([]string, error) {
 	states := map[string]backupState{}
 	readsLeft := readsPerBackup
@@ -216,7 +216,7 @@ func isUnchangedFile(before, now os.FileInfo) bool {
 		before.ModTime().Equal(now.ModTime())
 }
 
-// remove deletes a file of the directory, which may be gone already.
+// remove deletes a file from the backup directory. A missing file isn't an error.
 func (s *Scheduler) remove(name string) error {
 	err := os.Remove(filepath.Join(s.dir, name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -279,7 +279,7 @@ func (s *Scheduler) hasRoom(bytes int64) bool {
 	return err == nil && usage.AvailBytes >= uint64(max(bytes, 0))
 }
 
-// makeRoom deletes up to count files, and returns their number.
+// makeRoom deletes up to count files, and returns the number deleted.
 func (s *Scheduler) makeRoom(ctx context.Context, now time.Time, count int) (int, error) {
 	names, err := s.expendable(ctx, now)
 	if err != nil {
@@ -361,8 +361,8 @@ func (s *Scheduler) beforeNewestVerified(
 	return nil, nil
 }
 
-// reportShortage shows in the cluster status whether the volume holds fewer backups than it
-// should. size is the size of the newest backup.
+// reportShortage warns in the cluster status if the volume is too small for the configured number
+// of backups. size is the size of the newest backup.
 func (s *Scheduler) reportShortage(kept int, size int64) {
 	if kept >= s.keep {
 		s.isShortOfSpace = false

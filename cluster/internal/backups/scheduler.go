@@ -84,7 +84,7 @@ type SchedulerOptions struct {
 	Logger   *slog.Logger
 }
 
-// NewScheduler returns a Scheduler that makes no backup before Run.
+// NewScheduler returns a Scheduler. Call Run to start it.
 func NewScheduler(o SchedulerOptions) *Scheduler {
 	return &Scheduler{
 		dir: o.Dir, every: o.Every, keep: o.Keep, dataDir: o.DataDir,
@@ -98,7 +98,7 @@ func (s *Scheduler) warnHang() {
 	s.warn("no progress for a minute", "check the disk or mount of the directory")
 }
 
-// warn adds a failure to the log and to the status of the cluster.
+// warn logs a failure and reports it in the cluster status.
 func (s *Scheduler) warn(failure, hint string, more ...any) {
 	s.log.Error("scheduled backup failed",
 		append([]any{"directory", s.dir, "error", failure, "hint", hint}, more...)...)
@@ -121,7 +121,7 @@ func (c progressContext) Err() error {
 	return nil
 }
 
-// Run makes the backups that are due, until the context ends.
+// Run creates backups on schedule until ctx is done.
 func (s *Scheduler) Run(ctx context.Context) {
 	failures := 0 // consecutive failures
 	diskCompared := false
@@ -188,9 +188,9 @@ func backupRemedy(err error) string {
 	}
 }
 
-// check makes a backup if this replica leads and a backup is due. Other replicas only find out
-// whether they could write to the directory, so that a problem shows before they lead. It returns
-// the time until the next backup.
+// check creates a backup if this replica is the leader and one is due. Other replicas only test
+// that the directory is writable, to surface problems before a failover. It returns the time until
+// the next backup.
 func (s *Scheduler) check(
 	ctx context.Context, epoch *election.Epoch,
 ) (untilDue time.Duration, err error) {
@@ -230,8 +230,8 @@ func (s *Scheduler) timeUntilDue(names []string, now time.Time) time.Duration {
 	return 0
 }
 
-// backUp makes a backup by way of the temporary file part, and deletes old backups. It gives up
-// when the epoch ends. It returns the time until the next backup.
+// backUp creates a backup via the temporary file part, and deletes old backups. It aborts when the
+// epoch ends. It returns the time until the next backup.
 func (s *Scheduler) backUp(
 	ctx context.Context, epoch *election.Epoch, now time.Time, part string,
 ) (untilDue time.Duration, err error) {
@@ -289,7 +289,7 @@ func (s *Scheduler) list() (names []string, err error) {
 	return names, err
 }
 
-// timeOf returns the time in the name of a backup, or the zero time for another name.
+// timeOf parses the timestamp in a backup's file name. It returns the zero time for other names.
 func (s *Scheduler) timeOf(name string) time.Time {
 	text, isOwn := strings.CutPrefix(name, s.prefix())
 	text, isBackup := strings.CutSuffix(text, backupSuffix)
@@ -300,8 +300,8 @@ func (s *Scheduler) timeOf(name string) time.Time {
 	return at
 }
 
-// isSameDisk reports whether two directories are on one file system. It returns false if the
-// operating system doesn't tell.
+// isSameDisk reports whether two directories are on the same file system. It returns false if that
+// can't be determined.
 func isSameDisk(a, b string) bool {
 	first, firstErr := vfs.Default.Stat(a)
 	second, secondErr := vfs.Default.Stat(b)

@@ -27,8 +27,8 @@ type reading struct {
 	lower, upper time.Duration
 }
 
-// readingOf returns the reading of a replica's clock, which was read between the request and the
-// response. hasClock is false for a replica of a version that doesn't report its clock.
+// readingOf computes a replica's clock offset from its report, which was created during the round
+// trip. hasClock is false if the replica's version doesn't report its clock.
 func readingOf(
 	report *peerv1.ReportResponse, asked, answered time.Time,
 ) (measured reading, hasClock bool) {
@@ -71,8 +71,8 @@ func (r reading) extrapolate(now time.Time) reading {
 	}
 }
 
-// intersect returns a reading narrowed by the previous reading of the same clock, if there is any.
-// A slow response is less accurate than an earlier quick response.
+// intersect narrows r with the previous reading of the same clock, if any. A slow round trip gives
+// wider bounds than an earlier fast one.
 func (r reading) intersect(previous reading) reading {
 	if previous.at.IsZero() {
 		return r
@@ -101,8 +101,8 @@ type comparison struct {
 	problems map[string]string
 }
 
-// compareClocks compares readings of the same moment, by replica id, including self. It returns nil
-// unless the clocks of a majority of the voters are known.
+// compareClocks compares simultaneous readings, which are keyed by replica id and include self. It
+// returns nil unless there are readings for a quorum of voters.
 func compareClocks(
 	now time.Time, self string, readings map[string]reading, voters []string,
 ) *comparison {
@@ -169,8 +169,8 @@ func (c *comparison) plausibleClocks(ofVoters []reading, quorum int) *consent.Cl
 	return clocks
 }
 
-// describeProblem returns how a clock is wrong, or "" if it is right. agreed says whether a
-// majority of the voters agrees on the time. Without that, any clock may be wrong.
+// describeProblem describes a clock's error, or returns "" if the clock is correct. agreed
+// indicates whether a quorum agrees on the time. If not, any clock may be wrong.
 func (c *comparison) describeProblem(r reading, agreed bool) string {
 	ahead := c.distance(r)
 	switch {
@@ -196,7 +196,7 @@ func rounded(apart time.Duration) time.Duration {
 	return apart.Round(time.Millisecond)
 }
 
-// within returns the readings of the clocks that may be within maxOffset of most voters' clocks.
+// within returns the readings that may be within maxOffset of the quorum's time.
 func (c *comparison) within(maxOffset time.Duration, readings []reading) (near []reading) {
 	for _, r := range readings {
 		if c.distance(r).Abs() <= maxOffset {

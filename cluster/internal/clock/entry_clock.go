@@ -32,7 +32,7 @@ type TimeSource interface {
 	Slowest() time.Time // the time of the slowest replica's clock
 }
 
-// AppliedState is a replica's store. Its head has the times of the last entry that it has applied.
+// AppliedState is a replica's store. Its head holds the timestamps of the last applied entry.
 type AppliedState interface {
 	Head() *consent.Head
 }
@@ -64,7 +64,7 @@ type EntryClock struct {
 	stampsAhead bool         // whether stamps are ahead of the clock
 }
 
-// EntryTimes are the times of an entry.
+// EntryTimes holds the timestamps of a log entry.
 type EntryTimes struct {
 	store.EntryTimes
 	// clocked selects the entry format that stores Stamp, Now and DueBy separately.
@@ -72,7 +72,7 @@ type EntryTimes struct {
 	version string // the version of the program that writes the entry
 }
 
-// Encode returns a log entry with these times and some encoded commands.
+// Encode builds a log entry from t and the given encoded commands.
 func (t EntryTimes) Encode(commands [][]byte) []byte {
 	if t.clocked {
 		return store.ClockedEntryOf(t.EntryTimes, t.version, commands)
@@ -80,7 +80,7 @@ func (t EntryTimes) Encode(commands [][]byte) []byte {
 	return store.EntryOf(t.Stamp, commands)
 }
 
-// NewEntryClock returns the clock for the entries of a replica. version is the program's version.
+// NewEntryClock returns a replica's EntryClock. version is the program version.
 func NewEntryClock(
 	clocks TimeSource, applied AppliedState, version string, log *slog.Logger,
 ) *EntryClock {
@@ -94,8 +94,8 @@ func NewEntryClock(
 	}
 }
 
-// Next returns the times of the next entry, or ErrWrong. It logs when the clock becomes wrong or
-// right, and when stamps begin to be ahead of it.
+// Next returns the timestamps for the next entry, or ErrWrong. It logs when the clock becomes
+// invalid or recovers, and when timestamps start running ahead of the clock.
 func (c *EntryClock) Next() (EntryTimes, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,7 +124,7 @@ func (c *EntryClock) noteRefusal(err error) {
 	c.refused = refused
 }
 
-// noteStampsAhead logs when stamps begin to be ahead of the clock.
+// noteStampsAhead logs when timestamps start running ahead of the clock.
 func (c *EntryClock) noteStampsAhead(times EntryTimes) {
 	wasAhead := c.stampsAhead
 	c.stampsAhead = times.Stamp > times.Now+maxAhead

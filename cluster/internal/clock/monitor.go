@@ -24,7 +24,7 @@ const (
 	startInterval = 50 * time.Millisecond
 	// waitTimeout is how long a starting replica waits for other clocks before it trusts its own.
 	waitTimeout = 2 * time.Second
-	// maxReadingAge is how long the last reading of a silent member's clock is used.
+	// maxReadingAge is how long an unresponsive member's last clock reading remains valid.
 	maxReadingAge = time.Minute
 )
 
@@ -41,8 +41,8 @@ type Replica interface {
 // Monitor compares the members' clocks, so that a clock that is known to be wrong, including the
 // local one, never affects timestamps or checks. Each replica compares about once a second.
 //
-// Between two comparisons the monotonic clock is used, which can't be set. So a clock that jumps
-// has no effect until the next comparison, which then finds it wrong.
+// Between comparisons, time is extrapolated with the monotonic clock. A wall clock jump therefore
+// has no effect until the next comparison detects it.
 type Monitor struct {
 	replica       Replica
 	self          string // this replica's id
@@ -60,8 +60,8 @@ type Monitor struct {
 	reportedWrong map[string]bool // true if the member's clock was last logged as wrong
 }
 
-// NewMonitor returns the monitor of the replica with the id self. A member may take reportTimeout
-// to answer. The monitor knows no other clock until Run is called.
+// NewMonitor returns a Monitor for the replica self. reportTimeout limits each request to a member.
+// No clocks are compared until Run is called.
 func NewMonitor(
 	replica Replica, self string, reportTimeout time.Duration, log *slog.Logger,
 ) *Monitor {
@@ -78,8 +78,8 @@ func NewMonitor(
 	return m
 }
 
-// Run compares the clocks until the context ends. At first it does so more often, until all members
-// have answered once, or until waitTimeout is over and a majority has answered.
+// Run compares the clocks periodically until ctx is done. It uses a shorter interval until all
+// members have responded, or until waitTimeout has elapsed and a quorum has responded.
 func (m *Monitor) Run(ctx context.Context) {
 	began := time.Now()
 	allAnswered := false
@@ -99,7 +99,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// compare reads all members' clocks at the same time, and reports whether all have answered.
+// compare reads all members' clocks concurrently, and reports whether all members responded.
 func (m *Monitor) compare(ctx context.Context) (allAnswered bool) {
 	members := m.replica.Servers()
 	answered := m.poll(ctx, members)
@@ -116,7 +116,7 @@ func (m *Monitor) compare(ctx context.Context) (allAnswered bool) {
 		}
 	}
 
-	// While too few clocks are known, the last comparison stays in use.
+	// Keep the previous comparison if there are too few readings for a new one.
 	now := m.replica.Now()
 	newest := compareClocks(now, m.self, m.readingsAt(now, members), voters)
 	if newest != nil {
@@ -154,8 +154,8 @@ func heardEnough(newest *comparison, answeredVoters, voters int) bool {
 
 func quorumSize(voters int) int { return voters/2 + 1 }
 
-// poll updates the readings of the members' clocks, and reports for each member whether it has
-// answered. A member of an earlier version answers without its clock.
+// poll updates the members' clock readings, and reports which members responded. Responses from
+// older versions don't include the clock.
 func (m *Monitor) poll(ctx context.Context, members []raft.Server) (answered []bool) {
 	ctx, cancel := context.WithTimeout(ctx, m.reportTimeout)
 	defer cancel()
@@ -187,8 +187,8 @@ func (m *Monitor) poll(ctx context.Context, members []raft.Server) (answered []b
 	return answered
 }
 
-// readClock measures the clock of another member. usable is false if the answer lacks the clock, or
-// took so long that the reading is too inaccurate.
+// readClock measures another member's clock. usable is false if the response doesn't include the
+// clock, or was too slow for an accurate reading.
 func (m *Monitor) readClock(
 	ctx context.Context, member raft.Server,
 ) (measured reading, usable bool, err error) {
@@ -215,7 +215,7 @@ func (m *Monitor) readingsAt(now time.Time, members []raft.Server) map[string]re
 	return readings
 }
 
-// logProblems logs each clock that has become wrong, or right again, since the last call.
+// logProblems logs each clock that has become skewed or has recovered since the last call.
 func (m *Monitor) logProblems(newest *comparison) {
 	for id := range m.readings {
 		problem := newest.problems[id]
@@ -266,8 +266,8 @@ func (m *Monitor) Time() time.Time {
 	return now
 }
 
-// Slowest returns a time that all known clocks of voters have reached. If too few of them are
-// known, it returns the time of this replica's clock.
+// Slowest returns a lower bound on the voters' known clocks. It falls back to the local time if
+// there are too few readings.
 func (m *Monitor) Slowest() time.Time {
 	now := m.replica.Now()
 	if newest := m.newest.Load(); newest.plausible != nil {
@@ -276,8 +276,8 @@ func (m *Monitor) Slowest() time.Time {
 	return now
 }
 
-// Agreed reports whether the clocks of a majority of the voters agree, so that Time is right. It is
-// false in a cluster with one voter, whose clock no other clock confirms.
+// Agreed reports whether a quorum of clocks agrees, so that Time can be trusted. It is false in a
+// single-voter cluster, where there is no second clock for confirmation.
 func (m *Monitor) Agreed() bool {
 	plausible := m.Plausible()
 	return plausible != nil && plausible.Agreed

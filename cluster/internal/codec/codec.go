@@ -59,24 +59,24 @@ func (r *Reader) Byte() byte {
 	return 0
 }
 
-// Uvarint reads an unsigned number.
+// Uvarint reads an unsigned varint.
 func (r *Reader) Uvarint() uint64 {
 	v, n := binary.Uvarint(r.Rest)
 	r.skip(n)
 	return v
 }
 
-// Varint reads a signed number.
+// Varint reads a signed varint.
 func (r *Reader) Varint() int64 {
 	v, n := binary.Varint(r.Rest)
 	r.skip(n)
 	return v
 }
 
-// Text reads a length and a string.
+// Text reads a length-prefixed string.
 func (r *Reader) Text() string { return string(r.Take(r.Uvarint())) }
 
-// skip removes the n bytes of a number. n is 0 or less if the number is invalid.
+// skip consumes an n-byte varint. n <= 0 indicates an invalid varint.
 func (r *Reader) skip(n int) {
 	if n <= 0 {
 		r.fail()
@@ -85,7 +85,7 @@ func (r *Reader) skip(n int) {
 	r.Rest = r.Rest[n:]
 }
 
-// fail notes a missing field, and drops the rest, so that all later fields are missing too.
+// fail sets Short and discards the remaining input, so that all later reads fail too.
 func (r *Reader) fail() {
 	r.Short = true
 	r.Rest = nil

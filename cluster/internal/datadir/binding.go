@@ -10,7 +10,7 @@ import (
 // State is a replica's progress toward membership. It only moves forward.
 type State string
 
-// The states of a replica, in their order.
+// Replica states, in lifecycle order.
 const (
 	StateNew State = "new" // not bound to a cluster
 	// StateJoining is the state of a replica that is bound to a cluster and has acknowledged
@@ -83,9 +83,9 @@ func (d *Dir) Binding() Binding {
 	return d.bound
 }
 
-// Bind binds a new replica to a cluster, and returns once that is durable. The founder is set while
-// the cluster isn't bootstrapped yet. It does nothing if the replica has the same binding already,
-// and returns consent.ErrMembership if it has another.
+// Bind durably binds a new replica to a cluster. founder is set if the cluster isn't bootstrapped
+// yet. Bind is idempotent, and returns consent.ErrMembership if the replica already has a different
+// binding.
 func (d *Dir) Bind(clusterID, founder string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

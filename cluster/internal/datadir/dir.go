@@ -1,10 +1,9 @@
 // Package datadir manages a replica's data directory: its lock, its layout, its metadata files and
 // the pseudonym key.
 //
-// The file FORMAT has the node id, and the [Binding] of the replica to its cluster. Each change of
-// the binding is durable before it takes effect, so a replica belongs to one cluster forever. The
-// file "starts" has a random number for each start, by which other members detect a copy of the
-// directory.
+// The FORMAT file stores the node id and the replica's cluster [Binding]. Binding changes are
+// persisted before they take effect, so a replica belongs to one cluster forever. The "starts" file
+// stores a random id for each process start, which lets other members detect a copied directory.
 //
 // Offline operations work on a copy of the databases ([Dir.OfflineCopy]), which can replace the
 // originals atomically ([Dir.Exchange]).
@@ -37,7 +36,7 @@ const (
 	LogDir       = "log"           // Raft's log, term and vote
 	LedgerDir    = "ledger"        // the store
 	SnapshotsDir = "snapshots"     // markers and streams of snapshots, and uploaded backups
-	KeyFile      = "pseudonym.key" // the default place of the pseudonym key
+	KeyFile      = "pseudonym.key" // the default location of the pseudonym key
 
 	// NotesFile and LastCopyFile are specific to a cluster, and don't survive an Exchange.
 	NotesFile    = "members.rules"
@@ -58,7 +57,7 @@ const (
 // checksumName is the prefix of the checksum line that WriteChecked appends to a file.
 const checksumName = "checksum: "
 
-// formatTitle is the beginning of FORMAT. The number of the format follows.
+// formatTitle is the prefix of the FORMAT file. It is followed by the format version.
 const (
 	formatTitle = "consentd data directory, format "
 	format      = "2"
@@ -71,8 +70,9 @@ type Dir struct {
 	lock   io.Closer
 	nodeID string
 
-	// starts holds the id of the first start, followed by those of the most recent starts. startsMu
-	// is needed because a stop notice may read them while AddStart runs.
+	// starts is the start history. Each process start is assigned a random id, and the history
+	// holds the first id followed by the most recent ids. startsMu allows Start to be called
+	// concurrently with AddStart.
 	starts   []byte
 	startsMu sync.Mutex
 
@@ -136,7 +136,7 @@ func (d *Dir) Close() error {
 // NodeID returns the id of the replica that the directory belongs to.
 func (d *Dir) NodeID() string { return d.nodeID }
 
-// FS returns the file system of the directory. It keeps the directory's owner for new files.
+// FS returns the directory's file system. New files inherit the directory's owner.
 func (d *Dir) FS() vfs.FS { return d.fs }
 
 // Path returns the path of the directory.
@@ -210,7 +210,7 @@ func (d *Dir) load(nodeID string) error {
 
 // parseFormatFile sets nodeID, bound and exchanging from the text that save has written.
 func (d *Dir) parseFormatFile(text string) error {
-	// The format's number is checked first, because the other lines may differ in another format.
+	// Check the format version first, because the remaining lines depend on it.
 	title, _, _ := strings.Cut(text, "\n")
 	number, hasTitle := strings.CutPrefix(title, formatTitle)
 	_, numberErr := strconv.ParseUint(number, 10, 16)

@@ -23,10 +23,10 @@ const repairAdvice = "move the data directory away, and keep its pseudonym.key. 
 	"replica, start with a directory that contains only that key, and run 'consentd cluster " +
 	"restore' with the newest backup"
 
-// ErrDamaged marks the errors of a damaged data directory. Its text is the advice.
+// ErrDamaged indicates a damaged data directory. Its message tells the operator how to recover.
 var ErrDamaged = errors.New(repairAdvice)
 
-// repairHint returns the kind of a file system error, and the advice for the operator.
+// repairHint classifies a file system error, and returns advice for the operator.
 func repairHint(err error) (failure, advice string) {
 	switch {
 	case nodeerr.IsAny(err, syscall.ENOSPC, syscall.EDQUOT):

@@ -113,7 +113,7 @@ func writeKey(fs vfs.FS, path string, key [16]byte) error {
 	return durable.SyncDir(fs, filepath.Dir(path))
 }
 
-// fillAndPlace writes a key to an empty temporary file, and gives that file its final name.
+// fillAndPlace writes key to the empty file temp, and moves the file to path.
 func fillAndPlace(fs vfs.FS, temp *os.File, path string, key [16]byte) error {
 	if err := temp.Close(); err != nil {
 		return err
@@ -130,8 +130,7 @@ func fillAndPlace(fs vfs.FS, temp *os.File, path string, key [16]byte) error {
 	return placeWithoutReplacing(fs, temp.Name(), path)
 }
 
-// placeWithoutReplacing gives a temporary file its final name, and fails if that name exists. A
-// plain rename would replace an existing file.
+// placeWithoutReplacing moves temp to path. Unlike a plain rename, it fails if path exists.
 func placeWithoutReplacing(fs vfs.FS, temp, path string) error {
 	if fs.Link(temp, path) == nil {
 		return nil

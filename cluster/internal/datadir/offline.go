@@ -34,7 +34,7 @@ const OfflineDir = "offline"
 // replaced by Dir.Exchange.
 const exchangeFormat = "65535"
 
-// databases are the directories of a replica's state.
+// databases lists the subdirectories that store a replica's state.
 var databases = []string{LogDir, LedgerDir, SnapshotsDir}
 
 // OfflineCopy returns a view of OfflineDir as a data directory with the same node id and binding.
@@ -132,9 +132,9 @@ func eachEntry(fs vfs.FS, dir string, visit func(name string, isDir bool) error)
 	return nil
 }
 
-// Exchange replaces the databases by their copies in OfflineDir, with a binding to another cluster.
-// After a crash the directory belongs to the old cluster, or the next process that opens it
-// completes the exchange.
+// Exchange replaces the databases with their copies in OfflineDir, and rebinds the directory to
+// another cluster. After a crash, either the directory still belongs to the old cluster, or the
+// next Open completes the exchange.
 func (d *Dir) Exchange(to Binding) error {
 	if err := syncTree(d.fs, d.Join(OfflineDir)); err != nil {
 		return err
@@ -152,8 +152,8 @@ func (d *Dir) Exchange(to Binding) error {
 	return d.finishExchange()
 }
 
-// finishExchange completes an exchange that FORMAT has committed to. OfflineDir stays intact until
-// the end, so all steps can be repeated after a crash.
+// finishExchange completes an exchange that was committed in FORMAT. OfflineDir stays intact until
+// the end, so every step can be retried after a crash.
 func (d *Dir) finishExchange() error {
 	if err := copyDatabases(d.fs, d.Join(OfflineDir), d.path, d.fs.Link); err != nil {
 		return err
@@ -171,7 +171,7 @@ func (d *Dir) finishExchange() error {
 		return err
 	}
 
-	// Everything has to be durable before FORMAT says that the exchange is over.
+	// Sync everything before marking the exchange as complete in FORMAT.
 	if err := durable.SyncDir(d.fs, d.path); err != nil {
 		return err
 	}
@@ -214,8 +214,7 @@ func CheckExists(fs vfs.FS, path string) error {
 }
 
 // CopyReadOnly copies a data directory from a read-only disk to a temporary directory, and returns
-// that directory. Files that are never written again only get symbolic links. It needs no lock,
-// because nobody writes to such a disk.
+// its path. Immutable files are symlinked. No lock is needed, because the source can't change.
 func CopyReadOnly(fs vfs.FS, path string) (string, error) {
 	// The symbolic links need an absolute path.
 	from, err := filepath.Abs(path)
@@ -243,7 +242,7 @@ func CopyReadOnly(fs vfs.FS, path string) (string, error) {
 }
 
 // ReadMembers returns the cluster's members without opening the databases for writing. It returns
-// nil if they are damaged: the start of the replica reports that, with advice.
+// nil if the databases are damaged, which is reported later during startup.
 func (d *Dir) ReadMembers() []raft.Server {
 	newest, err := snapshot.ReadLatest(d.fs, d.Join(SnapshotsDir))
 	if err != nil {

@@ -18,7 +18,7 @@ func (d *Dir) LoadStarts() error {
 	return Explain(err)
 }
 
-// AddStart durably records the id of a start. LoadStarts must be called first.
+// AddStart durably appends an id to the start history. LoadStarts must be called first.
 func (d *Dir) AddStart(number []byte) error {
 	d.startsMu.Lock()
 	d.starts = append(d.starts, number...)
@@ -44,8 +44,8 @@ func (d *Dir) Start() []byte {
 	return slices.Concat(d.FirstStart(), d.starts[len(d.starts)-startBytes:])
 }
 
-// Lacks reports whether a start that a peer remembers is missing from this directory's history.
-// remembered is an earlier result of Start.
+// Lacks reports whether a start id recorded by a peer is missing from this directory's start
+// history. remembered is an earlier result of Start.
 func (d *Dir) Lacks(remembered []byte) bool {
 	// Ignore start ids from a previous data directory that used the same node id.
 	newest, isOfThisDir := bytes.CutPrefix(remembered, d.FirstStart())

@@ -32,7 +32,7 @@ type hangingDisk struct {
 	operations map[string]hangingOperation // by path
 }
 
-// hangingOperation has the times of an operation's start, and of Pebble's first report about it.
+// hangingOperation records when an operation started and when Pebble first reported it as slow.
 type hangingOperation struct{ started, reported time.Time }
 
 // hangConfirmation is the minimum time between the two reports that confirm a hang.
@@ -46,7 +46,7 @@ func (h *hangingDisk) confirm(slow vfs.DiskSlowInfo) bool {
 	now := time.Now()
 	started := now.Add(-slow.Duration)
 
-	// Operations have no ids. A later start shows that this is another operation on the same file.
+	// Operations have no ids, so use the start time to distinguish operations on the same file.
 	first, found := h.operations[slow.Path]
 	isNew := !found || started.Sub(first.started) > hangConfirmation
 	if isNew {

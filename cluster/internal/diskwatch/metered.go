@@ -35,7 +35,7 @@ func (fs meteredFS) metered(file vfs.File, err error) (vfs.File, error) {
 	return &meteredFile{File: file, bytes: fs.bytes}, nil
 }
 
-// meteredFile is a file of a meteredFS.
+// meteredFile counts the bytes read from and written to a file.
 type meteredFile struct {
 	vfs.File
 	bytes *atomic.Uint64

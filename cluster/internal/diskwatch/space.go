@@ -1,5 +1,4 @@
-// Package diskwatch monitors the disk of a replica: its free space, operations that hang, and the
-// bytes that are read and written.
+// Package diskwatch monitors a replica's disk for free space, hung operations and I/O volume.
 package diskwatch
 
 import (
@@ -17,8 +16,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Space refuses writes before the disk is full. Pebble can't compact on a full disk. With some
-// free space the replica can still be read, and accepts writes again once there is enough.
+// Space rejects writes before the disk fills up, because Pebble can't compact on a full disk. The
+// headroom keeps the replica readable, and writes resume once enough space is free.
 //
 // Rejecting an opt-out would leave the consent in effect, so blocking events are still accepted
 // when free space is between floor and blockingFloor. The space below blockingFloor is reserved for
@@ -55,7 +54,7 @@ const (
 	maxBlockingFloor = 64 << 20
 )
 
-// OpenSpace checks the disk for the first time. A floor of 0 or less disables the limit.
+// OpenSpace returns a Space after an initial disk check. A floor of 0 or less disables the limit.
 func OpenSpace(fs vfs.FS, dir string, floor int64, log *slog.Logger) (*Space, error) {
 	s := &Space{fs: fs, dir: dir, floor: uint64(max(floor, 0)), log: log}
 	s.ballast = s.floor / ballastShare
@@ -69,7 +68,7 @@ func OpenSpace(fs vfs.FS, dir string, floor int64, log *slog.Logger) (*Space, er
 	return s, err
 }
 
-// Check compares the free space with the limits, and adjusts the ballast to it.
+// Check compares the free space with the limits, and creates or deletes the ballast as needed.
 func (s *Space) Check() error {
 	if s.floor == 0 {
 		return nil
@@ -149,7 +148,7 @@ func (s *Space) BlockingFloor() uint64 { return s.blockingFloor }
 // clears the reason when the disk becomes exhausted.
 func (s *Space) NoSuccessor() *string { return s.noSuccessor.Load() }
 
-// SetNoSuccessor replaces the result of NoSuccessor, and returns the previous result.
+// SetNoSuccessor sets the reason returned by NoSuccessor, and returns the previous reason.
 func (s *Space) SetNoSuccessor(reason *string) (previous *string) {
 	return s.noSuccessor.Swap(reason)
 }

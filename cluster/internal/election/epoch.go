@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 )
 
-// ErrNotLeading is the cause of a failed request that only the leader can answer.
+// ErrNotLeading is returned when a non-leader receives a request that only the leader can serve.
 var ErrNotLeading = errors.New("this replica isn't the leader")
 
 // Leadership is this replica's leadership in one Raft term. It begins once the replica has applied
@@ -39,22 +39,22 @@ func newEpoch(local *Leadership, remote raftconf.Peer) *Epoch {
 // Local returns this replica's leadership, or nil if it doesn't lead.
 func (e *Epoch) Local() *Leadership { return e.local }
 
-// Remote returns the other replica that leads, or the zero Peer.
+// Remote returns the leader if it is another replica, or the zero Peer otherwise.
 func (e *Epoch) Remote() raftconf.Peer { return e.remote }
 
-// IsRemote reports whether another replica leads.
+// IsRemote reports whether another replica is the leader.
 func (e *Epoch) IsRemote() bool { return e.remote.ID != "" }
 
 // NoLeader reports whether no leader is known.
 func (e *Epoch) NoLeader() bool { return e.local == nil && !e.IsRemote() }
 
-// IsClosing reports whether this is the last epoch, after which no leader follows.
+// IsClosing reports whether this is the final epoch, which is published at shutdown.
 func (e *Epoch) IsClosing() bool { return e.closing }
 
 // Ended returns a context that is done once the epoch has ended.
 func (e *Epoch) Ended() context.Context { return e.period.Ended() }
 
-// Limit returns a context that also ends with the epoch.
+// Limit returns a child of ctx that is canceled when the epoch ends.
 func (e *Epoch) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	return e.period.Limit(ctx)
 }
@@ -63,12 +63,12 @@ func (e *Epoch) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 // of stopped members are fetched again after every leader change.
 func (e *Epoch) NotesAsOf() *time.Time { return e.notesAsOf.Load() }
 
-// SetNotesAsOf records when this replica last fetched the leader's notes about stopped members. On
-// the leader, it records when the notes of a quorum were fetched.
+// SetNotesAsOf records when this replica last fetched the stopped-member records from the leader
+// or, on the leader, from a quorum.
 func (e *Epoch) SetNotesAsOf(at time.Time) { e.notesAsOf.Store(&at) }
 
-// MinBackoff and MaxBackoff limit the pause before the retry of a request that no leader executed.
-// The pause doubles each time, and a change of leader ends it.
+// MinBackoff and MaxBackoff bound the exponential backoff for retrying a request that no leader
+// executed. A leader change interrupts the backoff.
 const (
 	MinBackoff = 5 * time.Millisecond
 	MaxBackoff = 100 * time.Millisecond

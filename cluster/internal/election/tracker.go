@@ -1,8 +1,8 @@
-// Package election follows the results of Raft's elections, and starts this replica's terms.
+// Package election tracks the Raft leader, and starts a term when this replica is elected.
 //
-// The time with one leader, or without any, is an [Epoch]. A caller loads the current epoch from
-// the [Tracker] and sends its request to that epoch's leader. The end of the epoch cancels the
-// request, and tells the caller to retry.
+// An [Epoch] is a period with the same leader, or with no leader. A caller loads the current epoch
+// from the [Tracker] and sends its request to that epoch's leader. When the epoch ends, the request
+// is canceled and the caller retries.
 package election
 
 import (
@@ -29,7 +29,7 @@ import (
 // LeaderObservation when this replica loses leadership.
 type Tracker struct {
 	replica       Replica
-	notifications chan bool // true for won leadership; Raft blocks until it is read
+	notifications chan bool // receives true when elected; Raft blocks on the send
 	proofs        Prover
 	log           *slog.Logger
 
@@ -52,13 +52,13 @@ type Replica interface {
 	OtherLeader() raftconf.Peer
 	// StartTerm applies the first command of the term that this replica was elected for.
 	StartTerm(context.Context) (term uint64, err error)
-	// Resign makes another replica the leader.
+	// Resign transfers leadership to another replica.
 	Resign() error
 }
 
 // Prover proves that the replica's state is fresh.
 type Prover interface {
-	// Request asks for a new proof soon, and doesn't wait for it.
+	// Request schedules a new freshness proof without waiting for it.
 	Request()
 }
 
@@ -88,7 +88,7 @@ func (t *Tracker) Observe(r *raft.Raft) {
 	r.RegisterObserver(raft.NewObserver(t.observations, blocking, isAboutLeader))
 }
 
-// Recheck makes the tracker ask for the current leader, without a signal from Raft.
+// Recheck makes the tracker reread the current leader without waiting for a Raft observation.
 func (t *Tracker) Recheck() {
 	select {
 	case t.observations <- raft.Observation{}:
@@ -138,7 +138,7 @@ func (t *Tracker) Run(ctx context.Context) {
 	notification := 0    // the number of Raft's last notification
 	var lead *Leadership // nil unless this replica leads
 	for {
-		// Raft may name another leader before it notifies this replica of the lost leadership.
+		// Raft may report a new leader before it notifies this replica that it lost leadership.
 		remote := t.replica.OtherLeader()
 		if remote.ID != "" {
 			lead = nil
@@ -158,7 +158,7 @@ func (t *Tracker) Run(ctx context.Context) {
 			}
 
 		case <-t.observations:
-			// The next iteration asks for the new leader.
+			// The next iteration reads the new leader.
 
 		case <-t.overdue:
 			t.warned = true

@@ -16,8 +16,8 @@ import (
 
 // FSOptions configure the file system of a database.
 type FSOptions struct {
-	Space  interface{ IsFull() bool } // the free space of the disk
-	Exit   func()                     // ends the process
+	Space  interface{ IsFull() bool } // reports whether the disk is full
+	Exit   func()                     // terminates the process
 	OnSync func(took time.Duration)   // called after each sync; may be nil
 }
 
@@ -25,10 +25,9 @@ type FSOptions struct {
 // handling is inconsistent: depending on the operation, it panics, retries forever or ignores the
 // error.
 //
-// A failed write ends the process, because the state on disk is unknown then, and a later
-// successful sync would prove nothing. After a restart the databases recover everything that they
-// have acknowledged. A failed read is reported as fatal and returned to its caller; it changes
-// nothing on disk.
+// A failed write terminates the process, because the on-disk state is then unknown even if a later
+// sync succeeds. After a restart, the databases recover all acknowledged writes. A failed read
+// changes nothing on disk, so it is reported as fatal and returned to the caller.
 func (g *Guard) Wrap(fs vfs.FS, o FSOptions) vfs.FS {
 	return &guardedFS{FS: fs, guard: g, options: o}
 }
@@ -136,7 +135,7 @@ func (s *guardedFS) Stat(name string) (vfs.FileInfo, error) {
 	return info, s.checkRead("stat", name, err)
 }
 
-// wrap returns a file that checks its errors. It returns nil if f is nil.
+// wrap adds error checking to f. It returns nil if f is nil.
 func (s *guardedFS) wrap(f vfs.File, name string) vfs.File {
 	if f == nil {
 		return nil
@@ -144,7 +143,7 @@ func (s *guardedFS) wrap(f vfs.File, name string) vfs.File {
 	return &guardedFile{File: f, fs: s, name: name}
 }
 
-// guardedFile is a file of a guardedFS.
+// guardedFile passes a file's I/O errors to its guardedFS.
 type guardedFile struct {
 	vfs.File
 	fs   *guardedFS

@@ -1,6 +1,6 @@
-// Package failstop stops a replica at its first fatal error. An error is fatal if the replica could
-// return wrong answers after it. Nothing may be written or answered between that error and the end
-// of the process.
+// Package failstop stops a replica at its first fatal error, meaning an error after which it could
+// return wrong results. The replica must not write or serve anything between that error and process
+// exit.
 package failstop
 
 import (
@@ -24,8 +24,8 @@ type Guard struct {
 	limiter *logs.Limiter
 }
 
-// New returns a guard that calls stop once, with the first fatal error. stop must prevent any
-// further answers, and may notify the other replicas.
+// New returns a guard that calls stop once, with the first fatal error. stop must prevent the
+// replica from serving further requests, and may notify the other replicas.
 func New(log *slog.Logger, stop func(error)) *Guard {
 	return &Guard{
 		log: log, stop: stop, stopped: make(chan struct{}), fatal: make(chan error, 1),
@@ -58,5 +58,5 @@ func (g *Guard) Err() error {
 	return nil
 }
 
-// Fatal returns a channel that receives the first fatal error, after the stop.
+// Fatal returns a channel that receives the first fatal error once the replica has stopped.
 func (g *Guard) Fatal() <-chan error { return g.fatal }

@@ -24,13 +24,13 @@ func (m *Mapper) RecordChanges(
 	}
 	ids = append(ids, w.Compared...)
 
-	// The ids that the request names come first, each merged with its other spellings.
+	// List the requested ids first, each merged with its other spellings.
 	var list []consent.RecordChange
 	unlisted := maps.Clone(changed)
 	for _, id := range ids {
 		key := m.pseudonyms.Of(w.Tenant, id)
 		if _, found := unlisted[key]; !found {
-			// The id is listed already, or the write doesn't concern it.
+			// The id is already listed, or isn't affected by the write.
 			continue
 		}
 		delete(unlisted, key)
@@ -56,8 +56,8 @@ func (m *Mapper) RecordChanges(
 	return list, nil
 }
 
-// changeOfAllSpellings returns what a previewed write does to the merged records of a subject and
-// its other spellings. changed has the records that the write concerns.
+// changeOfAllSpellings returns the effect of a previewed write on a subject's record, merged across
+// all spellings of its id. changed holds the records affected by the write.
 func (m *Mapper) changeOfAllSpellings(
 	tenant *consent.Tenant, subject string, changed map[store.Key]consent.RecordChange,
 ) (consent.RecordChange, error) {

@@ -7,10 +7,10 @@
 // merged on reading. Blocking events, and the events that revoke them, are also written to the
 // other records, so that an erasure applies to all of them and a suppression can be lifted.
 //
-// An id with text around an address, such as "Bo Li <bo@example.com>", has its own record too. It
-// is read together with the record of the address. Blocking events, links and restricting
-// attributes are written to both. Nothing else is, since the text may name another person. Checks
-// refuse such an id, so no cache has to follow two records.
+// An id with text around an address, such as "Bo Li <bo@example.com>", also has its own record,
+// which is merged with the address's record on read. Only blocking events, links and restricting
+// attributes are written to both, since the text may refer to another person. Checks reject such
+// ids, so caches never need to track two records.
 //
 // An id that a tool has mangled, such as 16.0 for 16, has its own record as well, which released
 // versions have written to. It is read together with the record of 16. Events are written to both,
@@ -30,7 +30,7 @@ type Mapper struct {
 	pseudonyms store.Pseudonymizer
 }
 
-// NewMapper returns the Mapper of a store and its pseudonym key.
+// NewMapper returns a Mapper for the given store and pseudonym key.
 func NewMapper(s *store.Store, pseudonyms store.Pseudonymizer) *Mapper {
 	return &Mapper{store: s, pseudonyms: pseudonyms}
 }

@@ -152,10 +152,12 @@ func (m *Mapper) copyToOriginalID(
 ) {
 	key := m.pseudonyms.Of(write.Tenant, original)
 
-	// An invalid consent, as from a pre-ticked box, is a blocking event, and is always copied. So
-	// is a consent with an explicit date, which can be ordered against the opt-out. A stamped date
-	// is only the time of sending. A consent dated by its list is copied too, because an undated
-	// consent never overrides an opt-out.
+	// The following consents are always copied:
+	//   - An invalid consent, such as a pre-ticked box, because it is a blocking event.
+	//   - A consent with an explicit date, because it can be ordered against the opt-out. An
+	//     automatic timestamp doesn't qualify: it is only the send time.
+	//   - A consent that takes its date from an imported list, because it is treated as undated and
+	//     never overrides an opt-out.
 	isConsent := event.Kind == consent.Granted && !event.IsDenial()
 	lacksOwnDate := event.OccurredAt == 0 || event.Stamped
 	if isConsent && lacksOwnDate && copies == copyNewConsents {
@@ -202,8 +204,8 @@ func (m *Mapper) copyRestrictingPart(
 // It returns the same result before and after that part is applied to record, because a retry must
 // produce the same events.
 func restrictingPart(event consent.Event, record consent.Record) (consent.Event, bool) {
-	// Only attributes can both allow and restrict. Any other event is copied whole if it is a
-	// blocking event, and else not at all.
+	// Only attribute events can both add and remove permissions. Other events are copied unchanged
+	// if they are blocking, and skipped otherwise.
 	if event.Kind != consent.AttributesSet {
 		return event, event.IsDenial()
 	}
@@ -258,8 +260,8 @@ func mayMakeOlder(born, known consent.Date) bool {
 	return order < 0
 }
 
-// relationshipRestricts reports whether a stated relationship allows no more than the known
-// relationship.
+// relationshipRestricts reports whether the stated relationship is at most as permissive as the
+// known one.
 func relationshipRestricts(stated, known consent.Relationship) bool {
 	switch {
 	case stated == consent.RelationshipCustomer:

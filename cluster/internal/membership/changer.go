@@ -1,4 +1,4 @@
-// Package membership changes the members of a cluster, and decides which of them should lead.
+// Package membership implements cluster membership changes and leadership transfers.
 //
 // The [Changer] adds, removes, promotes and demotes members, and transfers leadership. The
 // [Promoter] promotes learners that have caught up, and moves leadership away from a slow disk.
@@ -30,10 +30,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Changer changes the cluster's members, on the leader. Changes are made one at a time, each
-// checked against the health of the members at that moment. Automatic promotions are no exception.
-// Raft's prevIndex can't make a change conditional on the checked configuration, because
-// raft.GetConfiguration returns no index.
+// Changer applies membership changes on the leader. All changes, including automatic promotions,
+// are serialized and validated against the members' current health. Raft's prevIndex can't make a
+// change conditional on the validated configuration, because raft.GetConfiguration returns no
+// index.
 //
 // A member's StaysLearner setting is committed before the configuration change, so that the
 // Promoter can't undo a demotion. If the change then fails, the leftover setting has no effect on a
@@ -52,7 +52,7 @@ type Changer struct {
 type Replica interface {
 	// Health collects the health of all members.
 	Health(context.Context) health.Cluster
-	// StaysLearner reports whether a member isn't to be promoted.
+	// StaysLearner reports whether a member is excluded from automatic promotion.
 	StaysLearner(id string) bool
 	// SetMember commits a member's settings. This replica must be the leader.
 	SetMember(context.Context, store.MemberCommand) error
@@ -98,8 +98,8 @@ var ErrRemoved = errors.New("this replica doesn't belong to its cluster")
 // to the new leader.
 var ErrTransferred = errors.New("leadership was transferred")
 
-// Change makes a membership change, or returns the reason why it can't. Before the leader removes
-// or demotes itself, it transfers its leadership.
+// Change validates and applies a membership change. The leader transfers leadership before it
+// removes or demotes itself.
 func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRequest) error {
 	return c.exclusively(ctx, func(all *health.Cluster) error {
 		kind := request.GetChange()
@@ -172,7 +172,7 @@ func (c *Changer) remove(
 	return nil
 }
 
-// autoPromote promotes a learner that the promoter has found healthy, if it still is.
+// autoPromote promotes a learner selected by the Promoter, after rechecking its health.
 func (c *Changer) autoPromote(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
@@ -191,7 +191,7 @@ func (c *Changer) isPromotable(target *health.Member) bool {
 	return !target.Voter && target.Unhealthy == "" && !c.replica.StaysLearner(target.ID)
 }
 
-// exclusively calls change with the members' health while no other change is being made.
+// exclusively calls change with the members' health, while holding the membership change lock.
 func (c *Changer) exclusively(ctx context.Context, change func(*health.Cluster) error) error {
 	select {
 	case c.changing <- struct{}{}:
@@ -252,8 +252,8 @@ func (c *Changer) add(
 	return c.setAddress(ctx, "adding "+id+" at "+address, raftconf.Peer{ID: id, Address: address})
 }
 
-// admit returns nil if a replica may be in the cluster under the id that it asks for. existing is
-// the member with that id, or nil.
+// admit checks whether a replica may join under the requested id. existing is the member with that
+// id, or nil.
 func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershipRequest) error {
 	id := request.GetNodeId()
 	if !peernet.ValidNodeID(id) || request.GetAddress() == "" {
@@ -281,8 +281,9 @@ func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershi
 // freeAddress makes sure that no other member has the address that a replica claims. Raft allows
 // each address only once in its configuration.
 //
-// If the claimant is a member and answers at the address, the address was reassigned, as happens
-// with containers. The former holder then gets a placeholder. Any other claimant is refused.
+// If the claimant is a member and responds at the address, the address was reassigned, as happens
+// with containers. The previous holder is then given a placeholder address. Any other claimant is
+// rejected.
 func (c *Changer) freeAddress(
 	ctx context.Context, all *health.Cluster, claimant raftconf.Peer,
 ) error {
@@ -305,16 +306,16 @@ func (c *Changer) freeAddress(
 	return c.setAddress(ctx, holder.ID+" is no longer at "+address, moved)
 }
 
-// setAddress writes a replica's address to the configuration. A replica that is missing there
-// becomes a learner. A voter keeps its vote, in spite of the name AddNonvoter.
+// setAddress writes a replica's address to the configuration. An unknown replica is added as a
+// learner. Despite its name, AddNonvoter doesn't demote an existing voter.
 func (c *Changer) setAddress(ctx context.Context, description string, replica raftconf.Peer) error {
 	addition := c.raft.AddNonvoter(
 		raft.ServerID(replica.ID), raft.ServerAddress(replica.Address), 0, 0)
 	return c.waitRaft(ctx, description, addition.Error)
 }
 
-// releaseVoter returns nil if the remaining voters keep a quorum without a member. If the member is
-// this replica, it transfers leadership first and returns ErrTransferred.
+// releaseVoter checks that the remaining voters keep a quorum without the given member. If the
+// member is this replica, it transfers leadership first and returns ErrTransferred.
 func (c *Changer) releaseVoter(
 	ctx context.Context, all *health.Cluster, target *health.Member,
 ) error {
@@ -334,7 +335,7 @@ func (c *Changer) releaseVoter(
 	return ErrTransferred
 }
 
-// promote makes a learner a voter, and deletes its learner preference.
+// promote makes a learner a voter, and clears its StaysLearner setting.
 func (c *Changer) promote(ctx context.Context, all *health.Cluster, target *health.Member) error {
 	if target.Voter {
 		// Clear the StaysLearner setting that an interrupted demotion may have left behind.
@@ -356,7 +357,7 @@ func (c *Changer) promote(ctx context.Context, all *health.Cluster, target *heal
 	return c.waitRaft(ctx, "promoting "+target.ID, promotion.Error)
 }
 
-// demote makes a member a learner, and keeps the promoter from promoting it.
+// demote makes a member a learner, and excludes it from automatic promotion.
 func (c *Changer) demote(ctx context.Context, all *health.Cluster, target *health.Member) error {
 	if err := c.releaseVoter(ctx, all, target); err != nil {
 		return err
@@ -365,7 +366,7 @@ func (c *Changer) demote(ctx context.Context, all *health.Cluster, target *healt
 		return err
 	}
 	if !target.Voter {
-		return nil // the preference alone keeps a learner from being promoted
+		return nil // already a learner, so setting StaysLearner is enough
 	}
 
 	demotion := c.raft.DemoteVoter(raft.ServerID(target.ID), 0, 0)
@@ -381,7 +382,7 @@ func (c *Changer) transferToBest(ctx context.Context, all *health.Cluster) error
 	return c.Transfer(ctx, next)
 }
 
-// Transfer makes a member the leader, if it is fit to lead.
+// Transfer transfers leadership to the given member, if it is eligible.
 func (c *Changer) Transfer(ctx context.Context, to *health.Member) error {
 	switch {
 	case to.ID == c.self:
@@ -415,7 +416,7 @@ func (c *Changer) setLearnerPreference(ctx context.Context, id string, staysLear
 	return nil
 }
 
-// waitRaft waits for a configuration change or leadership transfer of Raft, and logs the result.
+// waitRaft waits for a Raft configuration change or leadership transfer, and logs the result.
 func (c *Changer) waitRaft(ctx context.Context, description string, wait func() error) error {
 	err := async.Wait(ctx, wait)
 	if err == nil {
@@ -480,6 +481,6 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 	}
 }
 
-// ChangeTimeout is how long a membership change may take if the caller's context has no deadline. A
-// change that removes the leader's own vote also needs an election.
+// ChangeTimeout limits a membership change if the caller's context has no deadline. It allows for
+// the election that is needed to remove or demote the leader.
 const ChangeTimeout = 15 * time.Second

@@ -17,10 +17,9 @@ const HandOverTimeout = 3 * time.Second
 
 // SpaceHandover transfers leadership when the leader's disk is nearly full.
 //
-// A leader with a nearly full disk takes only blocking events, although other voters may have
-// space. So it transfers its leadership to one of them, and retries as long as it leads without
-// space. Elections ignore disk space: a replica without space that wins one transfers its
-// leadership as soon as its term has begun.
+// A leader with a nearly full disk accepts only blocking events, so it keeps trying to transfer
+// leadership to a voter that has space. Elections ignore disk space: a replica that wins with a
+// nearly full disk transfers leadership as soon as its term begins.
 //
 // Other writes wait during the transfer, as in an election. They fail once no other voter can take
 // over.
@@ -102,8 +101,8 @@ func (h *SpaceHandover) handOver(ctx context.Context) {
 	}
 }
 
-// mayPassOn reports whether leadership may go to a voter whose disk is nearly full too. That helps
-// only if this replica can't take blocking events.
+// mayPassOn reports whether leadership may be transferred to a voter whose disk is also nearly
+// full. That helps only if this replica can't even store blocking events.
 func (h *SpaceHandover) mayPassOn() bool {
 	return h.space.IsExhausted() && time.Since(h.passedOn) > passOnInterval
 }
@@ -120,10 +119,10 @@ func (h *SpaceHandover) keepLeading(reason error) {
 	}
 }
 
-// slowDiskHandover transfers leadership to another voter when the leader's disk is much slower.
-// Every write waits for that disk, and Raft doesn't notice: it sends heartbeats while its log waits
-// (hashicorp/raft issue 503). A slow disk of another voter delays nothing as long as a majority is
-// fast, so the former leader stays a voter.
+// slowDiskHandover transfers leadership when the leader's disk is much slower than other voters'
+// disks. Every write waits for the leader's disk, but Raft doesn't notice, because heartbeats
+// continue during slow log writes (hashicorp/raft issue 503). The former leader stays a voter: a
+// slow follower delays nothing as long as a quorum is fast.
 type slowDiskHandover struct {
 	changer  *Changer
 	slow     int // consecutive checks that found the leader's disk slow
@@ -145,7 +144,7 @@ func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
 
 	leader := all.Find(all.Leader)
 	if leader == nil {
-		return // the leadership has ended meanwhile
+		return // no longer the leader
 	}
 	if !all.MajorityFaster(leader) {
 		h.slow = 0
@@ -190,7 +189,7 @@ func (c *cooldown) over() bool {
 	return since >= c.wait
 }
 
-// start begins the wait after a transfer.
+// start starts the cooldown after a transfer.
 func (c *cooldown) start() {
 	c.last = time.Now()
 	c.wait = min(max(2*c.wait, minCooldown), maxCooldown)

@@ -70,16 +70,17 @@ func (p *Promoter) Run(ctx context.Context, leads func() (isLeader bool, changed
 // replica doesn't lead.
 func (p *Promoter) FailuresTolerated() int { return int(p.failuresTolerated.Load()) }
 
-// WhyNoSpace returns why no majority of the voters had disk space at the last check, or nil.
+// WhyNoSpace returns an explanation if the last check found too few voters with disk space for a
+// quorum, and nil otherwise.
 func (p *Promoter) WhyNoSpace() *string { return p.whyNoSpace.Load() }
 
 // UnhealthySince returns the Unix time at which each member became unhealthy. It is nil unless this
 // replica leads. The caller must not modify the map.
 func (p *Promoter) UnhealthySince() map[string]int64 { return *p.unhealthy.Load() }
 
-// check returns the healthy learners that may vote. It promotes a learner that was healthy in the
-// previous check too: a learner that is healthy only intermittently would be a poor voter.
-// autoPromote checks again, because meanwhile a learner may have been removed or demoted.
+// check returns the healthy learners that are eligible for promotion. It promotes those that also
+// passed the previous check, to avoid promoting a flapping learner. autoPromote revalidates each
+// one, because it may have been removed or demoted in the meantime.
 func (p *Promoter) check(ctx context.Context, wereHealthy []string) []string {
 	all := p.changer.replica.Health(ctx)
 	p.publish(&all)

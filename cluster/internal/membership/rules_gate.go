@@ -22,7 +22,7 @@ type RulesGate struct {
 	notes   *peerstate.Notes // the last reports of the members
 }
 
-// Configuration is the source of a cluster's members.
+// Configuration provides the cluster membership.
 type Configuration interface {
 	// Servers returns the members in Raft's latest configuration.
 	Servers() []raft.Server
@@ -78,7 +78,7 @@ func (g *RulesGate) Holders() (ids []string, isHeld bool) {
 	return ids, len(ids) > 0 && g.hold.Final() < g.hold.known
 }
 
-// NewestKnown returns the newest rules that every member knows and accepts.
+// NewestKnown returns the newest rules version that every member supports and accepts.
 func (g *RulesGate) NewestKnown() consent.Rules {
 	// The loop ends at consent.OldestRules, which are always allowed.
 	rules := min(g.hold.known, consent.NewestRules)

@@ -29,7 +29,7 @@ const finalRulesFile = "final.rules"
 // reports. The RulesGate still requires every member to support them.
 type UpgradeHold struct {
 	dir   *datadir.Dir
-	known consent.Rules // the newest rules that this replica knows
+	known consent.Rules // the newest rules version that this replica supports
 	isSet bool          // whether --hold-upgrade is set
 
 	final  atomic.Uint32 // the finalized rules version; updated after it is persisted
@@ -74,7 +74,7 @@ func (h *UpgradeHold) Advance(rules consent.Rules) error {
 	return nil
 }
 
-// FillReport adds the rules to this replica's report.
+// FillReport adds this replica's rules versions to its status report.
 func (h *UpgradeHold) FillReport(report *peerv1.ReportResponse) {
 	report.Rules = uint32(h.Accepted())
 	report.FinalRules = uint32(h.Final())

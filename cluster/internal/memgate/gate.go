@@ -1,8 +1,9 @@
-// Package memgate is the admission control for memory. The leader asks it before it proposes a
-// write, so apply stays deterministic.
+// Package memgate implements memory-based admission control. The leader consults it before
+// proposing a write, so applying the log stays deterministic.
 //
-// Every member holds all records, and a member that can't store one has to exit. So writes that add
-// data are rejected once any member, also a learner, has only its reserve left (memlimit.Reserve).
+// Every member holds all records, and must exit if it can't store one. Writes that add data are
+// therefore rejected once any member, including a learner, is down to its memory reserve
+// (memlimit.Reserve).
 //
 // Blocking events may use the reserve. They are rejected only when a quorum of the voters is about
 // to run out of memory, which would stop all checks and might prevent restarts. If only a minority
@@ -71,14 +72,14 @@ type Records struct {
 	At    consent.Revision
 }
 
-// Write describes a write that asks for admission.
+// Write describes a write for admission control.
 type Write struct {
 	Events       int
 	OnlyBlocking bool // the write has only blocking events and attributes
 }
 
-// Gate admits writes. The zero value admits all writes until Update has named the members. Its
-// methods are safe for concurrent use.
+// Gate admits or rejects writes. The zero value admits all writes until Update sets the members.
+// Its methods are safe for concurrent use.
 type Gate struct {
 	verdict  atomic.Pointer[verdict] // nil if a report has arrived since the last evaluation
 	inflight atomic.Int64            // bytes reserved by bulk writes in flight
@@ -181,7 +182,7 @@ func (v *verdict) rejectionError() error {
 	return apierrors.WithText(consent.ErrStorageFull, text)
 }
 
-// projection is the memory that a member uses once it has all of this replica's records.
+// projection is a member's estimated memory usage once it has caught up with this replica.
 type projection struct {
 	id          string
 	used, limit int64
@@ -319,7 +320,7 @@ func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 // of megabytes, so the list stays short.
 type growth []Records
 
-// add notes the current size of the records.
+// add appends a measurement of the records' size.
 func (g *growth) add(current Records) {
 	if len(*g) == 0 {
 		*g = growth{current}
@@ -338,7 +339,7 @@ func (g *growth) add(current Records) {
 	}
 }
 
-// since returns how much the records have grown after an index, as far as that is known.
+// since returns the known growth of the records since index, in bytes.
 func (g growth) since(index uint64) int64 {
 	then := len(g) - 1
 	for then > 0 && g[then].At.Index > index {

@@ -14,7 +14,7 @@ func IsAny(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-// Refuse returns a consent.ErrMembership with a reason: the refusal of a membership change.
+// Refuse returns a consent.ErrMembership that explains why a membership change was rejected.
 func Refuse(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{consent.ErrMembership}, args...)...)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// acceptRetryDelay is the pause after a failed Accept, as with too many open files.
+	// acceptRetryDelay is the backoff after an Accept error such as "too many open files".
 	acceptRetryDelay = 50 * time.Millisecond
 
 	// A refused peer gets drainTimeout to read the reason. Meanwhile, up to maxDrainBytes of its
@@ -70,8 +70,8 @@ func (m *Mux) removeHandshake(conn net.Conn) {
 	m.handshakes = slices.DeleteFunc(m.handshakes, func(c net.Conn) bool { return c == conn })
 }
 
-// receive performs the handshake of an accepted connection, and waits until the listener of its
-// protocol has taken it.
+// receive performs the handshake on an incoming connection, and blocks until the Raft or gRPC
+// listener accepts it.
 func (m *Mux) receive(raw net.Conn) {
 	deadline := time.Now().Add(m.options.handshakeTimeout)
 	conn, received, err := m.identifyPeer(raw, deadline)
@@ -111,8 +111,7 @@ func (m *Mux) identifyPeer(raw net.Conn, deadline time.Time) (net.Conn, preface,
 	return conn, received, checkPeer(conn, received.from)
 }
 
-// admit tells the peer that its connection is accepted, and hands the connection to the listener of
-// its protocol.
+// admit acknowledges the handshake, and passes the connection to the Raft or gRPC listener.
 func (m *Mux) admit(conn, raw net.Conn, kind byte, deadline time.Time) error {
 	if err := writeResponse(conn, ""); err != nil {
 		return err
@@ -138,7 +137,7 @@ func (m *Mux) admit(conn, raw net.Conn, kind byte, deadline time.Time) error {
 	}
 }
 
-// checkPreface returns nil for a preface that is addressed to this replica, or why it is refused.
+// checkPreface returns an error unless the preface is addressed to this replica.
 func (m *Mux) checkPreface(p preface) error {
 	me := m.identity.Load()
 	switch {

@@ -55,7 +55,7 @@ func tlsConfig(own *certs.Set, use x509.ExtKeyUsage) *tls.Config {
 // TLS. It accepts any certificate from the replicas' CA.
 func (m *Mux) ServerTLS() *tls.Config { return m.newTLSConfig(x509.ExtKeyUsageClientAuth) }
 
-// ClientTLS is ServerTLS for the client's side.
+// ClientTLS is like ServerTLS, but returns the client configuration.
 func (m *Mux) ClientTLS() *tls.Config { return m.newTLSConfig(x509.ExtKeyUsageServerAuth) }
 
 func (m *Mux) newTLSConfig(use x509.ExtKeyUsage) *tls.Config {
@@ -65,8 +65,8 @@ func (m *Mux) newTLSConfig(use x509.ExtKeyUsage) *tls.Config {
 	return tlsConfig(m.certs.Current(), use)
 }
 
-// CheckNodeID returns an error if the certificate isn't valid for a node. Later certificates have
-// to be valid for the same node.
+// CheckNodeID returns an error if the local certificate isn't valid for nodeID. Reloaded
+// certificates must be valid for the same node.
 func (m *Mux) CheckNodeID(nodeID string) error {
 	if m.certs == nil {
 		return nil
@@ -87,7 +87,7 @@ func (m *Mux) CheckNodeID(nodeID string) error {
 	return nil
 }
 
-// checkName returns nil if a certificate identifies a node: see uriBeforeID.
+// checkName verifies that the certificate identifies the given node: see uriBeforeID.
 func checkName(certificate *x509.Certificate, nodeID string) error {
 	names := slices.Clone(certificate.DNSNames)
 	if slices.Contains(names, nodeID) {
@@ -141,7 +141,8 @@ func (m *Mux) secure(ctx context.Context, raw net.Conn, isServer bool) (net.Conn
 	return conn, nil
 }
 
-// checkPeer returns nil if the remote certificate identifies a node, or without TLS.
+// checkPeer verifies that the peer's certificate identifies nodeID. It returns nil for plaintext
+// connections.
 func checkPeer(conn net.Conn, nodeID string) error {
 	secured, ok := conn.(*tls.Conn)
 	if !ok {

@@ -27,26 +27,26 @@ func DialCause(err error) string {
 	return strings.TrimRight(cause, `")`)
 }
 
-// Redirect makes connections to a node go to another address than the configured address, until a
-// connection fails. The handshake verifies the node in any case.
+// Redirect overrides a node's configured address until a dial fails. The handshake still verifies
+// the node's identity.
 func (m *Mux) Redirect(id, configured, actual string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.redirects[endpoint{id, configured}] = actual
 }
 
-// AddressOf returns the address at which a node is reached.
+// AddressOf returns the address to dial for a node, taking redirects into account.
 func (m *Mux) AddressOf(id, configured string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return cmp.Or(m.redirects[endpoint{id, configured}], configured)
 }
 
-// dial connects to a node. After an error, no request has been sent.
+// dial connects to a node. An error guarantees that no request was sent.
 func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net.Conn, err error) {
 	address := m.AddressOf(id, configured)
 	defer func() {
-		// After a failure, the next attempt goes to the configured address again.
+		// Drop the failed redirect, so that the next attempt uses the configured address.
 		if err != nil && address != configured {
 			m.Redirect(id, configured, "")
 		}
@@ -57,7 +57,7 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 		return nil, fmt.Errorf(dialPrefix+"%s at %s: %w", id, address, errNotReady)
 	}
 
-	// Closing the mux ends the attempt too.
+	// Closing the mux also cancels the dial.
 	ctx, cancel := context.WithTimeout(ctx, m.options.handshakeTimeout)
 	defer cancel()
 	stopWatching := context.AfterFunc(m.ctx, cancel)
@@ -82,8 +82,7 @@ func (m *Mux) dial(ctx context.Context, kind byte, id, configured string) (_ net
 	return &muxConn{Conn: conn, mux: m, raw: raw}, nil
 }
 
-// handshake sends the preface. Once the other side has accepted it, handshake returns the
-// connection, ready for its protocol.
+// handshake sends the preface, and returns the connection once the peer has accepted it.
 func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn, error) {
 	if !m.mayConnect(raw.RemoteAddr()) {
 		return nil, ErrPlaintext
@@ -98,7 +97,7 @@ func (m *Mux) handshake(ctx context.Context, raw net.Conn, p preface) (net.Conn,
 		return nil, fmt.Errorf("handshake timed out: %w", ctx.Err())
 	}
 
-	// In TLS 1.3 the client receives the refusal of its certificate only after its handshake.
+	// In TLS 1.3, the client learns that its certificate was rejected only after the handshake.
 	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
 		err = fmt.Errorf("the other replica refused this replica's certificate: see its log: %w",
 			err)

@@ -26,7 +26,7 @@ var ErrPlaintext = errors.New("without TLS, replicas connect only to loopback ad
 
 // Options configure a Mux.
 type Options struct {
-	// Listen is the host:port to listen on. Port 0 takes a free port.
+	// Listen is the host:port to listen on. Port 0 selects a free port.
 	Listen string
 	// Advertise is the host:port at which other replicas reach this replica, as recorded in the
 	// cluster's configuration. It defaults to the listener's address, so it is required if Listen
@@ -35,7 +35,7 @@ type Options struct {
 	// TLS enables mutual TLS on every connection. Without it, anyone who can connect can read and
 	// replace all data.
 	TLS *TLSFiles
-	// AllowPlaintext allows connections without TLS to addresses other than loopback too.
+	// AllowPlaintext permits non-loopback connections without TLS.
 	AllowPlaintext bool
 	// Logger receives the mux's messages. Without it they are discarded.
 	Logger *slog.Logger
@@ -67,9 +67,9 @@ var keepAlive = net.KeepAliveConfig{
 	Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3,
 }
 
-// Mux is the port for other replicas. It multiplexes Raft and the peers' gRPC, each on its own
-// connections. Every connection starts with a preface that contains the ids of the cluster and both
-// nodes, and the protocol. Connections with a preface for another replica are refused.
+// Mux multiplexes Raft and peer gRPC connections on one port. Every connection starts with a
+// preface that contains the cluster id, both node ids and the protocol. Connections addressed to
+// another replica are rejected.
 type Mux struct {
 	certsRef
 	options  Options
@@ -104,12 +104,11 @@ type connInfo struct {
 // identity names this replica and its cluster in handshakes.
 type identity struct {
 	clusterID, nodeID string
-	onlyDials         bool // connections of other replicas are still refused
+	onlyDials         bool // incoming connections are still rejected
 }
 
-// Open listens for connections of other replicas. It refuses them until a node sets its
-// identity. Without TLS it returns ErrPlaintext for any address except loopback, unless
-// AllowPlaintext is set.
+// Open listens for peer connections, which are rejected until SetIdentity is called. Without TLS,
+// it returns ErrPlaintext for a non-loopback address unless AllowPlaintext is set.
 func Open(ctx context.Context, o Options) (*Mux, error) {
 	log := cmp.Or(o.Logger, slog.New(slog.DiscardHandler)).With("component", "peernet")
 	o.handshakeTimeout = cmp.Or(o.handshakeTimeout, defaultHandshakeTimeout)
@@ -217,7 +216,7 @@ func (m *Mux) SetIdentity(clusterID, nodeID string) error {
 // PeerListener returns the listener for the peers' gRPC connections.
 func (m *Mux) PeerListener() net.Listener { return m.peers }
 
-// Close closes all connections, and returns when all goroutines of the mux have ended.
+// Close closes all connections, and waits for the mux's goroutines to exit.
 func (m *Mux) Close() error {
 	// Cancel while holding the lock, so that track can't add connections afterwards.
 	m.mu.Lock()
@@ -252,7 +251,7 @@ func (m *Mux) track(conn net.Conn, kind byte) bool {
 	return true
 }
 
-// drop closes a connection and forgets it.
+// drop closes and unregisters a connection.
 func (m *Mux) drop(conn net.Conn) error {
 	m.mu.Lock()
 	delete(m.conns, conn)
@@ -260,7 +259,7 @@ func (m *Mux) drop(conn net.Conn) error {
 	return conn.Close()
 }
 
-// closeAll closes and forgets the connections that match.
+// closeAll closes and unregisters all matching connections.
 func (m *Mux) closeAll(matches func(*connInfo) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -292,10 +291,11 @@ type muxConn struct {
 	raw net.Conn // the TCP connection below TLS
 }
 
-// Close closes the connection at once. TLS would first send an alert, and wait for a hung peer.
+// Close closes the TCP connection directly. Closing the TLS connection would first send an alert,
+// which can block on a hung peer.
 func (c *muxConn) Close() error { return c.mux.drop(c.raw) }
 
-// muxListener returns the accepted connections of one protocol.
+// muxListener is a net.Listener for one of the multiplexed protocols.
 type muxListener struct {
 	mux   *Mux
 	conns chan net.Conn
@@ -326,7 +326,7 @@ func (l *muxListener) Close() error {
 // Addr implements net.Listener. It returns the advertised address.
 func (l *muxListener) Addr() net.Addr { return advertised(l.mux.address) }
 
-// advertised is the address of a TCP port, possibly with a host name.
+// advertised is a net.Addr whose host may be a DNS name.
 type advertised string
 
 func (advertised) Network() string { return "tcp" }

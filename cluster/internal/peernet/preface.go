@@ -14,8 +14,8 @@ import (
 //	"cnsntd\x00p", version, kind: 8 bytes, a byte, a byte
 //	cluster id, id of the sender, id of the receiver: a length byte and the text, each
 //
-// The response is a zero byte if the connection is accepted, or a length byte and the reason for
-// the refusal. After an accepted preface the connection carries the protocol of its kind.
+// The response is a zero byte if the connection is accepted, or a length-prefixed reason if it is
+// rejected. An accepted connection then switches to the protocol selected by kind.
 const (
 	prefaceMagic   = "cnsntd\x00p"
 	prefaceVersion = 1
@@ -129,8 +129,8 @@ func writeResponse(w io.Writer, reason string) error {
 	return err
 }
 
-// readResponse reads the response to a preface and no byte beyond it. It returns a refusal as an
-// error with the reason.
+// readResponse reads the response to a preface without reading past it. If the peer rejected the
+// connection, the error includes its reason.
 func readResponse(r io.Reader) error {
 	reason, err := readText(r)
 	switch {

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// rpcTimeout limits one Raft request, except snapshots, including the remote disk. It is longer
-	// than an election timeout, because after a timeout Raft sends the same entries to the slow
-	// disk again. It doesn't delay elections: heartbeats have a dedicated connection, and Raft
-	// calls each replica from a separate goroutine.
+	// rpcTimeout limits each Raft RPC other than a snapshot, including the peer's disk write. It is
+	// longer than the election timeout, because a timeout only makes Raft resend the same entries
+	// to the slow disk. It doesn't delay elections: heartbeats have a dedicated connection, and
+	// Raft calls each replica from a separate goroutine.
 	rpcTimeout = 2 * time.Second
 	// pooledConns is the number of connections to each replica: for heartbeats, entries and votes.
 	pooledConns = 3
@@ -109,7 +109,7 @@ func retryStaleConns(request func() error) (err error) {
 	return err
 }
 
-// isStaleConn reports whether an error shows that the connection of a request is closed.
+// isStaleConn reports whether err indicates a closed connection.
 func isStaleConn(err error) bool {
 	for _, closed := range []error{
 		io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, syscall.ECONNRESET, syscall.EPIPE,
@@ -125,7 +125,7 @@ func isStaleConn(err error) bool {
 // can't contain a colon.
 const snapshotPrefix = "snapshot:"
 
-// target returns the name under which streamLayer dials a replica.
+// target returns the "id@address" dial target for streamLayer.
 func target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "@" + address
 }

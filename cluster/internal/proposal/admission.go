@@ -63,7 +63,8 @@ func (p permit) release() {
 func (p *Pipeline) Admit(
 	ctx context.Context, command store.Command, until time.Time,
 ) (admitted store.Command, release func(), err error) {
-	// A dry run needs the rules with which the command will be applied: see encodeForMembers.
+	// A dry run must use the rules version that the command will be applied with: see
+	// encodeForMembers.
 	asApplied := command
 	asApplied.Rules = max(command.Rules, p.replica.NewestKnownRules())
 

@@ -55,7 +55,7 @@ type batcher struct {
 	batches, commands atomic.Uint64 // totals submitted so far
 }
 
-// Pending is a queued command, whose result the sender has yet to wait for.
+// Pending is a future for the result of a queued command.
 type Pending struct {
 	ctx     context.Context
 	encoded []byte
@@ -122,7 +122,8 @@ func (b *batcher) enqueue(
 		pending.queued = time.Now()
 	}
 
-	// The queue is limited in bytes, and in commands by the capacity of its channel.
+	// The queue's size in bytes is checked here. The channel's capacity limits the number of
+	// commands.
 	size := int64(len(encoded))
 	queuedBytes := b.queuedBytes.Add(size)
 	if queuedBytes <= maxQueuedBytes {
@@ -159,8 +160,8 @@ func (c *Pending) Wait(leadershipEnded <-chan struct{}) (store.Result, error) {
 	}
 }
 
-// giveUp ends the wait for a result. The error is ErrNotWritten for a command that is still queued,
-// and ErrOutcomeUnknown for a command that was submitted.
+// giveUp stops waiting for a result. It returns ErrNotWritten if the command is still queued, and
+// ErrOutcomeUnknown if it was submitted.
 func (c *Pending) giveUp(cause error) (store.Result, error) {
 	if c.state.CompareAndSwap(commandQueued, commandAbandoned) {
 		return store.Result{}, NotWritten(cause)
@@ -168,7 +169,7 @@ func (c *Pending) giveUp(cause error) (store.Result, error) {
 
 	select {
 	case result := <-c.done:
-		// The result has arrived at the same moment.
+		// The result arrived just in time.
 		return result, result.Err
 	default:
 		return store.Result{}, OutcomeUnknown(cause)
@@ -186,7 +187,7 @@ func (b *batcher) run() {
 
 		batch := b.collect(first)
 		if len(batch) == 0 {
-			// The senders of all commands have given up.
+			// All commands were abandoned by their callers.
 			<-b.slots
 			continue
 		}
@@ -254,7 +255,8 @@ func (b *batcher) poll() *Pending {
 	}
 }
 
-// markSubmitted takes a queued command for a batch. It returns false if the sender has given up.
+// markSubmitted claims a queued command for a batch. It returns false if the caller has abandoned
+// it.
 func (c *Pending) markSubmitted() bool {
 	return c.ctx.Err() == nil && c.state.CompareAndSwap(commandQueued, commandSubmitted)
 }
@@ -340,8 +342,8 @@ func classifyRaftError(err error) error {
 		// Raft returns these errors before it appends the entry.
 		return NotWritten(err)
 	default:
-		// The error is mostly ErrLeadershipLost or ErrRaftShutdown: another leader may have the
-		// entry or not. Raft returns ErrRaftShutdown both for entries that it never queued and for
+		// Usually ErrLeadershipLost or ErrRaftShutdown: the next leader may or may not have the
+		// entry. Raft returns ErrRaftShutdown both for entries that it never queued and for
 		// committed entries.
 		return OutcomeUnknown(err)
 	}

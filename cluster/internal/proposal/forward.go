@@ -28,8 +28,8 @@ func (p *Pipeline) submitRemote(batch []*Pending) (wait func() ([]store.Result, 
 	return func() ([]store.Result, error) { return p.proposeRemote(epoch, batch, &trace) }
 }
 
-// proposeRemote has another replica execute a batch, and returns the result of each command. The
-// call ends early when that replica stops leading, or when no caller waits any more.
+// proposeRemote forwards a batch to the leader, and returns each command's result. The RPC is
+// canceled if the leader changes or all callers' deadlines have passed.
 func (p *Pipeline) proposeRemote(
 	epoch *election.Epoch, batch []*Pending, trace *batchTrace,
 ) ([]store.Result, error) {
@@ -68,8 +68,7 @@ func (p *Pipeline) proposeRemote(
 	return results, nil
 }
 
-// latestDeadline returns when the last caller of a batch stops waiting. That is at most
-// DefaultTimeout from now.
+// latestDeadline returns the latest deadline in a batch, capped at DefaultTimeout from now.
 func latestDeadline(batch []*Pending) time.Time {
 	limit := time.Now().Add(DefaultTimeout)
 

@@ -16,14 +16,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A command has a result, was refused, is certainly not written ([NotWritten]), or has an unknown
-// outcome ([OutcomeUnknown]). An uncertain outcome is never reported as certain: a response that
-// can't be decoded is unknown.
+// A command has one of four outcomes: applied, rejected, definitely not written ([NotWritten]), or
+// unknown ([OutcomeUnknown]). Any uncertainty, such as an undecodable response, is reported as
+// unknown.
 
 // NotWritten wraps cause as consent.ErrNotWritten: the command definitely didn't reach the log.
 func NotWritten(cause error) error { return fmt.Errorf("%w (%w)", consent.ErrNotWritten, cause) }
 
-// OutcomeUnknown returns the error of a command that may have been executed, or may still be.
+// OutcomeUnknown wraps cause as consent.ErrOutcomeUnknown: the command may have been applied, or
+// may be applied later.
 func OutcomeUnknown(cause error) error {
 	return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, cause)
 }
@@ -32,11 +33,12 @@ func OutcomeUnknown(cause error) error {
 //
 //	format byte | kind byte | fields in order
 //
-// Integers and lengths are varints. A policy's document is left out: the other replica has it.
+// Integers and lengths are varints. The policy document is omitted, because the forwarding replica
+// already has it.
 const (
 	outcomeFormat = 1
 
-	// outcomeWrite has the revision, the stamp, and an effect in each remaining byte.
+	// outcomeWrite contains the revision and the timestamp, followed by one byte per effect.
 	outcomeWrite = 1
 	// outcomePolicy contains the revision, the timestamp and a changed flag, followed by the
 	// policy's Version, PutAt, Revision and ETag.
@@ -64,7 +66,7 @@ var peerErrors = map[uint64]error{
 // Codes from here on only describe the cause, except for consent.ErrLongHistory.
 const firstReasonCode = 32
 
-// errorByCode returns the error with a code, or nil for a code of a later version.
+// errorByCode returns the error for code, or nil if this version doesn't recognize the code.
 func errorByCode(code uint64) error {
 	if err := peerErrors[code]; err != nil {
 		return err
@@ -208,10 +210,10 @@ func DecodeOutcome(encoded []byte, command *store.Command) (store.Result, error)
 	return result, nil
 }
 
-// errWrongOutcome describes an outcome that is cut off, or belongs to another kind of command.
+// errWrongOutcome indicates a truncated outcome, or one that doesn't match the command type.
 var errWrongOutcome = errors.New("the leader's response is truncated or doesn't match the command")
 
-// outcomeReader reads an outcome. After the first missing field, all are zero and Short is true.
+// outcomeReader decodes an outcome. After a missing field, Short is set and all reads return zero.
 type outcomeReader struct{ codec.Reader }
 
 func (r *outcomeReader) revision() consent.Revision {
@@ -241,8 +243,8 @@ func (r *outcomeReader) policyResult() (result store.Result) {
 	return result
 }
 
-// error reads the error of a command. If no known error in it determines whether the command was
-// executed, the outcome is unknown.
+// error decodes a command's error. The outcome is unknown unless a recognized error code determines
+// whether the command was executed.
 func (r *outcomeReader) error() error {
 	var known []error
 	isDecisive := false

@@ -30,10 +30,9 @@ import (
 // Pipeline submits commands to the Raft log. It proposes them directly on the leader, and forwards
 // them to the leader otherwise.
 //
-// The leader executes all commands. It may be another replica, and may change while a command is in
-// flight. So a command is sent again, with the same request id, to the current leader until its
-// outcome is certain: the state machine executes a request once, and answers a retry with the
-// first result.
+// The leader may change while a command is in flight, so the command is retried on the current
+// leader until its outcome is certain. Retries are idempotent: the state machine deduplicates them
+// by request id, and returns the original result.
 //
 // If an attempt's response is lost, the command may already be in the log or may still reach it.
 // From then on, only a success resolves the outcome. A rejected retry doesn't, because the state
@@ -60,7 +59,7 @@ type Pipeline struct {
 // Replica is the interface that a Pipeline needs from the local replica: checks of member versions,
 // disk space, memory and shutdown.
 type Replica interface {
-	// NewestKnownRules returns the newest rules that every member knows.
+	// NewestKnownRules returns the newest rules version that every member supports.
 	NewestKnownRules() consent.Rules
 	// AllowAfterReport returns nil if every member can apply a command that needs these rules.
 	AllowAfterReport(context.Context, consent.Rules) error
@@ -69,14 +68,14 @@ type Replica interface {
 	// AdmitMemory returns nil if the members have memory for a command. The write may be nil. If
 	// release isn't nil, it must be called once the command is applied or dropped.
 	AdmitMemory(*store.WriteCommand) (release func(), err error)
-	// WaitRetry pauses after a failed attempt, and reports whether another attempt may follow.
+	// WaitRetry backs off after a failed attempt, and reports whether to retry.
 	WaitRetry(ctx context.Context, epoch *election.Epoch, backoff time.Duration) bool
 }
 
-// DefaultTimeout limits a command without a deadline.
+// DefaultTimeout is the timeout for commands whose context has no deadline.
 const DefaultTimeout = 10 * time.Second
 
-// Clock is the time that the members' clocks agree on.
+// Clock provides the time agreed on by the members.
 type Clock interface {
 	// Time returns the quorum's time.
 	Time() time.Time
@@ -84,7 +83,7 @@ type Clock interface {
 	Agreed() bool
 }
 
-// Peers calls the other replicas.
+// Peers is a client for the other replicas.
 type Peers interface {
 	// Propose sends encoded commands to the leader, and returns their encoded outcomes.
 	// consent.ErrUnreached means that the call can't have arrived.
@@ -107,7 +106,7 @@ type Options struct {
 	EntryClock *clock.EntryClock
 
 	Version    string          // the version of the program
-	Rules      consent.RuleSet // the rules that this version knows
+	Rules      consent.RuleSet // the rules that this version supports
 	MaxWaiting int             // the number of commands that each queue holds
 }
 
@@ -141,18 +140,18 @@ func (p *Pipeline) Start(workers *sync.WaitGroup) {
 	workers.Go(p.forwarder.run)
 }
 
-// Close refuses further commands. Queued commands still get their results.
+// Close rejects new commands. Commands that are already queued still complete.
 func (p *Pipeline) Close() {
 	p.proposer.close()
 	p.forwarder.close()
 }
 
-// Stats counts the work of a Pipeline since its start.
+// Stats holds a Pipeline's counters.
 type Stats struct {
-	Waiting   int    // commands that wait to be proposed or forwarded now
+	Waiting   int    // commands currently queued for proposal or forwarding
 	Entries   uint64 // proposed log entries
 	Commands  uint64 // commands in those entries
-	Forwarded uint64 // commands sent to the leader, with retries
+	Forwarded uint64 // commands sent to the leader, including retries
 }
 
 // Stats returns the current counts.
@@ -176,8 +175,8 @@ func (p *Pipeline) ProposeEntry(commands ...[]byte) ([]store.Result, error) {
 	return waitResults(p.proposer.apply(times.Encode(commands)), len(commands))
 }
 
-// Commit has the leader execute a command, and returns its result. It retries until the outcome is
-// certain, or until the context ends.
+// Commit executes a command on the leader, and returns its result. It retries until the outcome is
+// certain or ctx is done.
 func (p *Pipeline) Commit(ctx context.Context, command store.Command) (store.Result, error) {
 	ctx, cancel := freshness.WithReplyMargin(ctx, DefaultTimeout)
 	defer cancel()
@@ -189,8 +188,8 @@ func (p *Pipeline) Commit(ctx context.Context, command store.Command) (store.Res
 	command.Rules = rules
 	command.Writer = p.version
 
-	var encoded []byte  // the command for another replica, encoded once for all attempts
-	var uncertain error // the error of an attempt that may have been executed, or may still be
+	var encoded []byte  // for forwarding; encoded once for all attempts
+	var uncertain error // the error from an attempt with an unknown outcome
 	for backoff := election.MinBackoff; ; backoff = min(2*backoff, election.MaxBackoff) {
 		epoch := p.leader.Current()
 		if epoch.IsRemote() && encoded == nil {
@@ -225,8 +224,8 @@ func finalError(uncertain, last error) error {
 	return cmp.Or(uncertain, last)
 }
 
-// sendToLeader makes one attempt to have an epoch's leader execute a command. encoded is the
-// command's encoding, which only a remote leader needs.
+// sendToLeader makes one attempt to execute a command on the epoch's leader. encoded is the
+// serialized command, which is needed only for a remote leader.
 func (p *Pipeline) sendToLeader(
 	ctx context.Context, epoch *election.Epoch, command store.Command, encoded []byte,
 ) (store.Result, error) {
@@ -244,12 +243,12 @@ func (p *Pipeline) sendToLeader(
 	}
 }
 
-// isRetryable reports whether a command is sent again after an attempt has failed with err. write
-// is nil unless the command is a write. isUncertain says whether any attempt had no known outcome.
+// isRetryable reports whether to retry a command that failed with err. write is nil unless the
+// command is a write. isUncertain is true if any attempt had an unknown outcome.
 func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 	switch {
 	case errors.Is(err, consent.ErrOutcomeUnknown):
-		// Only a retry can tell the outcome.
+		// Retry to determine the outcome.
 		return true
 	case errors.Is(err, consent.ErrRestoring):
 		// A restore may take long, so most commands fail immediately. Blocking events are retried
@@ -265,7 +264,7 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 	}
 }
 
-// OnlyBlocks reports whether a write has nothing but blocking events. It is false for nil.
+// OnlyBlocks reports whether write contains only blocking events. It returns false for nil.
 func OnlyBlocks(write *store.WriteCommand) bool { return write != nil && write.OnlyDenies() }
 
 // explainRestoring adds the restore's progress and advice to an ErrRestoring. write is nil unless
@@ -302,7 +301,7 @@ func (p *Pipeline) withRestoreProgress(refusal error, accepted string) error {
 		fmt.Sprintf("%s: until it finishes, %s. Try again later", cause, accepted))
 }
 
-// ProposeLocal executes a command on this replica, which leads, and returns its result.
+// ProposeLocal executes a command and returns its result. This replica must be the leader.
 func (p *Pipeline) ProposeLocal(ctx context.Context, command store.Command) (store.Result, error) {
 	epoch := p.leader.Current()
 	queued, err := p.Propose(ctx, command, nil, time.Now().Add(admissionWait))
@@ -377,7 +376,7 @@ func (p *Pipeline) Propose(
 	return queued, err
 }
 
-// inSequence returns a function that calls two functions.
+// inSequence returns a function that calls first and then second.
 func inSequence(first, second func()) func() {
 	return func() {
 		first()
@@ -428,7 +427,7 @@ func (p *Pipeline) encodeForMembers(
 		caller = consent.CallerOf(ctx)
 	}
 
-	// The bytes from another replica are only wrapped, which saves encoding the command again.
+	// Wrap a forwarded command's existing bytes to avoid re-encoding it.
 	switch {
 	case sent == nil:
 		command.Rules = rules
@@ -444,8 +443,8 @@ func (p *Pipeline) encodeForMembers(
 	}
 }
 
-// usesNewestRules reports whether a command is applied by the newest rules that every member knows,
-// in place of the oldest rules that it needs.
+// usesNewestRules reports whether a command is applied with the newest rules version that all
+// members support, rather than the minimum version that it requires.
 func usesNewestRules(command *store.Command) bool {
 	return command.Write != nil ||
 		command.Policy != nil ||
@@ -463,7 +462,7 @@ func encodeWithCaller(command store.Command, caller string) []byte {
 		return store.WithCaller(store.EncodeCommand(command), caller, command.Rules, command.Writer)
 	}
 
-	// The write is copied, because it may be sent again, to another leader.
+	// Copy the write before modifying it, because it may be retried on another leader.
 	named := *command.Write
 	named.Caller = caller
 	command.Write = &named

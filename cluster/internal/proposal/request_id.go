@@ -43,7 +43,7 @@ func RequestTime(id consent.RequestID) consent.Time {
 	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
 }
 
-// withTime returns a request id with another time in its first 48 bits.
+// withTime returns id with its timestamp (the first 48 bits) set to at.
 func withTime(id consent.RequestID, at consent.Time) consent.RequestID {
 	following := binary.BigEndian.Uint16(id[6:])
 	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|uint64(following))

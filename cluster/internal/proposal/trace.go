@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Progress remembers when the newest log entries were stored and committed here, for the
-// traces of writes. Raft reports neither time. It is a ring with a slot for each log index.
+// Progress records when recent log entries were stored and committed locally, for write tracing.
+// Raft reports neither time. It is a ring buffer keyed by log index.
 type Progress [4 * maxInflightEntries]struct {
 	index             atomic.Uint64
 	stored, committed atomic.Int64 // nanoseconds since 1970
@@ -32,7 +32,8 @@ func (p *Progress) NoteCommitted(index uint64) {
 	}
 }
 
-// timesOf returns the times of an applied entry. ok is false if a newer entry has taken its slot.
+// timesOf returns when an applied entry was stored and committed. ok is false if its slot was
+// reused.
 func (p *Progress) timesOf(index uint64) (stored, committed time.Time, ok bool) {
 	slot := &p[index%uint64(len(p))]
 	stored = time.Unix(0, slot.stored.Load())

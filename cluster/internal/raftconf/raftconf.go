@@ -1,4 +1,5 @@
-// Package raftconf reads Raft's configuration: the list of members, with their addresses and votes.
+// Package raftconf provides helpers for the Raft configuration, which lists the members with their
+// addresses and voting status.
 package raftconf
 
 import "github.com/hashicorp/raft"
@@ -46,5 +47,5 @@ func IsVoter(entry raft.Server) bool {
 	return entry.ID != "" && entry.Suffrage == raft.Voter
 }
 
-// QuorumSize returns the size of the smallest majority of a number of voters.
+// QuorumSize returns the quorum size for the given number of voters.
 func QuorumSize(voters int) int { return voters/2 + 1 }

@@ -38,7 +38,7 @@ type replicationBackoff struct {
 	blocked map[raft.ServerID]chan struct{}
 }
 
-// backoffPoll is how often a blocked call checks whether waiting still makes sense.
+// backoffPoll is how often a blocked call checks whether it should keep waiting.
 const backoffPoll = 25 * time.Millisecond
 
 // AppendEntries implements raft.Transport. A failed call with entries blocks, and a successful
@@ -95,8 +95,8 @@ func (b *replicationBackoff) InstallSnapshot(
 // errNotReplicating aborts a snapshot transfer that is no longer needed.
 var errNotReplicating = errors.New("this replica lost leadership, or the follower was removed")
 
-// sendSnapshot sends a snapshot and waits until it is installed, as long as Raft replicates to the
-// follower. Raft itself can't cancel a transfer, and its shutdown would wait for the follower.
+// sendSnapshot sends a snapshot and waits for it to be installed. It returns early if replication
+// to the follower stops, because Raft can't cancel a transfer and would block on it at shutdown.
 func (b *replicationBackoff) sendSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader,
@@ -122,7 +122,7 @@ func (b *replicationBackoff) sendSnapshot(
 	}
 }
 
-// Close implements raft.WithClose. It returns when no snapshot is being sent any more.
+// Close implements raft.WithClose. It waits for in-flight snapshot transfers to end.
 func (b *replicationBackoff) Close() error {
 	err := b.Network.Close()
 	b.transfers.Wait()

@@ -15,17 +15,15 @@ import (
 // substitute. https://github.com/hashicorp/raft/issues/28 explains why heartbeats don't carry the
 // index.
 //
-// An entry that reaches this replica's state machine is committed. The notifier then sends an
-// AppendEntries without entries to each follower that is known to have the entry, with the entry as
-// the previous entry and its index as the leader's commit index. So a follower commits the part of
-// its log that it shares with the leader, and nothing after it: a follower with another entry at
-// that index rejects the message.
+// An entry that reaches the local state machine is committed. The notifier then sends an empty
+// AppendEntries to each follower known to have the entry, with PrevLogEntry and LeaderCommitIndex
+// both set to its index. A follower therefore commits only the log prefix that it shares with the
+// leader, and rejects the message if it has a different entry at that index.
 //
-// Raft could have sent the same message itself: it has the header of Raft's requests in the term in
-// which this replica leads, and is only sent for entries of that term. So it may be lost, delayed,
-// duplicated or reordered like any of Raft's messages. Responses are ignored: Raft learns of a
-// newer term from the response to its own next message, which also repeats a commit index that was
-// lost or rejected.
+// Raft could have sent the same message itself: it reuses Raft's request header for this leader's
+// term, and is only sent for entries from that term. Like any Raft message, it may safely be lost,
+// delayed, duplicated or reordered. Responses are ignored, because Raft's own next request
+// discovers any newer term and resends the commit index.
 //
 // At most one such message is in flight to a follower, with the newest commit index. It is skipped
 // if Raft has sent that index already, or is about to.
@@ -132,7 +130,7 @@ func (c *commitNotifier) AppendEntriesPipeline(
 	return p, nil
 }
 
-// Close implements raft.WithClose. It returns when no message is in flight any more.
+// Close implements raft.WithClose. It waits for in-flight messages to complete.
 func (c *commitNotifier) Close() error {
 	c.mu.Lock()
 	c.closed = true
@@ -145,8 +143,8 @@ func (c *commitNotifier) Close() error {
 
 var errAbdicated = errors.New("this replica has given up its leadership")
 
-// recordRequest resizes and records a request that Raft sends to a follower. If the request is
-// lost, Raft sends it again. It returns an error for a request that mustn't be sent any more.
+// recordRequest resizes and records an outgoing request. Raft retries it if it is lost.
+// recordRequest returns an error if the request must no longer be sent.
 func (c *commitNotifier) recordRequest(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 ) error {
@@ -177,8 +175,8 @@ func (c *commitNotifier) recordRequest(
 	return nil
 }
 
-// abdicate stops all heartbeats and entries of a term, so that the followers elect another leader.
-// It returns false if they were already stopped.
+// abdicate suppresses heartbeats and replication for term, so that the followers elect a new
+// leader. It returns false if they were already suppressed.
 func (c *commitNotifier) abdicate(term uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -226,7 +224,8 @@ func (c *commitNotifier) adaptWindow(
 	}
 }
 
-// progressOf returns the replication state of a follower and its term, or zeros for none.
+// progressOf returns a follower's replication state and the term it applies to, or zero values if
+// there is none.
 func (c *commitNotifier) progressOf(id raft.ServerID) (progress followerProgress, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -265,8 +264,8 @@ func (c *commitNotifier) notify(id raft.ServerID, follower *followerProgress) {
 	c.sends.Go(func() { c.sendCommits(id, follower, term) })
 }
 
-// sendCommits sends a follower the newest commit index, until it needs no newer index. It holds the
-// lock except while a message is in flight.
+// sendCommits sends the latest commit index to a follower until it is up to date. It holds the lock
+// except while a message is in flight.
 func (c *commitNotifier) sendCommits(id raft.ServerID, follower *followerProgress, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -283,7 +282,7 @@ func (c *commitNotifier) sendCommits(id raft.ServerID, follower *followerProgres
 	follower.notifying = false
 }
 
-// needsNotify reports whether a follower in a term has to be sent the newest commit index.
+// needsNotify reports whether the latest commit index must be sent to a follower in the given term.
 func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bool {
 	switch {
 	case c.closed, term != c.header.Term, term <= c.abdicated:
@@ -308,7 +307,7 @@ func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bo
 	}
 }
 
-// commitMessage returns the leader's message that an entry is committed.
+// commitMessage builds an empty AppendEntries request that announces an entry as committed.
 func commitMessage(message raft.AppendEntriesRequest, entry raft.Log) raft.AppendEntriesRequest {
 	message.PrevLogEntry, message.PrevLogTerm = entry.Index, entry.Term
 	message.LeaderCommitIndex = entry.Index

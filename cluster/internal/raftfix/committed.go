@@ -33,13 +33,13 @@ type Ledger struct {
 	// Failed is called if a received snapshot was stored but couldn't be installed. It must stop
 	// the replica, which handles no more requests until a restart installs the snapshot.
 	Failed func(error)
-	// MayVote reports whether this replica may give its vote to another replica, or ask for that
-	// replica's vote. Nil means always.
+	// MayVote reports whether this replica may exchange votes with the given replica. If nil,
+	// voting is always allowed.
 	MayVote func(with raft.ServerID) bool
 }
 
-// applied returns the index of the last entry that is applied, or is committed and waits in Raft's
-// queue for the ledger.
+// applied returns the index of the last entry that is applied, or committed and queued to be
+// applied.
 func (f *requestFilter) applied() uint64 {
 	applied := f.ledger.Applied()
 	if r := f.raft.Load(); r != nil {
@@ -77,8 +77,8 @@ func (f *requestFilter) checkAppend(request *raft.AppendEntriesRequest) error {
 	return nil
 }
 
-// checkContents returns an error if this replica's log has an entry with the index and term of an
-// entry of a request, but with other contents.
+// checkContents returns an error if the local log has an entry with the same index and term as
+// entry, but different contents.
 func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntriesRequest) error {
 	var own raft.Log
 	err := f.logs.GetLog(entry.Index, &own)
@@ -166,7 +166,7 @@ func (f *requestFilter) reportLost(leaderTerm uint64, reason string, args ...any
 	return err
 }
 
-// InstallSnapshot implements raft.Transport. It sends no snapshot in a term that has ended.
+// InstallSnapshot implements raft.Transport. It refuses to send a snapshot for a stale term.
 //
 // The stream is built from the current state, so it may cover entries of the next leader by then.
 // The follower would treat these entries as applied, store this replica's delayed entries in their

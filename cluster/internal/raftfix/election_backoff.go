@@ -7,13 +7,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// electionBackoff is a transport that makes a candidate wait longer after each election without a
-// result, until there is a leader.
+// electionBackoff is a transport that increases the election timeout after each failed election,
+// until a leader is elected.
 //
-// Raft's election timeout is fixed. A voter stores its vote before it sends it, and if that takes
-// longer than the timeout, the candidate has begun a new election by then. So two voters of which
-// one has a slow disk never elect a leader. Not reported upstream: a candidate should increase its
-// timeout after each election.
+// Raft's election timeout is fixed. A voter persists its vote before responding, and if that takes
+// longer than the timeout, the candidate has already started a new election. Two voters therefore
+// never elect a leader if one has a slow disk. Not reported upstream: a candidate should increase
+// its timeout after each election.
 //
 // The timeout doubles with each term, which also resolves split votes, because Raft adds a jitter
 // of up to the same length. Doubling stops at maxBlindGrowth timeouts: votes may also be lost to
@@ -37,12 +37,12 @@ const (
 	// maxElectionTimeout caps the timeout, so that one very late response from a suspended voter
 	// doesn't stall elections.
 	maxElectionTimeout = 30 * time.Second
-	// syncsPerVote is how many times a voter writes to its disk for a vote: the term, the term of
-	// the vote, and the candidate.
+	// syncsPerVote is the number of disk syncs per vote: one each for the current term, the vote's
+	// term and the candidate.
 	syncsPerVote = 3
 )
 
-// start makes Raft use the backoff.
+// start attaches the backoff to r.
 func (b *electionBackoff) start(r *raft.Raft) {
 	b.usual = r.ReloadableConfig().ElectionTimeout
 	b.growth = b.usual
@@ -57,7 +57,7 @@ func (b *electionBackoff) start(r *raft.Raft) {
 	}))
 }
 
-// reset returns to the usual timeout.
+// reset restores the normal election timeout.
 func (b *electionBackoff) reset() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,7 +92,7 @@ func (b *electionBackoff) RequestVote(
 	})
 }
 
-// noteElection doubles the timeout at the first request for a vote in a term.
+// noteElection doubles the timeout on the first vote request of each term.
 func (b *electionBackoff) noteElection(term uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -118,7 +118,7 @@ func (b *electionBackoff) RequestPreVote(
 	})
 }
 
-// measure sends a request for a vote, and adapts the timeout to how long it takes.
+// measure sends a vote request, and adjusts the timeout to its latency.
 func (b *electionBackoff) measure(voter raft.ServerID, send func() error) error {
 	if !b.ledger.mayVote(voter) {
 		return errMayNotVote
@@ -128,7 +128,7 @@ func (b *electionBackoff) measure(voter raft.ServerID, send func() error) error 
 	err := send()
 	took := time.Since(began)
 
-	// An answer that arrives after the election has ended mustn't lengthen the timeout again.
+	// A response that arrives after the election must not increase the timeout again.
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err == nil && took > b.slowest && b.raft.is(raft.Candidate) {
@@ -146,6 +146,6 @@ func (b *electionBackoff) lengthen() {
 }
 
 func (b *electionBackoff) setTimeout(timeout time.Duration) {
-	// The timeout is never shorter than the usual timeout, so Raft accepts it.
+	// This can't fail validation, because the timeout is never below the configured one.
 	_ = b.raft.reload(func(c *raft.ReloadableConfig) { c.ElectionTimeout = timeout })
 }

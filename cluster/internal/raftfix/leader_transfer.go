@@ -20,7 +20,7 @@ type LeaderTransfer struct {
 	raft     *raft.Raft
 	notifier *commitNotifier
 	timeout  time.Duration // the election timeout
-	// syncTime returns how long this replica's disk takes at present to store entries.
+	// syncTime returns the current sync latency of the local log.
 	syncTime func() time.Duration
 	running  atomic.Bool  // a transfer is running
 	pending  atomic.Int64 // the number of entries in flight in Raft
@@ -64,9 +64,9 @@ func (e *pendingEntry) Error() error {
 // To transfers leadership to another voter. It returns nil as soon as this replica is no longer the
 // leader, whoever wins the election.
 //
-// It also works while this replica's disk is slow or hangs. An entry that isn't stored here within
-// the election timeout is in no other log, so the next leader doesn't need it. Its future returns
-// an error once the disk has answered, and the caller retries the entry's commands.
+// It also works if the local disk is slow or hung. An entry that isn't stored locally within the
+// election timeout hasn't been replicated, so the next leader doesn't need it. Its future fails
+// once the disk write returns, and the caller retries the entry's commands.
 func (l *LeaderTransfer) To(target, address string) error {
 	if !l.running.CompareAndSwap(false, true) {
 		return raft.ErrLeadershipTransferInProgress
@@ -95,7 +95,7 @@ func (l *LeaderTransfer) To(target, address string) error {
 	return l.handOver(id, raft.ServerAddress(address))
 }
 
-// handOver makes a voter start an election, and waits until this replica doesn't lead any more.
+// handOver tells target to start an election, and waits for this replica to step down.
 func (l *LeaderTransfer) handOver(target raft.ServerID, address raft.ServerAddress) error {
 	result := l.notifier.timeoutNow(target, address)
 
@@ -128,7 +128,7 @@ func (l *LeaderTransfer) wait(syncs int, condition func() bool) bool {
 	began := time.Now()
 	poll := time.Tick(transferPoll)
 	for l.raft.State() == raft.Leader && !condition() {
-		// The limit is computed anew, because the disk may become slower meanwhile.
+		// Recompute the limit on each iteration, because the disk may be slowing down.
 		if time.Since(began) > l.timeout+time.Duration(syncs)*l.syncTime() {
 			return false
 		}

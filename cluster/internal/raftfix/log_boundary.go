@@ -22,8 +22,8 @@ import (
 //     snapshot has emptied. The entries after the snapshot then leave a gap. There is no report
 //     yet: appendEntries should skip the entries that its snapshot covers.
 
-// adjustAppend returns an AppendEntries request that Raft handles correctly. It leaves out the
-// entries that this replica's snapshot covers, if the leader has committed them too.
+// adjustAppend rewrites an AppendEntries request to avoid the Raft bugs above. It drops entries
+// covered by the local snapshot, if the leader has committed them too.
 func (f *requestFilter) adjustAppend(
 	request *raft.AppendEntriesRequest,
 ) *raft.AppendEntriesRequest {
@@ -58,8 +58,8 @@ func (f *requestFilter) adjustAppend(
 	return &adjusted
 }
 
-// fitsSnapshot reports whether an entry up to a snapshot's index may be part of that snapshot. The
-// last entry must have the snapshot's term. An earlier entry may have an earlier term too.
+// fitsSnapshot reports whether an entry at or below the snapshot's index is consistent with the
+// snapshot. At that index the terms must match. Earlier entries may also have a lower term.
 func fitsSnapshot(index, term uint64, snapshot *raft.SnapshotMeta) bool {
 	return term == snapshot.Term || (term < snapshot.Term && index < snapshot.Index)
 }

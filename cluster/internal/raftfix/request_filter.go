@@ -18,8 +18,8 @@ import (
 // since. Not reported upstream: installSnapshot should ignore a snapshot that the log or the last
 // snapshot covers.
 //
-// Raft gets one request at a time, so that a snapshot is checked against the effects of all earlier
-// requests.
+// Requests are passed to Raft one at a time, so that a snapshot is checked against the effects of
+// all earlier requests.
 type requestFilter struct {
 	Network
 	raft      *raftRef
@@ -27,12 +27,12 @@ type requestFilter struct {
 	ledger    Ledger
 	snapshots *receivedSnapshots // Raft's snapshot store
 
-	requests chan raft.RPC          // the requests that Raft gets
+	requests chan raft.RPC          // filtered requests, consumed by Raft
 	received chan *snapshotReceiver // the complete snapshots, which run installs
 
 	closed    chan struct{}
 	once      sync.Once      // guards the close of closed
-	running   sync.WaitGroup // the goroutine of run
+	running   sync.WaitGroup // tracks the run goroutine
 	receiving sync.WaitGroup // the goroutines that receive snapshots
 
 	// installed is the snapshot that resetLastEntry still has to handle, or nil. Only run uses it.
@@ -48,10 +48,10 @@ type waitingLeader struct {
 	address raft.ServerAddress
 }
 
-// Consumer implements raft.Transport. Raft gets only the requests that have passed the filter.
+// Consumer implements raft.Transport. It delivers only requests that passed the filter.
 func (f *requestFilter) Consumer() <-chan raft.RPC { return f.requests }
 
-// Close implements raft.WithClose. It returns when all goroutines of the filter have ended.
+// Close implements raft.WithClose. It waits for the filter's goroutines to exit.
 func (f *requestFilter) Close() error {
 	f.once.Do(func() { close(f.closed) })
 	f.running.Wait()
@@ -59,7 +59,7 @@ func (f *requestFilter) Close() error {
 	f.snapshots.setReceiving(nil)
 	f.snapshots.canceling.Wait()
 
-	err := f.Network.Close() // ends the streams
+	err := f.Network.Close() // aborts incoming snapshot streams
 	f.receiving.Wait()
 	return err
 }
@@ -78,7 +78,7 @@ func (f *requestFilter) run() {
 	}
 }
 
-// handle refuses a request, or passes it to Raft in a form that Raft handles correctly.
+// handle rejects a request, or applies the workarounds and passes it to Raft.
 func (f *requestFilter) handle(request raft.RPC) {
 	var err error
 	switch command := request.Command.(type) {
@@ -142,8 +142,8 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 		receiver.request.RespChan <- answer
 	}
 
-	// If the snapshot is stored but wasn't restored, the entries after it would leave a gap in the
-	// log. So no more requests are handled.
+	// Stop handling requests if the snapshot was stored but not restored, because later entries
+	// would leave a gap in the log.
 	newest, _ := f.snapshot()
 	if answer.Error != nil && newest.Index == snapshot.LastLogIndex {
 		// A shutdown interrupts the installation, and the next start completes it.
@@ -185,7 +185,8 @@ func (f *requestFilter) forward(request raft.RPC) {
 	}
 }
 
-// callRaft returns Raft's response to a request, and whether there was one before Close.
+// callRaft passes a request to Raft and waits for the response. It returns false if the filter is
+// closed first.
 func (f *requestFilter) callRaft(request raft.RPC) (answer raft.RPCResponse, done bool) {
 	answers := make(chan raft.RPCResponse, 1)
 	request.RespChan = answers
@@ -287,8 +288,9 @@ func (f *requestFilter) handleAsFollower(
 	})
 }
 
-// noteNextLeader records the sender of a heartbeat that waits for Raft's main loop, if its term is
-// the newest. Transport.Leader then knows the leader, even while the main loop waits for the disk.
+// noteNextLeader records the sender of a heartbeat queued for Raft's main loop, if it has the
+// highest term. This lets Transport.Leader report the new leader while the main loop is blocked on
+// the disk.
 func (f *requestFilter) noteNextLeader(heartbeat *raft.AppendEntriesRequest) {
 	if known := f.nextLeader.Load(); known != nil && heartbeat.Term <= known.term {
 		return

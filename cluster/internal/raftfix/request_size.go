@@ -30,7 +30,7 @@ func (w sendWindow) after(
 ) sendWindow {
 	switch {
 	case len(request.Entries) < MaxAppendEntries:
-		// A heartbeat or a short request shows nothing about the bandwidth.
+		// Heartbeats and small requests aren't useful bandwidth samples.
 		return w
 	case !accepted:
 		// The link may have become slower, or Raft is still searching for the follower's position.
@@ -47,24 +47,23 @@ func (w sendWindow) after(
 	return max(w, fitting)
 }
 
-// requestSizer sizes AppendEntries requests in bytes, where Raft counts entries. It changes Raft's
-// request in place: Raft looks at the request afterwards to see which entries were sent, and
-// continues after them.
+// requestSizer limits AppendEntries requests by bytes instead of by entry count. It modifies the
+// request in place, because Raft reads it afterward to determine the next entry to send.
 //
 // Raft keeps at most two requests in flight per follower, and entries range from 100 bytes to 1 MB.
 // With a fixed entry count, small entries underuse a high-latency link, and large entries time out.
 //
-// Raft's own settings don't solve this. A higher MaxAppendEntries has Raft read up to a gigabyte
-// for each request. A higher MaxRPCsInFlight doesn't apply to a follower that catches up, and
-// queues small requests, each with a sync of its own, at a follower with a slow disk:
+// Raft's own settings don't solve this. A higher MaxAppendEntries makes Raft read up to a gigabyte
+// per request. A higher MaxRPCsInFlight doesn't apply during catch-up, and queues many small
+// requests on a follower with a slow disk, each needing its own sync:
 // https://github.com/hashicorp/raft/pull/541.
 type requestSizer struct {
 	logs raft.LogStore
 	raft *raftRef
 }
 
-// resize shortens a request to raftlog.MaxAppendBytes, but keeps at least one entry. It extends a
-// request that Raft has ended at MaxAppendEntries, up to the follower's window.
+// resize truncates a request to raftlog.MaxAppendBytes, but keeps at least one entry. If Raft
+// capped the request at MaxAppendEntries, resize extends it up to the follower's send window.
 func (s requestSizer) resize(request *raft.AppendEntriesRequest, window sendWindow) {
 	bytes := 0
 	for i, entry := range request.Entries {

@@ -11,14 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft reads a snapshot from the connection on its main loop, and answers no other request
-// meanwhile: a replica that is receiving a snapshot from a frozen leader would vote for no other
-// leader. So the stream is received here, outside the main loop, into the sink that Raft would
-// fill. Raft gets the request once the stream is complete, with nothing left to read: it makes the
-// snapshot the newest and restores the state. Not reported upstream: installSnapshot should copy
-// the stream on another goroutine.
+// Raft reads snapshots on its main loop, which blocks all other requests: a replica receiving a
+// snapshot from a frozen leader couldn't vote for a new one. To avoid that, the stream is copied
+// into the sink here, outside the main loop. Raft sees the request only after the transfer, and
+// just commits the snapshot and restores the state. Not reported upstream: installSnapshot should
+// copy the stream on another goroutine.
 
-// SnapshotStall is how long a snapshot may make no progress while it is sent.
+// SnapshotStall is the idle timeout for snapshot transfers.
 const SnapshotStall = 20 * time.Second
 
 var (
@@ -74,8 +73,8 @@ func (f *requestFilter) createSink(s *raft.InstallSnapshotRequest) (raft.Snapsho
 		s.SnapshotVersion, s.LastLogIndex, s.LastLogTerm, members, s.ConfigurationIndex, f)
 }
 
-// answerAfterStream discards the stream of a snapshot in the background, and then answers. The
-// connection's next request follows the stream, so even an unneeded stream is read to its end.
+// answerAfterStream drains a snapshot stream in the background, and then responds. Even an unneeded
+// stream must be drained, because the next request follows it on the same connection.
 func (f *requestFilter) answerAfterStream(request raft.RPC, answer raft.RPCResponse) {
 	f.receiving.Go(func() {
 		answer.Error = errors.Join(answer.Error, drain(request.Reader))
@@ -83,8 +82,8 @@ func (f *requestFilter) answerAfterStream(request raft.RPC, answer raft.RPCRespo
 	})
 }
 
-// receive reads a snapshot to its end, and passes it to run. If the snapshot fails or is canceled,
-// receive discards the rest of the stream, and answers with the reason.
+// receive reads a whole snapshot, and passes it to run. On failure or cancellation, it drains the
+// stream and responds with the error.
 func (f *requestFilter) receive(receiver *snapshotReceiver) {
 	if err := receiver.copyStream(); err != nil {
 		receiver.cancel(err)
@@ -131,7 +130,7 @@ func drain(stream io.Reader) error {
 	return err
 }
 
-// Write adds a part of the stream to the sink.
+// Write writes a chunk of the stream to the sink.
 func (r *snapshotReceiver) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -158,16 +157,16 @@ func (r *snapshotReceiver) cancel(why error) {
 // ErrInstalling is returned for writes to a snapshot that Raft is already installing.
 var ErrInstalling = errors.New("the snapshot is being installed")
 
-// receivedSnapshots is a snapshot store that gives Raft the received snapshots.
+// receivedSnapshots wraps a snapshot store to hand Raft the sinks filled by snapshotReceiver.
 type receivedSnapshots struct {
 	raft.SnapshotStore
 	canceling sync.WaitGroup
-	receiving atomic.Pointer[snapshotReceiver] // the snapshot that started last
-	offered   atomic.Pointer[snapshotReceiver] // the snapshot that Raft installs now: see Create
+	receiving atomic.Pointer[snapshotReceiver] // the most recently started transfer
+	offered   atomic.Pointer[snapshotReceiver] // the snapshot being installed: see Create
 }
 
-// setReceiving sets the snapshot that is being received, nil for none, and cancels the previous
-// snapshot. It doesn't wait for the disk.
+// setReceiving makes r the current transfer, and cancels the previous one. r may be nil. It doesn't
+// block on the disk.
 func (s *receivedSnapshots) setReceiving(r *snapshotReceiver) {
 	if before := s.receiving.Swap(r); before != nil {
 		s.canceling.Go(func() { before.cancel(errSuperseded) })

@@ -40,8 +40,8 @@ type followerLog interface {
 	NoteReplicated(follower string, match, committed uint64)
 }
 
-// Transport is the transport of a Raft, with all workarounds. From Raft to the network these are
-// requestFilter, for requests from other replicas, electionBackoff, replicationBackoff and
+// Transport is a Raft transport that combines all workarounds. Its layers, from Raft down to the
+// network, are requestFilter (for incoming requests), electionBackoff, replicationBackoff and
 // commitNotifier, which also applies the requestSizer.
 type Transport struct {
 	*requestFilter
@@ -50,7 +50,7 @@ type Transport struct {
 	elections *electionBackoff
 }
 
-// New returns the transport for a Raft with these stores. Call Close after the Raft's shutdown.
+// New returns a Transport that uses the given stores. Call Close after Raft has shut down.
 func New(network Network, log Log, snapshots raft.SnapshotStore, ledger Ledger) *Transport {
 	own := &raftRef{}
 	notifier := &commitNotifier{
@@ -112,8 +112,8 @@ func (t *Transport) Leader() (raft.ServerAddress, raft.ServerID) {
 	return r.LeaderWithID()
 }
 
-// Unresponsive reports whether a follower accepts nothing from Raft: a call to it has failed, or it
-// has accepted nothing for longer than limit.
+// Unresponsive reports whether an RPC to the follower has failed, or the follower hasn't
+// acknowledged any request for longer than limit.
 func (t *Transport) Unresponsive(id string, limit time.Duration) bool {
 	progress, _ := t.notifier.progressOf(raft.ServerID(id))
 	if t.backoff.isBlocked(raft.ServerID(id)) {
@@ -145,7 +145,7 @@ func (r *raftRef) is(state raft.RaftState) bool {
 	return current != nil && current.State() == state
 }
 
-// reload changes Raft's configuration. The lock keeps two changes from undoing each other.
+// reload updates Raft's configuration. The lock prevents lost updates.
 func (r *raftRef) reload(change func(*raft.ReloadableConfig)) error {
 	r.reloading.Lock()
 	defer r.reloading.Unlock()
@@ -155,8 +155,8 @@ func (r *raftRef) reload(change func(*raft.ReloadableConfig)) error {
 	return r.Load().ReloadConfig(config)
 }
 
-// DecodeConfiguration is raft.DecodeConfiguration, but doesn't panic at invalid input. Upstream,
-// only the older format returns an error, since https://github.com/hashicorp/raft/pull/465.
+// DecodeConfiguration is like raft.DecodeConfiguration, but doesn't panic on invalid input.
+// Upstream fixed that only for the older format: https://github.com/hashicorp/raft/pull/465.
 func DecodeConfiguration(encoded []byte) (c raft.Configuration, ok bool) {
 	defer func() { ok = recover() == nil }()
 	return raft.DecodeConfiguration(encoded), true
@@ -165,11 +165,11 @@ func DecodeConfiguration(encoded []byte) (c raft.Configuration, ok bool) {
 // pipeline is a raft.AppendPipeline that reports its requests and responses to a commitNotifier,
 // and doesn't block after Raft has stopped reading responses.
 //
-// Raft stops reading responses at the first refusal, as from a replica in a newer term, and then
-// signals its sender to stop. The sender may be in AppendEntries by then, which blocks until an
-// earlier response is read: forever. That replica would get nothing more, and Raft couldn't shut
-// down (https://github.com/hashicorp/raft/issues/612). So responses are buffered here, with room
-// for more than the sender sends before it gets the signal.
+// After a rejected request, for example by a replica in a newer term, Raft stops reading responses
+// and signals its sending goroutine to stop. If that goroutine is already in AppendEntries, it
+// waits forever for an earlier response to be read. That halts replication to the follower and
+// blocks shutdown (https://github.com/hashicorp/raft/issues/612). To avoid this, pipeline buffers
+// more responses than can accumulate before the sender stops.
 type pipeline struct {
 	raft.AppendPipeline
 	notifier  *commitNotifier
@@ -199,7 +199,7 @@ func (p *pipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// forward passes responses on until Close.
+// forward relays responses to Raft until Close is called.
 func (p *pipeline) forward() {
 	for {
 		select {

@@ -33,7 +33,7 @@ const entryVersion = 1
 // compressedVersion is the version of an entry whose data is a zstd frame.
 const compressedVersion = 0x80 | entryVersion
 
-// maxDecodedBytes limits the memory for the data of a compressed entry. Entries are far smaller.
+// maxDecodedBytes limits the decompressed size of an entry. Real entries are far smaller.
 const maxDecodedBytes = 256 << 20
 
 // entryEncoder encodes log entries, and compresses those that carry backup data for a restore.
@@ -93,13 +93,13 @@ func appendEntryHeader(dst []byte, version byte, entry *raft.Log) []byte {
 	return append(dst, entry.Extensions...)
 }
 
-// decodeEntry decodes the entry of an index. Its fields may share the memory of encoded.
+// decodeEntry decodes the entry stored at index. Its fields may alias encoded.
 func decodeEntry(index uint64, encoded []byte, entry *raft.Log) error {
 	body, ok := codec.Verify(index, encoded)
 	if !ok {
 		return fmt.Errorf("checksum mismatch in entry %d: %w", index, ErrDamaged)
 	}
-	// The version is checked first, because another version may have other fields.
+	// Check the version first, because the remaining fields depend on it.
 	if len(body) > 0 && body[0] != entryVersion && body[0] != compressedVersion {
 		return fmt.Errorf("%w (entry %d of the log has format %d, but this version reads %d)",
 			store.ErrFormat, index, body[0], entryVersion)

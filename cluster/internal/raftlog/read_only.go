@@ -13,7 +13,7 @@ import (
 func ReadConfiguration(o Options, after uint64) (data []byte, err error) {
 	db, err := store.OpenDatabase(o.Dir, &pebble.Options{
 		FS: o.FS, Logger: o.Logger, ReadOnly: true,
-		// Without a listener, Pebble ends the process at a damaged block.
+		// Without a listener, Pebble exits the process on a corrupt block.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// MaxAppendBytes limits the entries of one request to a follower, unless the first entry alone is
-// larger. A request has to be transferred within the timeout of a call, and is held in memory on
-// both sides.
+// MaxAppendBytes limits the size of an AppendEntries request, unless its first entry alone is
+// larger. A request must be transferred within the RPC timeout, and is held in memory on both
+// sides.
 const MaxAppendBytes = 4 << 20
 
 // recentBytes limits the part of the log that is kept in memory: the current request to a lagging
@@ -42,13 +42,13 @@ func (r *recentEntries) get(index uint64, entry *raft.Log) bool {
 	return true
 }
 
-// add appends entries that are in the log now, and drops the oldest entries beyond recentBytes.
+// add caches newly stored entries, and evicts the oldest ones beyond recentBytes.
 func (r *recentEntries) add(entries []*raft.Log) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	for _, entry := range entries {
-		// get finds an entry by its offset, so the entries before a gap are dropped.
+		// Lookups are by offset, so drop the cached entries if the new one isn't contiguous.
 		if n := len(r.entries); n > 0 && entry.Index != r.entries[n-1].Index+1 {
 			r.entries = nil
 			r.bytes = 0
@@ -72,7 +72,7 @@ func (r *recentEntries) remove(lowest, highest uint64) {
 	r.entries = slices.DeleteFunc(r.entries, func(entry *raft.Log) bool {
 		return lowest <= entry.Index && entry.Index <= highest
 	})
-	// A removal from the middle would leave a gap, so all entries are dropped then.
+	// Clear the cache if the removal left a gap.
 	if n := len(r.entries); n > 0 && r.entries[n-1].Index-r.entries[0].Index >= uint64(n) {
 		r.entries = nil
 	}

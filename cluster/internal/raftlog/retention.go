@@ -16,7 +16,7 @@ import (
 // to 1 MB. Raft's limit is therefore set low, and the Store retains more by age and total size.
 type Retention struct {
 	MaxBytes uint64 // the limit on disk; 0 disables the extra retention
-	// DiskLimit lowers maxBytes to what the disk has space for. It may be nil.
+	// DiskLimit caps maxBytes according to the available disk space. It may be nil.
 	DiskLimit func(maxBytes uint64) uint64
 	// DiskFull reports whether the disk is full, in which case nothing is retained. It may be nil.
 	DiskFull func() bool
@@ -38,7 +38,7 @@ const (
 // nothing is deleted. It uses binary search on entry ages and Pebble's size estimates, to avoid
 // scanning the log.
 func (s *Store) truncateAt(lowest, highest uint64) uint64 {
-	// On a full disk, writes matter more than the replicas that lag behind.
+	// On a full disk, freeing space for writes takes priority over lagging replicas.
 	retention := &s.options.Retention
 	if retention.DiskFull != nil && retention.DiskFull() {
 		return highest
@@ -90,7 +90,7 @@ func (s *Store) mayBeYoung(index uint64) bool {
 	return entry.AppendedAt.IsZero() || time.Since(entry.AppendedAt) < retentionAge
 }
 
-// NewestWithin returns how many of the newest entries fit into a number of bytes, at least one.
+// NewestWithin returns how many of the newest entries fit in maxBytes. The result is at least 1.
 func (s *Store) NewestWithin(maxBytes uint64) (entries uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -122,9 +122,9 @@ func searchIndex(lowest, highest uint64, holds func(index uint64) bool) uint64 {
 	}))
 }
 
-// truncationGuard keeps the log entries that a follower needs while it receives a snapshot, and
-// while it works through a backlog. Raft truncates its log without regard to that: a snapshot taken
-// meanwhile would remove those entries, and the follower would need the whole state again.
+// truncationGuard retains the log entries that a follower needs while it receives a snapshot or
+// catches up. Otherwise Raft would truncate them at its next snapshot, and the follower would need
+// another full snapshot.
 type truncationGuard struct {
 	mu       sync.Mutex
 	holds    []*logHold         // for the receivers of snapshots
@@ -168,8 +168,8 @@ func (g *truncationGuard) NoteReplicated(follower string, match, committed uint6
 	g.backlogs[follower] = logHold{after: match - 1, expires: time.Now().Add(backlogGrace)}
 }
 
-// RetainAfter keeps the entries after an index for the receiver of a snapshot, until holdGrace
-// after a call of the returned function.
+// RetainAfter retains the entries after index for a follower that is receiving a snapshot. The hold
+// expires holdGrace after the returned function is called.
 func (g *truncationGuard) RetainAfter(index uint64) (release func()) {
 	hold := &logHold{after: index}
 	g.mu.Lock()

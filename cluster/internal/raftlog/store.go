@@ -31,7 +31,7 @@ const (
 // CurrentTermKey is the key under which Raft stores its term before it acts on it.
 var CurrentTermKey = []byte("CurrentTerm")
 
-// appliedKey is the key of the index that Store.Applied returns.
+// appliedKey stores the applied index: see Store.Applied.
 var appliedKey = []byte("Applied")
 
 const (
@@ -39,7 +39,7 @@ const (
 	logMemTableBytes = 16 << 20
 )
 
-// Store is Raft's log and stable store. A write is on disk when its call returns.
+// Store is Raft's log and stable store. Writes are synced before they return.
 //
 // It implements raft.LogStore, raft.MonotonicLogStore and raft.StableStore.
 type Store struct {
@@ -70,7 +70,7 @@ type Options struct {
 	Dir       string
 	Logger    pebble.Logger // receives Pebble's messages
 	Retention Retention
-	// Applied returns the index up to which the log is applied. It is nil if nothing applies it.
+	// Applied returns the applied index. It is nil if the log has no state machine.
 	Applied func() uint64
 	// OnDamage is called when an entry can't be read, and when Pebble fails in the background.
 	OnDamage func(error)
@@ -134,7 +134,7 @@ func (s *Store) Size() (bytes uint64) {
 	return bytes
 }
 
-// use calls f while the database stays open, or returns errLogClosed.
+// use calls f while holding the database open. It returns errLogClosed after Close.
 func (s *Store) use(f func() error) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -216,7 +216,7 @@ func (s *Store) SetPhantomEntry(index uint64) { s.phantomIndex.Store(index) }
 // StoreLog writes an entry.
 func (s *Store) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs writes all of the entries or none.
+// StoreLogs writes the entries atomically.
 func (s *Store) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
@@ -309,8 +309,8 @@ func (s *Store) Discard(lowest, highest uint64) error {
 	return s.loadBounds()
 }
 
-// Reclaim removes the entries before an index, whatever Retention would keep, and has Pebble free
-// their space in the background. A snapshot has to cover them. The newest entry always stays.
+// Reclaim deletes the entries before the given index, ignoring Retention. Pebble frees their space
+// in the background. The entries must be covered by a snapshot. The newest entry is always kept.
 func (s *Store) Reclaim(before uint64) error {
 	first, last := s.Bounds()
 	before = min(before, last)
@@ -328,14 +328,14 @@ func (s *Store) Reclaim(before uint64) error {
 	})
 }
 
-// Set writes a value of Raft's stable store.
+// Set writes a value to Raft's stable store.
 func (s *Store) Set(key, value []byte) error {
 	return s.commitForAck(func(batch *pebble.Batch) error {
 		return batch.Set(stableKey(key), value, nil)
 	})
 }
 
-// Get returns a value of Raft's stable store, or nil if there is none.
+// Get returns the value for key from Raft's stable store, or nil if there is none.
 func (s *Store) Get(key []byte) ([]byte, error) {
 	value, err := s.get(stableKey(key))
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -376,7 +376,7 @@ func (s *Store) ResetTerm() error {
 	return s.SetUint64(CurrentTermKey, 0)
 }
 
-// GetUint64 returns a number of Raft's stable store, or 0 if there is none.
+// GetUint64 returns the integer for key from Raft's stable store, or 0 if there is none.
 func (s *Store) GetUint64(key []byte) (uint64, error) {
 	value, err := s.Get(key)
 	if err != nil || len(value) == 0 {
@@ -458,7 +458,8 @@ func (s *Store) commit(fill func(*pebble.Batch) error) error {
 // and votes that this replica has acknowledged.
 func commitSynced(batch *pebble.Batch) error { return batch.Commit(pebble.Sync) }
 
-// commitForAck is commit for a write that Raft may acknowledge to other replicas.
+// commitForAck is like commit, but also runs the beforeAck hook. It is used for writes that Raft
+// may acknowledge to other replicas.
 func (s *Store) commitForAck(fill func(*pebble.Batch) error) error {
 	if err := s.commit(fill); err != nil {
 		return err
@@ -466,11 +467,11 @@ func (s *Store) commitForAck(fill func(*pebble.Batch) error) error {
 	return s.runBeforeAck()
 }
 
-// SetBeforeAck sets a function that is called after each write that Raft may acknowledge to other
-// replicas, and before Raft does. It has to be set before Raft runs.
+// SetBeforeAck sets a hook that runs after a write is stored and before Raft can acknowledge it to
+// other replicas. It must be called before Raft starts.
 func (s *Store) SetBeforeAck(f func() error) { s.beforeAck = f }
 
-// runBeforeAck calls the function of SetBeforeAck, if there is one.
+// runBeforeAck runs the beforeAck hook, if set.
 func (s *Store) runBeforeAck() error {
 	if s.beforeAck == nil {
 		return nil
@@ -507,14 +508,14 @@ func (s *Store) Flush() error { return s.use(func() error { return s.db.Flush() 
 // measuredCommits is the sample size of SyncTime. The median of five ignores two slow commits.
 const measuredCommits = 5
 
-// syncTimes are the durations of the newest commits. One commit runs at a time.
+// syncTimes tracks the latency of recent commits. Commits are serialized.
 type syncTimes struct {
 	mu      sync.Mutex
 	newest  []time.Duration // at most measuredCommits, the oldest first
 	started time.Time       // start of the running commit; zero for none
 }
 
-// measure calls a function that commits, and records how long it takes.
+// measure calls commit and records its duration.
 func (s *syncTimes) measure(commit func() error) error {
 	s.mu.Lock()
 	s.started = time.Now()
@@ -530,9 +531,8 @@ func (s *syncTimes) measure(commit func() error) error {
 	return err
 }
 
-// SyncTime returns how long the disk takes at present to store entries: the median of the newest
-// commits, or the time that the running commit has taken so far, if that is longer. It returns 0
-// before the first commit.
+// SyncTime returns the current sync latency: the median of recent commits, or the elapsed time of
+// the commit in progress if that is longer. It returns 0 before the first commit.
 func (s *Store) SyncTime() time.Duration {
 	syncs := &s.syncs
 	syncs.mu.Lock()

@@ -8,11 +8,10 @@ import (
 
 // TermGuard keeps Raft's term from decreasing.
 //
-// Raft handles heartbeats on the goroutines of their connections, so that they don't wait for the
-// disk, and compares and sets its term there without a lock. So a heartbeat of term 50 could set a
-// replica back to that term while it is voting in term 51, and a deposed leader could write a
-// command under its successor's term, where the successor has another entry:
-// https://github.com/hashicorp/raft/issues/695.
+// Raft handles heartbeats on their connection goroutines so that they don't block on the disk, and
+// updates its term there without a lock. A heartbeat from term 50 could therefore reset the term
+// while the replica is voting in term 51. A deposed leader could also write a conflicting entry
+// under its successor's term: https://github.com/hashicorp/raft/issues/695.
 //
 // To prevent that, heartbeats bypass the main loop only if the replica is already a follower in
 // their term (raftfix.Transport.SetHeartbeatHandler). TermGuard blocks writes of a new term while

@@ -83,7 +83,7 @@ func checkWAL(fs vfs.FS, dir string) error {
 		}
 	}
 
-	// A database with tables always has a log file, unless that was lost.
+	// A database with SSTables always has a WAL file, so a missing one means data loss.
 	if hasTables && !hasLogs {
 		return fmt.Errorf("%w: the .log file is missing from %s", errDamagedWAL, dir)
 	}
@@ -111,7 +111,7 @@ type walKeepingFS struct {
 	dir string
 
 	mu   sync.Mutex
-	kept string // path of a file that was to be deleted
+	kept string // path of the file whose deletion was deferred
 }
 
 // Remove implements vfs.FS. It defers deleting the last remaining WAL file until removeKept is
@@ -176,8 +176,8 @@ func walDamage(file []byte, number uint32) (at int, damaged bool) {
 	return at, false
 }
 
-// walChunk returns the size of the valid chunk or the padding at an offset, 0 if there is none, and
-// whether a record begins with it.
+// walChunk returns the size of the valid chunk or padding at the given offset, or 0 if there is
+// none. It also reports whether the chunk starts a record.
 func walChunk(file []byte, at int, number uint32) (size int, begins bool) {
 	blockEnd := (at/walBlock + 1) * walBlock
 	chunk := file[at:min(len(file), blockEnd)]
@@ -208,8 +208,8 @@ func walChunk(file []byte, at int, number uint32) (size int, begins bool) {
 	return size, part < walMiddle
 }
 
-// walType returns the position of a chunk's type among the types of its format, and the size of the
-// chunk's header. known is false if neither format has the type.
+// walType decodes a chunk type into its position (full, first, middle or last) and header size.
+// known is false for an unrecognized type.
 func walType(chunkType byte) (part, headerBytes int, known bool) {
 	switch t := int(chunkType); {
 	case t >= walOldFormat && t < walOldFormat+walTypesPerFormat:

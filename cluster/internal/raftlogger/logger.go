@@ -1,10 +1,10 @@
-// Package raftlogger passes Raft's messages on to slog, at levels that suit an operator.
+// Package raftlogger adapts Raft's logging to slog, and adjusts the log levels for operators.
 //
-// Raft warns at every election and leadership transfer. The replica logs leader changes itself,
-// this package explains elections, and other such messages have level debug. For an unreachable
-// replica, Raft logs several errors a second. They become one line per replica every 10 s, at level
-// info until restartGrace has passed, and then as a warning. Other errors stay errors, with the
-// same rate limit.
+// Raft warns at every election and leadership transfer. The replica already logs leader changes, so
+// this package logs why an election started and demotes the rest to debug level. Raft also logs
+// several errors per second for an unreachable replica. These are limited to one line per replica
+// every 10 s, at info level until restartGrace has passed and as warnings after that. Other errors
+// keep their level, with the same rate limit.
 package raftlogger
 
 import (
@@ -76,7 +76,8 @@ func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 	switch {
 	case msg == "heartbeat timeout reached, starting election":
 		if namesLastLeader(args) {
-			// A failover needs no operator. The node warns if no new leader is elected.
+			// A failover requires no operator action. The node logs a warning if no new leader is
+			// elected.
 			l.write(slog.LevelInfo, "starting an election: no heartbeat from the leader"+advice,
 				args)
 		} else {
@@ -103,11 +104,11 @@ func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 		// separately.
 		l.write(slog.LevelInfo, msg, args)
 	default:
-		// The lower levels are about single votes and heartbeats, and are dropped.
+		// Drop lower levels, which only trace individual votes and heartbeats.
 	}
 }
 
-// namesLastLeader reports whether the arguments of Raft's message have the id of a lost leader.
+// namesLastLeader reports whether the log arguments include the previous leader's id.
 func namesLastLeader(args []any) bool {
 	key := slices.Index(args, any("last-leader-id"))
 	hasValue := key >= 0 && key+1 < len(args)
@@ -120,7 +121,7 @@ func (l *Logger) isRoutineMessage(level hclog.Level, msg string, args []any) boo
 	case level == hclog.Info, slices.Contains(routineMessages, msg):
 		return true
 	case level == hclog.Warn && strings.HasPrefix(msg, "rejecting "):
-		// A voter rejects requests for its vote in ordinary elections.
+		// Rejected vote requests are normal during elections.
 		return true
 	case msg == "failed to take snapshot":
 		// The state machine refuses snapshots on purpose during a restore.

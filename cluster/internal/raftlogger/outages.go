@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// restartGrace is how long a replica may be unreachable before that is a warning. A shorter
-	// outage is normal during a rolling restart.
+	// restartGrace is how long a replica may be unreachable before a warning is logged. Shorter
+	// outages are normal during a rolling restart.
 	restartGrace = 30 * time.Second
 	// recoveryDelay is how long Raft must log no failure before an outage can end. A replica may
 	// respond to health checks while Raft's requests to it keep timing out.
@@ -45,8 +45,8 @@ func (o *outages) noteFailure(peer raft.Server) slog.Level {
 	return slog.LevelWarn
 }
 
-// end ends the outage of a replica that has responded, possibly at a new address. It reports
-// whether there was one.
+// end marks a responding replica as recovered, possibly at a new address. It reports whether an
+// outage ended.
 func (o *outages) end(peer raft.Server) (ended bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -1,10 +1,10 @@
 // Package readindex proves how fresh a replica's state is, by the ReadIndex protocol of Raft's
 // thesis (6.4).
 //
-// The [Loop] runs in the background, and publishes a [Proof] that the state has every write that
-// was acknowledged before a certain time. A check only loads that proof, and never waits for the
-// leader. The [Querier] gets the read index for each round of the loop, and answers such queries
-// while this replica leads.
+// The [Loop] runs in the background, and publishes a [Proof] that the state includes every write
+// acknowledged before a given time. A check only loads that proof, and never waits for the leader.
+// The [Querier] fetches the read index for each round, and serves read index requests on the
+// leader.
 //
 // Raft's leader lease would save the round trip, but a suspended process doesn't notice that its
 // timer has expired.
@@ -26,16 +26,15 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// Loop proves how fresh this replica's state is, in rounds.
+// Loop periodically renews this replica's freshness proof.
 //
 // A round starts at local time t, and obtains a read index that covers every write acknowledged
 // before t. Once that index is applied locally, the state is fresh as of t. Only responses to
 // requests sent after t count. A fully consistent read therefore can't use a round in progress, and
 // waits for the next one, which all waiting reads share.
 //
-// The proof is published after the state that it covers, and read before it: a reader that loads
-// the proof and then the head sees a head at least as new as proven. No clock of another machine is
-// read anywhere, or compared with this machine's.
+// A proof is published after the state that it covers. A reader that loads the proof and then the
+// store's head therefore sees a state at least as new as the proof. Only the local clock is used.
 type Loop struct {
 	replica Replica
 	log     *slog.Logger
@@ -56,7 +55,7 @@ type Proof struct {
 	// duringLoss is true if the cluster was known to have lost writes at asOf. The proof then
 	// doesn't guarantee that this replica has applied the restore that recovers them.
 	duringLoss bool
-	// migrating is true if the replicas had yet to agree on one state after an upgrade.
+	// migrating is true if a post-upgrade state migration was still in progress.
 	migrating bool
 }
 
@@ -94,28 +93,28 @@ type Replica interface {
 	ProofIndex(context.Context) (uint64, error)
 	// WaitApplied waits until the store has applied an index.
 	WaitApplied(context.Context, uint64) error
-	// LostWrites returns why the cluster lacks acknowledged writes, or nil.
+	// LostWrites returns an error if the cluster has lost acknowledged writes.
 	LostWrites() error
-	// IsMigrating reports whether the replicas have yet to agree on one state after an upgrade.
+	// IsMigrating reports whether a post-upgrade state migration is still in progress.
 	IsMigrating() bool
 	// WarnHigherBound is called after the first proof, when the cluster's bound is known.
 	WarnHigherBound()
 }
 
-// NewLoop returns a loop without a proof. It calls the replica only after Run has begun.
+// NewLoop returns a Loop with no initial proof. It doesn't use replica until Run is called.
 func NewLoop(replica Replica, log *slog.Logger) *Loop {
 	return &Loop{replica: replica, log: log, rounds: freshness.NewRounds()}
 }
 
-// Proof returns the newest proof, or nil before the first proof and after Close. It takes no lock.
-// The caller loads the proof before the state that it answers from.
+// Proof returns the latest proof, or nil before the first proof and after Close. It takes no lock.
+// Callers must load the proof before reading the state.
 func (l *Loop) Proof() *Proof { return l.proof.Load() }
 
-// Request asks for a round soon, and doesn't wait for it.
+// Request schedules a round without waiting for it.
 func (l *Loop) Request() { l.rounds.Request() }
 
-// Run runs rounds one after the other until the context ends: on request, often enough that no
-// proof becomes too old, and soon after a failed round.
+// Run renews the proof until ctx is done. It starts a round on request, before the current proof
+// expires, and shortly after a failure.
 func (l *Loop) Run(ctx context.Context) {
 	renew := time.NewTimer(l.replica.StalenessBound() / roundsPerBound)
 	defer renew.Stop()
@@ -151,7 +150,7 @@ func (l *Loop) Run(ctx context.Context) {
 	}
 }
 
-// errNoRound explains a proof that became too old without a failed round.
+// errNoRound is the cause reported when a proof expires although no round failed.
 var errNoRound = errors.New("the freshness check didn't run in time: this process was " +
 	"suspended, or the machine is overloaded")
 
@@ -186,7 +185,7 @@ func (l *Loop) prove(ctx context.Context) error {
 	bound := l.replica.StalenessBound()
 	duringLoss := l.replica.LostWrites() != nil
 
-	// A proof that takes longer than the bound is too old when it is complete.
+	// Time out at the staleness bound, after which the proof would already have expired.
 	ctx, cancel := context.WithTimeout(ctx, bound)
 	defer cancel()
 

@@ -28,8 +28,8 @@ func (q *Querier) ExchangeNotes(ctx context.Context) {
 		interval := q.member.StalenessBound() / exchangesPerBound
 		round, cancel := context.WithTimeout(ctx, interval)
 
-		// After a leader change, leave the first fetch to the next freshness proof. Only after
-		// answering its query is the new leader known to have a quorum's stop notices.
+		// After a leader change, leave the first fetch to the next freshness proof. The new leader
+		// is only known to have a quorum's stop notices once it has served a read index request.
 		if epoch := q.leader.Current(); epoch.NotesAsOf() != nil {
 			_ = q.fetchNotes(round, epoch) // on error, the next proof retries
 		}

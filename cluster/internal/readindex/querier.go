@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Querier obtains read indexes: from the leader while another replica leads, and from a quorum
-// while this replica does. It is safe for concurrent use.
+// Querier obtains read indexes. A follower queries the leader, and the leader confirms its term
+// with a quorum. It is safe for concurrent use.
 type Querier struct {
 	self     string
 	member   Member
@@ -50,7 +50,7 @@ type Raft interface {
 	CommitIndex() uint64
 }
 
-// Peers calls the other replicas.
+// Peers is a client for the other replicas.
 type Peers interface {
 	// Term returns a replica's term, read from its disk after the call.
 	Term(ctx context.Context, of raftconf.Peer) (uint64, error)
@@ -106,7 +106,7 @@ func (q *Querier) readIndexOf(ctx context.Context, epoch *election.Epoch) (uint6
 		return q.Answer(ctx)
 	}
 
-	// The call ends when the leader changes, because only the new leader can answer it.
+	// Cancel the call on a leader change, because only the new leader can serve it.
 	ctx, cancel := epoch.Limit(ctx)
 	defer cancel()
 	return q.peers.Cover(ctx, epoch.Remote())
@@ -123,7 +123,7 @@ func (q *Querier) Answer(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	epoch := q.leader.Current()
-	// A failed replica may still lead in Raft, but answers nothing more.
+	// After a fatal error, this replica may still be the Raft leader, but must not serve requests.
 	if q.failStop.Err() != nil {
 		return 0, consent.ErrNotReady
 	}
@@ -174,8 +174,8 @@ func (q *Querier) stillLeads(lead *election.Leadership) error {
 // term. That proves that no newer leader was elected before the call, because an election requires
 // a majority to persist a higher term.
 //
-// Raft's own means don't prove this: VerifyLeader counts learners, and responses to requests that
-// were sent before the call, and the leader lease is only a timer.
+// Raft's built-in mechanisms aren't sufficient. VerifyLeader counts learners and responses to
+// requests sent before the call, and the leader lease is only a timer.
 func confirmTerm(
 	ctx context.Context, term uint64, self raft.ServerID, servers []raft.Server,
 	askTerm func(context.Context, raftconf.Peer) (uint64, error),

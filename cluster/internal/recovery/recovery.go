@@ -1,4 +1,4 @@
-// Package recovery prepares a replica's databases for Raft, after any kind of stop.
+// Package recovery prepares a replica's databases for Raft after a shutdown or crash.
 //
 // Raft assumes that its log, the state and the newest snapshot are consistent, and panics or votes
 // twice if they aren't. [Run] completes operations that a crash interrupted, and rejects databases
@@ -19,7 +19,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Databases are the open databases of a replica whose Raft doesn't run yet.
+// Databases holds a replica's open databases before Raft is started.
 type Databases struct {
 	Dir       *datadir.Dir
 	Log       *raftlog.Store
@@ -28,9 +28,9 @@ type Databases struct {
 	Logger    *slog.Logger
 }
 
-// Run checks that log, ledger and snapshot are consistent. It completes the installation of a
-// snapshot that a crash has interrupted. It returns the newest configuration that it has read, also
-// with an error, so that the caller can tell the members why it stops.
+// Run checks that the log, ledger and snapshot are consistent, and completes any interrupted
+// snapshot installation. It returns the newest configuration read, even on error, so that the
+// caller can notify the members of the failure.
 func Run(d Databases) (members []raft.Server, err error) {
 	newest := cmp.Or(d.Snapshots.Latest(), &snapshot.Info{})
 	if err := d.checkLog(newest); err != nil {
@@ -81,7 +81,8 @@ func (d *Databases) checkLogBounds(newest *snapshot.Info) error {
 		return fmt.Errorf("the Raft log in %s begins at %d, but the snapshot ends at %d",
 			d.Dir.Join(datadir.LogDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
-		// Covers is included because a received snapshot may contain state beyond its Raft index.
+		// Also compare against newest.Covers, because a received snapshot may contain state beyond
+		// its Raft index.
 		return fmt.Errorf("the ledger is at index %d, but the Raft log in %s has lost the "+
 			"entries after %d", applied, d.Dir.Join(datadir.LogDir), last)
 	default:
@@ -89,8 +90,8 @@ func (d *Databases) checkLogBounds(newest *snapshot.Info) error {
 	}
 }
 
-// scanLog reads all entries that Raft reads at its start, so that a damaged entry is an error here
-// and not a panic there. It returns the newest configuration.
+// scanLog reads the entries that Raft reads at startup, so that corruption causes an error instead
+// of a panic in Raft. It returns the newest configuration.
 func (d *Databases) scanLog(newest *snapshot.Info) ([]raft.Server, error) {
 	servers := newest.Meta.Configuration.Servers
 
@@ -140,7 +141,7 @@ func (d *Databases) checkLog(newest *snapshot.Info) error {
 	var lost string
 	switch {
 	case term == 0:
-		// Every member has stored a term, so this log was created anew.
+		// Every member has a stored term, so a log without one must have been recreated.
 		lost = "is missing"
 	case term < seenTerm:
 		// Raft stores a term before any entry or snapshot of that term.

@@ -20,7 +20,7 @@ import (
 // same steps later, and answers no check until it has caught up.
 
 const (
-	// reportTimeout limits one request for a report.
+	// reportTimeout limits each status report request.
 	reportTimeout = 2 * time.Second
 	// silenceLimit is how long the requests to a member may fail before it is considered down. It
 	// is longer than reportTimeout, so that one lost request doesn't leave a member behind.
@@ -42,7 +42,7 @@ type Cluster interface {
 	Servers() []raft.Server
 	// MemberReport requests a member's report.
 	MemberReport(context.Context, raft.Server) (*peerv1.ReportResponse, error)
-	// Awaiting receives the ids of the members that the barrier is waiting for.
+	// Awaiting is called with the ids of the members that the barrier is waiting for.
 	Awaiting(ids []string)
 }
 
@@ -61,7 +61,7 @@ type Barrier struct {
 	cancel   context.CancelFunc
 }
 
-// member is what the barrier knows about a member.
+// member holds the barrier's per-member state.
 type member struct {
 	report       *peerv1.ReportResponse // the newest report; nil before the first
 	reportWait   int                    // the value of Barrier.waits when report was requested
@@ -93,14 +93,14 @@ func NewBarrier(ctx context.Context, cluster Cluster) *Barrier {
 	}
 }
 
-// Close ends the requests in flight.
+// Close cancels in-flight requests.
 func (b *Barrier) Close() {
 	b.cancel()
 	b.requests.Wait()
 }
 
-// WaitApplied returns once each member has applied an index, is down, or is stalled. Its error is
-// that of the context.
+// WaitApplied blocks until each member has applied the given index, is down, or is stalled. It
+// fails only if ctx is done.
 func (b *Barrier) WaitApplied(ctx context.Context, index uint64) error {
 	return b.wait(ctx, goal{index: index, since: time.Now()})
 }
@@ -108,7 +108,7 @@ func (b *Barrier) WaitApplied(ctx context.Context, index uint64) error {
 // Build identifies the restored state that each member builds from the backup.
 type Build struct {
 	Epoch uint64 // identifies the restore
-	Index uint64 // the entry that completes the stream
+	Index uint64 // the log index of the RestoreVerify step, which ends the backup data
 }
 
 // Straggler is a member that hasn't finished building the restored state.
@@ -196,7 +196,7 @@ func (b *Barrier) wait(ctx context.Context, g goal) error {
 	}
 }
 
-// collect records the answers that have arrived since the last wait.
+// collect records the responses received since the last wait.
 func (b *Barrier) collect(g goal) {
 	for {
 		select {
@@ -208,7 +208,7 @@ func (b *Barrier) collect(g goal) {
 	}
 }
 
-// askAll requests a report of each member that has no request in flight.
+// askAll requests a report from each member that has no request in flight.
 func (b *Barrier) askAll() {
 	for _, server := range b.cluster.Servers() {
 		m := b.member(server.ID)

@@ -23,7 +23,7 @@ const (
 	// attempts, and the heap grows larger under a higher limit.
 	remedyMargin = 128 << 20
 
-	// maxWorkingDisk is for write-ahead logs, and for the input of running compactions.
+	// maxWorkingDisk caps the disk space budgeted for WALs and running compactions.
 	maxWorkingDisk = 96 << 20
 
 	// A restore must leave 1/reserveShare of the memory reserve free. It may borrow the rest,
@@ -36,17 +36,18 @@ const (
 	compressedPercent = 70
 )
 
-// Size has the estimated sizes of a restore, in bytes.
+// Size holds the estimated sizes of a restore, in bytes.
 type Size struct {
 	Stream  int64 // the uncompressed stream
 	Records int64 // its records in memory
 	Ledger  int64 // its ledger on disk
 
-	// IsLowerBound says that the backup hasn't been read yet, and may need much more.
+	// IsLowerBound is true if the backup hasn't been read yet, so the real sizes may be much
+	// larger.
 	IsLowerBound bool
 }
 
-// Resources has the resources of a member, in bytes.
+// Resources describes a member's memory and disk space, in bytes.
 type Resources struct {
 	ID string
 
@@ -80,7 +81,7 @@ func CheckCapacity(size Size, members []Resources) error {
 			"changed. "+strings.Join(shortages, ". "))
 }
 
-// Headroom returns the free memory that a member with a memory limit needs for the restore.
+// Headroom returns the free memory required for the restore under the given memory limit.
 func (s Size) Headroom(limit int64) int64 { return s.memory() + limit - usableMemory(limit) }
 
 func (s Size) memory() int64 {
@@ -99,7 +100,7 @@ func (s Size) memoryShortage(m Resources) string {
 		return ""
 	}
 
-	// The reserve grows with the limit, so the limit that suffices is found by iteration.
+	// Iterate to find a sufficient memory limit, because the reserve grows with the limit.
 	enough := m.MemoryLimit
 	for usableMemory(enough) < peak {
 		enough += peak - usableMemory(enough)

@@ -3,8 +3,8 @@ package restore
 import "github.com/klauspost/compress/s2"
 
 const (
-	// A ledger compresses blocks of blockBytes with Snappy. The meter does the same with one block
-	// in each sampleBytes of a stream.
+	// The ledger compresses blocks of blockBytes with Snappy. Meter samples one such block per
+	// sampleBytes of input.
 	blockBytes  = 16 << 10
 	sampleBytes = 8 * blockBytes
 

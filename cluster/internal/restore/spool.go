@@ -101,7 +101,7 @@ func (f *Spool) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// removeSegment removes the first segment that is left.
+// removeSegment removes the oldest remaining segment.
 func (f *Spool) removeSegment() error {
 	err := errors.Join(closeFile(&f.reading), f.fs.Remove(f.path(f.removed)))
 	f.removed++

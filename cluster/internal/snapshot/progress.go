@@ -29,7 +29,7 @@ func newProgress(log *slog.Logger, message string, total int64) *progress {
 	return &progress{log: log, message: message, total: total, began: now, loggedAt: now}
 }
 
-// add records further bytes, and logs the progress if that is due.
+// add counts transferred bytes, and periodically logs the progress.
 func (p *progress) add(bytes int64) {
 	p.bytes += bytes
 	if p.bytes-p.checkedAt < progressStep {

@@ -23,8 +23,8 @@ const (
 	// blockBytes matches the ledger's block size, so that the file size predicts the ledger size.
 	blockBytes = 16 << 10
 
-	// syncBytes is the amount after which the file is synced, and the free space checked. A single
-	// sync at the end could take so long that the disk is considered hanging.
+	// syncBytes is the number of bytes between syncs and free-space checks. A single sync at the
+	// end could take long enough to be reported as a hung disk.
 	syncBytes = 8 << 20
 
 	// ledgerPercent estimates the size of a ledger from the size of its compressed stream. It
@@ -54,10 +54,10 @@ type sink struct {
 
 func (s *sink) ID() string { return s.info.Meta.ID }
 
-// SetSize announces the size of the stream, before the first write.
+// SetSize sets the expected stream size. Call it before the first write.
 func (s *sink) SetSize(bytes int64) { s.size = bytes }
 
-// Write adds a part of a stream from another replica.
+// Write appends a chunk of the stream received from another replica.
 func (s *sink) Write(p []byte) (int, error) {
 	if s.file == nil {
 		if err := s.beginStream(); err != nil {
@@ -65,7 +65,7 @@ func (s *sink) Write(p []byte) (int, error) {
 		}
 	}
 
-	// The verifier gets only the store's part of the stream, which follows the header.
+	// Skip the header: the verifier checks only the store's snapshot data.
 	inHeader := min(len(p), HeaderBytes-len(s.header))
 	s.header = append(s.header, p[:inHeader]...)
 	_, _ = s.check.Write(p[inHeader:]) // errors are reported by check.Err in Close
@@ -83,7 +83,7 @@ func (s *sink) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// beginStream creates the file of the stream.
+// beginStream creates the stream file.
 func (s *sink) beginStream() error {
 	file, err := s.store.fs.Create(s.path(), vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -192,7 +192,7 @@ func (s *sink) finishStream() (err error) {
 	return err
 }
 
-// Cancel gives up the snapshot, and removes the part of its stream that was received.
+// Cancel aborts the snapshot, and removes any partially received data.
 func (s *sink) Cancel() error {
 	if s.done {
 		return nil
@@ -210,7 +210,7 @@ func (s *sink) path() string {
 	return s.store.path(s.ID() + StreamSuffix + durable.TemporarySuffix)
 }
 
-// streamFile is a file that is being written.
+// streamFile is the temporary file for an incoming snapshot.
 type streamFile struct {
 	durable.Writer
 	size   int64
@@ -228,7 +228,7 @@ func (f *streamFile) sync() error {
 	return f.File.Sync()
 }
 
-// receivedStream reads the file of a received snapshot, for its installation.
+// receivedStream reads a received snapshot from disk during installation.
 type receivedStream struct {
 	store    *Store
 	info     *Info

@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// outgoingStream is the current state in flight to a follower. It takes no disk space, except for
-// the values that are overwritten while the state is pinned.
+// outgoingStream streams the current state to a follower. It uses no disk space, except to retain
+// values that are overwritten while the state is pinned.
 //
 // Raft needs the size up front, so the state is read twice: once to measure it, and once to send
 // it. Writing a temporary file instead would take more space than the ledger for each follower.
@@ -90,7 +90,8 @@ func (s *outgoingStream) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close returns when the state is unpinned. It may be called during a Read, and repeatedly.
+// Close blocks until the state is unpinned. It is idempotent, and may be called concurrently with
+// Read.
 func (s *outgoingStream) Close() error {
 	err := s.pipe.Close()
 	s.writer.Wait()

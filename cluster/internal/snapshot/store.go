@@ -45,8 +45,8 @@ type Store struct {
 	sendCtx   context.Context // cancels outgoing streams
 	interrupt context.CancelFunc
 
-	publishMu sync.Mutex           // held while a snapshot becomes the newest
-	newest    atomic.Pointer[Info] // nil for none
+	publishMu sync.Mutex           // serializes publishing snapshots
+	newest    atomic.Pointer[Info] // nil if there is no snapshot
 	created   atomic.Int64         // number of streams and snapshots so far, for unique names
 }
 
@@ -64,18 +64,18 @@ type Options struct {
 	FS     vfs.FS
 	Dir    string
 	Source *store.Store // the state to send and replace; may be nil in tests
-	Logger *slog.Logger // receives the progress of transfers; nil for none
+	Logger *slog.Logger // logs transfer progress; may be nil
 	// ReserveBytes is the disk space that has to stay free when a snapshot is installed.
 	ReserveBytes uint64
-	// RetainLog keeps the log after an index for a receiver. It may be nil in tests.
+	// RetainLog retains the log entries after index for a follower. It may be nil in tests.
 	RetainLog func(index uint64) (release func())
-	// OnBuild is called after a stream for another replica was measured; nil for none.
+	// OnBuild is called after an outgoing snapshot's size is computed. It may be nil.
 	OnBuild func(took time.Duration, bytes int64)
-	// OnReceive is called with the result of storing another replica's stream; nil for none.
+	// OnReceive is called with the result of storing an incoming snapshot. It may be nil.
 	OnReceive func(error)
 }
 
-// OpenStore opens or creates the snapshots in a directory.
+// OpenStore opens or creates a snapshot store.
 func OpenStore(o Options) (*Store, error) {
 	fs, dir := o.FS, o.Dir
 	if err := durable.MakeDir(fs, dir, 0o750); err != nil {
@@ -149,8 +149,7 @@ func ReadLatest(fs vfs.FS, dir string) (newest *Info, err error) {
 	return newest, nil
 }
 
-// olderThan reports whether another snapshot is newer: it has a later index, or covers more at the
-// same index.
+// olderThan reports whether s is older than other, comparing by index and then by Covers.
 func (s *Info) olderThan(other *Info) bool {
 	if s.Meta.Index != other.Meta.Index {
 		return s.Meta.Index < other.Meta.Index
@@ -239,12 +238,12 @@ func (ss *Store) HasStream(info *Info) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// isApplied reports whether the state covers a snapshot.
+// isApplied reports whether the ledger already includes the snapshot's state.
 func (ss *Store) isApplied(info *Info) bool {
 	return ss.options.Source != nil && ss.options.Source.Applied() >= info.Covers
 }
 
-// removeInstalled removes the stream of a received snapshot if the ledger has its state durably.
+// removeInstalled deletes a received snapshot's data file once its state is durable in the ledger.
 func (ss *Store) removeInstalled(info *Info) error {
 	if !ss.HasStream(info) || !ss.isApplied(info) {
 		return nil
@@ -268,8 +267,8 @@ func (ss *Store) removeInstalled(info *Info) error {
 // checked against the snapshot on disk, and the next entry or snapshot corrects the index.
 var ErrNewer = errors.New("superseded by a newer snapshot from another replica")
 
-// Publish makes a snapshot the newest, durably, and removes the previous snapshot. A snapshot taken
-// by this replica is dropped if it has nothing new.
+// Publish durably records info as the newest snapshot, and removes the previous one. A redundant
+// local snapshot is discarded.
 func (ss *Store) Publish(info *Info) error {
 	info.Meta.ID = cmp.Or(info.Meta.ID, ss.name(info.Meta.Index, info.Meta.Term))
 	ss.publishMu.Lock()
@@ -292,7 +291,7 @@ func (ss *Store) Publish(info *Info) error {
 	return ss.writeMarker(info)
 }
 
-// writeMarker durably makes a snapshot the newest. The caller holds publishMu.
+// writeMarker durably records info as the newest snapshot. The caller holds publishMu.
 func (ss *Store) writeMarker(info *Info) error {
 	err := durable.WriteFile(ss.fs, ss.dir, info.Meta.ID+markerSuffix, info.encode())
 	if err != nil {

@@ -28,8 +28,8 @@ type marker struct {
 	covers uint64 // the applied index when the snapshot was taken
 }
 
-// Persist implements raft.FSMSnapshot. Later entries are applied meanwhile, and Raft truncates the
-// log only afterwards.
+// Persist implements raft.FSMSnapshot. Entries continue to be applied while it runs. Raft truncates
+// the log only after it returns.
 func (m *marker) Persist(s raft.SnapshotSink) error {
 	own, ok := s.(*sink)
 	if !ok {
@@ -51,10 +51,9 @@ func (m *marker) Persist(s raft.SnapshotSink) error {
 
 func (m *marker) Release() {}
 
-// The stream of a snapshot, as it is sent to another replica, begins with a header that contains
-// the index that the state covers. That is at least the index of the Raft snapshot, and often
-// higher, because the state is read when the stream is built. The receiver skips entries up to
-// there. The rest of the stream is the store's.
+// A snapshot stream consists of a header followed by the store's data. The header holds the last
+// log index included in the state. That index is at least the Raft snapshot's, and often higher,
+// because the state is read when the stream is built. The receiver skips entries up to that index.
 //
 //	magic: 8 bytes
 //	covers: 8 bytes, big-endian
@@ -67,7 +66,7 @@ const (
 	HeaderBytes       = len(streamMagic) + 8 + 4 // size of the header
 )
 
-// ErrStream is returned for data that isn't the stream of a snapshot, or is damaged.
+// ErrStream is returned for an invalid or corrupt snapshot stream.
 var ErrStream = errors.New("invalid or damaged snapshot stream")
 
 func encodeStreamHeader(magic string, covers uint64) []byte {
@@ -106,7 +105,7 @@ func WriteStream(s *store.Store, w io.Writer) (covers uint64, err error) {
 	return snapshot.Index(), writeState(snapshot, w)
 }
 
-// writeState writes the stream of a pinned state.
+// writeState writes a pinned state to w as a snapshot stream.
 func writeState(state *store.Snapshot, w io.Writer) error {
 	if _, err := w.Write(encodeStreamHeader(streamMagic, state.Index())); err != nil {
 		return err

@@ -32,18 +32,18 @@ type AddressKeeper struct {
 	waitLog    waitLogger
 	startedAt  time.Time
 
-	// unknownAnswers counts the ErrUnknownMember answers since the last contact with the cluster.
+	// unknownAnswers counts ErrUnknownMember responses since the last contact with the cluster.
 	unknownAnswers int
 }
 
 const (
-	// maxSilentElections is the number of election timeouts without a message from the leader,
-	// after which the leader may be using an old address.
+	// maxSilentElections is how many election timeouts may pass without leader contact before this
+	// replica suspects that the leader has a stale address for it.
 	maxSilentElections = 8
 
-	// maxUnknownAnswers is the number of ErrUnknownMember answers that prove a removal. The first
-	// answer may come from a leader that has just lost its leadership, and doesn't know of its
-	// successor's changes. By the time of the second answer such a leader has stepped down.
+	// maxUnknownAnswers is the number of ErrUnknownMember responses that confirm a removal. The
+	// first may come from a deposed leader with a stale configuration. Such a leader has stepped
+	// down by the time of the second.
 	maxUnknownAnswers = 2
 )
 
@@ -53,7 +53,7 @@ type Member interface {
 	Servers() []raft.Server
 	// ConfirmStart returns an error if the data directory is a clone or was rolled back.
 	ConfirmStart(context.Context) error
-	// ChangeMembership makes a change while this replica leads.
+	// ChangeMembership applies a membership change if this replica is the leader.
 	ChangeMembership(context.Context, *peerv1.ChangeMembershipRequest) error
 }
 
@@ -99,7 +99,7 @@ func (k *AddressKeeper) Check(ctx context.Context) {
 	}
 }
 
-// needsRegistration reports whether the leader may have a wrong address of this replica.
+// needsRegistration reports whether the leader may have a stale address for this replica.
 func (k *AddressKeeper) needsRegistration() bool {
 	b := k.bootstrap
 	self, _ := raftconf.Split(k.member.Servers(), b.dir.NodeID())
@@ -119,7 +119,7 @@ func (k *AddressKeeper) needsRegistration() bool {
 	}
 }
 
-// logWait logs the reason why this replica waits, after a registration has failed.
+// logWait logs why this replica is waiting after a failed registration.
 func (k *AddressKeeper) logWait(cause error) {
 	binding := k.bootstrap.dir.Binding()
 
@@ -147,9 +147,8 @@ func (k *AddressKeeper) removedError() error {
 		membership.ErrRemoved, b.dir.Binding().ClusterID, b.dir.NodeID())
 }
 
-// register makes the leader check that the configuration contains this replica with its address. It
-// tries the other members in this replica's configuration, one of which may lead. Then it tries the
-// members that respond at the addresses in Options.Join.
+// register asks the leader to ensure that the configuration lists this replica at its current
+// address. To find the leader, it tries the known members and then the addresses in Options.Join.
 func (k *AddressKeeper) register(ctx context.Context) error {
 	b := k.bootstrap
 	const isBound = true // the replica has its data, and isn't asking to be added as a new member
@@ -167,8 +166,8 @@ func (k *AddressKeeper) register(ctx context.Context) error {
 		err = b.peers.ChangeMembership(memberCtx, raftconf.PeerOf(other), change)
 		cancel()
 
-		// Only a leader accepts the change, or knows that there is no such member. After any other
-		// error, the next member may be the leader.
+		// Only the leader returns success or ErrUnknownMember. On any other error, try the next
+		// member.
 		isLeadersAnswer := err == nil || errors.Is(err, consent.ErrUnknownMember)
 		if isLeadersAnswer {
 			return err

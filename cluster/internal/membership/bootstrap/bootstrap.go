@@ -1,7 +1,8 @@
-// Package bootstrap makes a replica a member of a cluster, and keeps its address there current.
+// Package bootstrap creates or joins a cluster, and keeps the replica's registered address up to
+// date.
 //
-// A new replica probes the addresses that it was given. From the answers it decides to join an
-// existing cluster, to bootstrap one, or to wait. That decision is a pure function of the answers.
+// A new replica probes its configured addresses, and then joins an existing cluster, bootstraps a
+// new one, or waits. The decision is a pure function of the probe responses.
 //
 // The bootstrapping replica, or founder, writes the first log entry only after every expected
 // replica has durably promised to join. Each replica promises only once, so the same replicas can
@@ -39,8 +40,8 @@ var (
 	ErrOutdatedPeer = errors.New("a running member is too old for this version")
 )
 
-// Bootstrapper binds a replica to a cluster, and answers other replicas that look for one. It is
-// safe for concurrent use, but Run is called once.
+// Bootstrapper binds a replica to a cluster, and serves discovery requests from other replicas. It
+// is safe for concurrent use, but Run must be called only once.
 type Bootstrapper struct {
 	options  Options
 	replica  Replica
@@ -64,12 +65,12 @@ type Replica interface {
 	HasEntries() bool
 	// WriteFirstEntry writes a configuration with these members to the empty Raft log.
 	WriteFirstEntry(members []raft.Server) error
-	// RefuseOutdatedPeers returns ErrOutdatedPeer if a member of a cluster answers, and is too old.
+	// RefuseOutdatedPeers returns ErrOutdatedPeer if a reachable member's version is too old.
 	RefuseOutdatedPeers(ctx context.Context, clusterID string, members []raftconf.Peer) error
 }
 
-// Peers calls the other replicas. The methods with an address use the API port, because they are
-// called before the cluster is known.
+// Peers is a client for the other replicas. Methods that take an address use the API port, because
+// they are called before the cluster is known.
 type Peers interface {
 	Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error)
 	Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error
@@ -92,7 +93,7 @@ type Options struct {
 	Version  string
 	Instance []byte   // distinguishes two processes with the same node id
 	KeyCheck [16]byte // the check value of its pseudonym key
-	KeyFile  string   // the file of that key, for messages
+	KeyFile  string   // the key file's path, for messages
 
 	// The following fields control how a new replica creates or joins a cluster.
 	Join     []string // API addresses of replicas, which may include this replica's own
@@ -101,7 +102,7 @@ type Options struct {
 	Learner  bool     // join as a permanent learner
 	Isolated bool     // the replica has no peer port
 
-	DiscoveryDelay time.Duration // the first pause between two discoveries; it doubles
+	DiscoveryDelay time.Duration // the initial backoff between discovery rounds
 }
 
 // New returns the Bootstrapper of a replica whose data directory is open.
@@ -112,7 +113,7 @@ func New(o Options) *Bootstrapper {
 	}
 }
 
-// WaitReason returns why Run waits, or an empty string if it doesn't.
+// WaitReason returns why Run is waiting, or "" if it isn't.
 func (b *Bootstrapper) WaitReason() string {
 	if reason := b.waitReason.Load(); reason != nil {
 		return *reason
@@ -128,10 +129,10 @@ const (
 	refusalTimeout = 5 * time.Second
 )
 
-// Run returns once this replica is bound to a cluster, so that Raft can start. The
-// replica bootstraps a cluster alone, bootstraps one with others, promises to belong to one that
-// another replica bootstraps, or joins an existing one. Each step is durable before the next one,
-// so that a start after a crash continues where the last one ended.
+// Run blocks until this replica is bound to a cluster, so that Raft can start. The replica either
+// bootstraps a cluster (alone or with others), promises to join one that another replica is
+// bootstrapping, or joins an existing one. Each step is persisted before the next, so Run can
+// resume after a crash.
 func (b *Bootstrapper) Run(ctx context.Context) error {
 	defer b.waitReason.Store(nil)
 
@@ -154,7 +155,7 @@ func (b *Bootstrapper) Run(ctx context.Context) error {
 
 // next performs the next step, and returns whether the replica is bound.
 func (b *Bootstrapper) next(ctx context.Context) (done bool, err error) {
-	// Another goroutine may have failed to write a promise to the disk.
+	// Stop after a fatal error, such as a failed disk write in a concurrent Promise call.
 	if err := b.failStop.Err(); err != nil {
 		return false, err
 	}
@@ -163,7 +164,7 @@ func (b *Bootstrapper) next(ctx context.Context) (done bool, err error) {
 	isFounder := binding.Founder == b.dir.NodeID()
 	switch {
 	case binding.State != datadir.StateNew && !isFounder:
-		// The replica is a member, or has nothing left to do but to wait for its leader.
+		// The replica is already a member, or only needs to wait for its leader.
 		return true, nil
 	case isFounder && b.replica.HasEntries():
 		// The replica crashed after writing the first log entry, but before saving StateMember.

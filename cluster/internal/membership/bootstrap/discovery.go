@@ -13,10 +13,11 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// DiscoveryTimeout limits a discovery. Replicas that haven't answered by then are unreachable.
+// DiscoveryTimeout limits a discovery round. Replicas that don't respond in time are considered
+// unreachable.
 const DiscoveryTimeout = 2 * time.Second
 
-// peerInfo is the answer of one address to the discovery probe.
+// peerInfo is the result of probing one address.
 type peerInfo struct {
 	api string // the probed address
 	*peerv1.IntroduceResponse
@@ -42,8 +43,8 @@ func (b *Bootstrapper) discover(ctx context.Context, addresses []string) (discov
 	return newDiscovery(b.Introduce(), answers)
 }
 
-// probe returns the answers of all addresses. It stops at the timeout or as soon as an answer
-// satisfies isEnough; the remaining addresses then have an error.
+// probe returns a result for each address. It stops at the timeout or as soon as a response
+// satisfies isEnough, and reports an error for the remaining addresses.
 func (b *Bootstrapper) probe(
 	ctx context.Context, timeout time.Duration, addresses []string, isEnough func(peerInfo) bool,
 ) []peerInfo {
@@ -75,7 +76,7 @@ func newDiscovery(self *peerv1.IntroduceResponse, answers []peerInfo) (discovery
 		case bytes.Equal(answer.GetInstance(), self.GetInstance()):
 			found.ownAddresses++
 		case slices.ContainsFunc(found.others, isSameProcess):
-			// This replica has answered at another address already.
+			// Skip a replica that already responded at another address.
 		case answer.GetNodeId() == self.GetNodeId():
 			return found, formingError("this replica and the one at %s both have the node id %s: "+
 				"change one of them", answer.api, self.GetNodeId())
@@ -90,21 +91,21 @@ func newDiscovery(self *peerv1.IntroduceResponse, answers []peerInfo) (discovery
 	return found, nil
 }
 
-// inState returns the other replicas that are in a state, sorted by id.
+// inState returns the other replicas in the given state, sorted by id.
 func (d *discovery) inState(state peerv1.NodeState) []peerInfo {
 	return slices.DeleteFunc(slices.Clone(d.others), func(other peerInfo) bool {
 		return other.GetState() != state
 	})
 }
 
-// ofCluster returns the replicas that are bound to a cluster.
+// ofCluster returns the replicas that are bound to clusterID.
 func ofCluster(replicas []peerInfo, clusterID string) []peerInfo {
 	return slices.DeleteFunc(slices.Clone(replicas), func(replica peerInfo) bool {
 		return replica.GetClusterId() != clusterID
 	})
 }
 
-// logFields describes the discovery for the log of a replica that has to wait.
+// logFields returns log attributes that summarize the discovery results.
 func (d *discovery) logFields() []any {
 	var fields []any
 	if len(d.others) > 0 {

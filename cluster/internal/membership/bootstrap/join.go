@@ -18,9 +18,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Join makes a new replica join the cluster of a member at one of the addresses. It returns the
-// cluster's id once the replica is bound to the cluster. It returns consent.ErrMembership with the
-// reason if the cluster refuses, and consent.ErrNoLeader if no leader can be reached.
+// Join adds this new replica to the cluster found at the given addresses. It returns the cluster id
+// once the replica is bound. It returns consent.ErrMembership if the cluster rejects the request,
+// and consent.ErrNoLeader if no leader is reachable.
 func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
 	if b.options.Isolated {
 		return "", nodeerr.Refuse(
@@ -101,15 +101,15 @@ func (b *Bootstrapper) registerVia(ctx context.Context, members []peerInfo, boun
 			// The address now belongs to a different replica than during discovery.
 			err = fmt.Errorf("%s responded with unexpected cluster id %s", m, reply.GetClusterId())
 		case nodeerr.IsAny(err, consent.ErrMembership, consent.ErrUnknownMember):
-			return err // another member would answer the same
+			return err // other members would return the same error
 		}
 		failures = errors.Join(failures, err)
 	}
 	return failures
 }
 
-// CheckEnrol returns nil if another replica may ask to join this replica's cluster. It makes the
-// checks that need no leader.
+// CheckEnrol validates another replica's join request. It runs only the checks that don't require
+// the leader.
 func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 	binding := b.dir.Binding()
 
@@ -122,7 +122,7 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 		return fmt.Errorf("%w (%s doesn't belong to a cluster yet)", consent.ErrNoLeader,
 			b.dir.NodeID())
 	case e.GetClusterId() != "" && e.GetClusterId() != binding.ClusterID:
-		// A new replica names no cluster, and may join this one.
+		// A new replica sends no cluster id, so this check doesn't apply to it.
 		return nodeerr.Refuse("%s belongs to cluster %s, and %s to cluster %s: check its addresses",
 			e.GetNodeId(), e.GetClusterId(), b.dir.NodeID(), binding.ClusterID)
 	case e.GetNodeId() == b.dir.NodeID():
@@ -136,8 +136,8 @@ func (b *Bootstrapper) CheckEnrol(e *peerv1.EnrolRequest) error {
 	return nil
 }
 
-// clusterCheckTimeout limits how long a start waits for the replicas in Options.Join. The first
-// answer from a replica of the same cluster ends the wait.
+// clusterCheckTimeout limits how long startup waits for the replicas in Options.Join. The wait ends
+// as soon as a replica of the same cluster responds.
 const clusterCheckTimeout = time.Second
 
 // WarnIgnoredOptions warns about options that have no effect on an existing member and contradict
@@ -177,7 +177,7 @@ func (b *Bootstrapper) WarnIgnoredOptions(ctx context.Context, members []raft.Se
 func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 	own := b.dir.Binding().ClusterID
 	isOtherOfOwnCluster := func(answer peerInfo) bool {
-		// Options.Join may include this replica, whose own answer proves nothing.
+		// Ignore this replica's own response: Options.Join may include its address.
 		isSelf := bytes.Equal(answer.GetInstance(), b.options.Instance)
 		return answer.err == nil && answer.GetClusterId() == own && !isSelf
 	}

@@ -24,7 +24,8 @@ func (d *discovery) next() (action, error) {
 
 	switch {
 	case isFounder && len(members) > 0:
-		// A founder is bound to its own cluster, and can't join another.
+		// A replica that has started bootstrapping is bound to its own cluster, and can't join
+		// another.
 		return action{}, formingError("%s started to create cluster %s, but %s belong to a "+
 			"cluster already: start %s with an empty data directory", self, d.self.GetClusterId(),
 			joinNames(members), self)
@@ -70,7 +71,7 @@ func (d *discovery) foundingAction(isFounder bool) (action, error) {
 	missing := expected - 1 - len(cofounders)
 	switch {
 	case missing < 0:
-		// With extra replicas, two groups could each found a cluster.
+		// With more replicas than expected, two groups could each bootstrap a cluster.
 		return action{}, formingError("--bootstrap-expect is %d, but there are %d new replicas: "+
 			"%s, %s. Stop the extra ones, and start them again once the cluster exists", expected,
 			len(cofounders)+1, self, joinNames(cofounders))
@@ -143,7 +144,8 @@ func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action,
 	return action{bootstrap: others}, nil
 }
 
-// joinAction returns the action to join the cluster of some members, if they belong to one cluster.
+// joinAction returns the action to join the given members' cluster. It fails if they belong to
+// different clusters.
 func joinAction(members []peerInfo) (action, error) {
 	first := members[0]
 	for _, other := range members[1:] {

@@ -8,11 +8,12 @@ import (
 
 const (
 	waitLogInterval = 3 * time.Second // the interval between messages about a wait
-	// waitWarnAfter is when a wait is logged as a warning, because it may need an operator.
+	// waitWarnAfter is how long a wait lasts before it is logged as a warning, because it may
+	// require operator action.
 	waitWarnAfter = 30 * time.Second
 )
 
-// waitLogger logs the reason why a replica waits, first at once and then at intervals.
+// waitLogger logs why a replica is waiting, immediately and then periodically.
 type waitLogger struct {
 	log      *slog.Logger
 	since    time.Time // start of the wait; zero while there is none

@@ -1,10 +1,9 @@
 // Package clonecheck detects a replica that runs on a copy of a data directory: either a clone of a
 // running replica, or a rollback to an old copy.
 //
-// Raft assumes that a voter's disk never goes back in time, and never runs twice. An old copy or a
-// clone lacks entries that the voter has acknowledged. With its vote, a majority can elect a leader
-// that lacks these entries too. No code can prevent that, but this package detects most such
-// copies.
+// Raft assumes that a voter's disk is never rolled back or cloned. An old copy or a clone lacks
+// entries that the voter has acknowledged, and its vote can help elect a leader that lacks them
+// too. This can't be fully prevented, but this package detects most such copies.
 //
 // At each startup, the replica adds a random start id to its data directory and announces it to the
 // other members. Before recording the id, each member calls the replica's known address, which
@@ -49,7 +48,7 @@ import (
 var ErrOldCopy = fmt.Errorf("%w: it is an old copy, or the disk has lost writes",
 	datadir.ErrUnusable)
 
-// copyWarning is the topic of the warning about a clone that was refused.
+// copyWarning is the warning topic for a rejected clone.
 const copyWarning = "a copy of a replica"
 
 // Detector implements both sides of the protocol: Confirm checks this replica's data, and Witness
@@ -74,13 +73,13 @@ type Replica interface {
 	Now() time.Time
 	// Servers returns the members in Raft's latest configuration. Only Witness calls it.
 	Servers() []raft.Server
-	// LastIndex returns the newest index that the log or the store has.
+	// LastIndex returns the highest index in the log or the store.
 	LastIndex() uint64
 	// PeerReport fetches a member's status report and updates the stored peer state from it.
 	PeerReport(context.Context, raftconf.Peer) (*peerv1.ReportResponse, error)
 }
 
-// Peers calls the other replicas.
+// Peers is a client for the other replicas.
 type Peers interface {
 	Report(ctx context.Context, of raftconf.Peer) (*peerv1.ReportResponse, error)
 	ChangeMembership(context.Context, raftconf.Peer, *peerv1.ChangeMembershipRequest) error
@@ -206,8 +205,8 @@ func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error 
 	return fmt.Errorf("%w: %s", raftfix.ErrCommittedLost, why)
 }
 
-// lacksMemoryOf reports whether a peer remembers a start or an applied index of this replica that
-// is missing from the local data.
+// lacksMemoryOf reports whether a peer has recorded a start id or applied index for this replica
+// that is missing from the local data.
 func (d *Detector) lacksMemoryOf(report *peerv1.ReportResponse) bool {
 	start := report.GetOthersStarted()[d.dir.NodeID()]
 	if d.dir.Lacks(start) {
@@ -244,8 +243,8 @@ func (d *Detector) announceStart(
 		case err == nil:
 			remembering = append(remembering, others.Members[i].ID)
 		case errors.Is(err, consent.ErrUnknownMember):
-			// Only this error says that the replica is a clone. After any other error, the next
-			// round asks again.
+			// Only this error identifies the replica as a clone. Other errors are retried in the
+			// next round.
 			refusal = cloneError(err)
 		}
 	}

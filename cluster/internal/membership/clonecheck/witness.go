@@ -20,7 +20,7 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 	id := notice.GetNodeId()
 	listed, _ := raftconf.Split(d.replica.Servers(), id)
 	if listed.ID == "" {
-		return nil // this replica knows no such member, and has nothing to compare
+		return nil // unknown member: nothing to compare against
 	}
 
 	knownAddress := string(listed.Address)
@@ -69,7 +69,7 @@ func (d *Detector) Witness(ctx context.Context, notice *peerv1.ChangeMembershipR
 	return d.options.Notes.NoteStart(id, string(notice.GetStart()))
 }
 
-// callBack returns the report of the process that responds for a member at an address.
+// callBack fetches a member's status report from the given address.
 func (d *Detector) callBack(
 	ctx context.Context, peer raftconf.Peer,
 ) (*peerv1.ReportResponse, error) {
@@ -78,7 +78,7 @@ func (d *Detector) callBack(
 
 	report, err := d.peers.Report(ctx, peer)
 
-	// Only a failed connection is tried again, and only while there is time left.
+	// Retry only connection failures, and only until ctx is done.
 	if ctx.Err() != nil || !errors.Is(err, consent.ErrUnreached) {
 		return report, err
 	}

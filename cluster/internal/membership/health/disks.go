@@ -28,8 +28,8 @@ func (c *Cluster) FasterDisk(than *Member) *Member {
 	return newestLog(withoutUnhealthy(c.fasterDisks(than)))
 }
 
-// fasterDisks returns the voters whose disks are much faster than a member's. There are none if
-// that member's disk isn't slow.
+// fasterDisks returns the voters whose disks are much faster than the given member's. The result is
+// empty unless that member's disk is slow.
 func (c *Cluster) fasterDisks(than *Member) []Member {
 	if than.LogSync() < slowSync {
 		return nil

@@ -1,6 +1,6 @@
-// Package health evaluates the reports of a cluster's members. [Collect] asks all members in
-// parallel, and returns a [Cluster]: a plain value that says which members are healthy, which may
-// lead next, whose disk is slow, and whose records differ. Only Collect does I/O.
+// Package health evaluates the members' status reports. [Collect] queries all members in parallel
+// and returns a [Cluster], a snapshot used to find unhealthy members, leadership candidates, slow
+// disks and divergence. Only Collect does I/O.
 package health
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Cluster is the state of all members, as one replica has collected it.
+// Cluster is one replica's view of all members.
 type Cluster struct {
 	Leader  string   // id of the leader; empty if unknown
 	Term    uint64   // term of the leader, or the newest reported one
@@ -112,14 +112,14 @@ func (c *Cluster) evaluate(maxSilence time.Duration) {
 	}
 }
 
-// whyUnhealthy returns the value of the field Unhealthy for a member that has reported.
+// whyUnhealthy computes the Unhealthy field from the member's report.
 func (m *Member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
 	silence := time.Duration(m.Report.GetLastContactMs()) * time.Millisecond
 	switch {
 	case m.Report.GetTerm() != term:
 		return fmt.Sprintf("is at term %d while the cluster is at %d", m.Report.GetTerm(), term)
 	case silence < 0:
-		// A report has -1 for no contact: see cluster.Node.Report.
+		// Reports use -1 to mean no leader contact: see cluster.Node.Report.
 		return "has never heard from the leader"
 	case silence > maxSilence:
 		return fmt.Sprintf("last heard from the leader %s ago", silence)
@@ -138,7 +138,7 @@ func (m *Member) whyUnhealthy(term uint64, maxSilence time.Duration) string {
 // fullDisk is the Unhealthy value of a member whose only problem is disk space.
 const fullDisk = "has a nearly full disk"
 
-// Find returns the member with an id, or nil.
+// Find returns the member with the given id, or nil.
 func (c *Cluster) Find(id string) *Member {
 	i := slices.IndexFunc(c.Members, func(m Member) bool { return m.ID == id })
 	if i < 0 {
@@ -254,7 +254,7 @@ func CheckVoters(voters []Member) error {
 	return nil
 }
 
-// DescribeUnhealthy lists the unhealthy members and the reasons in brackets, for messages.
+// DescribeUnhealthy formats the unhealthy members and their problems for use in messages.
 func DescribeUnhealthy(members []Member) string {
 	var reasons []string
 	for _, m := range members {

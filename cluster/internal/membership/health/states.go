@@ -68,7 +68,7 @@ func (m *Member) differsFrom(other *Member) (index uint64, differs bool) {
 	return 0, false
 }
 
-// agreeingVoters returns the largest group of voters with equal states after an entry.
+// agreeingVoters returns the largest group of voters with the same state checksum at index.
 func (c *Cluster) agreeingVoters(among []Member, index uint64) (largest []Member) {
 	bySum := map[uint64][]Member{}
 	for _, m := range among {
@@ -86,7 +86,7 @@ func (c *Cluster) agreeingVoters(among []Member, index uint64) (largest []Member
 	return largest
 }
 
-// checksumAt returns the checksum of the member's state after an entry, if its report has it.
+// checksumAt returns the member's state checksum at index, if it was reported.
 func (m *Member) checksumAt(index uint64) (sum uint64, ok bool) {
 	for _, s := range m.Report.GetChecksums() {
 		if s.GetIndex() == index {
@@ -104,8 +104,8 @@ func (c *Cluster) DifferentState(m *Member) string {
 		return ""
 	}
 
-	// Without a majority for one state, all members that differ are shown, because any of them may
-	// be wrong.
+	// If no quorum agrees on a state, flag every diverging member, because any of them may be
+	// wrong.
 	largest := c.agreeingVoters(c.Members, index)
 	if len(largest) >= raftconf.QuorumSize(len(c.Voters())) {
 		sum, _ := m.checksumAt(index)

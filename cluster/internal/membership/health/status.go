@@ -76,8 +76,8 @@ func (c *Cluster) Addressed(commands []string) []string {
 	return addressed
 }
 
-// apiAddress returns the address at which the machines of other members reach a member's API. It is
-// empty if there is none, or the member hasn't answered.
+// apiAddress returns the member's API address as reachable from other members' hosts. It returns ""
+// if there is none or the member didn't respond.
 func (m *Member) apiAddress() string {
 	peerHost, _, _ := net.SplitHostPort(m.Address) // empty after an error
 	for _, listen := range m.Report.GetListen() {

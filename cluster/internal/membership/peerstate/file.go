@@ -37,8 +37,8 @@ func writeFile(
 	return d.WriteChecked(datadir.NotesFile, text.String())
 }
 
-// readFile returns the content of the file. A missing or damaged file is like an empty file,
-// because the members are asked again anyway.
+// readFile parses datadir.NotesFile. A missing or damaged file is treated as empty, because the
+// members are polled again anyway.
 func readFile(d *datadir.Dir) (
 	reported map[string]memberFacts, stopped map[string]*peerv1.StoppedMember,
 ) {

@@ -1,9 +1,9 @@
 // Package peerstate persists the last known state of the other members, for use while they are
 // down: their rules version, their progress, and why they stopped. These records are called notes.
 //
-// The notes aren't in the Raft log, because they matter most when the log has failed or there is no
-// leader. They are in a file of the data directory, and travel with the members' reports. Of two
-// notes about a stop, the newer one wins, so all replicas converge.
+// Notes aren't stored in the Raft log, because they matter most when the log has failed or there is
+// no leader. They are stored in a file in the data directory, and gossiped in status reports. The
+// newest stop notice for a member wins, so all replicas converge.
 //
 // A note that reports lost writes ([IsLoss]) is cleared only when the writes are restored
 // ([Notes.NoteRestore]) or an operator abandons them ([Notes.Forget]).
@@ -47,8 +47,7 @@ type Notes struct {
 	saving sync.Mutex            // held while the notes are written
 }
 
-// memberFacts holds the facts about a member that are saved. They come from its last report, or
-// from its stop notice.
+// memberFacts is a member's persisted metadata, taken from its last report or its stop notice.
 type memberFacts struct {
 	rules   consent.Rules
 	version string
@@ -56,7 +55,7 @@ type memberFacts struct {
 	start   string // the member's datadir.Dir.Start; empty if unknown
 }
 
-// Open reads the notes in a data directory. A missing or damaged file gives empty notes.
+// Open loads the notes from dir. A missing or damaged file is treated as empty.
 func Open(dir *datadir.Dir, log *slog.Logger) *Notes {
 	notes := &Notes{
 		dir: dir, log: log,
@@ -134,7 +133,8 @@ func (n *Notes) recordStops(id string, report *peerv1.ReportResponse) (changed b
 	})
 }
 
-// hasRecovered reports whether a member's report shows that the reason for its stop is gone.
+// hasRecovered reports whether a member's report shows that it has recovered from the failure in
+// its stop notice.
 func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) bool {
 	switch stop := note.GetStop(); {
 	case stop == nil, !report.GetReady():
@@ -148,7 +148,7 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 		// progress.
 		return report.GetApplied() > note.GetApplied()
 	default:
-		// Other reasons, such as a disk that hung, are gone once the member is ready.
+		// Other failures, such as a hung disk, are resolved once the member is ready.
 		return true
 	}
 }
@@ -201,7 +201,7 @@ func (n *Notes) FillReport(report *peerv1.ReportResponse, members []raft.Server)
 	}
 }
 
-// merge keeps a note about a member, if it is newer than the known note. The caller holds n.mu.
+// merge stores a member's stop notice if it is newer than the current one. The caller holds n.mu.
 func (n *Notes) merge(note *peerv1.StoppedMember) (changed bool) {
 	id := note.GetNodeId()
 	if note.GetNotedUs() <= n.stopped[id].GetNotedUs() {
@@ -227,7 +227,7 @@ func (n *Notes) merge(note *peerv1.StoppedMember) (changed bool) {
 	return true
 }
 
-// publishLoss sets n.loss after a change of the notes. The caller holds n.mu.
+// publishLoss recomputes n.loss from the stop notices. The caller holds n.mu.
 func (n *Notes) publishLoss() {
 	loss := lossError(n.stopped)
 	if loss == nil {
@@ -242,7 +242,7 @@ func (n *Notes) publishLoss() {
 	}
 }
 
-// Loss returns a consent.ErrLostWrites while a note reports lost writes, and otherwise nil. It
+// Loss returns consent.ErrLostWrites if any stop notice reports lost writes, and nil otherwise. It
 // takes no lock.
 func (n *Notes) Loss() error {
 	if loss := n.loss.Load(); loss != nil {
@@ -278,8 +278,8 @@ func (n *Notes) NoteEmptiedVoter(id string) {
 	})
 }
 
-// update replaces the note about a member by a newer note, and saves it. change is called with a
-// copy of the old note.
+// update applies change to a copy of a member's stop notice, and saves the result with a newer
+// timestamp.
 func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
 	n.mu.Lock()
 	note := &peerv1.StoppedMember{NodeId: id}
@@ -321,7 +321,7 @@ func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	stop.HasLastCopy = false
 	stop.Error += ". Its writes were restored"
 
-	// Only the last command, which removes the member, remains to be run.
+	// Keep only the last recovery command, which removes the member.
 	stop.Commands = stop.GetCommands()[max(0, len(stop.GetCommands())-1):]
 }
 

@@ -16,7 +16,7 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// DescribeStop returns the cause of a stop and the remedy.
+// DescribeStop describes why a member stopped and how to recover.
 func DescribeStop(s *consentv1.MemberStop) string {
 	text := s.GetError()
 	if s.GetHasLastCopy() {
@@ -52,8 +52,8 @@ func IsLoss(stop *consentv1.MemberStop) bool {
 		strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
 }
 
-// lossError returns the error for checks while writes are lost, or else nil. To fit into a gRPC
-// status, it lists the recovery steps for one member at a time.
+// lossError returns the error that checks fail with while acknowledged writes are missing, or nil
+// if none are. To fit in a gRPC status, it lists the recovery steps for one member at a time.
 func lossError(stopped map[string]*peerv1.StoppedMember) error {
 	for _, id := range slices.Sorted(maps.Keys(stopped)) {
 		if stop := stopped[id].GetStop(); IsLoss(stop) {

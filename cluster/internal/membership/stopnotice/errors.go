@@ -38,8 +38,8 @@ func (n *Notifier) replaceError(cause error, commands ...string) *Error {
 	}}}
 }
 
-// LostWrites returns the error of a replica with acknowledged writes that the leader's log lacks.
-// Its commands restore the replica's data into the cluster.
+// LostWrites returns the fatal error for a replica that holds acknowledged writes missing from the
+// leader's log. The recovery commands restore the replica's data into the cluster.
 func (n *Notifier) LostWrites(cause error) *Error {
 	return n.lastCopyError(cause,
 		"consentd cluster backup lost.backup "+n.options.OfflineFlags,
@@ -63,7 +63,8 @@ func (n *Notifier) DifferentRecords(cause error, agreedAt time.Time) *Error {
 	return stop
 }
 
-// lastCopyError returns the error of a replica that may have the last copy of acknowledged writes.
+// lastCopyError returns the fatal error for a replica that may hold the only copy of acknowledged
+// writes.
 func (n *Notifier) lastCopyError(cause error, commands ...string) *Error {
 	stop := n.replaceError(cause, commands...)
 	stop.note.Stop.HasLastCopy = true
@@ -119,7 +120,7 @@ func (n *Notifier) CheckLastCopy() error {
 	if text == "" {
 		return datadir.Explain(err)
 	}
-	reason, _, _ := strings.Cut(text, ". ") // the commands follow
+	reason, _, _ := strings.Cut(text, ". ") // strip the recovery commands
 
 	// A cloned or rolled-back directory that was rejected at startup has no writes to recover.
 	if why, isClone := strings.CutPrefix(text, membership.ErrRemoved.Error()); isClone {
@@ -129,8 +130,7 @@ func (n *Notifier) CheckLastCopy() error {
 		return n.replaceError(fmt.Errorf("%w%s", clonecheck.ErrOldCopy, why))
 	}
 
-	// The remaining texts are from MarkLastCopy, which stops a replica for lost writes or for
-	// different records.
+	// Any other message was written by MarkLastCopy, after lost writes or divergence.
 	cause := fmt.Errorf("%w: %s", datadir.ErrUnusable, reason)
 	var stop *Error
 	if strings.HasPrefix(reason, raftfix.ErrCommittedLost.Error()) {
@@ -158,8 +158,8 @@ func (n *Notifier) command(arguments string) string {
 	return text
 }
 
-// isOwnAPIAddress reports whether an address has the host that this replica advertises, and a port
-// on which its API listens.
+// isOwnAPIAddress reports whether address matches this replica's advertised host and one of its API
+// ports.
 func (n *Notifier) isOwnAPIAddress(address string) bool {
 	ownHost, _, _ := net.SplitHostPort(string(n.options.Address)) // empty after an error
 	host, port, err := net.SplitHostPort(address)

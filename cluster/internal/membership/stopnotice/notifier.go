@@ -1,5 +1,5 @@
-// Package stopnotice explains why a replica stops: to the operator, to the other members, and to
-// the replica's own next start.
+// Package stopnotice reports a replica's fatal error to the operator and the other members, and
+// persists it across restarts.
 //
 // A replica that stops itself notifies the other members before it exits. Otherwise only its own
 // log would have the reason, and a replica with the last copy of acknowledged writes would look
@@ -43,7 +43,7 @@ type Notifier struct {
 	notes   *peerstate.Notes
 }
 
-// Peers calls the other replicas.
+// Peers is a client for the other replicas.
 type Peers interface {
 	ChangeMembership(context.Context, raftconf.Peer, *peerv1.ChangeMembershipRequest) error
 }
@@ -64,7 +64,7 @@ type Options struct {
 	Address      raft.ServerAddress // the address of this replica's peer port
 	Listen       []string           // the addresses of its API
 	Join         []string           // the API addresses of the replicas
-	OfflineFlags string             // the flags of commands that read its data directory
+	OfflineFlags string             // flags for offline commands on its data directory
 }
 
 // New returns the Notifier of a replica whose data directory is open.
@@ -108,7 +108,7 @@ func (n *Notifier) Announce(err error, members []raft.Server) {
 	_ = async.Wait(ctx, func() error { return n.send(ctx, note, members) }) // best effort
 }
 
-// stopNote returns the note that tells the other members about this replica's fatal error.
+// stopNote builds the stop notice for a fatal error.
 func (n *Notifier) stopNote(err error) *peerv1.StoppedMember {
 	var note *peerv1.StoppedMember
 	switch stop, hasCommands := errors.AsType[*Error](err); {
@@ -118,7 +118,7 @@ func (n *Notifier) stopNote(err error) *peerv1.StoppedMember {
 		// A damaged directory doesn't recover, so the replica has to be replaced.
 		note = n.replaceError(err).note
 	default:
-		// Other failures, such as a full or hanging disk, may be gone at the next start.
+		// Other failures, such as a full or hung disk, may be resolved by the next restart.
 		note = &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
 	}
 
@@ -130,7 +130,8 @@ func (n *Notifier) stopNote(err error) *peerv1.StoppedMember {
 	return note
 }
 
-// announceLoss retries a stop notice until one member has it. That member tells the other members.
+// announceLoss resends a stop notice until one member accepts it. That member propagates it to the
+// rest.
 func (n *Notifier) announceLoss(note *peerv1.StoppedMember, members []raft.Server) {
 	ctx, cancel := context.WithTimeout(context.Background(), lossNoticeTimeout)
 	defer cancel()
@@ -145,8 +146,8 @@ func (n *Notifier) announceLoss(note *peerv1.StoppedMember, members []raft.Serve
 	}
 }
 
-// send sends a note to all other members. It returns an error if no member has taken the
-// note, and another attempt may help.
+// send sends a stop notice to all other members. It returns an error if none accepted it and a
+// retry may help.
 func (n *Notifier) send(
 	ctx context.Context, note *peerv1.StoppedMember, members []raft.Server,
 ) error {
@@ -205,15 +206,15 @@ func (n *Notifier) Receive(
 	return nil
 }
 
-// lastCommonTime returns the time of the newest entry that this replica's log has in common with
-// the log of a stopped replica, or nil if the log doesn't reach back to it. All later entries here
-// are from a later term, or were written after the last write of the stopped replica.
+// lastCommonTime returns the timestamp of the newest entry shared by the local log and a stopped
+// replica's log, or nil if that entry is no longer in the local log. All later local entries have a
+// higher term, or were written after the stopped replica's last write.
 func lastCommonTime(log *raftlog.Store, stopped *peerv1.StoppedMember) *timestamppb.Timestamp {
 	first, last := log.Bounds()
 	entries := int(last - first + 1) //nolint:gosec // it fits in memory
 
-	// The binary search moves on to newer entries after each common entry. So the last common entry
-	// that it visits is the newest.
+	// The binary search moves right after each shared entry, so the last one it visits is the
+	// newest.
 	var common *timestamppb.Timestamp
 	sort.Search(entries, func(i int) (isLater bool) {
 		var entry raft.Log
