@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// errNoAnswer is counted for a reply without an answer.
+// errNoAnswer is recorded when a response contains no result.
 var errNoAnswer = errors.New("missing result in response")
 
 // subject returns the id for a number from keyPicker.
@@ -55,7 +55,7 @@ func (l *load) verify(results []wire.Result, n uint64) outcome {
 	return answered(results[0].Decision == expected)
 }
 
-// answered returns the outcome of a request with one answer.
+// answered returns the outcome of a single-result request.
 func answered(isRight bool) outcome {
 	if isRight {
 		return outcome{units: 1, checked: 1}
@@ -140,7 +140,7 @@ func newCheckAndBatchCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	return mix(2, "check", newCheckCaller(l, conn), "batch", newBatchCaller(100)(l, conn))
 }
 
-// segmentChunk is the number of subjects in a message of a segment.
+// segmentChunk is the number of subjects per CheckSegment message.
 const segmentChunk = 10_000
 
 // newSegmentCaller makes CheckSegment calls of the given size, with packed subjects in chunks.
@@ -186,8 +186,7 @@ func newSegmentCaller(size uint64) func(*load, *grpc.ClientConn) callerFunc {
 	}
 }
 
-// packChunk fills a list with the subjects of the chunk that begins at a position. It reuses the
-// list's memory.
+// packChunk packs one chunk of subject ids into list, reusing its memory.
 func (l *load) packChunk(list *consentv1.SubjectList, from uint64) {
 	list.Packed = list.GetPacked()[:0]
 	list.Lengths = list.GetLengths()[:0]

@@ -120,7 +120,7 @@ func withdrawn(subject string, at time.Time) *consentv1.Event {
 	}
 }
 
-// rows returns the histories of a range of subjects as rows of an import.
+// rows returns import rows for the subjects in [from, to).
 func (d dataset) rows(from, to uint64, at time.Time) (rows []*consentv1.ImportRow) {
 	for n := from; n < to; n++ {
 		events := confirmed(d.subject(n), at)

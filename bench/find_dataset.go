@@ -38,7 +38,7 @@ func (l *load) findDataset(ctx context.Context) (datasetState, error) {
 	for from := uint64(0); from < l.data.subjects; from += segmentChunk {
 		reasons, err := l.readReasons(ctx, from, min(from+segmentChunk, l.data.subjects))
 		if status.Code(err) == codes.Unimplemented {
-			break // an empty handler has only Check
+			break // the no-op server implements only Check
 		}
 		if err != nil {
 			return 0, err
@@ -60,7 +60,7 @@ func (l *load) findDataset(ctx context.Context) (datasetState, error) {
 
 	switch {
 	case marker.GetDecision() == consentv1.Decision_DECISION_ALLOW:
-		// Conflicts in a complete data set are wrong answers, which the run has to report.
+		// If the data set is complete, a conflict is a server bug. Let the run report it.
 		return datasetComplete, nil
 	case hasConflict:
 		return datasetConflicts, nil

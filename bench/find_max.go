@@ -27,8 +27,8 @@ const (
 type search struct {
 	slo []Threshold
 
-	full  Options // Options of the run at the rate that was found.
-	trial Options // Options of the short runs that look for the rate.
+	full  Options // Options for the final, full-length run.
+	trial Options // Options for the short trial runs.
 
 	// measure is Run, except in tests.
 	measure func(context.Context, Options) (*Report, error)
@@ -37,11 +37,11 @@ type search struct {
 	// Trials are then judged by whole-run percentiles.
 	withPauses bool
 
-	peak   float64 // Requests/s of a closed loop.
-	met    float64 // Highest rate of a trial that met the thresholds.
+	peak   float64 // Closed-loop throughput, in requests/s.
+	met    float64 // Highest trial rate that met the thresholds.
 	beside float64 // Highest rate relative to that of an empty handler, or 0 if unknown.
 	trials int     // Number of trials so far.
-	last   *Report // Report of the last measurement of the server.
+	last   *Report // Most recent report for the server under test.
 	notes  []string
 }
 
@@ -108,7 +108,7 @@ func (s *search) completeReport(rate float64) {
 }
 
 func newSearch(o Options, scenario *Scenario, slo []Threshold) *search {
-	start := o.Rate // Without the default, 0 lets the search choose the first rate.
+	start := o.Rate // Read before defaults apply: 0 lets the search choose.
 	o.setDefaults(scenario)
 	o.slo = slo
 	s := &search{slo: slo, full: o, trial: o, measure: Run}
@@ -123,7 +123,7 @@ func newSearch(o Options, scenario *Scenario, slo []Threshold) *search {
 	// The trials warm the server up for the full run.
 	s.full.Warmup = trial.Warmup
 
-	// The time that is left includes the expected trials and the full run.
+	// Include the remaining trials and the full run in the time estimate.
 	trial.Observe = func(m Moment, left time.Duration) {
 		trials := time.Duration(max(0, usualTrials-s.trials)) * (trial.Warmup + trial.Duration)
 		if o.Empty != "" {

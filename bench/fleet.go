@@ -32,11 +32,11 @@ const (
 	cachesPerStep = 25
 	stepTimeout   = 30 * time.Second
 
-	fleetWriters = 256 // limit of writes in flight
+	fleetWriters = 256 // maximum in-flight writes
 )
 
-// checkOpenFiles returns ErrOptions if the caches' connections exceed a limit of open files. A
-// limit of 0 is unknown.
+// checkOpenFiles returns ErrOptions if the caches' connections would exceed the open file limit. A
+// limit of 0 means unknown.
 func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
 	const otherFiles = 64
 
@@ -50,7 +50,7 @@ func checkOpenFiles(ctx context.Context, o *Options, limit uint64) error {
 		ErrOptions, o.Caches, needed, limit, needed)
 }
 
-// countAddresses returns the number of addresses to which a client of a target connects.
+// countAddresses returns the number of addresses that target resolves to.
 func countAddresses(ctx context.Context, target string) int {
 	servers, _ := serveraddr.ParseList(target) // connecting reports an invalid target
 	isOneName := len(servers) == 1 && servers[0].Socket == ""
@@ -190,7 +190,7 @@ func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe)
 	return writers.run(ctx, o, o.Callers)
 }
 
-// addWrites adds the results of the writes to the result of the checks.
+// addWrites merges the write results into result.
 func addWrites(result, writes *Result) {
 	result.Checked += writes.Checked
 	result.Wrong += writes.Wrong

@@ -126,7 +126,7 @@ func (r *run) result(figures []Figure) (*Result, error) {
 	return result, nil
 }
 
-// addUsualLatency adds the latency without short pauses, if the options ask for it.
+// addUsualLatency adds latency percentiles that exclude short pauses, if enabled.
 func (r *run) addUsualLatency(result *Result) {
 	if len(r.o.slo) > 0 {
 		intervals := newIntervals(r.total.samples, r.o.Duration)
@@ -196,7 +196,7 @@ func (r *run) addNotes(result *Result) {
 	}
 }
 
-// noteOnGenerator says how the generator itself has limited the result, or returns "".
+// noteOnGenerator returns a warning if the load generator was the bottleneck, and "" otherwise.
 func (r *run) noteOnGenerator(result *Result) string {
 	lag := micros(r.total.lag, 99)
 	late := float64(r.total.counters.generatorLate) / float64(result.Requests)

@@ -63,7 +63,7 @@ type Options struct {
 	Profiles string // directory for profiles of the measured window. Empty: none
 
 	slo   []Threshold // set by FindMax; enables Result.Usual
-	usual bool        // measure Result.Usual of the checks alone
+	usual bool        // compute Result.Usual from check requests only
 
 	Version, Commit string                         // the load generator's build, for the report
 	Message         func(text string, args ...any) // receives log messages. nil: discards them
@@ -101,7 +101,7 @@ const (
 	maxRate       = 1e8
 )
 
-// setDefaults sets the options that have their zero value.
+// setDefaults applies defaults to unset options.
 func (o *Options) setDefaults(s *Scenario) {
 	o.Tenant = cmp.Or(o.Tenant, defaultTenant)
 	o.Arrivals = cmp.Or(o.Arrivals, Even)
@@ -150,7 +150,7 @@ func (o *Options) validate() error {
 
 	isFleet := o.Scenario == ScenarioFleet
 
-	// The negated conditions refuse NaN too.
+	// The conditions are negated so that they also reject NaN.
 	switch {
 	case !isFleet && (o.Caches != 0 || o.WriteRate != 0):
 		return invalid("--caches and --write-rate require --scenario %s", ScenarioFleet)
@@ -202,7 +202,7 @@ func (o *Options) validateTarget(s *Scenario) error {
 	return fmt.Errorf("%w: %s", ErrOptions, reason)
 }
 
-// settings returns the options in the form of the report.
+// settings converts the options to report settings.
 func (o *Options) settings() Settings {
 	s := Settings{
 		Client: report.ClientGRPC, Scenario: o.Scenario, Target: cmp.Or(o.Called, o.Target),

@@ -12,7 +12,7 @@ const (
 	overCallers     = 1024 // the capacity of four connections
 	overloadParts   = 5
 	calmShare       = 0.1 // share of the peak at which requests don't queue
-	recoveredFactor = 2.0 // multiple of the p99 that the same load had before
+	recoveredFactor = 2.0 // tolerated multiple of the pre-overload p99
 )
 
 // overloadError is the kind of error with which a server sheds load.
@@ -63,7 +63,7 @@ func measureOverload(ctx context.Context, l *load) (*Result, error) {
 	return overloaded, nil
 }
 
-// runPhase runs one phase of an overload test. The rate 0 stands for a closed loop.
+// runPhase runs one phase of an overload test. A rate of 0 selects a closed loop.
 func (l *load) runPhase(
 	ctx context.Context, rate float64, duration, warmup time.Duration,
 ) (*Result, error) {
@@ -116,8 +116,8 @@ func secondsToRecover(after, before *Result) (seconds float64) {
 	return seconds
 }
 
-// overloadNotes returns the notes of the phase with 10 times the peak. They replace the usual
-// notes, because this phase is expected to miss its rate.
+// overloadNotes returns the notes for the 10x phase. They replace the usual notes, because this
+// phase is expected to miss its target rate.
 func overloadNotes(r *Result) (notes []string) {
 	timesSent := 10 * (1 - ratio(float64(r.Dropped), float64(r.Requests)))
 	if timesSent < 5 {

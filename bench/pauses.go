@@ -38,7 +38,7 @@ func runEmpty(
 	o.Conn = client.ConnOptions{Plaintext: true}
 	o.Repeats = 1
 
-	// The empty handler allows everybody.
+	// The empty handler always returns ALLOW.
 	o.Allowed = 1
 	o.NewVisitors = 0
 
@@ -72,7 +72,7 @@ func DueToMachine(slo []Threshold, server, empty Latency) bool {
 		(meets(medianOnly) || server.P50 <= maxMachineFactor*empty.P50)
 }
 
-// percentiles returns the thresholds on percentiles of the latency, which pauses affect.
+// percentiles returns the latency percentile thresholds in slo, which are sensitive to pauses.
 func percentiles(slo []Threshold) []Threshold {
 	return slices.DeleteFunc(slices.Clone(slo), func(t Threshold) bool {
 		_, found := t.Percentile()

@@ -31,9 +31,9 @@ func ticks(d time.Duration) int32 {
 
 // outcome is the result of one request.
 type outcome struct {
-	units   uint64 // decisions or events that were answered
+	units   uint64 // decisions returned or events written
 	checked uint64 // answers compared with the data set
-	wrong   uint64 // wrong answers among them
+	wrong   uint64 // checked answers that were wrong
 	err     error
 	kind    string // kind of request, in scenarios with several
 }
@@ -81,8 +81,8 @@ type timestamps struct{ due, free, sent, answered time.Time }
 
 // sample holds the measured times of a request in histogram units.
 type sample struct {
-	lag     int32 // from when the request was due and could be sent, to when it was sent
-	latency int32 // from when the request was due to its answer; 0 if it failed
+	lag     int32 // send delay after the request was due and a worker was free
+	latency int32 // from scheduled start to response; 0 on failure
 	due     int64 // in nanoseconds since 1970
 	kind    string
 }
@@ -204,7 +204,7 @@ func isTransient(err error) bool {
 		code == codes.DeadlineExceeded
 }
 
-// errorKind maps an error to one of few short names: its code and the server's reason.
+// errorKind returns a low-cardinality label for err: its status code and the server's reason.
 func errorKind(err error) string {
 	s, isStatus := status.FromError(err)
 	switch {

@@ -107,7 +107,7 @@ type Progress = report.Progress
 // A ProgressStyle is a way to display progress.
 type ProgressStyle = report.ProgressStyle
 
-// Styles of progress.
+// Progress styles.
 const (
 	NoProgress    = report.NoProgress    // displays nothing
 	LiveProgress  = report.LiveProgress  // overwrites one line of a terminal

@@ -120,18 +120,18 @@ func compareWithEmpty(ctx context.Context, o Options, result *Result) error {
 	return nil
 }
 
-// run is a run of the load, or a phase of one.
+// run holds the state of one benchmark run or phase.
 type run struct {
 	*load
 	o         *Options // this phase's options
 	schedule  schedule
-	recorders []*recorder // one for each caller, and the last for requests that were never sent
+	recorders []*recorder // one per worker, plus one for dropped requests
 	began     time.Time
 	queue     chan uint64   // open loop: due requests
 	issued    atomic.Uint64 // closed loop: number of requests started
 	stopped   atomic.Bool   // closed loop: no more requests start
 
-	// The time at which the first dropped request of the window was due. Only pace sets it.
+	// Scheduled time of the first request dropped in the measurement window. Set only by pace.
 	firstDrop time.Time
 
 	// Owned by the monitor goroutine.
@@ -203,9 +203,9 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 	return r.result(figures)
 }
 
-// batchDelay lets requests that are due within 100 µs go out together. A wake-up for each request
-// would cost generator and server more than the requests themselves. Latency still counts from the
-// time at which each was due.
+// batchDelay coalesces requests that are due within 100 µs. Waking up for each request would cost
+// the generator and the server more than the requests themselves. Latency is still measured from
+// each request's scheduled time.
 const batchDelay = 100 * time.Microsecond
 
 // pace passes requests to the callers as they become due. It drops a request if the queue is full.
@@ -227,7 +227,7 @@ func (r *run) pace(ctx context.Context) {
 	}
 	last := r.schedule.before(r.o.Warmup + r.o.Duration)
 	for i := uint64(0); i < last; {
-		// Overdue requests are sent even after the end. Otherwise a pause of the generator would
+		// Send overdue requests even after the run has ended, so that a generator pause doesn't
 		// drop them.
 		if wait := r.schedule.due(i) - time.Since(r.began); wait > 0 {
 			if ctx.Err() != nil {
@@ -252,7 +252,7 @@ func (r *run) inWindow(at time.Duration) bool {
 	return at >= r.o.Warmup && at < r.o.Warmup+r.o.Duration
 }
 
-// call makes the requests of one caller until the end of the load.
+// call runs one worker's request loop until the run ends.
 func (r *run) call(caller callerFunc, to *recorder) {
 	free := r.began
 	if !r.o.Closed {
@@ -328,7 +328,7 @@ func newSchedule(o *Options) schedule {
 	return s
 }
 
-// due returns when the i-th request is due, from the start.
+// due returns the i-th request's scheduled offset from the start of the run.
 func (s schedule) due(i uint64) time.Duration {
 	if s.offsets == nil {
 		return time.Duration(float64(i) * s.interval)
@@ -337,7 +337,7 @@ func (s schedule) due(i uint64) time.Duration {
 	return time.Duration(float64(i/gaps)*s.cycle + s.offsets[i%gaps])
 }
 
-// before returns how many requests are due before a time.
+// before returns the number of requests scheduled before t.
 func (s schedule) before(t time.Duration) uint64 {
 	i := uint64(max(0, math.Floor(float64(t)/s.interval)-1))
 	for i > 0 && s.due(i) >= t {

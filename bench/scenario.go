@@ -18,13 +18,13 @@ type Scenario struct {
 	defaultRate float64                                  // requests/s without Options.Rate
 	newCaller   func(*load, *grpc.ClientConn) callerFunc // called once per worker
 	probe       probe                                    // runs during the load; may be nil
-	// Replaces the single run by several phases. nil: one run.
+	// runPhases, if set, runs a multi-phase scenario instead of a single run.
 	runPhases    func(context.Context, *load) (*Result, error)
 	needsCluster bool
 }
 
-// callerFunc makes the i-th request of the load. Each caller has its own. The context has the
-// request's timeout, and ends after the call, which frees a stream.
+// callerFunc sends the i-th request. Each worker has its own. ctx carries the request timeout and
+// is canceled after the call, which releases any stream.
 type callerFunc func(ctx context.Context, i uint64) outcome
 
 // probe runs once during the load, within a time limit, and returns extra metrics.

@@ -14,7 +14,7 @@ import (
 // goroutine's P, so every request would first have to wake another thread.
 type preciseTimer struct {
 	fd   int
-	file *os.File // nil if the system refuses a timerfd
+	file *os.File // nil if timerfd is unavailable
 }
 
 func newPreciseTimer() *preciseTimer {
@@ -25,8 +25,8 @@ func newPreciseTimer() *preciseTimer {
 	return &preciseTimer{fd: fd, file: os.NewFile(uintptr(fd), "timer")} //nolint:gosec // positive
 }
 
-// sleep waits for a positive duration. If the timerfd fails, it uses the runtime's timer: the
-// report shows the lag that results.
+// sleep waits for d, which must be positive. If the timerfd fails, it falls back to a runtime
+// timer, and the resulting lag appears in the report.
 func (t *preciseTimer) sleep(d time.Duration) {
 	if t.file == nil || t.wait(d) != nil {
 		time.Sleep(d)

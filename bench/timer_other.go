@@ -4,7 +4,7 @@ package bench
 
 import "time"
 
-// preciseTimer is the runtime's timer. The report shows how late it is, as the generator's lag.
+// preciseTimer falls back to runtime timers. Their delay is reported as generator lag.
 type preciseTimer struct{}
 
 func newPreciseTimer() *preciseTimer { return &preciseTimer{} }

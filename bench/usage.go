@@ -77,7 +77,7 @@ func (l *load) usages(ctx context.Context) usages {
 func (l *load) readServerUsage(ctx context.Context, address string) (u serverUsage, err error) {
 	page, errFetch := fetch(ctx, l.o.Conn, 2*time.Second, opsURL(address)+"/metrics")
 	if errFetch != nil {
-		page = nil // its last number may be truncated
+		page = nil // a partial response may end in a truncated value
 	}
 
 	u.at = time.Now()
@@ -136,7 +136,7 @@ func (l *load) profile(ctx context.Context, dir string, over time.Duration) chan
 	return done
 }
 
-// saveProfiles fetches one server's profiles. path is the prefix of the files, which are in dir.
+// saveProfiles fetches one server's profiles into dir. path is the files' common prefix.
 func (l *load) saveProfiles(
 	ctx context.Context, address, dir, path string, over time.Duration,
 ) error {
@@ -161,7 +161,7 @@ func (l *load) saveProfiles(
 	return nil
 }
 
-// fetch returns a page of a server's ops address.
+// fetch returns the response body from a server's ops endpoint.
 func fetch(
 	ctx context.Context, conn client.ConnOptions, within time.Duration, url string,
 ) ([]byte, error) {
@@ -198,7 +198,7 @@ func fetch(
 	return io.ReadAll(reply.Body)
 }
 
-// addToken adds the token of a connection to a request, if there is one.
+// addToken adds conn's token, if any, to request.
 func addToken(request *http.Request, conn client.ConnOptions) error {
 	if conn.TokenFile == "" {
 		if conn.Token != "" {

@@ -4,7 +4,7 @@ package bench
 
 import "time"
 
-// processCPU is unknown on this system.
+// processCPU returns 0, because CPU time is unavailable on this platform.
 func processCPU() time.Duration { return 0 }
 
 func peakMemory() int64 { return 0 }

@@ -32,7 +32,7 @@ func peakMemory() int64 {
 	return peak << 10 // other systems count KiB
 }
 
-// openFileLimit returns the limit of open files, or 0 if it isn't known.
+// openFileLimit returns the open file limit, or 0 if it is unknown.
 func openFileLimit() uint64 {
 	var limit unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {

@@ -14,7 +14,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// newSubject returns an ID that no load has used before, so it has no record.
+// newSubject returns a previously unused ID.
 func (l *load) newSubject() string { return string(l.appendNewSubject(nil)) }
 
 func (l *load) appendNewSubject(to []byte) []byte {
@@ -38,7 +38,7 @@ func newWriteCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	}
 }
 
-// newMixedCaller writes with every twentieth request and checks with the others.
+// newMixedCaller sends 5 % writes and 95 % checks.
 func newMixedCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	return mix(20, "write", newWriteCaller(l, l.conn()), "check", newCheckCaller(l, conn))
 }
@@ -73,8 +73,8 @@ func newImportCaller(l *load, conn *grpc.ClientConn) callerFunc {
 	}
 }
 
-// importStream sends rows and waits for their results. It ends with its context at the latest.
-// A failed Send ends the stream, and Recv returns the reason.
+// importStream sends rows and waits for their results. Canceling its context closes the stream. If
+// Send fails, the stream is aborted and Recv returns the cause.
 type importStream struct {
 	stream consentv1.RecordService_ImportEventsClient
 }
@@ -114,7 +114,7 @@ func (s importStream) send(rows []*consentv1.ImportRow) (applied uint64, err err
 	return applied, nil
 }
 
-// finish ends the stream after the last row.
+// finish closes the stream after the last row.
 func (s importStream) finish() error {
 	_ = s.stream.CloseSend()
 	if _, err := s.stream.Recv(); !errors.Is(err, io.EOF) {

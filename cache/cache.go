@@ -142,7 +142,7 @@ func New(o Options) (*Cache, error) {
 	return newCache(o, consent.Buckets)
 }
 
-// newCache is New with any number of buckets and any size, so that tests can use a tiny cache.
+// newCache is like New, but accepts any size and bucket count, so that tests can use a tiny cache.
 func newCache(o Options, buckets int) (*Cache, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -160,7 +160,7 @@ func newCache(o Options, buckets int) (*Cache, error) {
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 
-	// Until the first Reset there is an empty snapshot, so that readers never find nil.
+	// Start with an empty snapshot, so that readers never see nil before the first Reset.
 	c.snapshot.Store(&snapshot{
 		view:          consent.View{Head: &consent.Head{}},
 		invalidations: newInvalidations(consent.Revision{}, 1),
@@ -169,7 +169,7 @@ func newCache(o Options, buckets int) (*Cache, error) {
 	return c, nil
 }
 
-// Close releases all records and stops all fills. Waiting and later calls return an error.
+// Close releases all records and cancels all fills. Pending and subsequent calls return an error.
 func (c *Cache) Close() {
 	c.storeMu.Lock()
 	defer c.storeMu.Unlock()
@@ -177,7 +177,7 @@ func (c *Cache) Close() {
 		return
 	}
 
-	// Ristretto panics if it is closed during a Get, so the running lookups have to end first.
+	// Ristretto panics if it is closed during a Get, so wait for in-flight lookups first.
 	c.refs.close()
 	c.cancel()
 
@@ -226,7 +226,7 @@ func (c *Cache) waitForRoom() {
 	}
 }
 
-// Stats are counters since the cache was created, and its current size.
+// Stats holds the cache's cumulative counters and current size.
 type Stats struct {
 	Hits      uint64 // lookups by Get, Record and Peek that found a valid record
 	Misses    uint64 // lookups by Get and Record that found no valid record; Peek isn't counted

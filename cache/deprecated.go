@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// MaxForeseen is the number of subjects that one Prefetch covers.
+// MaxForeseen is the maximum number of subjects per Prefetch call.
 //
 // Deprecated: use MaxPrefetch.
 const MaxForeseen = MaxPrefetch
@@ -21,7 +21,7 @@ type Want = FillRequest
 // Deprecated: use FillResult.
 type Filled = FillResult
 
-// Look returns a subject's record and the View at which it is exact.
+// Look returns a subject's record and the View as of which it is current.
 //
 // Deprecated: use Get.
 func (c *Cache) Look(
@@ -39,7 +39,7 @@ func (c *Cache) Held(
 	return c.Peek(t, subject)
 }
 
-// Foresee loads the cache lines that the next lookups of some subjects read.
+// Foresee warms the CPU cache for upcoming lookups of subjects.
 //
 // Deprecated: use Prefetch.
 func (c *Cache) Foresee(t *consent.Tenant, subjects []string) { c.Prefetch(t, subjects) }

@@ -51,8 +51,8 @@ func newEntry(k key, filled FillResult) entry {
 	return entry{unsafe.SliceData(words)}
 }
 
-// tag returns the tag of the subject's entry in an epoch: the low 40 bits of the key's second word,
-// which aren't part of the hash, XOR the epoch.
+// tag returns the entry tag for k in epoch. The tag is the low 40 bits of k.second, which the hash
+// doesn't use, XORed with epoch.
 func (k key) tag(epoch uint64) uint64 { return (k.second ^ epoch) << tagShift }
 
 // words returns all words of the entry. The first one contains the count.
@@ -64,12 +64,12 @@ func (e entry) bytes() int64 {
 	return 8 * int64(uint64(len(e.words()))+spare) //nolint:gosec // both are small
 }
 
-// matches reports whether the entry belongs to that subject in that epoch.
+// matches reports whether e belongs to the given key and epoch.
 func (e entry) matches(k key, epoch uint64) bool {
 	return e.first != nil && *e.first&tagMask == k.tag(epoch)
 }
 
-// second returns the entry's second word, which has its position and bucket.
+// second returns the header word that holds the entry's position and bucket.
 func (e entry) second() uint64 { return unsafe.Slice(e.first, entryHeader)[1] }
 
 // position returns the log index as of which the entry's record is current.
@@ -88,8 +88,8 @@ func (e entry) record() consent.Record {
 	return consent.Record(words[entryHeader:len(words):len(words)])
 }
 
-// replaces reports whether the entry may replace another entry with the same hash. An older entry
-// of the same subject and epoch may not.
+// replaces reports whether e may overwrite other, which has the same hash. An entry never
+// overwrites a newer one for the same subject and epoch.
 func (e entry) replaces(other entry) bool {
 	sameTag := *e.first&tagMask == *other.first&tagMask
 	return !sameTag || e.position() >= other.position()

@@ -71,8 +71,7 @@ func (t *l1Table) slotOf(k key) *slot {
 	return first
 }
 
-// isFree reports whether a subject's slot is empty, or has an entry of that subject, which may be
-// outdated.
+// isFree reports whether k's slot is empty or already holds an entry for k, possibly stale.
 func (t *l1Table) isFree(k key) bool {
 	hash := t.slotOf(k).hash.Load()
 	return hash == 0 || hash == k.hash()
@@ -86,8 +85,8 @@ func scatter(n uint64) uint64 { return n * 0x9E3779B97F4A7C15 }
 // identified by its tag alone.
 const slotBusy = 1
 
-// get returns a subject's entry, or none. It reads the hash before and after the entry, because the
-// entry may be replaced in between.
+// get returns the entry for k, or the zero entry. It reads the slot's hash before and after loading
+// the entry, to detect a concurrent replacement.
 func (t *l1Table) get(k key) entry {
 	s := t.slotOf(k)
 	hash := k.hash()
@@ -102,9 +101,8 @@ func (t *l1Table) get(k key) entry {
 	return entry{first}
 }
 
-// put stores a subject's entry in its slot, unless another goroutine is writing to the slot. It
-// doesn't write an entry that is there already, because other CPUs would have to load the
-// cache line again.
+// put stores e in k's slot, unless another goroutine is writing to the slot. It skips redundant
+// writes, which would invalidate the cache line on other CPUs.
 func (t *l1Table) put(k key, e entry) {
 	s := t.slotOf(k)
 	if s.first.Load() == e.first && s.hash.Load() == k.hash() {

@@ -50,7 +50,7 @@ func (c *Cache) Peek(
 	return snap.view, found.record(), true
 }
 
-// lookup returns a subject's entry and the snapshot in which it is valid, or nil and no entry.
+// lookup returns the entry for k and the snapshot in which it is valid, or zero values on a miss.
 func (c *Cache) lookup(tenant *consent.Tenant, k key) (*snapshot, entry) {
 	counters := c.refs.own()
 	n := counters.lookups.Add(1)
@@ -76,8 +76,8 @@ func (c *Cache) lookup(tenant *consent.Tenant, k key) (*snapshot, entry) {
 	return nil, entry{}
 }
 
-// stored returns a subject's entry from ristretto if it is valid in the snapshot. n is the number
-// of the lookup, which decides whether the entry is promoted to the L1 table.
+// stored returns k's entry from ristretto if it is valid in snap. n is the lookup's sequence
+// number, used to sample entries for promotion to the L1 table.
 func (c *Cache) stored(snap *snapshot, k key, counters *stripe, n uint64) entry {
 	if !c.refs.acquire(counters) {
 		return entry{} // the cache is closed
@@ -97,7 +97,7 @@ func (c *Cache) stored(snap *snapshot, k key, counters *stripe, n uint64) entry 
 	return found
 }
 
-// fetch requests a record until it is valid in the current snapshot.
+// fetch loads a record, retrying until the result is valid in the current snapshot.
 func (c *Cache) fetch(
 	ctx context.Context, tenant *consent.Tenant, subject string, k key,
 ) (*snapshot, entry, error) {
@@ -174,8 +174,8 @@ func (c *Cache) fill(ctx context.Context, request FillRequest, k key) (entry, er
 }
 
 // Add caches a record that was fetched in a batch, or that arrived after Options.Fill had returned.
-// Like any record, it is used only at revisions at which it is exact. Add returns an error for an
-// invalid result, and consent.ErrNotReady if the request's epoch has ended.
+// Like any record, it is served only at revisions at which it is current. Add returns an error for
+// an invalid result, and consent.ErrNotReady if the epoch has changed since the request.
 func (c *Cache) Add(request FillRequest, result FillResult) error {
 	if err := c.checkFill(request.AtLeast, &result); err != nil {
 		return err
@@ -193,7 +193,7 @@ func (c *Cache) Add(request FillRequest, result FillResult) error {
 	return nil
 }
 
-// checkFill returns an error unless a result has the requested revision, and fits into an entry.
+// checkFill verifies that a fill result satisfies atLeast and fits in an entry.
 func (c *Cache) checkFill(atLeast consent.Revision, result *FillResult) error {
 	switch {
 	case result.Revision.Epoch != atLeast.Epoch:
@@ -210,7 +210,7 @@ func (c *Cache) checkFill(atLeast consent.Revision, result *FillResult) error {
 	}
 }
 
-// singleflight holds the running fills, at most one for each subject.
+// singleflight deduplicates concurrent fills for the same subject.
 type singleflight struct {
 	mu    sync.Mutex
 	calls map[key]*call
@@ -222,12 +222,11 @@ type call struct {
 	done     chan struct{}
 	result   entry
 	err      error
-	canceled bool // the caller that ran the fill gave up, so other callers ignore the result
+	canceled bool // the initiating caller gave up; waiters ignore the result
 }
 
-// do returns the result of the subject's running call, or runs fill if there is none. If the
-// context of the caller that runs the fill ends, the other callers get a zero entry and no error,
-// and try again.
+// do waits for the subject's in-flight call, or runs fill if there is none. If the initiating
+// caller's context is done, waiters receive a zero entry and a nil error, and retry.
 func (s *singleflight) do(
 	ctx context.Context, k key, epoch uint64, fill func() (entry, error),
 ) (entry, error) {
@@ -242,7 +241,7 @@ func (s *singleflight) do(
 	return c.result, c.err
 }
 
-// join returns the subject's running call in an epoch, or a new call that the caller has to run.
+// join returns the in-flight call for k and epoch, or a new call that the caller must run.
 func (s *singleflight) join(k key, epoch uint64) (c *call, isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,18 +253,18 @@ func (s *singleflight) join(k key, epoch uint64) (c *call, isNew bool) {
 	if s.calls == nil {
 		s.calls = map[key]*call{}
 	}
-	// A call begins as canceled, so that the waiting callers try again if the fill panics.
+	// Mark the call as canceled up front, so that waiters retry if the fill panics.
 	c = &call{epoch: epoch, done: make(chan struct{}), canceled: true}
 	s.calls[k] = c
 	return c, true
 }
 
-// finish ends a call, and wakes the callers that wait for it.
+// finish completes c and wakes its waiters.
 func (s *singleflight) finish(k key, c *call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// A call of another epoch may have taken the place of this call.
+	// A call from another epoch may have replaced c.
 	if s.calls[k] == c {
 		delete(s.calls, k)
 	}
@@ -286,14 +285,14 @@ func (c *call) wait(ctx context.Context) (entry, error) {
 	return c.result, c.err
 }
 
-// MaxPrefetch is the number of subjects that one Prefetch covers.
+// MaxPrefetch is the maximum number of subjects per Prefetch call.
 const MaxPrefetch = 64
 
-// Prefetch loads the cache lines that the next lookups of some subjects read. It changes no result.
+// Prefetch warms the CPU cache for upcoming lookups of subjects. It doesn't affect their results.
 //
-// A lookup waits for memory three times: for the slot of the L1 table, for the entry, and for the
-// invalidation position of its bucket. Separate lookups wait one after another. Prefetch takes each
-// step for all subjects before the next step, so that the CPU overlaps the waits.
+// A lookup makes three dependent memory loads: the L1 slot, the entry, and the bucket's
+// invalidation position. Prefetch issues each load for all subjects before moving on to the next,
+// so that the cache misses overlap.
 func (c *Cache) Prefetch(t *consent.Tenant, subjects []string) {
 	var (
 		keys    [MaxPrefetch]key

@@ -22,8 +22,8 @@ func (s *snapshot) revision() consent.Revision { return s.view.Revision }
 // proven reports whether the snapshot has a freshness proof, however old.
 func (s *snapshot) proven() bool { return !s.view.FreshAsOf.IsZero() }
 
-// isValid reports whether the entry is the subject's, and its record is exact in this snapshot. The
-// entry must be neither ahead of the snapshot, nor older than the last change of its bucket.
+// isValid reports whether e belongs to k and is current in this snapshot. The entry must be neither
+// newer than the snapshot nor older than its bucket's last change.
 func (s *snapshot) isValid(e entry, k key) bool {
 	at := s.revision()
 	return e.matches(k, at.Epoch) && e.position() <= at.Index &&
@@ -36,10 +36,10 @@ func (s *snapshot) isAhead(e entry, k key) bool {
 	return e.matches(k, at.Epoch) && e.position() > at.Index
 }
 
-// Reset starts a new change stream at a revision, with the tenants as of that revision: after a gap
-// in the changes, or in another epoch. Records from before the revision aren't valid any more. An
-// earlier freshness proof stays valid only if the revision is at least as new in the same epoch.
-// The cache takes ownership of the map.
+// Reset starts a new change stream at the given revision, after a gap or an epoch change. tenants
+// must be current as of that revision; the cache takes ownership of the map. Older records become
+// invalid. An existing freshness proof is kept only if the epoch is unchanged and the revision
+// hasn't moved backward.
 //
 // Reset, Advance, SyncClock and Prove must be called from one goroutine, the publisher.
 func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
@@ -69,7 +69,7 @@ func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Te
 	previous.invalidations.record(buckets, position)
 	c.syncPoints.at("invalidated")
 
-	// Readers still use the previous head and its map, so both are copied.
+	// Copy on write: readers may still be using the previous head and its map.
 	head := *previous.view.Head
 	head.Revision.Index = position
 	if len(tenants) > 0 {
@@ -148,8 +148,8 @@ func (c *Cache) Wait(ctx context.Context, r consent.Revision) error {
 	}
 }
 
-// waitNext returns nil once there is a newer snapshot than s, consent.ErrNotReady once the cache is
-// closed, or the context's error.
+// waitNext blocks until a snapshot newer than s is published. It returns consent.ErrNotReady if the
+// cache is closed, or the context's error.
 func (c *Cache) waitNext(ctx context.Context, s *snapshot) error {
 	select {
 	case <-s.next:
@@ -161,7 +161,8 @@ func (c *Cache) waitNext(ctx context.Context, s *snapshot) error {
 	}
 }
 
-// Reached returns the publisher's revision, proven or not. It is zero before the first Reset.
+// Reached returns the latest published revision, regardless of freshness. It is zero before the
+// first Reset.
 func (c *Cache) Reached() consent.Revision { return c.snapshot.Load().revision() }
 
 // LastChange returns an upper bound for the log index of the bucket's last change. It may briefly
@@ -170,7 +171,7 @@ func (c *Cache) LastChange(bucket uint32) uint64 {
 	return c.snapshot.Load().invalidations.minPosition(bucket)
 }
 
-// publish makes a snapshot the current snapshot, and wakes the readers that wait for it.
+// publish installs s as the current snapshot, and wakes waiting readers.
 func (c *Cache) publish(s *snapshot) {
 	s.next = make(chan struct{})
 	previous := c.snapshot.Swap(s)
@@ -178,8 +179,8 @@ func (c *Cache) publish(s *snapshot) {
 	close(previous.next)
 }
 
-// invalidations holds the position of the last change of each bucket, for one change stream without
-// gaps. The positions only grow.
+// invalidations tracks the log position at which each bucket last changed, within one contiguous
+// change stream. Positions never decrease.
 type invalidations struct {
 	start consent.Revision // the revision at which the stream began; older records aren't valid
 	last  []atomic.Uint64  // the position of each bucket's last change; 0 for no change

@@ -52,8 +52,8 @@ func (t *applyTimer) end() {
 	t.began = time.Time{}
 }
 
-// longest returns the longest time within the window. It includes an entry that is still being
-// applied, so a stall shows while it lasts.
+// longest returns the maximum apply time in the window. It includes the entry being applied, so
+// that an ongoing stall is visible.
 func (t *applyTimer) longest() (longest time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

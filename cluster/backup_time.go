@@ -13,8 +13,8 @@ import (
 // backupTimeFile holds the creation time of the newest complete backup from this replica.
 const backupTimeFile = "last-backup"
 
-// backupTime is the creation time of the newest backup from this replica. It is kept across
-// restarts, so that alerts about old backups work at once after a start.
+// backupTime tracks when this replica last created a backup. It is persisted, so that stale-backup
+// alerts work immediately after a restart.
 type backupTime struct {
 	dir *datadir.Dir
 	log *slog.Logger
@@ -25,8 +25,7 @@ type backupTime struct {
 	saving sync.Mutex // serializes updates of at and its file
 }
 
-// loadBackupTime reads when a replica made its last backup. An invalid file is like a missing file,
-// and gives the zero time.
+// loadBackupTime loads the last backup time. A missing or invalid file yields the zero time.
 func loadBackupTime(dir *datadir.Dir, log *slog.Logger) *backupTime {
 	text, _ := dir.Read(backupTimeFile)
 	at, _ := time.Parse(time.RFC3339, strings.TrimSpace(text))
@@ -49,7 +48,7 @@ func (b *backupTime) record(madeAt time.Time) {
 
 	b.at.Store(&madeAt)
 	if err := b.dir.Write(backupTimeFile, madeAt.UTC().Format(time.RFC3339)+"\n"); err != nil {
-		// The backup itself is valid, so the caller gets no error.
+		// The backup itself succeeded, so only log the error.
 		b.log.Warn("failed to save the time of the last backup", "error", err)
 	}
 }

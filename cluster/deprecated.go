@@ -2,7 +2,7 @@ package cluster
 
 import "context"
 
-// Wire is the port for other replicas.
+// Wire multiplexes the peer port.
 //
 // Deprecated: use PeerMux.
 type Wire = PeerMux
@@ -12,7 +12,7 @@ type Wire = PeerMux
 // Deprecated: use PeerMuxOptions.
 type WireOptions = PeerMuxOptions
 
-// OpenWire listens for connections of other replicas.
+// OpenWire listens for peer connections.
 //
 // Deprecated: use OpenPeerMux.
 func OpenWire(ctx context.Context, o WireOptions) (*Wire, error) { return OpenPeerMux(ctx, o) }

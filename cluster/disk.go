@@ -37,7 +37,8 @@ func (n *Node) shrinkLog(ctx context.Context, maxBytes uint64) error {
 		return nil // all entries fit
 	}
 
-	// Raft truncates the log only after a snapshot, so the lower limit is set for one snapshot.
+	// Raft truncates the log only after a snapshot, so lower the retention temporarily and take
+	// one.
 	usual := n.options.tuning.trailingLogs
 	if err := n.transport.SetTrailingLogs(min(usual, fitting)); err != nil {
 		return err

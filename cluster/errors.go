@@ -16,8 +16,8 @@ var (
 	// ErrPseudonymKey is returned when the key file is missing, unreadable, or belongs to another
 	// cluster. The message contains advice.
 	ErrPseudonymKey = datadir.ErrKeyUnusable
-	// ErrNotLeading is the cause of failed writes and freshness proofs while this replica doesn't
-	// lead the cluster.
+	// ErrNotLeading is the cause of failed writes and freshness proofs when this replica isn't the
+	// leader.
 	ErrNotLeading = election.ErrNotLeading
 	// ErrClock is the cause of failed writes while this machine's clock is certainly wrong. Writes
 	// resume once the clock is corrected.

@@ -81,8 +81,8 @@ func (n *Node) adviseForceNew(h *health.Cluster) forceNewAdvice {
 	}
 }
 
-// offlineFlags returns the flags of commands that read the data of a stopped replica. The key file
-// is left out if it is the default.
+// offlineFlags returns the CLI flags for accessing a stopped replica's data. It omits the key file
+// if it is the default.
 func offlineFlags(dataDir, keyPath string) string {
 	flags := "--data-dir " + absolutePath(dataDir)
 	if keyPath == "" || keyPath == filepath.Join(dataDir, datadir.KeyFile) {
@@ -91,7 +91,7 @@ func offlineFlags(dataDir, keyPath string) string {
 	return flags + " --pseudonym-key-file " + absolutePath(keyPath)
 }
 
-// offlineFlags returns the flags of commands that read this replica's data while it is stopped.
+// offlineFlags returns the CLI flags for accessing this replica's data while it is stopped.
 func (n *Node) offlineFlags() string {
 	return offlineFlags(n.options.DataDir, n.options.PseudonymKeyFile)
 }
@@ -102,7 +102,7 @@ func absolutePath(path string) string {
 	return cmp.Or(absolute, path)
 }
 
-// compareLogs compares how new the logs of two replicas are, as an election does.
+// compareLogs orders two replicas' logs by Raft's "more up-to-date" rule.
 func compareLogs(a, b *peerv1.ReportResponse) int {
 	return cmp.Or(cmp.Compare(a.GetLastTerm(), b.GetLastTerm()),
 		cmp.Compare(a.GetLastIndex(), b.GetLastIndex()))

@@ -31,7 +31,7 @@ type fsm struct {
 	progress *proposal.Progress // may be nil
 	timer    *applyTimer        // may be nil
 	dir      *datadir.Dir       // the directory for slowEntryFile; may be nil
-	stopped  bool               // true after an entry that couldn't be applied
+	stopped  bool               // set once an entry fails to apply
 }
 
 // If applying an entry takes longer than slowEntry, a description of the entry is written to
@@ -41,7 +41,7 @@ const (
 	slowEntry     = 250 * time.Millisecond
 )
 
-// ApplyBatch applies entries in their order, and returns the response of Apply for each.
+// ApplyBatch calls Apply for each entry in order, and returns the responses.
 func (f *fsm) ApplyBatch(entries []*raft.Log) []any { return mapped(entries, f.Apply) }
 
 // Apply returns the results of an entry's commands, or an error.
@@ -106,7 +106,7 @@ func (f *fsm) halt(err error) error {
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	switch {
 	case f.stopped:
-		// The log has to keep the entry that couldn't be applied.
+		// A snapshot would let Raft truncate the entry that failed to apply.
 		return nil, errStopped
 	case f.store.Restoring():
 		return nil, errRestoring
@@ -115,7 +115,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	}
 }
 
-// Restore reads the stream of another replica's snapshot.
+// Restore installs a snapshot streamed from another replica.
 func (f *fsm) Restore(stream io.ReadCloser) error {
 	err := snapshot.Restore(f.store, stream)
 	switch {

@@ -17,7 +17,7 @@ import (
 // returns immediately if this replica isn't the leader, or no other voter is reachable. It returns
 // an error if no voter takes over within 3 s.
 func (n *Node) HandOver(ctx context.Context) error {
-	// A replica that hasn't started doesn't lead.
+	// A replica that isn't running has no leadership to transfer.
 	if n.checkRunning() != nil {
 		return nil
 	}

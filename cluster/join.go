@@ -18,9 +18,9 @@ func (n *Node) Promise(_ context.Context, p *peerv1.PromiseRequest) error {
 	return n.bootstrap.Promise(p)
 }
 
-// Join makes a new replica join the cluster of a member at one of the addresses. It returns the
-// cluster's id once the replica is bound to the cluster. It returns consent.ErrMembership with the
-// reason if the cluster refuses, and consent.ErrNoLeader if no leader can be reached.
+// Join joins this new replica to an existing cluster through one of addresses. It returns the
+// cluster id once the replica is bound to the cluster. It returns consent.ErrMembership with the
+// reason if the request is rejected, and consent.ErrNoLeader if no leader is reachable.
 func (n *Node) Join(ctx context.Context, addresses []string) (clusterID string, err error) {
 	return n.bootstrap.Join(ctx, addresses)
 }

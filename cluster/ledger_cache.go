@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// cacheInterval is the interval between adjustments of the ledger's cache.
+// cacheInterval is how often the ledger cache is resized.
 const cacheInterval = time.Second
 
-// resizeLedgerCache lets the ledger's cache grow with the records, as far as the memory allows.
+// resizeLedgerCache scales the ledger cache with the data set, within the available memory.
 func (n *Node) resizeLedgerCache(context.Context) error {
 	memory := n.memory.usage()
 	_, err := n.store.ResizeCache(spareForCache(memory.Used, memory.Limit))

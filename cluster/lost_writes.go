@@ -13,9 +13,9 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// A replica that finds acknowledged writes missing in the leader's log stops, and tells the others.
-// Any of these writes may be a withdrawal, so from then on every ALLOW may be wrong. The cluster
-// answers no check until an operator has restored the writes, or has given them up.
+// A replica that finds acknowledged writes missing from the leader's log stops and notifies its
+// peers. Any lost write could be a withdrawal, so no ALLOW can be trusted. The cluster rejects all
+// checks until an operator restores or abandons the writes.
 //
 // The loss is recorded in that replica's stop notice, which survives force-new: see package
 // peerstate.
@@ -24,9 +24,8 @@ import (
 // fails as stale. Freshness proofs and readiness are unaffected, because opt-outs, backups and
 // recovery need them.
 
-// LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
-// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh. It
-// takes no lock.
+// LostWrites returns consent.ErrLostWrites, including the recovery commands, if the cluster is
+// known to have lost acknowledged writes. All Views are stale in that case. It is lock-free.
 func (n *Node) LostWrites() error { return n.notes.Loss() }
 
 // repairNoticeTimeout limits the wait for other members to learn that lost writes were restored or

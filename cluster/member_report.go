@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Report returns the state of this replica for the health checks of other replicas. A LastContactMs
-// of -1 means that it has never heard from a leader.
+// Report returns this replica's status for peer health checks. LastContactMs is -1 if it has never
+// heard from a leader.
 func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 	if err := cmp.Or(n.failStop.Err(), n.checkRunning()); err != nil {
 		return nil, err
@@ -76,8 +76,7 @@ func (n *Node) restoreState() *peerv1.RestoreState {
 	}
 }
 
-// lastLogPosition returns the position of the newest entry that is in the log, or that a snapshot
-// covers.
+// lastLogPosition returns the index and term of the last entry in the log or snapshot.
 func (n *Node) lastLogPosition() (index, term uint64, err error) {
 	var last raft.Log
 	if snapshot := n.snapshots.Latest(); snapshot != nil {

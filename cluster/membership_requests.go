@@ -15,8 +15,8 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// Any replica accepts a request to change the members, and forwards it to the leader. The leader's
-// membership.Changer then makes the change.
+// Any replica accepts membership change requests and forwards them to the leader, whose
+// membership.Changer applies them.
 
 // RemoveMember removes a member from the cluster. A leader transfers its leadership first. It
 // returns consent.ErrMembership with the reason if the member can't be removed, for example because
@@ -28,8 +28,8 @@ func (n *Node) RemoveMember(ctx context.Context, id string) error {
 	return err
 }
 
-// RemoveGoneMember is RemoveMember for a member whose data is lost. If the member may have had the
-// last copy of acknowledged writes, it returns the reason why the member had stopped.
+// RemoveGoneMember is like RemoveMember, but for a member whose data is lost. If the member may
+// have held the only copy of acknowledged writes, it returns the member's stop reason.
 func (n *Node) RemoveGoneMember(
 	ctx context.Context, id string,
 ) (lost *consentv1.MemberStop, err error) {
@@ -75,7 +75,8 @@ func (n *Node) PromoteMember(ctx context.Context, id string) error {
 	return err
 }
 
-// DemoteMember makes a voter a learner until PromoteMember. The errors are those of RemoveMember.
+// DemoteMember demotes a voter to a learner until PromoteMember is called. It returns the same
+// errors as RemoveMember.
 func (n *Node) DemoteMember(ctx context.Context, id string) error {
 	_, err := n.change(ctx, &peerv1.ChangeMembershipRequest{
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_DEMOTE, NodeId: id,
@@ -83,8 +84,8 @@ func (n *Node) DemoteMember(ctx context.Context, id string) error {
 	return err
 }
 
-// TransferLeadership makes a voter the leader, or the most suitable voter for an empty id. It
-// returns the id of the new leader. The errors are those of RemoveMember.
+// TransferLeadership transfers leadership to the voter id, or to the best candidate if id is empty.
+// It returns the new leader's id, and the same errors as RemoveMember.
 func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string, err error) {
 	former, err := n.change(ctx, &peerv1.ChangeMembershipRequest{
 		Change: peerv1.MembershipChange_MEMBERSHIP_CHANGE_TRANSFER, NodeId: id,
@@ -109,10 +110,10 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string
 	return leader, nil
 }
 
-// ChangeMembership changes the cluster's members if this replica leads, and returns
-// consent.ErrNoLeader if it doesn't. For a change that removes its own vote, it transfers
-// leadership first and forwards the change to the next leader. Notices of a member's start or stop
-// need no leader: every replica remembers them.
+// ChangeMembership applies a membership change, or returns consent.ErrNoLeader if this replica
+// isn't the leader. To remove or demote itself, the leader first transfers leadership and forwards
+// the change to its successor. Member start and stop notices are recorded by any replica, and need
+// no leader.
 func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipRequest) error {
 	if err := n.checkRunning(); err != nil {
 		return err
@@ -153,7 +154,7 @@ func (n *Node) ChangeMembership(ctx context.Context, c *peerv1.ChangeMembershipR
 	return err
 }
 
-// change makes the leader perform a change, and returns that leader's id.
+// change submits a membership change to the leader, and returns the leader's id.
 func (n *Node) change(
 	ctx context.Context, request *peerv1.ChangeMembershipRequest,
 ) (leader string, err error) {
@@ -166,8 +167,9 @@ func (n *Node) change(
 	return n.forwardChange(ctx, request)
 }
 
-// forwardChange has the leader make a change, and returns that leader's id. The leader may be this
-// replica. While there is no leader it retries, for at most maxLeaderlessElections.
+// forwardChange sends a membership change to the leader, which may be this replica, and returns the
+// leader's id. If there is no leader, it retries for up to maxLeaderlessElections election
+// timeouts.
 func (n *Node) forwardChange(
 	ctx context.Context, request *peerv1.ChangeMembershipRequest,
 ) (leader string, err error) {
@@ -185,8 +187,8 @@ func (n *Node) forwardChange(
 	}
 }
 
-// sendChange makes one attempt to have an epoch's leader make a change. After consent.ErrNoLeader
-// the attempt may be retried.
+// sendChange makes one attempt to send a membership change to the epoch's leader. It is safe to
+// retry after consent.ErrNoLeader.
 func (n *Node) sendChange(
 	ctx context.Context, epoch *election.Epoch, request *peerv1.ChangeMembershipRequest,
 ) error {

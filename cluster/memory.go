@@ -16,11 +16,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memoryInterval is the interval between measurements of this replica's memory.
+// memoryInterval is the memory usage sampling interval.
 const memoryInterval = 500 * time.Millisecond
 
-// The topics of the warnings about memory. The alert ConsentdWarning skips topics that begin with
-// "memory is", because they have alerts of their own.
+// Memory warning topics. The ConsentdWarning alert skips topics that begin with "memory is",
+// because they have dedicated alerts.
 const (
 	topicNoRestore       = "memory is too small for a restore"
 	topicMemoryLow       = "memory is running low"

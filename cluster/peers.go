@@ -31,7 +31,7 @@ type Peers interface {
 	Propose(ctx context.Context, leader Peer, commands [][]byte) (outcomes [][]byte, err error)
 	// Report returns a replica's state, from which its health is evaluated.
 	Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error)
-	// ChangeMembership makes the leader change the cluster's members.
+	// ChangeMembership sends a membership change to the leader.
 	ChangeMembership(ctx context.Context, leader Peer, change *peerv1.ChangeMembershipRequest) error
 	// Keep closes the connections to all replicas except the given peers.
 	Keep(peers []Peer)
@@ -41,7 +41,7 @@ type Peers interface {
 
 // Discovery calls replicas at their API addresses, before their cluster is known.
 type Discovery interface {
-	// Introduce asks a replica who it is, and which cluster it belongs to.
+	// Introduce returns a replica's identity and the cluster that it belongs to.
 	Introduce(ctx context.Context, address string) (*peerv1.IntroduceResponse, error)
 	// Promise asks a new replica to bind itself to the cluster that is being bootstrapped.
 	Promise(ctx context.Context, address string, promise *peerv1.PromiseRequest) error
@@ -123,9 +123,8 @@ type TLSFiles = peernet.TLSFiles
 // Its remaining methods are for Node.
 type PeerMux = peernet.Mux
 
-// OpenPeerMux listens for connections of other replicas. It refuses them until a node sets its
-// identity. Without TLS it returns ErrPlaintext for any address except loopback, unless
-// AllowPlaintext is set.
+// OpenPeerMux listens for peer connections, and rejects them until a node sets its identity.
+// Without TLS it returns ErrPlaintext for non-loopback addresses, unless AllowPlaintext is set.
 func OpenPeerMux(ctx context.Context, o PeerMuxOptions) (*PeerMux, error) {
 	return peernet.Open(ctx, o)
 }

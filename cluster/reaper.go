@@ -20,7 +20,7 @@ const (
 	restFactor = 10
 )
 
-// reaperLeader is the replica that a reaper works on.
+// reaperLeader is the reaper's interface to the local replica.
 type reaperLeader interface {
 	Leads() bool
 	Plan() store.RetentionPlan
@@ -34,7 +34,7 @@ type reaper struct {
 	leader reaperLeader
 	log    *slog.Logger
 
-	lastPlan store.RetentionPlan // the plan of the last complete pass of this term
+	lastPlan store.RetentionPlan // plan used by the last completed scan in this term
 	earliest time.Time           // no pass starts before this time
 	due      time.Time           // a pass starts at this time, even if nothing has changed
 
@@ -46,8 +46,8 @@ func newReaper(leader reaperLeader, log *slog.Logger) *reaper {
 	return &reaper{leader: leader, log: log}
 }
 
-// LastPass returns when this replica last completed a pass, or zero if it doesn't lead, or hasn't
-// completed any. It is safe for concurrent use.
+// LastPass returns when the last scan completed. It returns the zero time if this replica isn't the
+// leader or hasn't completed a scan. It is safe for concurrent use.
 func (r *reaper) LastPass() time.Time {
 	if at := r.lastPass.Load(); at != nil {
 		return *at

@@ -27,7 +27,7 @@ func (n *Node) refold(ctx context.Context) {
 		return
 	}
 	if n.store.Restoring() {
-		return // the restore would refuse the commands
+		return // refold commands are rejected during a restore
 	}
 	total, err := n.store.RecordsToRefold(ctx)
 	if err != nil || total == 0 {

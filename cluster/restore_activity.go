@@ -52,7 +52,7 @@ func (fs activeFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error
 	return activeFile{file, fs.activity}, nil
 }
 
-// activeFile is a file of an activeFS.
+// activeFile is a file opened through activeFS.
 type activeFile struct {
 	vfs.File
 	activity *restoreActivity

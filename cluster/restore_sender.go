@@ -67,7 +67,7 @@ func (s *restoreSender) send(ctx context.Context, stream io.Reader) (consent.Rev
 
 // sendPieces sends a stream in entries of restoreChunk bytes. The last entry may be shorter.
 func (s *restoreSender) sendPieces(ctx context.Context, stream io.Reader) error {
-	var window [restoreWindow]uint64 // the indexes of the newest pieces, as a ring
+	var window [restoreWindow]uint64 // ring buffer of the latest chunks' log indexes
 	for count := 0; ; count++ {
 		piece, err := readPiece(stream)
 		if err != nil || len(piece) == 0 {
@@ -93,7 +93,7 @@ func (s *restoreSender) sendPieces(ctx context.Context, stream io.Reader) error 
 	}
 }
 
-// readPiece returns the next piece of a stream, or an empty piece at its end.
+// readPiece returns the next chunk of stream, or an empty chunk at EOF.
 func readPiece(stream io.Reader) ([]byte, error) {
 	piece := make([]byte, restoreChunk) // Raft retains the buffer, so it can't be reused
 	n, err := io.ReadFull(stream, piece)
@@ -168,7 +168,7 @@ func (s *restoreSender) waitBuilt(
 	return stragglers, nil
 }
 
-// keepAlive calls wait, and meanwhile sends empty pieces, which keep the restore from expiring.
+// keepAlive sends empty chunks while wait runs, so that the restore doesn't time out.
 func (s *restoreSender) keepAlive(ctx context.Context, wait func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

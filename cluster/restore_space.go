@@ -22,8 +22,8 @@ const (
 	reclaimInterval = 500 * time.Millisecond
 )
 
-// admitRestore returns consent.ErrStorageFull unless a restore fits every member that responds.
-// stored is the size of the upload on this replica's disk.
+// admitRestore returns consent.ErrStorageFull if any reachable member lacks capacity for the
+// restore. stored is the upload's size on the local disk.
 //
 // Unreachable members are logged and skipped, so that one dead machine can't block disaster
 // recovery. Such a member may run out of memory when it returns.
@@ -49,7 +49,7 @@ func (n *Node) admitRestore(ctx context.Context, size restore.Size, stored int64
 	return nil
 }
 
-// checkFit is one attempt of admitRestore. It also returns the members that haven't answered.
+// checkFit runs one capacity check for admitRestore. It also returns the unreachable members.
 func (n *Node) checkFit(
 	ctx context.Context, size restore.Size, stored int64,
 ) (unchecked []string, err error) {
@@ -149,7 +149,7 @@ func (r *logReclaimer) reclaim(ctx context.Context, before uint64) error {
 	return nil
 }
 
-// storedByAll returns the index up to which every member has the log, or 0 if one doesn't respond.
+// storedByAll returns the highest log index stored by all members, or 0 if any is unreachable.
 func (r *logReclaimer) storedByAll(ctx context.Context) uint64 {
 	stored := uint64(math.MaxUint64)
 	for _, report := range r.node.reportsOf(ctx, r.node.servers(), fitReportTimeout) {

@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// storedBackup is a verified backup that waits on this replica's disk for its restore.
+// storedBackup is a verified backup, spooled to local disk for a restore.
 type storedBackup struct {
 	file *restore.Spool // compressed
 	info *BackupInfo
@@ -26,7 +26,8 @@ type storedBackup struct {
 	sum [sha256.Size]byte
 }
 
-// discard removes the rest of the file. If that fails, the next start removes it.
+// discard deletes any remaining spooled data. If that fails, the data is deleted at the next
+// startup.
 func (b *storedBackup) discard() { _ = b.file.Close() }
 
 // prepareBackup stores and verifies an upload, and checks that it fits on every member. A backup
@@ -42,8 +43,8 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 		return nil, err
 	}
 
-	// Fail before the upload if even a lower bound doesn't fit. A ledger is larger than its
-	// compressed backup.
+	// Fail before the upload if possible. The compressed backup's size is a lower bound on the
+	// space that the restored ledger needs.
 	least := restore.Size{Stream: announced, IsLowerBound: true}
 	if isCompressed {
 		least.Ledger = announced
@@ -75,7 +76,7 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 	}
 
 	// Check capacity again, because the backup's size and the free resources may have changed.
-	runtime.GC() // frees the records of the migration
+	runtime.GC() // free the memory used by the migration
 	if err := n.admitRestore(ctx, migrated.size, migrated.file.Size()); err != nil {
 		migrated.discard()
 		return nil, err
@@ -83,7 +84,7 @@ func (n *Node) prepareBackup(ctx context.Context, upload io.Reader) (*storedBack
 	return migrated, nil
 }
 
-// announcedSize returns the size of an upload in bytes, or 0 if its reader doesn't know it.
+// announcedSize returns the upload's size in bytes, or 0 if unknown.
 func announcedSize(upload io.Reader) int64 {
 	if sized, ok := upload.(interface{ Size() int64 }); ok {
 		return max(sized.Size(), 0)
@@ -91,12 +92,12 @@ func announcedSize(upload io.Reader) int64 {
 	return 0
 }
 
-// whileSpace returns a reader that fails once the context ends, or the disk is nearly full.
+// whileSpace wraps r so that reads fail once ctx is done or the disk is nearly full.
 func (n *Node) whileSpace(ctx context.Context, r io.Reader) io.Reader {
 	return backups.GuardReader(ctx, backups.GuardReader(n.space, r))
 }
 
-// storeBackup verifies a backup while it stores it, compressed.
+// storeBackup spools a backup to disk in compressed form, verifying it in the same pass.
 func (n *Node) storeBackup(from io.Reader, isCompressed bool) (_ *storedBackup, err error) {
 	name := fmt.Sprintf("backup-%016x", randomEpoch())
 	prefix := n.dir.FS().PathJoin(n.dir.Join(datadir.SnapshotsDir), name)
@@ -149,7 +150,7 @@ func (n *Node) verifyUpload(upload io.Reader, backup *storedBackup) error {
 
 // migrateBackup consumes a backup, and returns a copy without outdated records.
 func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBackup, error) {
-	// After a kill, the next start removes datadir.OfflineDir.
+	// If the process is killed, datadir.OfflineDir is cleaned up at the next startup.
 	name := fmt.Sprintf("restore-%016x", randomEpoch())
 	scratch := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
 	defer func() { _ = n.dir.FS().RemoveAll(scratch) }()

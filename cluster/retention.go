@@ -19,7 +19,7 @@ const (
 	// reclaimDiskInterval is the quiet period after deletions before the ledger is compacted.
 	reclaimDiskInterval = 5 * time.Second
 
-	// maxPurgeWait is how long one call of PurgeTenant waits for the end of the purge.
+	// maxPurgeWait is how long a PurgeTenant call waits for the purge to finish.
 	maxPurgeWait = 5 * time.Second
 )
 
@@ -68,8 +68,8 @@ func (d deleter) committer(ctx context.Context) store.Committer {
 	}
 }
 
-// CheckPolicy returns the *consent.PolicyError with which PutPolicy would refuse a parsed policy,
-// because forget_after has deleted records that the policy needs. Otherwise it returns nil.
+// CheckPolicy returns a *consent.PolicyError if policy depends on records that forget_after has
+// already deleted. PutPolicy would fail with the same error.
 func (n *Node) CheckPolicy(tenant string, policy *consent.Policy, document []byte) error {
 	return n.store.CheckPolicy(tenant, policy, document)
 }
@@ -107,7 +107,8 @@ func (n *Node) PurgeTenant(
 	return reply, nil
 }
 
-// waitPurged reports whether a purge ends within maxPurgeWait, and in time for a reply.
+// waitPurged reports whether the purge finishes within maxPurgeWait. It gives up early enough to
+// respond before the caller's deadline.
 func (n *Node) waitPurged(ctx context.Context, tenant store.TenantRef) bool {
 	ctx, cancel := freshness.WithReplyMargin(ctx, maxPurgeWait)
 	defer cancel()

@@ -29,7 +29,8 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 		return
 	}
 
-	// Each write needs the disks of a majority, so another leader helps only if they are faster.
+	// Each write must be synced by a quorum, so stepping down helps only if a majority has faster
+	// disks.
 	all := n.clusterHealth(ctx)
 	self := all.Find(n.dir.NodeID())
 	if self == nil || !all.MajorityFaster(self) {
@@ -41,5 +42,5 @@ func (n *Node) checkLeaderDisk(ctx context.Context) {
 	}
 }
 
-// logSyncHangs reports whether the log's sync time has reached the limit for a leader.
+// logSyncHangs reports whether log sync latency has reached the leader's step-down threshold.
 func (n *Node) logSyncHangs() bool { return n.logs.SyncTime() >= n.options.tuning.leaderSync }

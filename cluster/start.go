@@ -34,10 +34,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// New opens the data directory and reads the pseudonym key. Afterwards the node answers Introduce,
-// and can be bound to a cluster; all other methods need Start. It returns ErrDataDir if the
-// directory can't be used, and ErrPseudonymKey if the key can't. Close has to be called even
-// without Start.
+// New opens the data directory and reads the pseudonym key. The node can then serve Introduce and
+// be bound to a cluster; all other methods require Start. New returns ErrDataDir for data directory
+// errors and ErrPseudonymKey for key errors. The caller must call Close even if it never calls
+// Start.
 func New(o Options) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, fmt.Errorf("options: %w", err)
@@ -104,7 +104,7 @@ func (n *Node) openDir() (err error) {
 		return datadir.Explain(err)
 	}
 
-	// The node mustn't join a cluster under an id that its certificate doesn't name.
+	// Verify that the certificate matches the node id before joining a cluster.
 	if o.Wire != nil {
 		if err := o.Wire.CheckNodeID(n.dir.NodeID()); err != nil {
 			return err
@@ -146,9 +146,9 @@ func (n *Node) warnOfSlowEntry() {
 	_ = n.dir.Remove(slowEntryFile) // best effort: at worst, the warning repeats
 }
 
-// Start runs the node. With a new data directory it bootstraps a cluster, alone or with other
-// replicas, or waits until it can join one. It returns when the node runs, or when the context
-// ends. Ready reports whether the node may answer checks. After an error only Close may be called.
+// Start starts the node. With a new data directory it bootstraps a cluster, alone or with other
+// replicas, or waits to join one. It blocks until the node is running or ctx is done. Ready reports
+// whether the node can serve checks. After an error, only Close may be called.
 func (n *Node) Start(ctx context.Context) error {
 	err := n.start(ctx)
 
@@ -190,7 +190,7 @@ func (n *Node) start(ctx context.Context) error {
 	return nil
 }
 
-// openState opens the databases, and checks that this replica may run with their data.
+// openState opens the databases and verifies that it is safe to start from their data.
 func (n *Node) openState(ctx context.Context) error {
 	if err := n.stops.CheckLastCopy(); err != nil {
 		return err
@@ -263,7 +263,7 @@ func (n *Node) openDatabases(ctx context.Context) (err error) {
 // noSpaceTopic is the topic of the warning about a snapshot that doesn't fit on the disk.
 const noSpaceTopic = "not enough disk space for a snapshot"
 
-// openSnapshots opens the snapshots, after the log and the ledger.
+// openSnapshots opens the snapshot store. The log and the ledger must already be open.
 func (n *Node) openSnapshots() (err error) {
 	n.snapshots, err = snapshot.OpenStore(snapshot.Options{
 		FS:           n.dir.FS(),
@@ -297,7 +297,7 @@ func (n *Node) checkDatabases() error {
 	return err
 }
 
-// raftConfig returns the configuration of Raft. notices receives each gain and loss of leadership.
+// raftConfig returns the Raft configuration. notices receives leadership changes.
 func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(nodeID)
@@ -401,8 +401,8 @@ func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
 	}
 }
 
-// attachToRaft creates the components that need a running Raft. notifications has Raft's
-// notifications of won and lost leadership.
+// attachToRaft creates the components that depend on a running Raft. notifications delivers Raft's
+// leadership changes.
 func (n *Node) attachToRaft(notifications chan bool, progress *proposal.Progress) {
 	tuning := n.options.tuning
 	n.transfer = n.transport.LeaderTransfer(tuning.electionTimeout)
@@ -433,7 +433,7 @@ func (n *Node) attachToRaft(notifications chan bool, progress *proposal.Progress
 	n.promoter = membership.NewPromoter(n.changer, tuning.promotionInterval)
 }
 
-// openTransport returns the network over which Raft reaches the other replicas.
+// openTransport returns the Raft transport.
 func (n *Node) openTransport() (raftfix.Network, error) {
 	mux := n.options.Wire
 	switch {
@@ -460,8 +460,8 @@ func (n *Node) becomeMember() error {
 	return err
 }
 
-// stopRaft shuts Raft down. Raft waits for its goroutines, so a snapshot that one of them sends or
-// installs is interrupted.
+// stopRaft shuts Raft down. It interrupts any snapshot being sent or installed, because Raft's
+// shutdown would otherwise wait for it.
 func (n *Node) stopRaft() error {
 	shutdown := n.raft.Shutdown()
 	n.snapshots.Interrupt()

@@ -66,7 +66,7 @@ func (n *Node) noteMigration() error {
 	return nil
 }
 
-// stateSettler makes all replicas agree on one state if this replica's state may differ.
+// stateSettler starts a state transfer when this replica may have diverged from its peers.
 type stateSettler struct {
 	node      *Node
 	dueSince  time.Time // when a transfer became due, or zero
@@ -90,7 +90,7 @@ func (s *stateSettler) check(ctx context.Context) {
 	if s.dueSince.IsZero() {
 		s.dueSince = time.Now()
 	}
-	// After a failure the leader waits too, which gives the followers their turn.
+	// After a failed transfer, the leader also backs off, so that a follower can try.
 	goesFirst := n.leads() && !s.hasFailed
 	if !goesFirst && time.Since(s.dueSince) < settleDelay {
 		return
@@ -239,7 +239,7 @@ func (s *restoreSender) sendOwnState(ctx context.Context) (consent.Revision, err
 	return s.finish(ctx)
 }
 
-// sendSnapshot sends the pieces of a snapshot, and sets the command's checksum.
+// sendSnapshot replicates a snapshot in chunks, and sets the command's checksum.
 func (s *restoreSender) sendSnapshot(ctx context.Context, snapshot *store.Snapshot) error {
 	stream, pipe := io.Pipe()
 	var writing sync.WaitGroup
@@ -270,7 +270,7 @@ func (n *Node) withholdOutdatedLog(ctx context.Context) error {
 	giveUp := time.Now().Add(time.Second)
 	errFound := errors.New("the log may have an outdated entry")
 	err := n.logs.Verify(1, func(entry *raft.Log) error {
-		// Other entries, such as changes of the membership, have no commands.
+		// Only LogCommand entries contain store commands.
 		isOutdated := entry.Type == raft.LogCommand && store.IsOutdatedEntry(entry.Data)
 		if isOutdated || time.Now().After(giveUp) {
 			return errFound

@@ -15,7 +15,7 @@ type Stats struct {
 	Last    uint64 // index of the newest log entry
 	Commit  uint64 // index of the newest committed entry
 	Applied uint64 // index up to which the store has applied the log
-	// Covered is the index that the last snapshot covers. A start replays the log from there.
+	// Covered is the index of the last snapshot. Log replay at startup begins there.
 	Covered uint64
 	// LongestApply is the longest time that an entry has held or waited for the apply lock within
 	// the last five to six minutes, including the entry that is being applied.
@@ -28,15 +28,15 @@ type Stats struct {
 	LastContact   time.Duration // time since the last contact with the leader; -1 s for none
 	Members       int
 	Voters        int // members that vote
-	// FailuresTolerated is the number of further voters that may fail before writes stop. It is -1
-	// on replicas that don't lead.
+	// FailuresTolerated is the number of additional voters that can fail without loss of quorum. It
+	// is -1 unless this replica is the leader.
 	FailuresTolerated int
 
 	// ClockOffset is the local clock's smallest possible offset from the quorum's time. It is
 	// negative if the clock is behind.
 	ClockOffset time.Duration
 
-	Fresh bool          // checks are answered, because the state is proven fresh enough
+	Fresh bool          // the state is fresh enough to serve checks
 	Age   time.Duration // age of the last freshness proof; -1 s before the first
 
 	Tenants     int
@@ -47,7 +47,7 @@ type Stats struct {
 	// DeletedSubjects counts the ids that retention and purges have deleted since startup, or
 	// since the last snapshot or restore that replaced the state.
 	DeletedSubjects uint64
-	// LastRetentionPass is when this leader last completed a pass of retention, or zero.
+	// LastRetentionPass is when this leader last completed a retention scan, or zero.
 	LastRetentionPass time.Time
 
 	Waiting     int    // commands waiting to be proposed or forwarded to the leader
@@ -56,20 +56,20 @@ type Stats struct {
 	Forwarded   uint64 // commands forwarded to the leader since startup, with retries
 	StorageFull bool   // only blocking events are accepted, because the disk is nearly full
 
-	// MemoryFull means that this replica leads, and accepts at most blocking events, because the
-	// memory of a member is nearly full.
+	// MemoryFull is set on the leader while a member is low on memory. At most blocking events are
+	// accepted in that state.
 	MemoryFull bool
 	// MemoryTooSmallForRestore means that this replica's records don't fit into its memory twice.
 	MemoryTooSmallForRestore bool
-	// MemoryReserveBytes is the part of this replica's memory limit that is kept free of new data.
-	// It is 0 if Options.Memory knows no limit.
+	// MemoryReserveBytes is the headroom reserved below this replica's memory limit. It is 0 if
+	// Options.Memory reports no limit.
 	MemoryReserveBytes int64
 
-	RestorePercent int // how much of the restore of a backup is done; -1 if none is running
+	RestorePercent int // restore progress; -1 if no restore is running
 
 	FreeBytes   int64     // free disk space at the last check, up to 1 s ago; -1 without a limit
 	LogBytes    uint64    // disk space of the log
-	LogSyncs    Durations // durations of the log's syncs since startup
+	LogSyncs    Durations // log sync latencies since startup
 	Streams     Durations // durations of the state transfers to other replicas since startup
 	StreamBytes uint64    // bytes of all state transfers
 
@@ -93,7 +93,7 @@ type Stats struct {
 	Warnings []string // topics of this replica's warnings in the cluster status, up to 20
 }
 
-// maxWarningTopics limits Stats.Warnings, because each topic is a series of a metric.
+// maxWarningTopics caps Stats.Warnings to bound metric cardinality.
 const maxWarningTopics = 20
 
 // Stats returns the node's statistics.
@@ -174,7 +174,7 @@ func (n *Node) fillRaftStats(stats *Stats) {
 	}
 }
 
-// fillDiskStats sets the statistics of the disk, the log, snapshots and backups.
+// fillDiskStats populates the disk, log, snapshot and backup statistics.
 func (n *Node) fillDiskStats(stats *Stats) {
 	stats.StorageFull = n.space.IsFull()
 	stats.FreeBytes = n.space.Free()
@@ -193,7 +193,7 @@ func (n *Node) fillDiskStats(stats *Stats) {
 	}
 }
 
-// fillMemberStats sets the statistics of the members, and of this replica's relation to them.
+// fillMemberStats populates the membership and peer statistics.
 func (n *Node) fillMemberStats(stats *Stats) {
 	stats.Stopped = map[string]bool{}
 	stats.LastCopy = map[string]bool{}

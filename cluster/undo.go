@@ -16,9 +16,10 @@ import (
 )
 
 const (
-	// undosPerCommand limits the subjects of a command, because applying it reads their histories.
+	// undosPerCommand caps the subjects per undo command, because applying it reads their
+	// histories.
 	undosPerCommand = 256
-	// undosInFlight is how many commands of a call are sent at once. They share log entries.
+	// undosInFlight is the number of concurrent undo commands per call. They share log entries.
 	undosInFlight = 8
 )
 
@@ -32,7 +33,7 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 			return 0, err
 		}
 
-		// An import that is unknown, as after a restore, gets a new number.
+		// Assign a new number if the import is unknown, for example after a restore.
 		_, err := n.store.ImportedSubjects(tenant, number, nil, 1)
 		if !errors.Is(err, consent.ErrUnknownImport) {
 			return number, err
@@ -60,8 +61,8 @@ func (n *Node) Imports(
 	return n.store.Imports(tenant, newest, limit, most)
 }
 
-// PreviewUndo calls visit once for each record that an undo of an import may change, also for the
-// records of linked ids. It reads the disk, and writes nothing.
+// PreviewUndo calls visit once for each record that undoing an import may change, including the
+// records of linked ids. It reads from disk and writes nothing.
 func (n *Node) PreviewUndo(
 	ctx context.Context, tenant string, number uint64, visit func(consent.RecordChange),
 ) error {
@@ -220,8 +221,8 @@ func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revisi
 	return view.Revision, nil
 }
 
-// undoPage undoes the import for the subjects of a page, in parallel commands. It returns a
-// description of each subject, and the revision of each command.
+// undoPage reverts one page of subjects using concurrent commands. It returns a result for each
+// subject and a revision for each command.
 func (u importUndo) undoPage(
 	ctx context.Context, subjects []store.ImportedSubject,
 ) ([]consent.UndoneSubject, []consent.Revision, error) {
@@ -251,7 +252,7 @@ var errUndoIncomplete = apierrors.WithText(consent.ErrLongHistory, "import partl
 	"with very long histories were skipped, and their imported events still apply. They are "+
 	"listed with the ids that have later events. Record a correcting event for each, or erase it")
 
-// nextPage returns the token of the page after some undone subjects, or "" if the undo is complete.
+// nextPage returns the token for the page following subjects, or "" if the undo is complete.
 func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (string, error) {
 	if len(subjects) < limit {
 		// This was the last page, so any subjects still listed for the import were skipped.
@@ -269,7 +270,7 @@ func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (strin
 	return formatPageToken(&subjects[len(subjects)-1].Key), nil
 }
 
-// undoAndDescribe undoes the import for the subjects of one command, and describes them in undone.
+// undoAndDescribe reverts one batch of subjects, and stores the per-subject results in undone.
 func (u importUndo) undoAndDescribe(
 	ctx context.Context, subjects []store.ImportedSubject, undone []consent.UndoneSubject,
 ) (consent.Revision, error) {

@@ -47,8 +47,8 @@ func (n components) SetMember(ctx context.Context, m store.MemberCommand) error 
 
 func (n components) TransferTo(next Peer) error { return n.transfer.To(next.ID, next.Address) }
 
-// Unresponsive reports whether a member accepts nothing from Raft. Raft sends a message at least
-// every two commit timeouts.
+// Unresponsive reports whether a member has stopped accepting Raft RPCs, which are sent at least
+// once every two commit timeouts.
 func (n components) Unresponsive(id string) bool {
 	tuning := n.options.tuning
 	return n.transport.Unresponsive(id, 2*tuning.commitTimeout+tuning.electionTimeout)
@@ -66,9 +66,9 @@ func (n components) AnswersAt(ctx context.Context, peer Peer) bool {
 	return err == nil
 }
 
-// MovedAddress returns a placeholder for the address of a member that has moved, and whose old
-// address belongs to another member now. The cluster's configuration has the placeholder until the
-// member registers its new address. Meanwhile a redirection lets this replica reach the member.
+// MovedAddress returns a placeholder address for a member whose old address was taken over by
+// another member. The placeholder stays in the Raft configuration until the member registers its
+// new address. Until then, this replica reaches the member through a redirect.
 func (n components) MovedAddress(peer Peer) string {
 	placeholder := peer.ID + " moved"
 	if wire := n.options.Wire; wire != nil {
@@ -184,8 +184,8 @@ func (n components) NewestKnownRules() consent.Rules {
 	return rules
 }
 
-// AllowAfterReport is like membership.RulesGate.Allow, but asks the members for new reports before
-// it refuses. A member may have been upgraded since its last report.
+// AllowAfterReport is like membership.RulesGate.Allow, but refreshes the members' status before
+// rejecting, in case a member was upgraded since its last report.
 func (n components) AllowAfterReport(ctx context.Context, rules consent.Rules) error {
 	if n.rules.Allow(rules) == nil {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
-// workerGroup starts goroutines that all end with one context.
+// workerGroup runs background goroutines that share a context.
 type workerGroup struct {
 	ctx     context.Context
 	began   time.Time // the reference time to which ticks are aligned
@@ -21,7 +21,7 @@ type workerGroup struct {
 	log     *slog.Logger
 }
 
-// run starts a worker that returns when its context ends.
+// run starts work in a goroutine. work must return when its context is canceled.
 func (g workerGroup) run(work func(context.Context)) {
 	g.running.Go(func() { work(g.ctx) })
 }
@@ -54,8 +54,8 @@ func (g workerGroup) tryEvery(
 	})
 }
 
-// startWorkers starts the node's goroutines. Close ends them while Raft still runs, so that every
-// pending write gets its result: after its shutdown Raft may leave some unanswered.
+// startWorkers starts the node's background goroutines. Close stops them before Raft, because Raft
+// may never complete writes that are still pending at its shutdown.
 func (n *Node) startWorkers() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.onClose(func() error {
@@ -76,7 +76,7 @@ func (n *Node) startWorkers() {
 	n.startStateWorkers(workers)
 }
 
-// startClusterWorkers starts the workers that follow the leader and the other members.
+// startClusterWorkers starts the workers that track leadership and membership.
 func (n *Node) startClusterWorkers(workers workerGroup) {
 	workers.run(n.keepConfirming)
 	workers.run(n.readIndex.ExchangeNotes)

@@ -59,7 +59,7 @@ const (
 	VendorRefused              // the person agreed to the purpose, but not to the vendor
 )
 
-// Allows reports whether the purpose may be pursued.
+// Allows reports whether b permits processing.
 func (b Basis) Allows() bool { return b == ByConsent || b == ByInterest }
 
 // VendorBasis returns a vendor's legal basis for a purpose, or the reason for denying it. It
@@ -110,8 +110,8 @@ func (c *Consent) VendorBasis(v *Vendor, purpose int) Basis {
 	}
 }
 
-// basisUnder returns the basis that the vendor has to use for a purpose under the publisher's
-// rules, or Unregistered, and whether the rules forbid the purpose.
+// basisUnder returns the vendor's required legal basis for purpose under the publisher's
+// restrictions, or Unregistered. It also reports whether the restrictions forbid the purpose.
 func (v *Vendor) basisUnder(rules Restriction, purpose int) (basis Basis, restricted bool) {
 	// Purpose 1, storing data on the device, always needs consent, so it is never flexible.
 	isFlexible := v.Flexible.Has(purpose) && purpose != 1

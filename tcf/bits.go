@@ -49,7 +49,7 @@ func newSegment(text string) (segment, error) {
 
 func (s segment) size() int { return len(s) * charBits }
 
-// read returns 1 to 36 bits at an offset. They have to be within the segment.
+// read returns 1 to 36 bits starting at offset at. The range must lie within the segment.
 func (s segment) read(at, bits int) uint64 {
 	first, skipped := at/charBits, at%charBits
 	word := s.quad(first) << (wordBits - quadBits)

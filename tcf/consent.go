@@ -17,7 +17,7 @@ var (
 	ErrSegment   = errors.New("tcf: the string has a duplicate or unknown segment")
 )
 
-// The offsets of the core's fields, in bits.
+// Bit offsets of the core segment's fields.
 const (
 	createdAt        = 6
 	updatedAt        = 42
@@ -159,7 +159,7 @@ func timeOf(tenths uint64) time.Time {
 // Created returns when the TC string was created. Newer CMPs set it to the same time as Updated.
 func (c *Consent) Created() time.Time { return c.time(createdAt) }
 
-// Updated returns when the person's answers last changed. It is rounded down to the day.
+// Updated returns when the person's choices last changed, rounded down to the day.
 func (c *Consent) Updated() time.Time { return c.time(updatedAt) }
 
 // CMP returns the id and version of the consent management platform, and its screen number.
@@ -170,7 +170,7 @@ func (c *Consent) CMP() (id, version, screen int) {
 // Code is a two-letter language or country code.
 type Code [2]byte
 
-// String returns the letters.
+// String returns the two-letter code.
 func (c Code) String() string { return string(c[:]) }
 
 func (c *Consent) code(at int) Code {

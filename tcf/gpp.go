@@ -132,8 +132,7 @@ func (c *cursor) takeIDRanges() idRanges {
 	return idRanges{in: *c, left: count}
 }
 
-// next moves to the next range, and reports whether there is one. Each id is written as its
-// distance from the id before it.
+// next advances to the next range, and reports whether there is one. Ids are delta-encoded.
 func (r *idRanges) next() bool {
 	if r.left == 0 || r.in.short {
 		return false

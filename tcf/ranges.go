@@ -80,7 +80,7 @@ func (r *rangeReader) decodeFixed() {
 	r.checkEnd()
 }
 
-// decodeFibonacci decodes ranges that are written as in the header of a GPP string.
+// decodeFibonacci decodes Fibonacci-coded ranges, as used in GPP headers.
 func (r *rangeReader) decodeFibonacci() {
 	ranges := idRanges{in: r.cursor, left: min(r.left, len(r.batch))}
 	if r.n > 0 {

@@ -35,8 +35,8 @@ func (r *Registration) AsOf(listVersion int) Vendor {
 	return v
 }
 
-// gains returns a bitset of the purposes with a Since or FlexibleSince, and the newest such
-// version.
+// gains returns a bitset of the purposes that were added or changed in a later list version
+// (nonzero Since or FlexibleSince), and the latest such version.
 func (r *Registration) gains() (purposes, newest uint16) {
 	for purpose := range r.Since {
 		if version := max(r.Since[purpose], r.FlexibleSince[purpose]); version > 0 {
@@ -60,8 +60,8 @@ type Registry struct {
 	details  []details
 
 	deletions []int64 // ascending, in Unix milliseconds
-	// gainers holds the vendors with a Since or FlexibleSince, by id. lastGain is the newest such
-	// version.
+	// gainers maps ids to the vendors that added or changed a purpose in a later list version
+	// (nonzero Since or FlexibleSince). lastGain is the latest such version.
 	gainers  map[int]*Registration
 	lastGain uint16
 	// onlyByConsent holds the purposes that no vendor has registered under legitimate interest, so

@@ -64,7 +64,7 @@ func (p *Positions) Len() (n int) {
 	return n
 }
 
-// And returns the positions that are in both sets.
+// And returns the intersection of p and other.
 func (p Positions) And(other Positions) Positions {
 	for i := range p {
 		p[i] &= other[i]
@@ -72,7 +72,7 @@ func (p Positions) And(other Positions) Positions {
 	return p
 }
 
-// Or returns the positions that are in any of the sets.
+// Or returns the union of p and other.
 func (p Positions) Or(other Positions) Positions {
 	for i := range p {
 		p[i] |= other[i]

@@ -8,7 +8,7 @@ type vendorSet struct {
 	last        int // maximum vendor id in the header
 	ranges      int // number of ranges
 	isRange     bool
-	isFibonacci bool // the ranges are written as in the header of a GPP string
+	isFibonacci bool // ranges are Fibonacci-coded, as in GPP headers
 }
 
 const (
@@ -199,10 +199,10 @@ func (r *restrictions) about(purpose int, yield func(kind Restriction, vendors v
 	}
 }
 
-// Restriction is a set of rules that a publisher has for a vendor and a purpose.
+// Restriction is a bitset of publisher restrictions for one vendor and purpose.
 type Restriction uint8
 
-// The restrictions.
+// Publisher restriction types.
 const (
 	NotAllowed    Restriction = 1 << iota // the vendor may not pursue the purpose
 	NeedsConsent                          // consent is required

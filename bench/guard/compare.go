@@ -13,7 +13,7 @@ import (
 const (
 	// Tolerated extra allocations per operation, only where background work also allocates.
 	allocsTolerance = 0.5
-	bytesFactor     = 1.05 // share of the baseline's bytes that is tolerated
+	bytesFactor     = 1.05 // maximum ratio to the baseline's allocated bytes
 	bytesTolerance  = 16
 	sizeStep        = 1.125 // Go's size classes are up to an eighth apart
 	ratioFactor     = 1.5
@@ -65,7 +65,7 @@ func missingError(name string) error {
 	return fmt.Errorf("benchmark %s not found: update bench/guard/suites.go", name)
 }
 
-// judgeOne compares one benchmark with its limit, and with the earlier commit if that has it.
+// judgeOne compares one benchmark with its limit and, if available, its earlier result.
 func judgeOne(here, before []outcome, c comparison) row {
 	here = having(having(here, c.name), c.baseline)
 	before = having(having(before, c.name), c.baseline)
@@ -130,8 +130,8 @@ func bytesRoom(before []outcome, name string) float64 {
 	return (bytesFactor - 1) * bytes
 }
 
-// isSlowerAtBest reports whether the fastest turn has also regressed, compared with the fastest
-// earlier turn. A ratio within half of its limit never counts as a regression.
+// isSlowerAtBest reports whether the best run has also regressed, compared with the earlier
+// commit's best run. A ratio within half of its limit never counts as a regression.
 func isSlowerAtBest(here, before []outcome, c comparison) bool {
 	fastest := fastestRatio(here, c)
 	return fastest/fastestRatio(before, c) > ratioFactor && fastest > c.limit/2
@@ -187,7 +187,7 @@ func median(of []float64) float64 {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// having returns the outcomes that contain a benchmark.
+// having returns the outcomes that include the named benchmark.
 func having(of []outcome, name string) []outcome {
 	return slices.DeleteFunc(slices.Clone(of), func(o outcome) bool { return o[name] == nil })
 }

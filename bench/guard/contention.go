@@ -36,7 +36,7 @@ func guardContention(ctx context.Context, w io.Writer, s *side) ([]contention, e
 		return nil, nil
 	}
 
-	// Each turn measures only the benchmarks that are still beyond their limit.
+	// Remeasure only the benchmarks that still exceed their limit.
 	var (
 		outcomes []outcome
 		rows     []contention
@@ -75,8 +75,8 @@ func parallelSuites(benchmarks []string) []suite {
 	return all
 }
 
-// judgeContention returns the contention of each benchmark, or an error if one is missing. The
-// shortest durations of all turns count, because other load on the machine only increases them.
+// judgeContention returns the contention of each benchmark, or an error if one is missing. It uses
+// the minimum duration across runs, because background load can only add time.
 func judgeContention(of []outcome, processors int) ([]contention, error) {
 	// With a lock around the operation, the ratio is at least the number of CPUs. Otherwise it is
 	// about 1, or somewhat more with hyperthreading.

@@ -106,10 +106,10 @@ func guardSpeed(
 	}
 
 	tables := make([][]row, len(earlier))
-	var worse []string // The benchmarks that were worse in the last round.
+	var worse []string // Benchmarks that regressed in the last round.
 	suites := speedSuites
 	for layout := 0; layout < rounds && len(suites) > 0; layout++ {
-		// The sides are already linked for the first round.
+		// The first round reuses the existing test binaries.
 		if layout > 0 {
 			if err := linkAll(ctx, sides, suites, layout); err != nil {
 				return 0, err
@@ -140,7 +140,7 @@ func guardSpeed(
 	return len(worse), nil
 }
 
-// linkAll links the suites of each side with a layout.
+// linkAll links each source tree's test binaries with the given function layout.
 func linkAll(ctx context.Context, sides []*side, suites []suite, layout int) error {
 	for _, s := range sides {
 		if err := s.link(ctx, suites, layout); err != nil {

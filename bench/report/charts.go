@@ -38,7 +38,7 @@ type plot struct {
 	Lines           []plotLine
 }
 
-// plotTick is a tick of an axis, at a coordinate of the chart.
+// plotTick is an axis tick in chart coordinates.
 type plotTick struct {
 	At   float64
 	Text string
@@ -47,7 +47,7 @@ type plotTick struct {
 // plotLine is a line of the chart. Lines of one run share a style.
 type plotLine struct{ Name, Style, Path string }
 
-// curve is a line in measured units.
+// curve is a data series before scaling to chart coordinates.
 type curve struct {
 	name, style string
 	points      []point
@@ -205,7 +205,7 @@ func downsample(series []Moment, limit int) []Moment {
 // trailingZeros matches trailing decimal zeros in tick labels, as in 1.50 ms.
 var trailingZeros = regexp.MustCompile(`(\.\d*[1-9])0+\b`)
 
-// with adds the curves and the ticks of both axes, in coordinates of the chart.
+// with adds the curves and axis ticks to p, scaled to chart coordinates.
 func (p plot) with(x, y scale, curves []curve) plot {
 	for _, v := range x.ticks {
 		p.XTicks = append(p.XTicks, plotTick{
@@ -243,7 +243,7 @@ func (c curve) path(x, y scale) string {
 
 		fmt.Fprintf(&path, "%s%g %g", command, left, top)
 		if command == move {
-			// A line of no length makes a single point visible.
+			// Draw a zero-length segment, so that an isolated point is visible.
 			path.WriteString("h0")
 		}
 		command = line
@@ -300,8 +300,8 @@ func linearScale(largest float64, tickLimit int) scale {
 	return s
 }
 
-// logScale returns an axis for latencies that covers both values, which have to be positive, with
-// as many round ticks as fit.
+// logScale returns a logarithmic latency axis from smallest to largest, with as many round ticks as
+// fit. Both bounds must be positive.
 func logScale(smallest, largest float64) scale {
 	// The ticks repeat in each power of ten. The densest steps that fit are used.
 	var ticks []float64
@@ -337,7 +337,7 @@ func logTicks(smallest, largest float64, steps []float64) (ticks []float64) {
 	return ticks
 }
 
-// bounds returns the smallest and the largest positive value of the curves, or 1 and 1 without any.
+// bounds returns the minimum and maximum positive values in curves, or 1, 1 if there are none.
 func bounds(curves []curve) (smallest, largest float64) {
 	smallest = math.Inf(1)
 	for _, c := range curves {

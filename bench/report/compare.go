@@ -209,7 +209,7 @@ func (c *Change) judge(limit Regress, failedPercent float64) {
 		c.Unanswered = failedPercent
 		c.Why = fmt.Sprintf("%.3g %% of requests failed or were dropped", failedPercent)
 	case worseBy <= limit.Limit*math.Abs(was.Median):
-		// The limit holds.
+		// The change is within the limit.
 	case min(was.Runs, is.Runs) < minRuns:
 		c.Regressed = true
 		c.Why = fmt.Sprintf("too few runs to rule out noise: use --repeats %d", minRuns)
@@ -326,13 +326,13 @@ func (c *Comparison) WriteJSON(w io.Writer) error {
 	return err
 }
 
-// difference is a setting of two reports.
+// difference holds a setting's old and new values.
 type difference struct {
 	name     string
 	old, new any
 }
 
-// differenceWarning is the format of a warning about a difference.
+// differenceWarning is the format string for a changed setting.
 const differenceWarning = "%s changed from %v to %v"
 
 // differing formats the name, old value and new value of each setting that differs.

@@ -33,7 +33,7 @@ func (r Result) standardFigures() []standardFigure {
 	answered := r.Rate > 0
 	compared := r.Checked > 0 || r.Wrong > 0
 
-	// A request that was answered after the window has a latency, but adds nothing to the rate.
+	// Requests that complete after the measurement window count toward latency, but not throughput.
 	hasLatency := answered || l.P50 > 0
 
 	var server Usage
@@ -142,7 +142,7 @@ func (r *Report) Spread(figure string) (s Spread, unit string, found bool) {
 	return spreadOf(values), unit, true
 }
 
-// spreadOf returns the spread of at least one value.
+// spreadOf summarizes values, which must not be empty.
 func spreadOf(values []float64) Spread {
 	sorted := slices.Sorted(slices.Values(values))
 	// Halve first, to avoid overflow.
@@ -248,7 +248,7 @@ func sanitize(text string) string {
 	}, text)
 }
 
-// ifSet formats a value, and returns nothing for the zero value.
+// ifSet formats value, or returns "" if it is the zero value.
 func ifSet[T comparable](format string, value T) string {
 	var zero T
 	if value == zero {

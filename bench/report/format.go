@@ -19,7 +19,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// A format is an output format of reports.
+// A format is a report output format.
 type format struct {
 	name  string
 	write func(io.Writer, *Report) error
@@ -111,7 +111,7 @@ func writeCSV(w io.Writer, r *Report) error {
 	for _, cell := range r.csvRow(0, Result{}) {
 		header = append(header, cell.column)
 	}
-	_ = out.Write(header) // Error returns this error too
+	_ = out.Write(header) // reported later by out.Error
 	for n, run := range r.Runs {
 		var row []string
 		for _, cell := range r.csvRow(n+1, run) {

@@ -9,7 +9,7 @@ import (
 // A ProgressStyle is a way to display progress.
 type ProgressStyle int
 
-// The styles of progress.
+// Progress styles.
 const (
 	NoProgress    ProgressStyle = iota // displays nothing
 	LiveProgress                       // overwrites one line of a terminal
@@ -26,7 +26,7 @@ type Progress struct {
 	width  func() int
 	shown  bool
 	last   time.Time
-	at     float64 // time of the last moment
+	at     float64 // Moment.At of the previous update
 	errors uint64  // errors of this run
 }
 

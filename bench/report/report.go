@@ -54,7 +54,7 @@ type Settings struct {
 	// Share of the checks for IDs that have no record and never repeat.
 	NewVisitors float64 `json:"new_visitors,omitempty"`
 
-	// Only the scenario fleet has caches and a write rate.
+	// Caches and WriteRate are set only in the fleet scenario.
 	Caches    int     `json:"caches,omitempty"`
 	WriteRate float64 `json:"write_rate,omitempty"` // writes/s
 }

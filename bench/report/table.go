@@ -24,7 +24,7 @@ func WriteTable(w io.Writer, r *Report) error {
 		r.noteLines(),
 		r.verdictLines(),
 	} {
-		// An empty line ends each part that has any lines.
+		// Follow each non-empty section with a blank line.
 		part = slices.DeleteFunc(part, func(line string) bool { return line == "" })
 		if len(part) > 0 {
 			lines = append(lines, part...)
@@ -258,7 +258,7 @@ func tabulated(write func(io.Writer)) []string {
 	return lines
 }
 
-// errorRows returns the kinds of errors of all runs and their numbers, the most frequent first.
+// errorRows returns error counts by kind across all runs, most frequent first.
 func (r *Report) errorRows() (rows [][2]string) {
 	all := map[string]uint64{}
 	for _, run := range r.Runs {

@@ -36,7 +36,7 @@ func ParseThresholds(list string) ([]Threshold, error) {
 	return parseList(list, parseThreshold)
 }
 
-// parseList parses the elements of a list separated by commas.
+// parseList parses a comma-separated list.
 func parseList[T any](list string, parse func(string) (T, error)) ([]T, error) {
 	if strings.TrimSpace(list) == "" {
 		return nil, nil

@@ -24,7 +24,7 @@ type benchmark struct {
 	options
 	people   population.Population
 	key      [16]byte // the pseudonym key
-	sockets  string   // a directory with a short path
+	sockets  string   // socket directory; its path must be short
 	members  []*replica
 	load     *load
 	commands *commands
@@ -61,7 +61,7 @@ func (b *benchmark) close() {
 	for _, member := range b.members {
 		member.close()
 	}
-	_ = os.RemoveAll(b.sockets) // it has only sockets
+	_ = os.RemoveAll(b.sockets) // contains only sockets
 }
 
 func (b *benchmark) path(name string) string { return filepath.Join(b.dir, name) }
@@ -96,7 +96,7 @@ func (b *benchmark) generate(ctx context.Context) error {
 		return err
 	}
 
-	defer debug.FreeOSMemory() // the replicas need it
+	defer debug.FreeOSMemory() // leave the memory to the replicas
 	return b.people.Inflate(first.ledgerDir(), store.NewPseudonymizer(b.key))
 }
 

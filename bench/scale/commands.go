@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// commands runs consentd's command line with its default timeouts, and adds up its usage.
+// commands runs the consentd CLI with its default timeouts, and accumulates its resource usage.
 type commands struct {
 	program string
 	used    usage
@@ -47,7 +47,7 @@ func (c *commands) start(ctx context.Context, args ...string) (*command, error) 
 	return started, nil
 }
 
-// run runs a command to its end, and returns its output.
+// run runs a command to completion, and returns its output.
 func (c *commands) run(ctx context.Context, args ...string) (string, error) {
 	started, err := c.start(ctx, args...)
 	if err != nil {
@@ -56,7 +56,7 @@ func (c *commands) run(ctx context.Context, args ...string) (string, error) {
 	return started.wait()
 }
 
-// takeUsage returns the usage since its last call.
+// takeUsage returns and resets the accumulated usage.
 func (c *commands) takeUsage() usage {
 	used := c.used
 	c.used = usage{}
@@ -72,7 +72,7 @@ func (c *command) hasEnded() bool {
 	}
 }
 
-// interrupt sends the signal of Ctrl-C, and reports whether the command was still running.
+// interrupt sends SIGINT, and reports whether the command was still running.
 func (c *command) interrupt() bool { return c.cmd.Process.Signal(syscall.SIGINT) == nil }
 
 // wait waits for the command to exit, and returns its output.

@@ -20,7 +20,7 @@ const (
 	checkInterval      = 10 * time.Millisecond
 	withdrawalInterval = 100 * time.Millisecond
 
-	// callTimeout is the default timeout of the command line.
+	// callTimeout matches the CLI's default timeout.
 	callTimeout = 10 * time.Second
 )
 
@@ -35,7 +35,7 @@ type load struct {
 	withdrawn []string // the ids with an acknowledged withdrawal
 }
 
-// calls has the results of the load during an operation.
+// calls holds the background load's results during one operation.
 type calls struct {
 	checks, withdrawals tally
 	wrong               int // checks that contradict the data set
@@ -46,7 +46,7 @@ func (c calls) isClean() bool {
 	return c.checks.failed+c.withdrawals.failed+c.wrong+c.lost == 0
 }
 
-// tally has the results of one kind of call. A STALE check is a failure.
+// tally holds the results for one call type. STALE counts as a failure.
 type tally struct {
 	count, failed int
 	longest       time.Duration
@@ -79,7 +79,7 @@ func (l *load) join(ctx context.Context, member *replica) {
 	}
 }
 
-// leave ends the load on a replica, after the calls in flight.
+// leave stops sending load to member, and waits for in-flight calls.
 func (l *load) leave(member *replica) {
 	if stop, found := l.stops[member]; found {
 		stop()
@@ -146,7 +146,7 @@ func annotate(member *replica, err error) error {
 	return fmt.Errorf("%s at %s: %w", member.name, time.Now().Format(time.TimeOnly), err)
 }
 
-// takeCalls returns the results since its last call.
+// takeCalls returns and resets the accumulated results.
 func (l *load) takeCalls() calls {
 	l.mu.Lock()
 	defer l.mu.Unlock()

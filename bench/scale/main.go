@@ -1,11 +1,12 @@
 //go:build linux
 
-// Scale measures the operations of a cluster at production size: upgrade refold, adding a replica,
-// start, backup, policy change, canceled restore and restore. Each runs under a steady load of
-// checks and withdrawals. The replicas are processes on this machine, and /proc has their usage.
+// Scale benchmarks cluster operations at production size: upgrade refold, adding a replica,
+// startup, backup, policy change, canceled restore and restore. Each runs under a steady load of
+// checks and withdrawals. The replicas are local processes, whose resource usage is read from
+// /proc.
 //
-// The exit status is 1 if an operation made a check or a withdrawal fail, or an answer wrong. It is
-// 2 if an operation itself failed. bench/DESIGN.md describes the method.
+// The exit status is 1 if a check or withdrawal failed or a decision was wrong, and 2 if an
+// operation itself failed. bench/DESIGN.md describes the method.
 package main
 
 import (
@@ -44,7 +45,7 @@ type options struct {
 	sample   int
 	replicas int
 	only     *regexp.Regexp // selects the operations
-	baseline time.Duration  // the duration of the load without an operation
+	baseline time.Duration  // how long to measure the background load alone
 }
 
 // hasRestore reports whether a selected operation restores a backup.
@@ -140,7 +141,7 @@ func checkDisk(o options) error {
 	return nil
 }
 
-// measure generates the data, and runs the operations. It prints each result as soon as it has it.
+// measure generates the data and runs the operations, printing each result as it completes.
 func measure(ctx context.Context, o options, out, progress io.Writer) (isClean bool, err error) {
 	b, err := newBenchmark(o)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// diskInterval is the time between two measurements of the data directories.
+	// diskInterval is the disk usage sampling interval.
 	diskInterval = 250 * time.Millisecond
 
 	// The cluster counts as idle once each replica uses less than quietCPU per quietWindow, which
@@ -42,7 +42,7 @@ type usage struct {
 type meter struct {
 	members   []*replica
 	cpuBefore []time.Duration
-	// stop returns the usage of each member. It may be called again.
+	// stop returns each member's usage. It is safe to call more than once.
 	stop func() []usage
 }
 
@@ -76,7 +76,7 @@ func startMeter(members []*replica) *meter {
 	return m
 }
 
-// waitUntilQuiet returns once the replicas do little more than serve the load.
+// waitUntilQuiet blocks until the replicas are idle apart from the background load.
 func (m *meter) waitUntilQuiet(ctx context.Context) error {
 	for range maxSettling / quietWindow {
 		before := cpuTimes(m.members)

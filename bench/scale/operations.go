@@ -20,7 +20,7 @@ const (
 	canceledName = "canceled restore"
 
 	backupFile = "backup"
-	// refoldedMessage is in the leader's log after a refold.
+	// refoldedMessage is logged by the leader when a refold completes.
 	refoldedMessage = "upgraded records of an older version"
 	// cancelAtPercent is the progress at which a restore is interrupted.
 	cancelAtPercent = 70
@@ -45,7 +45,7 @@ func (b *benchmark) operations() []operation {
 		}
 	}
 
-	// A single replica is enough to begin the refold, so the others join after it.
+	// The first replica starts the refold on its own, so the other replicas join afterward.
 	hasRefold := b.earlier != ""
 	add(operation{name: "start alone", run: b.startFirst, startsNext: hasRefold}, true)
 	if hasRefold {
@@ -84,7 +84,7 @@ func (b *benchmark) startFirst(ctx context.Context) (string, error) {
 	return "", b.serve(ctx, b.first())
 }
 
-// refold waits for the refold, which the replica begins by itself.
+// refold waits for the replica's automatic refold to finish.
 func (b *benchmark) refold(ctx context.Context) (string, error) {
 	return "on one replica", waitUntil(ctx, func() (bool, error) {
 		return b.first().hasLogged(refoldedMessage)
@@ -110,7 +110,7 @@ func (b *benchmark) startLast(ctx context.Context) (string, error) {
 	return "", b.serve(ctx, b.last())
 }
 
-// atFirst returns the arguments of a command for the first replica.
+// atFirst returns CLI arguments that target the first replica.
 func (b *benchmark) atFirst(args ...string) []string {
 	return slices.Concat(args, []string{"--addr", b.first().address})
 }

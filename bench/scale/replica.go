@@ -91,7 +91,7 @@ func (r *replica) close() {
 	}
 }
 
-// err returns an error with the end of the log if the replica has ended.
+// err returns an error containing the log tail if the replica has exited.
 func (r *replica) err() error {
 	select {
 	case <-r.process.Ended():
@@ -101,7 +101,7 @@ func (r *replica) err() error {
 	}
 }
 
-// hasLogged reports whether the log has a message. It fails if the replica has ended.
+// hasLogged reports whether the log contains message. It fails if the replica has exited.
 func (r *replica) hasLogged(message string) (bool, error) {
 	log, err := os.ReadFile(r.process.LogFile)
 	if err != nil {
@@ -129,7 +129,7 @@ var fullyConsistent = &consentv1.Consistency{
 	Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
 }
 
-// check asks for one permission. A check without a decision is an error.
+// check checks one permission. It returns an error if the response contains no decision.
 func (r *replica) check(
 	ctx context.Context, id, permission string, consistency *consentv1.Consistency,
 ) (allowed bool, err error) {
@@ -151,7 +151,7 @@ func (r *replica) check(
 	return results[0].GetAnswer().GetAllowed(), nil
 }
 
-// withdraw records the withdrawal of the consent to ads.
+// withdraw withdraws the ads consent for id.
 func (r *replica) withdraw(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -164,7 +164,7 @@ func (r *replica) withdraw(ctx context.Context, id string) error {
 	return err
 }
 
-// countAllowed returns the number of ids for which ads are allowed, by the newest state.
+// countAllowed returns the number of ids for which the latest state allows ads.
 func (r *replica) countAllowed(ctx context.Context, ids []string) (allowed int, err error) {
 	const batchSize = 5_000
 	for batch := range slices.Chunk(ids, batchSize) {

@@ -30,7 +30,7 @@ var errGrowth = errors.New("growth limit exceeded")
 type options struct {
 	dir  string // an empty directory for the store
 	ids  int    // the number of new ids in each turnover
-	days int    // forget_after, and so the number of passes in each turnover
+	days int    // forget_after in days; one expiry pass runs per day
 }
 
 func main() {

@@ -77,8 +77,8 @@ func openPublisher(o options) (*publisher, error) {
 	return p, nil
 }
 
-// runDay writes the events of a day, and then makes the daily pass. It never calls ReclaimDisk, so
-// the size of the ledger depends on ordinary compactions alone.
+// runDay writes one day's events, and then deletes expired ids. It never calls ReclaimDisk, so the
+// ledger size depends only on regular compactions.
 func (p *publisher) runDay(ctx context.Context) error {
 	midnight := start + consent.Time(p.days)*day
 	events := p.drawEvents()

@@ -13,13 +13,13 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// quietTime is how long the ledger's size has to be constant before compactions count as ended.
+// quietTime is how long the ledger size must be stable before compactions are considered done.
 const quietTime = time.Second
 
 // size is the state of the store after a turnover.
 type size struct {
 	store.Stats
-	resident uint64 // the memory of the process, or zero if the system doesn't report it
+	resident uint64 // process RSS, or zero if unavailable
 	peakDisk uint64 // the largest daily size of the ledger in the turnover
 }
 

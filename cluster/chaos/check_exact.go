@@ -8,11 +8,11 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// CheckExact compares the answer of every check with the recorded events. The answer has to match
-// the state at the reply's revision, or a later state that the check can have read: a replica reads
-// the revision first and the record after it. Such a later state isn't newer than Op.Upto, if that
-// is known, and contains no write that began after the answer. Near caches report Upto, so mostly
-// only one state is possible.
+// CheckExact verifies every check result against the recorded events. A result must match the state
+// at the response's revision, or a later state that the check could have observed, because a
+// replica reads the revision before the record. That later state is bounded by Op.Upto, if known,
+// and excludes writes that began after the response. Near caches report Upto, which usually leaves
+// only one candidate state.
 //
 // For an epoch that ended with a restore, only the acknowledged writes are known, so subjects that
 // may have other writes are skipped. PolicySubject is skipped too, because the order of two policy
@@ -38,7 +38,7 @@ func CheckExact(h *History) error {
 	return v.err()
 }
 
-// isUncertainFor reports whether a check can have seen a write that the timeline may lack.
+// isUncertainFor reports whether check could have observed a write missing from the timeline.
 func (t *timeline) isUncertainFor(check *Op) bool {
 	return slices.ContainsFunc(t.uncertain, func(write *Op) bool {
 		return write.Call <= check.Return
@@ -60,7 +60,7 @@ func (t *timeline) lastIndexFor(check *Op) uint64 {
 	return last
 }
 
-// hadState reports whether the consent was given, or not given, at any index from first to last.
+// hadState reports whether the consent state equaled granted at any index in [first, last].
 func (t *timeline) hadState(granted bool, first, last uint64) bool {
 	// The loop examines the state before each change, so append a sentinel to cover the final
 	// state.
@@ -103,7 +103,7 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 		all[subjectEpoch{h.Ops[i].Revision.Epoch, h.Ops[i].Subject}] = &timeline{}
 	}
 
-	// Earlier epochs are known only from the replies to writes.
+	// Reconstruct earlier epochs from write responses, which are their only record.
 	finalEpoch := h.firstRecorded().Epoch
 	writes := map[string]*Op{} // by reference
 	for i := range h.Ops {
@@ -120,7 +120,7 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 		}
 	}
 
-	// The final epoch is known from the recorded events.
+	// Reconstruct the final epoch from the recorded events.
 	for subject, events := range h.anyRecorded() {
 		line := all[subjectEpoch{finalEpoch, subject}]
 		for _, event := range events {
@@ -137,7 +137,7 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 	return all
 }
 
-// addByReply adds a write to the timeline of an epoch that has ended.
+// addByReply adds write to a past epoch's timeline, based on its response.
 func (t *timeline) addByReply(write *Op, epoch uint64) {
 	// A write that wasn't acknowledged in this epoch may still have been applied in it. Policy
 	// writes are always uncertain, because responses don't reveal their order within an entry.

@@ -46,7 +46,7 @@ func CheckRevisions(h *History) error {
 
 // checkStamps checks the stamps of acknowledged writes.
 func (h *History) checkStamps(v *violations, writes []*Op) {
-	// A write keeps its stamp when a restore or a state transfer moves it to another index.
+	// A restore or state transfer changes a write's log index, but preserves its timestamp.
 	restored := h.firstRecorded().Index
 	mayBeMoved := h.writesAcrossSettling()
 	stamped := slices.DeleteFunc(slices.Clone(writes), func(op *Op) bool {

@@ -71,9 +71,9 @@ func (o *Op) String() string {
 	)
 }
 
-// CheckStale looks for a check that allowed a permission too long after its withdrawal: the check
-// began later than the staleness bound after the withdrawal was acknowledged, and no grant can have
-// come between. It ignores revisions and consistency levels.
+// CheckStale detects stale ALLOW results: checks that began more than the staleness bound after a
+// withdrawal was acknowledged, with no possible grant in between. It ignores revisions and
+// consistency levels.
 func CheckStale(h *History) error {
 	v := &violations{checker: "stale"}
 	for _, ops := range bySubject(h.Ops) {
@@ -85,7 +85,7 @@ func CheckStale(h *History) error {
 			withdrawal := newestWithdrawal(ops, op.Call-h.Bound)
 			switch {
 			case mayBeGranted(ops, op, withdrawal):
-				// The answer may be right.
+				// Not provably a violation.
 			case withdrawal == nil:
 				v.fault("%s, but nothing was granted", op)
 			default:
@@ -97,8 +97,8 @@ func CheckStale(h *History) error {
 	return v.err()
 }
 
-// newestWithdrawal returns the withdrawal that began last, among the withdrawals that were
-// acknowledged before a time. It returns nil if there is none.
+// newestWithdrawal returns the most recently started withdrawal that was acknowledged before the
+// given time, or nil.
 func newestWithdrawal(ops []*Op, before time.Duration) (newest *Op) {
 	for _, op := range ops {
 		if op.Kind != Withdraw || op.Outcome != Done || op.Return >= before {
@@ -111,8 +111,8 @@ func newestWithdrawal(ops []*Op, before time.Duration) (newest *Op) {
 	return newest
 }
 
-// mayBeGranted reports whether a grant can have taken effect after a withdrawal, and before the end
-// of a check. The withdrawal may be nil.
+// mayBeGranted reports whether a grant could have taken effect after withdrawal and before check
+// returned. withdrawal may be nil.
 func mayBeGranted(ops []*Op, check, withdrawal *Op) bool {
 	return slices.ContainsFunc(ops, func(grant *Op) bool {
 		if grant.Kind != Grant || grant.Outcome == NotDone || grant.Call > check.Return {
@@ -131,10 +131,9 @@ func bySubject(ops []Op) map[string][]*Op {
 	return groups
 }
 
-// CheckWrites checks the events that each replica has recorded at the end. An acknowledged write is
-// there once, with the acknowledged revision and stamp. A write of unknown outcome is there once or
-// not at all. A write that was reported as not done isn't there, and neither are any other events.
-// All replicas have the same events.
+// CheckWrites verifies each replica's final events. An acknowledged write must appear exactly once,
+// with the acknowledged revision and timestamp. A write with an unknown outcome may appear at most
+// once. Rejected writes and any other events must not appear. All replicas must agree.
 //
 // If there was a restore, the backup must contain every write acknowledged before the backup began.
 // It must not contain writes that began after the backup ended, except withdrawals made during the
@@ -204,8 +203,8 @@ func (h *History) checkReplicaWrites(v *violations, replica string, first consen
 	}
 }
 
-// checkEarlierWrite checks a write that was acknowledged before the restore, with the events that a
-// replica has recorded for it. A write during the backup may be in the backup or not.
+// checkEarlierWrite verifies a write acknowledged before the restore against a replica's recorded
+// events. A write concurrent with the backup may or may not be included in it.
 func (r *Restore) checkEarlierWrite(
 	v *violations, replica string, write *Op, found []Event, isInBackup bool,
 ) {
@@ -221,11 +220,10 @@ func (r *Restore) checkEarlierWrite(
 	}
 }
 
-// linearTimeout limits porcupine's search in the history of a subject. A history that takes longer
-// counts as a violation.
+// linearTimeout limits porcupine's search per subject. A timeout counts as a violation.
 const linearTimeout = 20 * time.Second
 
-// consentModel is the consent of one subject: given or not given.
+// consentModel models one subject's consent as a boolean register.
 var consentModel = porcupine.Model{
 	Init: func() any { return false },
 	Step: func(state, input, _ any) (bool, any) {

@@ -2,12 +2,12 @@ package chaos
 
 import "github.com/consentd/consentd/consent"
 
-// Troubled returns how often data was sent over a link with a fault.
+// Troubled returns the number of sends affected by a link fault.
 //
 // Deprecated: use [Links.Affected].
 func (l *Links) Troubled() int64 { return l.Affected() }
 
-// PolicyEvent returns a version of the policy as a recorded event, without its number.
+// PolicyEvent converts a policy version to a recorded event, omitting the version number.
 //
 // Deprecated: use [PolicyVersionEvent].
 func PolicyEvent(document string, revision consent.Revision, stamp consent.Time) Event {
@@ -19,12 +19,12 @@ func PolicyEvent(document string, revision consent.Revision, stamp consent.Time)
 // Deprecated: use [CheckHistory].
 func Judge(h *History) error { return CheckHistory(h) }
 
-// JudgeStale looks for a check that allowed a permission too long after its withdrawal.
+// JudgeStale detects stale ALLOW results after a withdrawal.
 //
 // Deprecated: use [CheckStale].
 func JudgeStale(h *History) error { return CheckStale(h) }
 
-// JudgeWrites checks the events that each replica has recorded at the end.
+// JudgeWrites verifies each replica's final events.
 //
 // Deprecated: use [CheckWrites].
 func JudgeWrites(h *History) error { return CheckWrites(h) }

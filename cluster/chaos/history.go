@@ -11,9 +11,9 @@ import (
 // Kind is the type of an operation.
 type Kind uint8
 
-// The kinds of calls.
+// Operation kinds.
 const (
-	Check    Kind = iota // asks whether the subject's consent is given
+	Check    Kind = iota // reads the subject's consent
 	Grant                // writes a grant
 	Withdraw             // writes a withdrawal
 )
@@ -68,7 +68,7 @@ type Op struct {
 // answered reports whether the operation returned a result.
 func (o *Op) answered() bool { return o.Kind == Check || o.Outcome == Done }
 
-// Event is an event of a subject as a replica has recorded it.
+// Event is a subject's event as recorded by a replica.
 type Event struct {
 	Reference string
 	Revision  consent.Revision
@@ -80,8 +80,8 @@ type Event struct {
 type History struct {
 	Bound time.Duration // the cluster's staleness bound
 	Began consent.Time  // the start time, on the callers' clock
-	// Skew is the largest difference between the callers' clock and the clocks of most replicas.
-	// Zero means that the clocks agree, so stamps increase with revisions.
+	// Skew is the maximum offset between the callers' clock and a majority of the replicas' clocks.
+	// Zero means that the clocks agree, so timestamps increase with revisions.
 	Skew time.Duration
 	Ops  []Op
 	// Recorded holds the events that each replica had recorded at the end: by replica, then by
@@ -115,7 +115,7 @@ func (r *Recorder) Began() consent.Time { return consent.TimeOf(r.began) }
 // Now returns the time since the history began.
 func (r *Recorder) Now() time.Duration { return time.Since(r.began) }
 
-// Add adds a call that has ended.
+// Add records a completed operation.
 func (r *Recorder) Add(o Op) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -143,14 +143,14 @@ func (r *Recorder) Refused() Refusals {
 	return r.refused
 }
 
-// Newest returns the newest revision of all replies.
+// Newest returns the highest revision seen in any response.
 func (r *Recorder) Newest() consent.Revision {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.newest
 }
 
-// Ops returns the calls so far.
+// Ops returns the operations recorded so far.
 func (r *Recorder) Ops() []Op {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -50,7 +50,7 @@ func (l *Links) link(from, to string) *link {
 // Set changes the condition of a link.
 func (l *Links) Set(from, to string, c Condition) { l.link(from, to).set(c) }
 
-// Heal ends the faults of all links.
+// Heal clears all injected link faults.
 func (l *Links) Heal() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +59,7 @@ func (l *Links) Heal() {
 	}
 }
 
-// Affected returns how often data was sent over a link with a fault.
+// Affected returns the number of sends affected by a link fault.
 func (l *Links) Affected() int64 { return l.affected.Load() }
 
 // Break closes the connections between two replicas, whichever of them dialed.
@@ -87,14 +87,14 @@ func (l *link) state() (Condition, <-chan struct{}) {
 	return l.condition, l.changed
 }
 
-// chunk is data that was sent, and the time at which it is due.
+// chunk is in-flight data with its delivery time.
 type chunk struct {
 	bytes []byte
 	due   time.Time
 }
 
-// A link buffers at most maxChunks chunks of each direction of a connection. A faster sender has to
-// wait, as with a full TCP window.
+// A link buffers at most maxChunks chunks per connection and direction. Beyond that the sender
+// blocks, as with a full TCP window.
 const (
 	chunkBytes = 16 << 10
 	maxChunks  = 64

@@ -19,7 +19,7 @@ import (
 // unknown.
 var ErrNotDone = errors.New("not done")
 
-// Write is a write of one event.
+// Write is a request to write one event.
 type Write struct {
 	Kind      Kind
 	Subject   string
@@ -43,7 +43,8 @@ type Reply struct {
 	Upto     uint64        // the highest index that a check may have read; 0 if unknown
 }
 
-// Checker answers the consent checks of the load. For the checkers of a history, see CheckHistory.
+// Checker serves the load's consent checks. It is unrelated to history checkers such as
+// CheckHistory.
 type Checker interface {
 	Check(ctx context.Context, q Question) (Reply, error)
 }
@@ -54,7 +55,7 @@ type Replica interface {
 	Write(ctx context.Context, w Write) (Reply, error)
 }
 
-// Load writes and checks on all replicas from several callers, and records every call.
+// Load sends concurrent writes and checks to all replicas, and records every call.
 type Load struct {
 	Replicas  map[string]Replica
 	Near      map[string]Checker // near caches, which answer checks too
@@ -76,8 +77,8 @@ type Load struct {
 // so that histories include unresolved writes.
 const abandonOneIn = 5
 
-// Run makes calls until ctx ends. It then retries writes with an unknown outcome until calm ends,
-// and returns when all callers are done.
+// Run generates load until ctx is done. It then retries writes with an unknown outcome until calm
+// is done, and returns when all workers have exited.
 func (l *Load) Run(ctx, calm context.Context) {
 	l.calm = calm
 	var callers sync.WaitGroup
@@ -99,7 +100,7 @@ func (l *Load) Add(name string, r Replica) {
 	l.Replicas[name] = r
 }
 
-// Replace replaces a near cache of the load.
+// Replace replaces the near cache named old with c.
 func (l *Load) Replace(old, name string, c Checker) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,7 +108,7 @@ func (l *Load) Replace(old, name string, c Checker) {
 	l.Near[name] = c
 }
 
-// caller is a goroutine of the load, with its own random numbers.
+// caller is a worker goroutine with its own random source.
 type caller struct {
 	*Load
 	name   string
@@ -123,7 +124,7 @@ func (l *Load) caller(number int, kind byte) *caller {
 	}
 }
 
-// repeat makes calls with pauses until the context ends.
+// repeat invokes call at intervals until ctx is done.
 func (c *caller) repeat(ctx context.Context, call func(context.Context)) {
 	for ctx.Err() == nil {
 		call(ctx)
@@ -193,7 +194,7 @@ func (c *caller) write(context.Context) {
 
 	c.Recorder.Add(o)
 
-	// Some callers read their own write at once, which a random replica may not have applied yet.
+	// Occasionally test read-your-writes on a random replica, which may still be lagging.
 	if o.Outcome == Done && c.rng.IntN(4) == 0 {
 		c.ask(Question{Subject: o.Subject, Level: AtLeast, Asked: o.Revision})
 	}
@@ -208,7 +209,7 @@ func (c *caller) check(context.Context) {
 	c.ask(q)
 }
 
-// ask checks on a random replica, or half of the time on a near cache if there are any.
+// ask sends q to a random replica. If there are near caches, they receive half of the checks.
 func (c *caller) ask(q Question) {
 	name, replica := c.anyReplica()
 	var checker Checker = replica

@@ -23,7 +23,7 @@ type Step struct {
 	Dice  uint64        // seed for the fault's details
 }
 
-// Plan is the faults of a run, in the order in which they begin. They may overlap.
+// Plan lists a run's faults by start time. Faults may overlap.
 type Plan []Step
 
 // NewPlan generates count random faults that start within window. The same seed gives the same
@@ -94,8 +94,7 @@ func Seeds(tb testing.TB, count int) iter.Seq[uint64] {
 	}
 }
 
-// Runs returns the number of runs that CHAOSRUNS sets. Without CHAOSRUNS it is the given number, or
-// 1 in short tests.
+// Runs returns the value of CHAOSRUNS. The default is runs, or 1 in short mode.
 func Runs(tb testing.TB, runs int) int {
 	tb.Helper()
 	if testing.Short() {

@@ -31,7 +31,7 @@ func PolicyOf(w Write) []byte {
 	)
 }
 
-// PolicyVersionEvent returns a version of the policy as a recorded event, ordered by its number.
+// PolicyVersionEvent converts a policy version to a recorded event, ordered by version number.
 func PolicyVersionEvent(
 	version int64, document string, revision consent.Revision, stamp consent.Time,
 ) Event {

@@ -14,13 +14,13 @@ import (
 	"github.com/consentd/consentd/cluster/internal/peernet"
 )
 
-// Proxy is a proxy in front of a replica's port for peers. The replica advertises the proxy's
-// address instead of its own. Every connection begins with a preface in plain text that names both
-// replicas (cluster/internal/peernet/preface.go). So the proxy knows which links a connection uses.
+// Proxy sits in front of a replica's peer port. The replica advertises the proxy's address instead
+// of its own. The proxy selects a connection's links from its plaintext preface, which names both
+// replicas (cluster/internal/peernet/preface.go).
 type Proxy struct {
 	links    *Links
 	target   atomic.Pointer[string]
-	from, to string // the calling and the called replica; empty if the preface names them
+	from, to string // source and destination; empty if taken from the preface
 	listener net.Listener
 	life     context.Context
 	end      context.CancelFunc
@@ -29,7 +29,7 @@ type Proxy struct {
 
 // pipe is a connection through a proxy.
 type pipe struct {
-	from, to string // the calling and the called replica
+	from, to string // source and destination replicas
 	close    func()
 }
 
@@ -41,7 +41,7 @@ func NewProxy(ctx context.Context, links *Links, target string) (*Proxy, error) 
 	return newProxy(ctx, &Proxy{links: links}, target)
 }
 
-// NewProxyBetween is NewProxy for connections of one caller to one replica, without a preface.
+// NewProxyBetween is like NewProxy, but has a fixed source and destination and expects no preface.
 func NewProxyBetween(ctx context.Context, links *Links, from, to, target string) (*Proxy, error) {
 	return newProxy(ctx, &Proxy{links: links, from: from, to: to}, target)
 }
@@ -81,7 +81,7 @@ func (p *Proxy) Close() error {
 	return err
 }
 
-// serve forwards a connection until either side ends it.
+// serve forwards conn until either side closes it.
 func (p *Proxy) serve(conn net.Conn) {
 	ctx, cancel := context.WithCancel(p.life)
 	defer cancel()
@@ -123,7 +123,7 @@ func (p *Proxy) serve(conn net.Conn) {
 	replies.Wait()
 }
 
-// readPreface reads exactly the preface of a connection.
+// readPreface reads the connection preface without consuming any further bytes.
 func readPreface(conn net.Conn) (preface []byte, from, to string, err error) {
 	var read bytes.Buffer
 	err = conn.SetReadDeadline(time.Now().Add(prefaceWait))

@@ -37,7 +37,7 @@ type RunReport struct {
 	duration time.Duration
 }
 
-// NewReport begins the report of a series, which ends with the test.
+// NewReport returns a report for a series of runs. It is finalized during test cleanup.
 func NewReport(tb testing.TB, name string) *Report {
 	tb.Helper()
 	r := &Report{tb: tb, name: name, began: time.Now()}
@@ -53,7 +53,7 @@ func NewReport(tb testing.TB, name string) *Report {
 	return r
 }
 
-// Begin begins the report of a run, which ends with its test.
+// Begin starts the report for one run. It is finalized during test cleanup.
 func (r *Report) Begin(tb testing.TB, seed uint64, plan Plan) *RunReport {
 	tb.Helper()
 	run := &RunReport{Seed: seed, Plan: plan}
@@ -147,7 +147,7 @@ func (r *Report) totals() string {
 	)
 }
 
-// hasOverlappingFaults reports whether a fault of a plan begins before an earlier fault has ended.
+// hasOverlappingFaults reports whether any two faults in plan overlap in time.
 func hasOverlappingFaults(plan Plan) bool {
 	var until time.Duration
 	for _, step := range plan {

@@ -8,15 +8,15 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Restore is the restore of a backup under load. Writes that were acknowledged after the backup are
-// lost, as intended. The restore divides a history into two eras with different epochs.
+// Restore describes a backup and restore under load. Writes acknowledged after the backup are lost,
+// as intended. The restore divides a history into two eras with different epochs.
 type Restore struct {
 	// Began and Ended are the start and end of the backup, relative to the start of the history.
 	Began, Ended time.Duration
 	// Call and Return are when the restore was requested and acknowledged. Return is Never if the
 	// restore happened without an acknowledgement.
 	Call, Return time.Duration
-	// Revision has the new epoch, and the index of the acknowledgement if there was one.
+	// Revision holds the new epoch and, if the restore was acknowledged, its index.
 	Revision consent.Revision
 }
 
@@ -30,8 +30,8 @@ func (r *Restore) before(o *Op) bool { return r != nil && o.Revision.Epoch != r.
 // applied to the restored state, and may share a log entry with the last restore step.
 func (r *Restore) keeps(o *Op) bool { return o.Kind == Withdraw && o.Return > r.Call }
 
-// firstRecorded returns the lowest revision of the recorded events. After a restore, all events
-// from the backup have it.
+// firstRecorded returns the lowest recorded revision. After a restore, all events from the backup
+// share this revision.
 func (h *History) firstRecorded() consent.Revision {
 	first := consent.Revision{Index: math.MaxUint64}
 	for _, events := range h.anyRecorded() {
@@ -44,8 +44,7 @@ func (h *History) firstRecorded() consent.Revision {
 	return first
 }
 
-// anyRecorded returns the recorded events of one replica. CheckWrites checks that all replicas have
-// the same.
+// anyRecorded returns an arbitrary replica's events. CheckWrites verifies that all replicas agree.
 func (h *History) anyRecorded() map[string][]Event {
 	for _, recorded := range h.Recorded {
 		return recorded
@@ -53,8 +52,7 @@ func (h *History) anyRecorded() map[string][]Event {
 	return nil
 }
 
-// eras splits the history at the restore, for checkers that check single subjects. Without a
-// restore there is one era.
+// eras splits the history at the restore, if any, for the per-subject checkers.
 func (h *History) eras() []*History {
 	switch {
 	case h.Restore != nil:
@@ -106,7 +104,7 @@ func (h *History) eraAfterRestore() *History {
 				continue
 			}
 		case !isRecorded:
-			// The restored state never had this write.
+			// This write was never applied to the restored state.
 			continue
 		case event.Revision.Index == restored:
 			// Of the events from the backup, only a subject's last event sets its initial state.
@@ -131,8 +129,8 @@ func (h *History) eraAfterRestore() *History {
 // requested, no reply returns the new state. Without a restore, all replies have the same epoch,
 // unless History.MaySettle is set.
 //
-// The restored state becomes visible at a later index than that of the events from the backup. The
-// acknowledgement has that index, or a higher one if the last step was repeated.
+// The restored state becomes visible at an index above the one assigned to the backup's events. The
+// acknowledgement reports that later index, or a higher one if the final step was retried.
 func CheckRestore(h *History) error {
 	v := &violations{checker: "restore"}
 	restored := h.firstRecorded().Index
@@ -172,7 +170,7 @@ func (r *Restore) checkNewReply(v *violations, op *Op, restored uint64) {
 	}
 }
 
-// checkOldReply checks a reply of the state before the restore.
+// checkOldReply checks a response served from the pre-restore state.
 func (r *Restore) checkOldReply(v *violations, op *Op, bound time.Duration) {
 	sharesLastStep := r.keeps(op) && op.Revision.Index == r.Revision.Index
 	hasNewIndex := r.Return != Never && op.Revision.Index >= r.Revision.Index

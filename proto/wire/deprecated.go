@@ -10,12 +10,12 @@ import (
 // Deprecated: use StreamQuestion.
 type Asked = StreamQuestion
 
-// BatchQuestion is one question of a batch.
+// BatchQuestion is one check in a batch.
 //
 // Deprecated: use Question.
 type BatchQuestion = Question
 
-// Most returns an upper bound for the encoded size of the question within Questions.
+// Most returns an upper bound on the request's encoded size within Questions.
 //
 // Deprecated: use MaxSize.
 func (q *Question) Most() int { return q.MaxSize() }

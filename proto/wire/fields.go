@@ -50,7 +50,7 @@ type encodable[M any] interface {
 	append(to []byte) ([]byte, error)
 }
 
-// appendList appends a field with nested messages.
+// appendList appends a repeated message field.
 func appendList[M any, P encodable[M]](b []byte, field byte, list []M) (_ []byte, err error) {
 	for i := range list {
 		var at int
@@ -74,7 +74,7 @@ func appendTimestamp(b []byte, field byte, seconds int64, nanos int32) []byte {
 	return endMessage(b, at)
 }
 
-// appendPacked appends a field with packed numbers.
+// appendPacked appends a packed repeated varint field.
 func appendPacked[N int32 | uint32](b []byte, field byte, numbers []N) []byte {
 	if len(numbers) == 0 {
 		return b
@@ -126,7 +126,7 @@ type fieldReader struct {
 // more reports whether there is another field.
 func (r *fieldReader) more() bool { return len(r.left) > 0 && !r.slow }
 
-// tag returns the next field's number times eight, plus its wire type.
+// tag reads the next field's tag: number<<3 | wire type.
 func (r *fieldReader) tag() byte {
 	tag := r.left[0]
 	r.left = r.left[1:]
@@ -165,7 +165,7 @@ func packedVarints[N int32 | uint32](r *fieldReader, list []N) []N {
 	packed := fieldReader{left: r.lengthDelimited()}
 	list = slices.Grow(list, len(packed.left))
 	for packed.more() {
-		if n := packed.left[0]; n < 0x80 { // the usual case for lengths of ids
+		if n := packed.left[0]; n < 0x80 { // fast path: id lengths usually fit in one byte
 			list = append(list, N(n))
 			packed.left = packed.left[1:]
 		} else {
@@ -193,7 +193,8 @@ func (r *fieldReader) utf8() string {
 	return text
 }
 
-// require sets slow unless a condition holds. Its argument may read further fields.
+// require falls back to the slow path if condition is false. The condition expression may itself
+// read fields.
 func (r *fieldReader) require(condition bool) {
 	if !condition {
 		r.slow = true

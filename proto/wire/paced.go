@@ -70,7 +70,7 @@ func merge(fields []byte, into proto.Message) error {
 	return proto.UnmarshalOptions{Merge: true}.Unmarshal(fields, into)
 }
 
-// parts splits an encoding between its fields, and calls the pacer between the parts.
+// parts splits data at field boundaries, and calls p.Pace between parts.
 func parts(data []byte, p Pacer) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for {

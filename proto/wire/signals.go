@@ -12,11 +12,10 @@ import (
 // tcf, gpc or terminal_equipment in the policy: see docs/ads.md. An opt-out signal or a malformed
 // consent string causes a denial. A consent signal applies unless an opt-out is recorded.
 type Signals struct {
-	// TCString is a string of the IAB's Transparency and Consent Framework. OpenRTB has it in
-	// user.consent.
+	// TCString is an IAB Transparency and Consent Framework string (user.consent in OpenRTB).
 	TCString string
-	// GPP is a string of the IAB's Global Privacy Platform. OpenRTB has it in regs.gpp. A consent
-	// in its section for the EU only applies without a TCString.
+	// GPP is an IAB Global Privacy Platform string (regs.gpp in OpenRTB). Consent in its EU section
+	// applies only if TCString is empty.
 	GPP    string
 	GPPSID []int32 // the sections of GPP that are in force, as in regs.gpp_sid; nil for all
 	GPC    bool    // Global Privacy Control: the header Sec-GPC is 1
@@ -73,10 +72,10 @@ func (r *fieldReader) signals() *Signals {
 	return s
 }
 
-// SignalSet is a set of the kinds of signals.
+// SignalSet is a bitset of signal kinds.
 type SignalSet uint8
 
-// The kinds of signals.
+// Signal kinds.
 const (
 	SignalTCString SignalSet = 1 << iota
 	SignalGPP
@@ -110,7 +109,7 @@ func SignalSetOf(names ...string) (set SignalSet) {
 // Has reports whether a kind of signal is in the set.
 func (s SignalSet) Has(kind SignalSet) bool { return s&kind != 0 }
 
-// Names returns the names of the signals' fields in the API, or nil for none.
+// Names returns the API field names of the signals in s, or nil if s is empty.
 func (s SignalSet) Names() []string { return slices.Clone(s.names()) }
 
 func (s SignalSet) names() []string { return signalNames[s&allSignals] }
@@ -163,7 +162,7 @@ func (c Considered) Ignored(alsoKnownAs []string, s *Signals) (parts []string) {
 	return parts
 }
 
-// ConsideredOf returns the value of a generated message.
+// ConsideredOf converts a generated message to a Considered.
 func ConsideredOf(m *consentv1.Considered) Considered {
 	return Considered{
 		AlsoKnownAs: m.GetAlsoKnownAs(),

@@ -56,8 +56,9 @@ func New(o Options) *Fleet { return &Fleet{o: o} }
 // Len returns the number of caches.
 func (f *Fleet) Len() int { return len(f.members) }
 
-// Grow starts n more caches, and waits until they include all acknowledged writes. It returns an
-// error if a replica refuses a cache or the context ends. The caller must still call Close then.
+// Grow starts n more caches, and waits until they have caught up with all acknowledged writes. It
+// returns an error if a replica rejects a cache or ctx is done. The caller must call Close even
+// after an error.
 func (f *Fleet) Grow(ctx context.Context, n int) error {
 	for range n {
 		if err := f.addMember(); err != nil {
@@ -172,7 +173,7 @@ func (m *member) check(
 	return answer, nil
 }
 
-// ChangeMessages returns the number of messages with changes that all caches have received.
+// ChangeMessages returns the total number of change messages received by the caches.
 func (f *Fleet) ChangeMessages() uint64 { return f.changeMessages.Load() }
 
 // Stats describe the state of all caches.
@@ -181,7 +182,7 @@ type Stats struct {
 	StreamRetries uint64 // attempts to reopen a change stream
 }
 
-// Stats returns the state of the caches, with counters since their start.
+// Stats returns aggregate cache statistics. Counters are cumulative.
 func (f *Fleet) Stats() (s Stats) {
 	for _, m := range f.members {
 		s.StreamRetries += max(m.near.Stats().Streams, 1) - 1

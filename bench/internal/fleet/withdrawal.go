@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Tally counts checks whose right answer is known.
+// Tally counts checks that have a known expected result.
 type Tally struct {
 	Answered   uint64
 	Wrong      uint64 // subset of Answered
@@ -25,7 +25,7 @@ func (t *Tally) Add(other Tally) {
 	t.Unanswered += other.Unanswered
 }
 
-// Consent is a subject's consent, which a withdrawal will end.
+// Consent is a consent that the benchmark will withdraw.
 type Consent struct {
 	Subject  string
 	Revision consent.Revision // revision at which the consent was written
@@ -88,12 +88,12 @@ type Withdrawal struct {
 	acknowledged time.Time
 
 	delays  []atomic.Int64 // by cache: nanoseconds since the acknowledgement; 0 until it arrives
-	missing atomic.Int64   // number of caches at which it hasn't arrived
-	arrived chan struct{}  // closed when no cache is missing
+	missing atomic.Int64   // number of caches that haven't applied the withdrawal
+	arrived chan struct{}  // closed when missing reaches 0
 }
 
-// Track starts to track the withdrawal of a consent, which was acknowledged just now with a
-// revision. It ends the tracking of the previous withdrawal.
+// Track starts tracking a withdrawal that was just acknowledged at revision. It stops tracking the
+// previous withdrawal.
 func (f *Fleet) Track(ended Consent, revision consent.Revision) *Withdrawal {
 	w := &Withdrawal{
 		fleet: f, ended: ended, revision: revision, acknowledged: time.Now(),
@@ -139,9 +139,9 @@ type Propagation struct {
 	Checks  Tally
 }
 
-// Wait waits until all caches include the withdrawal, or the staleness bound has passed. Then it
-// checks the witnesses and the overdue caches, and ALLOW is a wrong answer. Wait returns an error
-// only if the context ends.
+// Wait blocks until all caches have applied the withdrawal, or the staleness bound has passed. It
+// then checks the witnesses and the overdue caches, counting ALLOW as wrong. It returns an error
+// only if ctx is done.
 func (w *Withdrawal) Wait(ctx context.Context) (Propagation, error) {
 	var bound time.Duration
 	for _, m := range w.fleet.members {

@@ -131,7 +131,7 @@ type Checks struct {
 	People *People
 }
 
-// Dial returns a client of a server. It connects with the first call.
+// Dial returns a client for target, which connects lazily.
 func Dial(tb testing.TB, target string, p *People) Checks {
 	tb.Helper()
 	conn, err := grpc.NewClient(target, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -191,7 +191,7 @@ func allows(results []*consentv1.CheckResult) (bool, error) {
 	return results[0].GetAnswer().GetAllowed(), nil
 }
 
-// Start starts a program that ends with the benchmark, and waits until it listens at an address.
+// Start runs program for the duration of the benchmark, and waits until it listens on address.
 func Start(tb testing.TB, network, address, program string, args ...string) *localserver.Process {
 	tb.Helper()
 	p := localserver.New(tb.TempDir(), filepath.Base(program), program, args...)

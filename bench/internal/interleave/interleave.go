@@ -17,7 +17,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Length is the time for which a service is measured before the next one has its turn.
+// Length is the duration of one service's measurement turn.
 const Length = 100 * time.Millisecond
 
 // Side is one of the compared services. Ask checks AtOnce subjects on behalf of the given caller.
@@ -26,8 +26,8 @@ type Side struct {
 	Ask    func(caller int, subjects []int, allowed []bool) error
 }
 
-// Rate returns the answers per second that callers get in a closed loop during one turn. Every
-// answer is verified, and the duration of each call is added to its caller's histogram.
+// Rate measures closed-loop throughput for one turn, in checks/s. It verifies every result, and
+// records each call's latency in the caller's histogram.
 func (p *People) Rate(b *testing.B, callers int, s Side, took []*hdrhistogram.Histogram) float64 {
 	b.Helper()
 	var answers atomic.Int64
@@ -72,7 +72,7 @@ func (p *People) Rate(b *testing.B, callers int, s Side, took []*hdrhistogram.Hi
 	return float64(answers.Load()) / time.Since(began).Seconds()
 }
 
-// NewHistograms returns a histogram up to ten seconds for each caller.
+// NewHistograms returns one latency histogram per caller, with a range of ten seconds.
 func NewHistograms(callers int) []*hdrhistogram.Histogram {
 	all := make([]*hdrhistogram.Histogram, callers)
 	for i := range all {

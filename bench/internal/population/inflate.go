@@ -25,7 +25,7 @@ var pseudonymOffsets = map[byte]int{
 	'e': 1,     // an event
 	'o': 1,     // the links
 	'r': 1,     // the record
-	'u': 1 + 8, // the event of an import, after the import's number
+	'u': 1 + 8, // an imported event; the import number comes first
 }
 
 // checksumOffsets maps each key type whose value ends in a record to the offset of the checksum.
@@ -81,7 +81,7 @@ type template struct {
 	bothAt, partnerAt int
 }
 
-// write writes the pairs of all ids in the order of their keys.
+// write writes the key-value pairs for all ids, in key order.
 func (f *inflater) write(sample []pair) error {
 	members := f.sortedMembers()
 
@@ -165,7 +165,7 @@ func (f *inflater) templates(sample []pair, at int) ([][]template, error) {
 	return templates, nil
 }
 
-// assign replaces the pseudonyms in the copy of a template by those of a member.
+// assign substitutes the member's pseudonyms into a copy of template t.
 func (f *inflater) assign(copied pair, t template, m member) {
 	kind := copied.key[0]
 	copy(copied.key[pseudonymOffsets[kind]:], encode(m.pseudonym))

@@ -1,11 +1,11 @@
-// Package population generates the data of a publisher, for benchmarks at production size.
+// Package population generates a web publisher's data set, for production-scale benchmarks.
 //
-// Five of six ids are cookies with one answer to a banner: 63 % have accepted three permissions
-// with a proof, 7 % have accepted and withdrawn, and 30 % have refused. The sixth id is an address
-// with a confirmed newsletter, and is linked to the cookie before it.
+// Five in six ids are cookies with one consent banner response: 63 % accepted three permissions
+// with a proof, 7 % accepted and withdrew, and 30 % refused. The sixth id is an email address with
+// a confirmed newsletter consent, linked to the preceding cookie.
 //
-// Importing tens of millions of ids takes hours. So only a sample is imported, and Inflate stores
-// the sample's data again under the other ids.
+// Importing tens of millions of ids takes hours, so only a sample is imported. Inflate clones the
+// sample's data for the remaining ids.
 package population
 
 import (
@@ -76,7 +76,7 @@ func ID(i int) string {
 	return "cookie-" + strconv.Itoa(i)
 }
 
-// partner returns the number of the id that an id is linked to.
+// partner returns the index of the id that is linked to id i, if any.
 func partner(i int) (number int, isLinked bool) {
 	switch i % GroupSize {
 	case linkedCookie:
@@ -97,7 +97,7 @@ const (
 	refused
 )
 
-// person has the random attributes of an id.
+// person holds an id's randomly generated attributes.
 type person struct {
 	answer    answer
 	age       time.Duration // age of the first event

@@ -16,10 +16,10 @@ import (
 // streamMagic begins a snapshot stream. store/snapshot.go describes the format.
 const streamMagic = "consentd snapshot 2\n"
 
-// pair is a key of the ledger and its value.
+// pair is a ledger key-value pair.
 type pair struct{ key, value []byte }
 
-// readStore returns the pairs of a small store.
+// readStore reads all key-value pairs of a small store into memory.
 func readStore(s *store.Store) ([]pair, error) {
 	snapshot, err := s.Snapshot()
 	if err != nil {
@@ -70,10 +70,10 @@ func (w *streamWriter) write(p pair) {
 	}
 
 	w.pairs++
-	_, w.err = w.buffered.Write(encoded) // bufio repeats an earlier error
+	_, w.err = w.buffered.Write(encoded) // bufio errors are sticky
 }
 
-// close writes the end of the stream.
+// close writes the stream trailer.
 func (w *streamWriter) close() error {
 	_, err := w.buffered.Write(binary.LittleEndian.AppendUint64([]byte{0}, w.pairs))
 	if err := errors.Join(err, w.buffered.Flush()); err != nil {

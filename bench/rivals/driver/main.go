@@ -1,4 +1,4 @@
-// Driver makes the calls of bench/languages_test.go with the Go SDK or with go-redis. That file
+// Driver is the Go client for bench/languages_test.go, using either the SDK or go-redis. That file
 // describes the arguments and the protocol.
 package main
 
@@ -46,7 +46,7 @@ func main() {
 	}
 }
 
-// serve runs turns until its input ends.
+// serve reads and executes benchmark turns until EOF.
 func serve(ctx context.Context, idsFile, permission string) error {
 	text, err := os.ReadFile(idsFile) //nolint:gosec // the benchmark names its own file
 	if err != nil {

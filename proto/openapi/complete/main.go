@@ -68,7 +68,7 @@ func complete(text []byte) ([]byte, error) {
 	return out.Bytes(), encoder.Close()
 }
 
-// unindent removes the space that the generator leaves before each line of a comment but the first.
+// unindent strips the leading space that the generator leaves on comment continuation lines.
 func unindent(node *yaml.Node) {
 	if node.Kind == yaml.ScalarNode && strings.Contains(node.Value, "\n ") {
 		node.Value = strings.ReplaceAll(node.Value, "\n ", "\n")
@@ -91,8 +91,7 @@ func field(node *yaml.Node, path ...string) *yaml.Node {
 	return nil
 }
 
-// merge adds the keys of an object to another. Values of existing keys are replaced, and objects
-// merged.
+// merge recursively merges one YAML mapping into another, overwriting non-mapping values.
 func merge(into, from *yaml.Node) {
 	for i := 0; i+1 < len(from.Content); i += 2 {
 		key, value := from.Content[i], from.Content[i+1]
@@ -166,7 +165,7 @@ func wrapLine(schema *yaml.Node) error {
 	})
 }
 
-// streamingMethods returns the streams of the HTTP API by operationId.
+// streamingMethods returns the HTTP API's streaming methods, keyed by operationId.
 func streamingMethods() map[string]protoreflect.MethodDescriptor {
 	found := map[string]protoreflect.MethodDescriptor{}
 	for _, file := range []protoreflect.FileDescriptor{
