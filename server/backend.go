@@ -13,8 +13,8 @@ import (
 // State is the state that checks are decided from: the cluster's node on a replica, the SDK's near
 // cache on a sidecar.
 type State interface {
-	// View returns the newest state that meets the consistency. Its errors are ErrStale,
-	// ErrNotReady, ErrEpoch and the context's error.
+	// View returns the newest state that satisfies c. It may return ErrStale, ErrNotReady, ErrEpoch
+	// or the context's error.
 	View(ctx context.Context, c consent.Consistency) (consent.View, error)
 	// Record returns a subject's record, or nil if there is none. The record is in buf, or
 	// allocated if it is longer. It is at least as new as any View loaded before.
@@ -41,7 +41,8 @@ type Records interface {
 	History(
 		ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
 	) (events []consent.RecordedEvent, more bool, err error)
-	// EachRecord calls f for every record of a tenant. It stops at an error of f, and returns it.
+	// EachRecord calls f for every record of a tenant. It stops at the first error from f and
+	// returns that error.
 	EachRecord(ctx context.Context, t *consent.Tenant, f func(consent.Record) error) error
 	// ClusterBound returns the cluster's staleness bound, or 0 while it is unknown. The bound of a
 	// View may be lower.
@@ -112,9 +113,9 @@ type Watching interface {
 	// number of subjects exceeds most. For a zero position it returns the newest position and all
 	// tenants.
 	//
-	// If nothing changed, Changes returns the position unchanged. Its errors are ErrEpoch,
-	// ErrPositionGone, and ErrOverrun for a reader that fell behind. The memory of space is used
-	// for the subjects if it is large enough.
+	// If nothing changed, Changes returns the same position. It may return ErrEpoch,
+	// ErrPositionGone, or ErrOverrun if the reader fell behind. The space buffer is reused for the
+	// subjects if it is large enough.
 	Changes(
 		after consent.Revision, most int, space []consent.ChangedSubject,
 	) (consent.Changes, error)

@@ -71,8 +71,8 @@ func checkOwnDecisions(list []*consentv1.OwnDecision) error {
 	return nil
 }
 
-// compareAll returns the difference for each decision of a request, or nil where both agree. A
-// check that would block, such as on a sidecar's cache miss, runs in a separate goroutine.
+// compareAll returns one difference per decision, which is nil if the application and consentd
+// agree. Checks that would block, such as sidecar cache misses, run in separate goroutines.
 func (s *permissionService) compareAll(
 	ctx context.Context, r *consentv1.CompareRequest,
 ) ([]*consentv1.Difference, error) {

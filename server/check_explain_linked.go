@@ -10,9 +10,10 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// Linked ids share their opt-outs, but not their consents. Anna agrees to personalized ads under
-// her customer number, and asks about her data under her address. The answer for the address is
-// DENY, although she is being profiled. So Explain can also answer for the ids of her links.
+// Linked ids share opt-outs but not consents. Suppose Anna consents to personalized ads under her
+// customer number, then files an access request under her email address. The decision for the
+// address is DENY, although she is being profiled. To reveal this, Explain can also evaluate her
+// linked ids.
 
 // GroupRecords is a Records that finds the records of linked ids. cluster.Node implements it.
 type GroupRecords interface {
@@ -24,7 +25,7 @@ type GroupRecords interface {
 	) (map[consent.Pseudonym]consent.Record, error)
 }
 
-// linkedID is an id that the subject of a request is linked with.
+// linkedID is an id linked to the request's subject.
 type linkedID struct {
 	pseudonym consent.Pseudonym
 	record    consent.Record // includes the blocking events of the request's aliases
@@ -61,7 +62,7 @@ func (s *permissionService) readLinkedIDs(
 	return nil
 }
 
-// allowedLinked returns the answers of the linked ids under which a permission is allowed.
+// allowedLinked returns the decisions for the linked ids under which p is allowed.
 func (x *explainer) allowedLinked(p *consent.Permission) (allowed []*consentv1.LinkedAnswer) {
 	for _, id := range x.linked {
 		other := *x

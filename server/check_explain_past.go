@@ -38,8 +38,8 @@ func (s *permissionService) explainPast(
 		return nil, rpcerror.ErrUnimplemented
 	}
 
-	// The view must include every acknowledged write, because any of them may affect the past
-	// answer.
+	// The view must include every acknowledged write, because any of them may affect the historical
+	// decision.
 	newest := &consentv1.Consistency{
 		Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
 	}
@@ -47,7 +47,7 @@ func (s *permissionService) explainPast(
 	if err != nil {
 		return nil, err
 	}
-	if view.Bound == 0 { // lost writes may affect the past answer
+	if view.Bound == 0 { // lost writes may affect the result
 		return nil, consent.ErrStale
 	}
 	at, err := s.pastTimeOf(r, view)
@@ -189,8 +189,8 @@ func (x *explainer) withRecords(records []consent.Record) *explainer {
 	}
 }
 
-// withoutOutlook removes two times from a past answer: when it may change, and when the person may
-// be asked again. Both may have passed, or later events may have changed them.
+// withoutOutlook clears the forward-looking times of a historical decision: when it may change, and
+// when the person may be prompted again. Both may have passed or been changed by later events.
 func withoutOutlook(answer *consentv1.Answer) *consentv1.Answer {
 	answer.NextChange, answer.MayAskFrom = nil, nil
 	return answer

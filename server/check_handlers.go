@@ -10,12 +10,12 @@ import (
 	"google.golang.org/grpc"
 )
 
-// permissionDesc returns the description of PermissionService with handlers for the message types
-// of package wire. It is valid for s only, so that each handler is built once.
+// permissionDesc returns a PermissionService descriptor whose handlers use the message types of
+// package wire. The handlers are bound to s so that each is built only once.
 func permissionDesc(s *permissionService) *grpc.ServiceDesc {
 	desc := consentv1.PermissionService_ServiceDesc
 
-	// The lists are copied, because the generated description is shared by all servers.
+	// Copy the slices, because all servers share the generated descriptor.
 	desc.Methods = append([]grpc.MethodDesc(nil), desc.Methods...)
 	for i := range desc.Methods {
 		switch method := &desc.Methods[i]; method.MethodName {

@@ -77,13 +77,13 @@ func (s *checkStream) run() error {
 	}
 }
 
-// answerMessage sends one message with the answers that need no waiting. Then it starts the
-// goroutines for the other checks.
+// answerMessage sends all immediately available results in one message, then starts goroutines for
+// the deferred checks.
 func (s *checkStream) answerMessage() error {
 	s.misses = s.service.getMissGroup()
 	s.prefetch()
 
-	// The goroutines start even if the send fails, because they release their checks' capacity.
+	// Start the goroutines even if the send fails, because they release the checks' reservations.
 	defer s.startDeferred()
 	for i := range s.questions.List {
 		s.answerOrDefer(&s.questions.List[i])
@@ -170,7 +170,7 @@ func (s *checkStream) tryDefer(
 	return true
 }
 
-// setError replaces the answer by the status of err, unless err is nil.
+// setError replaces the result with err's status. It does nothing if err is nil.
 func (s *checkStream) setError(answer *wire.Answer, err error) {
 	if err != nil {
 		failure := s.service.statuses.ofItem(s.stream.Context(), err)

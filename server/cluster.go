@@ -47,7 +47,7 @@ func (s *clusterService) GetClusterStatus(
 	return response, nil
 }
 
-// JoinCluster returns once the replica has joined, or when the caller's deadline ends.
+// JoinCluster blocks until the replica has joined or the caller's deadline expires.
 func (s *clusterService) JoinCluster(
 	ctx context.Context, r *consentv1.JoinClusterRequest,
 ) (*consentv1.JoinClusterResponse, error) {
@@ -78,8 +78,8 @@ func (s *clusterService) JoinCluster(
 	return response, nil
 }
 
-// GoneMemberRemover is a Cluster that can remove a replica with the last copy of acknowledged
-// writes.
+// GoneMemberRemover is a Cluster that can remove a replica even if it held the last copy of
+// acknowledged writes.
 type GoneMemberRemover interface {
 	// RemoveGoneMember removes a replica whose data is lost. If that may have been the last copy of
 	// acknowledged writes, it returns the reason why the replica had stopped.
@@ -117,7 +117,7 @@ func (s *clusterService) DemoteMember(
 	return &consentv1.DemoteMemberResponse{}, changeMember(ctx, r.GetId(), s.Cluster.DemoteMember)
 }
 
-// changeMember validates a member's id, and calls a method with it.
+// changeMember validates a member id and applies a membership change to it.
 func changeMember(ctx context.Context, id string, call func(context.Context, string) error) error {
 	if err := convert.CheckName("id", id); err != nil {
 		return err
@@ -128,7 +128,7 @@ func changeMember(ctx context.Context, id string, call func(context.Context, str
 func (s *clusterService) TransferLeadership(
 	ctx context.Context, r *consentv1.TransferLeadershipRequest,
 ) (*consentv1.TransferLeadershipResponse, error) {
-	// An empty id leaves the choice to the cluster.
+	// If the id is empty, the cluster picks the new leader.
 	if r.GetId() != "" {
 		if err := convert.CheckName("id", r.GetId()); err != nil {
 			return nil, err
@@ -169,7 +169,7 @@ func (s *clusterService) SetMaxStaleness(
 	return response, rpcerror.Public(err)
 }
 
-// upgradeFinalizer is a Cluster that can hold upgrades.
+// upgradeFinalizer is a Cluster that can defer finalizing an upgrade.
 type upgradeFinalizer interface {
 	FinalizeUpgrade(ctx context.Context) error
 }

@@ -68,7 +68,7 @@ func (c *clusterIdentity) setHeaders(ctx context.Context) {
 	))
 }
 
-// noteOwnCluster stores the id and the bound of a replica's cluster.
+// noteOwnCluster caches this replica's cluster id and staleness bound.
 func (c *clusterIdentity) noteOwnCluster() {
 	id := c.clusterID()
 	if id == "" {
@@ -83,7 +83,8 @@ func (c *clusterIdentity) noteOwnCluster() {
 	c.named.Store(&named)
 }
 
-// noteUpstreamCluster asks a replica for the id and the bound of its cluster, and waits briefly.
+// noteUpstreamCluster requests the cluster id and staleness bound from a replica, and waits briefly
+// for the response.
 func (c *clusterIdentity) noteUpstreamCluster(ctx context.Context) {
 	done := make(chan error, 1)
 	go func() { done <- c.askUpstreamCluster(context.WithoutCancel(ctx)) }()
@@ -124,7 +125,7 @@ func (c *clusterIdentity) checkSameCluster(ctx context.Context) error {
 		return nil
 	}
 
-	// A replica has no id while it waits for a cluster.
+	// The cluster id is empty until the replica has joined a cluster.
 	own := c.clusterID()
 	if own == "" || own == want {
 		return nil

@@ -96,7 +96,7 @@ the same services and errors as on a replica, and its reads never go back in tim
  6. Labels of metrics come from policies, registered services and the callers file, never from
     requests.
  7. Each check is counted once in each process that it reaches.
- 8. A panic fails only its call or question.
+ 8. A panic fails only its call or check.
  9. [Server.Drain] and [PeerServer.Stop] leave no goroutine behind.
 
 DESIGN.md has a map of the packages, and the alternatives that were rejected.

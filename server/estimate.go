@@ -35,7 +35,7 @@ type UndoSampler interface {
 	) (sampled int, fraction float64, err error)
 }
 
-// sampleEnd is the time at which a sample has to end. With the zero value, all records are read.
+// sampleEnd is a sampling deadline. The zero value means that all records are read.
 type sampleEnd struct{ at time.Time }
 
 // sampleEndOf returns the sampling deadline for a call. It reserves a quarter of the remaining time
@@ -74,8 +74,8 @@ func acceptedCounts(
 // maxSpareTime limits optional work in a call without a deadline.
 const maxSpareTime = 10 * time.Second
 
-// withSpareTime returns a context for an optional part of a response. It has half
-// of the time that is left, or maxSpareTime if there is no deadline.
+// withSpareTime returns a context for optional work. It times out after half of the call's
+// remaining time, or after maxSpareTime if there is no deadline.
 func withSpareTime(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, spareTime(ctx))
 }

@@ -43,7 +43,7 @@ func (h historyReader) eachEvent(
 	}
 }
 
-// eventsToFold returns a subject's whole history, in the form that a fold takes.
+// eventsToFold returns a subject's full history as input for a fold.
 func (h historyReader) eventsToFold(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (events []consent.Event, err error) {

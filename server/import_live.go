@@ -10,10 +10,10 @@ import (
 
 // writeMessage writes the rows of a message.
 //
-// In a live import, correctClockSkew compares rows only with the records, not with each other. So
-// the previous message has to be written, and this message is written in steps. Links are first,
-// so that an opt-out finds all ids of its person. Erasures are last, because they keep the proof
-// only of consents that are recorded.
+// In a live import, correctClockSkew compares rows with stored records, not with each other. The
+// previous message must therefore be written already, and this one is written in stages. Links come
+// first, so that an opt-out reaches all of a person's ids. Erasures come last, because they retain
+// proof only for consents that are already recorded.
 func (s *importSession) writeMessage(ctx context.Context, m *importMessage) error {
 	if !s.live {
 		return s.writeAll(ctx, m, m.rows)
@@ -106,7 +106,7 @@ func (s *importSession) mayOverrideRow(
 	}), nil
 }
 
-// writeSteps corrects and writes one group of rows after the other.
+// writeSteps corrects clock skew in each group of rows and writes it, one group at a time.
 func (s *importSession) writeSteps(
 	ctx context.Context, m *importMessage, steps ...[]importRow,
 ) error {

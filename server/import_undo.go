@@ -29,7 +29,7 @@ type ImportUndoer interface {
 	) (next string, revision consent.Revision, err error)
 }
 
-// BeginImport returns the number of a new import, by which it can be undone.
+// BeginImport allocates an import number, which can later be used to undo the import.
 func (s *recordService) BeginImport(
 	ctx context.Context, r *consentv1.BeginImportRequest,
 ) (*consentv1.BeginImportResponse, error) {
@@ -56,7 +56,7 @@ func (s *recordService) beginImport(
 	return undoer.BeginImport(ctx, tenant, number)
 }
 
-// UndoImport reverts a page of an import, and counts the answers that this changes.
+// UndoImport reverts one page of an import and counts the changed decisions.
 func (s *recordService) UndoImport(
 	ctx context.Context, r *consentv1.UndoImportRequest,
 ) (*consentv1.UndoImportResponse, error) {
@@ -115,7 +115,7 @@ func (s *recordService) UndoImport(
 	return response, nil
 }
 
-// countUndoneAnswers adds to a response the answers of one subject that an undo has changed.
+// countUndoneAnswers adds one subject's changed decisions to the counts in the response.
 func countUndoneAnswers(
 	response *consentv1.UndoImportResponse, subject consent.UndoneSubject, policy *consent.Policy,
 	now consent.Time,
@@ -153,8 +153,8 @@ type ImportLister interface {
 	) error
 }
 
-// ListImports returns a page of imports, or one import with the preview of its undo. The preview
-// isn't an option of UndoImport, because an older replica would ignore the option, and undo.
+// ListImports returns a page of imports, or one import with an undo preview. The preview isn't an
+// UndoImport option, because an older replica would ignore the option and perform the undo.
 func (s *recordService) ListImports(
 	ctx context.Context, r *consentv1.ListImportsRequest,
 ) (*consentv1.ListImportsResponse, error) {
@@ -220,8 +220,8 @@ func protoListedImport(listed consent.ListedImport, most int) *consentv1.ListedI
 	}
 }
 
-// previewUndo returns one import with the number of all its subjects, and the decisions that its
-// undo would change.
+// previewUndo returns one import with its total subject count and the decisions that undoing it
+// would change.
 func (s *recordService) previewUndo(
 	ctx context.Context, lister ImportLister, tenant string, r *consentv1.ListImportsRequest,
 ) (*consentv1.ListImportsResponse, error) {

@@ -16,9 +16,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// interceptor passes each call of both APIs through the stages before and after its handler. It is
-// one interceptor, because grpc.ChainUnaryInterceptor would allocate a closure for each stage on
-// every call.
+// interceptor implements the middleware for the gRPC and HTTP APIs. All stages are in one
+// interceptor, because grpc.ChainUnaryInterceptor would allocate a closure per stage on every call.
 type interceptor struct {
 	gate        *auth.Gate
 	audit       *auth.AuditLog
@@ -157,8 +156,9 @@ func (i *interceptor) runStream(
 	}
 	checked := call.Stream(stream)
 
-	// Streams end when the server drains. Otherwise even a stream of health or reflection would
-	// block Drain. Restore handles draining itself, because it completes a backup that has arrived.
+	// Close streams when the server drains. Otherwise even a health or reflection stream would
+	// block Drain. Restore handles draining itself, so that it can finish restoring a fully
+	// uploaded backup.
 	if method == consentv1.ClusterService_Restore_FullMethodName {
 		err = handle(checked)
 	} else {

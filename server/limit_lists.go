@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Package decoding counts the lists of a large request against the table in this file, before it
-// builds the request. The handlers enforce the exact limits.
+// Package decoding checks the list lengths of large requests against these limits before decoding
+// them. The handlers enforce the exact limits.
 
 // Slack values: see listlimit.Limit. Each amounts to about a megabyte once decoded.
 const (
@@ -21,7 +21,7 @@ const (
 	itemSlack = convert.MaxCheckBytes
 )
 
-// Limits that other packages enforce. A test compares them.
+// Copies of limits enforced by other packages. A test keeps them in sync.
 const (
 	maxScopeNames = 64
 	maxVendors    = 1000
@@ -124,7 +124,7 @@ func withTotal(limit listlimit.Limit, total int) listlimit.Limit {
 func listLimitOf(method string, list protoreflect.FieldDescriptor) listlimit.Limit {
 	limit := listLimits[list.FullName()]
 
-	// RecordUses has the same list of ids as a segment, but takes fewer ids.
+	// RecordUses shares its id list type with segments, but has a lower limit.
 	if method == consentv1.RecordService_RecordUses_FullMethodName {
 		limit.Each = maxUses
 	}

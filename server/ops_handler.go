@@ -22,9 +22,15 @@ type OpsOptions struct {
 	Callers *callers.File
 }
 
-// OpsHandler serves /metrics, /livez (200 while the process runs), /readyz (200 if it can answer,
-// otherwise 503 with the reason), /startupz (as /readyz for 30 s, and then 200), /debug/pprof and
-// /debug/settings. A PUT there changes the log level or enables profiles for a while. Without
-// Callers, only clients on this machine may do that. The handler belongs on a separate address: a
-// loopback address, unless there are Callers and TLS.
+// OpsHandler returns a handler for the operational endpoints:
+//   - /metrics serves Prometheus metrics.
+//   - /livez returns 200 while the process is running.
+//   - /readyz and /healthz return 200 if the server is ready, or 503 with the reason.
+//   - /startupz behaves like /readyz for the first 30 seconds, then always returns 200.
+//   - /debug/pprof serves profiles.
+//   - /debug/settings serves the runtime settings. A PUT temporarily changes the log level or
+//     enables profiling. If Callers is nil, only local clients may change settings.
+//
+// Serve the handler on a separate address. Use a loopback address unless both Callers and TLS are
+// configured.
 func OpsHandler(o OpsOptions) http.Handler { return ops.NewHandler(ops.Options(o)) }

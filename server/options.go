@@ -26,15 +26,16 @@ type Options struct {
 	Discovery Discovery
 	Watching  Watching // needs Policies
 
-	// Upstream makes the server a sidecar: it connects to replicas, which answer the calls that
-	// State can't. State has to be a CacheState then, and Records, Policies and Cluster have to be
-	// nil.
+	// Upstream is the connection to the replicas. If set, the server runs as a sidecar and proxies
+	// the calls that State can't serve. State must then be a CacheState, and Records, Policies and
+	// Cluster must be nil.
 	Upstream grpc.ClientConnInterface
 	// PlaintextUpstream is set if Upstream reaches other machines without TLS. In that case,
 	// callers' tokens aren't forwarded.
 	PlaintextUpstream bool
 
-	// Ready returns nil while calls can be answered. Health follows it. Default: always ready.
+	// Ready returns nil if the server can serve requests. It determines the health status. Default:
+	// always ready.
 	Ready      func() error
 	Logger     *slog.Logger          // nil disables logging
 	Registerer prometheus.Registerer // nil disables metrics
@@ -48,14 +49,14 @@ type Options struct {
 	// instead.
 	ClusterID func() string
 	NodeID    string // lets clients detect a cloned replica; empty for a sidecar
-	Release   string // program version, reported in past answers
+	Release   string // version reported in point-in-time results
 
 	// RequireTenant refuses calls without a tenant, instead of using the tenant "default". It has
 	// no effect on sidecars in front of a replica, which have their own option.
 	RequireTenant bool
 
-	// Callers enables authentication: each caller in the file may make the calls of its roles. With
-	// nil, every client may make every call.
+	// Callers enables authentication and role-based authorization. If nil, every client may make
+	// every call.
 	Callers *callers.File
 
 	// TransportCredentials secure the connections; nil for none. They come from NewTLS.
@@ -74,8 +75,8 @@ type Options struct {
 
 // HTTPOptions configure the HTTP/JSON API. Listener is required.
 type HTTPOptions struct {
-	// Listener may accept connections of type *tls.Conn, as TLS.Listener does. Their protocols have
-	// to be h2 and http/1.1. A certificate that they have verified identifies its caller.
+	// Listener may return *tls.Conn connections, as TLS.Listener does. Their ALPN protocols must be
+	// h2 and http/1.1. A verified client certificate identifies the caller.
 	Listener net.Listener
 	// AllowOrigins lists the origins that may use the API, such as https://shop.example.
 	AllowOrigins []string

@@ -12,18 +12,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// PeerBackend answers the calls of other replicas. The connection has authenticated them.
+// PeerBackend handles RPCs from other replicas, which the transport has already authenticated.
 type PeerBackend interface {
 	// Term returns the current Raft term, read from the stable store.
 	Term(ctx context.Context) (uint64, error)
 	// Cover returns the ReadIndex on the leader: an index that includes every write
 	// acknowledged before the call.
 	Cover(ctx context.Context) (uint64, error)
-	// Propose returns the outcome of each command, on the leader.
+	// Propose submits commands on the leader and returns their outcomes.
 	Propose(ctx context.Context, commands [][]byte) (outcomes [][]byte, err error)
 	// Report returns this replica's term, log position and readiness.
 	Report(ctx context.Context) (*peerv1.ReportResponse, error)
-	// ChangeMembership changes the members of the cluster, on the leader.
+	// ChangeMembership applies a membership change on the leader.
 	ChangeMembership(ctx context.Context, change *peerv1.ChangeMembershipRequest) error
 }
 
@@ -58,8 +58,8 @@ func NewPeerServer(o PeerServerOptions) (*PeerServer, error) {
 // may be called once.
 func (s *PeerServer) Serve(l net.Listener) error { return s.server.Serve(l) }
 
-// Stop refuses new calls, and returns once the running ones have ended. If the context ends first,
-// it cancels them and returns the context's error.
+// Stop rejects new calls and waits for in-flight calls. If ctx is done first, Stop cancels them and
+// returns the context's error.
 func (s *PeerServer) Stop(ctx context.Context) error { return s.server.Stop(ctx) }
 
 // Peer is another replica. The type is identical to cluster.Peer, so this package needn't import
@@ -83,9 +83,9 @@ type PeersOptions struct {
 	RequireTLS bool
 }
 
-// Peers calls other replicas. It keeps one connection to each, made on first use. Errors of its
-// methods have the remote message, and errors.Is finds the sentinel of package consent in them.
-// Peers is safe for concurrent use.
+// Peers is a client for other replicas. It lazily opens one connection to each. Returned errors
+// carry the remote message and wrap the corresponding sentinel from package consent. Peers is safe
+// for concurrent use.
 type Peers struct {
 	client *peerrpc.Client
 }
@@ -93,7 +93,7 @@ type Peers struct {
 // NewPeers returns Peers that connect using dial. Close it after use.
 func NewPeers(dial DialPeer) *Peers { return NewPeersWith(PeersOptions{Dial: dial}) }
 
-// NewPeersWith returns Peers. Close it after use.
+// NewPeersWith returns a Peers with the given options. The caller must call Close.
 func NewPeersWith(o PeersOptions) *Peers {
 	discovery := transport.ReplicaDialer{TLS: o.TLS, RequireTLS: o.RequireTLS}
 	return &Peers{peerrpc.NewClient(peerrpc.ClientOptions{Dial: o.Dial, Discovery: discovery})}
@@ -141,7 +141,7 @@ func (p *Peers) Promise(ctx context.Context, address string, promise *peerv1.Pro
 	return p.client.Promise(ctx, address, promise)
 }
 
-// Enrol adds a new replica to the cluster of the replica at an address.
+// Enrol asks the replica at address to add a new replica to its cluster.
 func (p *Peers) Enrol(
 	ctx context.Context, address string, enrol *peerv1.EnrolRequest,
 ) (*peerv1.EnrolResponse, error) {

@@ -166,7 +166,8 @@ func protoFlips(compared *impact.Comparison) (flips []*consentv1.Flip) {
 			Refused:    people.Refused,
 		}
 
-		// A policy that lacks the permission gives no reason, and no decision.
+		// A zero reason means that the policy doesn't declare the permission, so leave the decision
+		// unset.
 		if change.From != 0 {
 			flip.FromDecision = convert.Decision(change.From.Allows())
 		}
@@ -187,7 +188,7 @@ func protoFlips(compared *impact.Comparison) (flips []*consentv1.Flip) {
 	return flips
 }
 
-// sampleRecords calls f for a tenant's records until the end of the sample.
+// sampleRecords calls f for a tenant's records until the sampling deadline.
 func (s *policyService) sampleRecords(
 	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
 ) (impact.Fraction, error) {

@@ -125,8 +125,8 @@ func (s *recordService) retractionsOf(
 	return found, err
 }
 
-// addTo completes the message of an event: a retracted event gets the time and author of its
-// retraction, and a retraction gets the revision and position of its event.
+// addTo adds retraction details to message. For a retracted event, these are the retraction's time
+// and author. For a retraction, they are its target's revision and position.
 func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Event, epoch uint64) {
 	if len(r.retractionOf) == 0 && len(r.named) == 0 {
 		return // avoids the hashing in e.ID
@@ -143,7 +143,7 @@ func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Eve
 	}
 }
 
-// protoRecordedEvent returns an event of the page as a message.
+// protoRecordedEvent converts an event on the page to protobuf.
 func (r *pageRetractions) protoRecordedEvent(
 	e *consent.RecordedEvent, epoch uint64,
 ) *consentv1.RecordedEvent {

@@ -15,7 +15,8 @@ import (
 // records in one round trip, and decides them too. Each record is exact at the list's view or a
 // newer one, as on a replica. The fetched records stay in the batch, so the cache may reject them.
 //
-// There is one fetch. If a record is late, or has changed since, a replica decides the whole list.
+// The fetch isn't retried. If a record arrives late or has changed, the whole list is proxied to a
+// replica.
 type missList struct {
 	records checkcore.Batch
 
@@ -62,7 +63,7 @@ func (m *missList) readBlock(t *consent.Tenant, b *block) error {
 // isEmpty reports whether no record is missing. The list may be nil.
 func (m *missList) isEmpty() bool { return m == nil || len(m.subjects)+len(m.persons) == 0 }
 
-// fetch waits for the missing records. It ends the job first, so that other lists get its slot.
+// fetch waits for the missing records. It first releases the job's pacer slot for other lists.
 func (m *missList) fetch(ctx context.Context, job *pacer.Loop) {
 	job.End()
 	m.records.Fetch(ctx)

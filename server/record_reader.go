@@ -102,7 +102,7 @@ func (r *recordReader) readPerson(
 			return exact, nil, consent.ErrUnknownTenant
 		}
 
-		// The policy has changed, and may normalize the ids in another way. So they are read again.
+		// The new policy may normalize ids differently, so read the records again.
 		view, tenant = exact, current
 	}
 }
@@ -158,8 +158,8 @@ func heldRecords(
 	return exact, nil
 }
 
-// recoveringCache is the cache of a sidecar. It turns a panic of Look into an error, because
-// checkcore.LookAll calls it in other goroutines.
+// recoveringCache wraps a sidecar's cache and converts panics in Look to errors, because
+// checkcore.LookAll calls Look from other goroutines.
 type recoveringCache struct {
 	CacheState
 	tasks *tasks.Group
@@ -172,7 +172,7 @@ func (c *recoveringCache) Look(
 	return c.CacheState.Look(ctx, t, subject)
 }
 
-// block is a set of subjects for one combined read of their records.
+// block is a group of subjects whose records are read in one batch.
 type block struct {
 	consent.Block
 	subjects [consent.BlockSize]string // normalized

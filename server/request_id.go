@@ -39,12 +39,12 @@ func (c *sharedState) requestID(
 	return consent.RequestID(id), nil
 }
 
-// newRequestID returns a UUID of version 7. It has the time of the cluster's clocks if there is a
-// view, because the local clock may be wrong.
+// newRequestID returns a UUIDv7. It uses cluster time if a view is available, because the local
+// clock may be wrong.
 func (c *sharedState) newRequestID(ctx context.Context) (consent.RequestID, error) {
 	id, err := uuid.NewV7()
 	if view, viewErr := c.State.View(ctx, consent.Consistency{}); viewErr == nil {
-		// The first six bytes are the time in milliseconds. The next two stay as they are.
+		// Overwrite the 48-bit millisecond timestamp, preserving the next two bytes.
 		now := uint64(c.views.ClusterTime(view))
 		binary.BigEndian.PutUint64(id[:], now<<16|uint64(id[6])<<8|uint64(id[7]))
 	}

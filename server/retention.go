@@ -39,7 +39,7 @@ type policyChecker interface {
 	CheckPolicy(tenant string, policy *consent.Policy, document []byte) error
 }
 
-// checkRetention returns the error with which the state would refuse a policy.
+// checkRetention returns an error if the state machine's retention check would reject the policy.
 func (s *policyService) checkRetention(put consent.PolicyPut, policy *consent.Policy) error {
 	if checker, ok := s.Policies.(policyChecker); ok {
 		return checker.CheckPolicy(put.Tenant, policy, put.Document)

@@ -101,8 +101,8 @@ type pacedState interface {
 	Pacer() *pacer.Pacer
 }
 
-// pacerOf returns the pacer for a server. It is shared with the state, because only the server
-// knows whether there are checks.
+// pacerOf returns the server's pacer. The state's bulk work shares it, because only the server
+// observes check traffic.
 func pacerOf(state State) *pacer.Pacer {
 	if paced, ok := state.(pacedState); ok {
 		return paced.Pacer()
@@ -113,8 +113,8 @@ func pacerOf(state State) *pacer.Pacer {
 // isSidecar reports whether the server answers from a cache, and proxies the other calls.
 func (c *sharedState) isSidecar() bool { return c.proxy != nil }
 
-// needsReplica reports whether a sidecar has to proxy a request, given the error of its view.
-// A sidecar may follow only some tenants, and doesn't know the fields of later versions.
+// needsReplica reports whether a sidecar must proxy a request. err is the error from loading the
+// view. A sidecar can't serve tenants that it doesn't follow, or requests with unknown fields.
 func (c *sharedState) needsReplica(err error, unknownFields bool) bool {
 	return c.isSidecar() &&
 		(errors.Is(err, consent.ErrUnknownTenant) || (err == nil && unknownFields))
@@ -131,7 +131,8 @@ func (c *sharedState) ownRecord(
 	return linked.OwnRecord(ctx, t, subject)
 }
 
-// logReads logs that a call reads the records of subjects. After an error, it must not answer.
+// logReads records reads of the subjects' records in the audit log. If it fails, the call must not
+// return the data.
 func (c *sharedState) logReads(ctx context.Context, t *consent.Tenant, subjects ...string) error {
 	caller := consent.CallerOf(ctx)
 	pseudonyms, ok := c.Records.(Pseudonyms)

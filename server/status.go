@@ -37,7 +37,7 @@ func (m *statusMapper) ofItem(ctx context.Context, err error) *statuspb.Status {
 func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *status.Status {
 	result := rpcerror.Status(err)
 
-	// A bare "not ready" or "stale" gets its cause, if the server knows the cause.
+	// Add the cause, if known, to a generic "not ready" or "stale" error.
 	if result.Message() == consent.ErrNotReady.Error() {
 		if cause := cmp.Or(readview.LostWrites(m.state), m.ready()); cause != nil {
 			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
@@ -55,8 +55,8 @@ func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *
 
 // logInternalError logs an error that ends as INTERNAL.
 func (m *statusMapper) logInternalError(ctx context.Context, method string, err error) {
-	// A status without a reason comes from the gRPC library, as for an undecodable message. The
-	// statuses of replicas have a reason.
+	// A status without a reason comes from grpc-go, for example for an undecodable message.
+	// Replicas always include a reason.
 	var withStatus interface{ GRPCStatus() *status.Status }
 	if errors.As(err, &withStatus) && rpcerror.ReasonOf(err) == "" {
 		m.log.LogAttrs(ctx, slog.LevelWarn, "received an invalid message",
@@ -75,8 +75,8 @@ func (m *statusMapper) lossStatus() *status.Status {
 	case loss == nil:
 		return nil
 	case m.ready() != nil:
-		// This server is partitioned, and may have missed the recovery. So another server is worth
-		// a try.
+		// This server is partitioned and may have missed the recovery, so the client should try
+		// another.
 		return rpcerror.Status(rpcerror.WithText(consent.ErrStale, loss.Error()))
 	default:
 		return rpcerror.Status(loss)

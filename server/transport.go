@@ -14,11 +14,11 @@ import (
 )
 
 var (
-	// ErrNotLoopback is returned by Listen for an address that other machines could reach, unless
-	// that is allowed.
+	// ErrNotLoopback is returned by Listen for a non-loopback address, unless AllowNonLoopback is
+	// set.
 	ErrNotLoopback = transport.ErrNotLoopback
-	// ErrSocketInUse is returned by Listen for a unix socket with a running listener, and for a
-	// path with another kind of file.
+	// ErrSocketInUse is returned by Listen if the socket already has a listener, or if the path
+	// exists and isn't a socket.
 	ErrSocketInUse = transport.ErrSocketInUse
 )
 
@@ -27,8 +27,8 @@ type ListenOptions struct {
 	AllowNonLoopback bool
 }
 
-// Listen listens on host:port for TCP, or on unix:///path for a unix socket with access for the
-// owner and the group. It replaces the socket file of a process that has ended.
+// Listen listens on a TCP address (host:port) or a unix socket (unix:///path). The socket is
+// accessible to its owner and group. A stale socket file is replaced.
 func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener, error) {
 	return transport.Listen(ctx, address, transport.ListenOptions(o))
 }
@@ -68,8 +68,8 @@ type TLS struct {
 
 type certsRef = certs.Ref
 
-// NewTLS returns the credentials for Options.TransportCredentials. Close them after the server has
-// stopped. It returns an error with file, cause and remedy for files that can't be used.
+// NewTLS returns credentials for Options.TransportCredentials. Close them after the server has
+// stopped. If a file is unreadable or invalid, the error names the file, the cause and the remedy.
 func NewTLS(o TLSOptions) (*TLS, error) {
 	secured, err := transport.NewTLS(transport.TLSOptions{
 		Cert: o.Cert, Key: o.Key, ClientCA: o.ClientCA, Replicas: o.Replicas,
@@ -81,11 +81,11 @@ func NewTLS(o TLSOptions) (*TLS, error) {
 	return &TLS{secured.Certs().Ref(), secured}, nil
 }
 
-// Close stops reloading the files, and ends the connections of callers with a certificate.
+// Close stops reloading the files and closes connections that use a client certificate.
 func (t *TLS) Close() { t.tls.Close() }
 
-// CertificateExpires returns when callers stop accepting the server's certificate, or the zero time
-// if there is none.
+// CertificateExpires returns the expiry time of the server certificate, or the zero time if there
+// is none.
 func (t *TLS) CertificateExpires() time.Time { return t.tls.CertificateExpires() }
 
 // Err returns the error from the last reload of the files, or nil.

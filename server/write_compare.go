@@ -12,8 +12,8 @@ import (
 // maxCompared is the largest number of answers in a comparison.
 const maxCompared = 10_000
 
-// compare returns the answers before and after a write that isn't executed yet. It returns nil
-// instead of an error, because a comparison must never prevent the write.
+// compare returns the decisions before and after a pending write. It returns nil on failure,
+// because a comparison must never prevent the write.
 func (s *recordService) compare(
 	ctx context.Context, target *writeTenant, write consent.Write, r *consentv1.WriteEventsRequest,
 ) *consentv1.Comparison {
@@ -24,7 +24,7 @@ func (s *recordService) compare(
 		return nil
 	}
 	if view, err := s.views.View(ctx, consent.Consistency{}); err != nil || view.Bound == 0 {
-		return nil // with a bound of 0, checks fail, so the answers are unknown
+		return nil // checks are suspended, so the decisions are unknown
 	}
 
 	further, spellings, ok := comparedIDs(r, target.tenant)
@@ -82,7 +82,8 @@ func protoComparison(
 	for _, change := range preview.Records {
 		compared.Add(change.Before, change.After, consent.Question{}, preview.Stamp)
 
-		// An id that is only linked has no Subject. It is listed only if an answer changes.
+		// Subject is empty for linked ids that aren't in the request. List those only if a decision
+		// changes.
 		answers := comparedAnswers(change, policy, preview.Stamp)
 		if change.Subject != "" || len(answers) > 0 {
 			response.Subjects = append(response.Subjects, &consentv1.ComparedSubject{

@@ -18,9 +18,10 @@ import (
 // then idempotent, and a later retry of the whole write fails with consent.ErrRequestReused. That
 // error tells any replica to look for a partial write, and costs other writes nothing.
 //
-// The obvious way gives the blocking events a new id, and lets the retry write everything. But an
-// opt-out without a time would then get a later one, and cancel a consent that the person has given
-// in between. So the retry writes only the remainder, dated as if the first attempt had written it.
+// A simpler design would write the blocking events under a new request id and let the retry write
+// everything. However, an opt-out without a timestamp would then be stamped again, and override any
+// consent given in between. The retry therefore writes only the remainder, with the first attempt's
+// timestamp.
 
 // eventWriter commits a write atomically.
 type eventWriter interface {
@@ -111,8 +112,8 @@ func completeWrite(
 	return consent.WriteResult{Revision: second.Revision, Stamp: first.Stamp, Effects: effects}, nil
 }
 
-// remainderOf returns the write that completes w, given the stamp of its blocking events, and the
-// position in w of each of its events.
+// remainderOf returns the write that completes w, and the index in w of each remaining event. stamp
+// is the time at which the blocking events were written.
 func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, positions []int) {
 	// Give events without a timestamp the time of the first write, as an unsplit write would. With
 	// the time of the retry, a consent would override the opt-outs in its own request, and all

@@ -10,9 +10,9 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// resolveRetractions finds the event that each retraction of a write names. Callers name an event
-// by revision and position. A restore changes both, so the history stores the event's ID. The error
-// lists all violations.
+// resolveRetractions resolves each retraction's target to an event ID. Callers identify events by
+// revision and position, but a restore changes both, so the history stores the ID. The error lists
+// all violations.
 func (h historyReader) resolveRetractions(
 	ctx context.Context, tenant string, list []*consentv1.Event, events []consent.SubjectEvent,
 ) error {
@@ -64,8 +64,8 @@ func (h historyReader) resolveRetraction(
 	return nil
 }
 
-// findRetracted returns the event that a retraction names, from the events of one revision. The
-// position and the time are needed only if they tell several events apart.
+// findRetracted finds a retraction's target among the events of one revision. The position and time
+// are required only to disambiguate.
 func findRetracted(
 	candidates []consent.RecordedEvent, named *consentv1.Retraction,
 ) (*consent.Event, error) {

@@ -36,15 +36,15 @@ func (c *sharedState) writeTenantOf(ctx context.Context, tenant string) (*writeT
 		return t, nil
 	}
 
-	// The newest state may have a policy, which determines how ids are normalized. With another
-	// normalization, an opt-out would be recorded for another subject.
+	// Check the newest state for a policy, which determines how ids are normalized. The wrong
+	// normalization would record an opt-out under the wrong subject.
 	if err := t.loadNewest(ctx); err != nil {
 		return nil, err
 	}
 	return t, nil
 }
 
-// load takes the tenant from a state that meets the consistency.
+// load loads the tenant at consistency c.
 func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
 	view, err := t.shared.views.View(ctx, c)
 	if err != nil {
@@ -62,8 +62,8 @@ func (t *writeTenant) loadNewest(ctx context.Context) error {
 	return t.load(ctx, consent.Consistency{Full: true})
 }
 
-// convertFor converts a part of a request for the tenant of a write. After an unknown permission it
-// retries the conversion with the newest state, whose policy may declare the permission.
+// convertFor runs a request conversion against the write's tenant. If a permission is unknown, it
+// retries with the newest state, whose policy may declare it.
 func convertFor[Q, A any](
 	ctx context.Context, t *writeTenant, part Q,
 	converter func(Q, *consent.Tenant, consent.Time) (A, error),

@@ -91,7 +91,7 @@ func (s *recordService) redatedEvents(
 	return list
 }
 
-// hasApplied reports whether the local state has a write.
+// hasApplied reports whether a write has been applied locally.
 func (s *recordService) hasApplied(ctx context.Context, written consent.Revision) bool {
 	view, err := s.views.View(ctx, consent.Consistency{})
 	return err == nil && view.Revision.Epoch == written.Epoch &&
@@ -116,7 +116,7 @@ func (s *recordService) lacksEventAtItsTime(
 	return err == nil && (len(next) == 0 || next[0].Event.OccurredAt != sent.Event.OccurredAt)
 }
 
-// firstBlocking is the first event of a subject in a write, if that is a blocking event.
+// firstBlocking identifies a blocking event that is its subject's first event in a write.
 type firstBlocking struct {
 	event   int // the event's index in the write
 	subject string
@@ -125,9 +125,8 @@ type firstBlocking struct {
 	changed uint64
 }
 
-// firstBlockingEvents returns the blocking events whose subjects may be unknown. A subject isn't
-// unknown once an earlier event of the write has named it. The function has to be called before the
-// write.
+// firstBlockingEvents returns the blocking events whose subjects may be unknown, skipping subjects
+// that appear earlier in the write. It must be called before the write.
 func (t *writeTenant) firstBlockingEvents(
 	ctx context.Context, events []consent.SubjectEvent,
 ) (list []firstBlocking) {

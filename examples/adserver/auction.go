@@ -37,7 +37,7 @@ func readBidders(file string) (bidders []bidder, err error) {
 	return bidders, nil
 }
 
-// vendorsOf returns the ids of bidders that have one.
+// vendorsOf returns the bidders' vendor ids, skipping bidders that have none.
 func vendorsOf(bidders []bidder) (ids []uint32) {
 	for i := range bidders {
 		if bidders[i].Vendor != 0 {
@@ -107,7 +107,7 @@ var ads = []ad{
 
 var anyAd = ad{"", "Books for everybody", 0.8}
 
-// Ads for somebody's own interests sell for more than those that fit the page.
+// Personalized ads sell for more than contextual ads.
 const personalFactor = 1.5
 
 // bid simulates the bidders, which all have the same ads. They see only the stripped request, and

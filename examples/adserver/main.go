@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string) error {
 	return serve(ctx, *listen, newHandler(&adserver{consentd, bidders, bid, time.Now}))
 }
 
-// serve answers requests until the context ends. Requests in progress are finished.
+// serve serves HTTP until ctx is done, then drains in-flight requests.
 func serve(ctx context.Context, address string, handler http.Handler) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
@@ -112,8 +112,8 @@ type adserver struct {
 	now      func() time.Time
 }
 
-// newHandler returns the ad server's handler. Its second path never passes on personal data, and so
-// needs no check: for pages without profiles, and for comparing how long a request takes.
+// newHandler returns the ad server's handler. The second route never forwards personal data, so it
+// skips the check. It serves contextual ads and is the latency baseline.
 func newHandler(s *adserver) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /openrtb2/auction", func(w http.ResponseWriter, r *http.Request) {
@@ -127,8 +127,8 @@ func newHandler(s *adserver) http.Handler {
 	return mux
 }
 
-// answer reads a bid request, and answers with the bids. The header Server-Timing says how many
-// milliseconds the check took.
+// answer handles a bid request. It reports the check latency in milliseconds in the Server-Timing
+// header.
 func (s *adserver) answer(w http.ResponseWriter, r *http.Request, decide func(*request) decision) {
 	asked, err := readRequest(r.Body)
 	if err != nil {

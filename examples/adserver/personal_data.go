@@ -55,7 +55,7 @@ var personalData = []personalField{
 	{"device.macsha1", kindIDs, personalize, nil},
 	{"device.macmd5", kindIDs, personalize, nil},
 
-	// This field has the bidders' data in the exchange's cookie.
+	// user.customdata holds bidder data from the exchange's cookie.
 	{"user.customdata", kindCookies, personalize, nil},
 
 	{"user.yob", kindProfile, personalize, nil},
@@ -187,8 +187,8 @@ func personalFieldAt(path string) *personalField {
 	return nil
 }
 
-// strip returns a bid request without the personal data that isn't allowed, and the kinds that
-// stay. The original doesn't change, because other bidders may get more of it.
+// strip returns a copy of r without the disallowed personal data, and the kinds of data that
+// remain. It doesn't modify r, because other bidders may be allowed more.
 func strip(r *openrtb2.BidRequest, allowed uses) (stripped *openrtb2.BidRequest, kept []string) {
 	s := stripper{allowed, []string{}}
 	s.strip(reflect.ValueOf(&r).Elem(), personalNodes)

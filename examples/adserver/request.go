@@ -22,8 +22,8 @@ const maxRequestBytes = 256 << 10
 // request is an OpenRTB 2.6 bid request with the person's privacy choices.
 type request struct {
 	*openrtb2.BidRequest
-	// The person's choices, as the request's fields and its extensions have them. The strictest
-	// applies where they differ.
+	// choices holds the privacy signals from the standard fields and from the extensions. If they
+	// differ, the strictest applies.
 	choices     []client.Signals
 	isForMinors bool
 }
@@ -117,11 +117,11 @@ func readExtension(of string, text json.RawMessage, to any) error {
 	return nil
 }
 
-// newSignals returns the consent strings and objections of one place in a request.
+// newSignals builds the privacy signals from either the standard fields or the extensions.
 //
-// regs.gdpr isn't among them, and 0 doesn't switch the check off: the exchange guesses this flag,
-// mostly from an IP address, and a withdrawal counts wherever the person travels. So a request
-// without a consent string gets a contextual ad.
+// regs.gdpr is ignored, so 0 doesn't disable the check: the exchange guesses this flag, mostly from
+// an IP address, and a withdrawal applies wherever the person travels. A request without a consent
+// string therefore gets a contextual ad.
 //
 // For visitors from the US, give each purpose the channels eu and us, so that a refusal in Europe
 // denies both. If a request has a section for the US and no TC string, ask for the channel us. Each
@@ -134,8 +134,8 @@ func newSignals(consent, gpp string, gppSID []int8, objects bool) client.Signals
 	return s
 }
 
-// mergeChoices returns the different choices of two places. A string that is missing at one place
-// is taken from the other.
+// mergeChoices fills in strings missing from a or b with those of the other, and returns the
+// distinct results.
 func mergeChoices(a, b client.Signals) []client.Signals {
 	a.TCString, b.TCString = cmp.Or(a.TCString, b.TCString), cmp.Or(b.TCString, a.TCString)
 	a.GPP, b.GPP = cmp.Or(a.GPP, b.GPP), cmp.Or(b.GPP, a.GPP)

@@ -2,7 +2,7 @@ package main
 
 import "hash/crc32"
 
-// page is the answer to a visitor.
+// page is the shop's response to a visitor.
 type page struct {
 	Title    string   `json:"title"`
 	Products []string `json:"products"`
@@ -15,7 +15,7 @@ type ad struct {
 	Text string `json:"text"`
 }
 
-// offer has products and an ad for people with an interest.
+// offer holds the products and the ad for one interest category.
 type offer struct {
 	products []string
 	ad       string

@@ -44,7 +44,7 @@ var roleNames = []string{
 // RoleNames returns the names of all roles, as written in a callers file.
 func RoleNames() []string { return slices.Clone(roleNames) }
 
-// RoleOf returns the role with a name, or 0 if there is none.
+// RoleOf returns the named role, or 0 if there is none.
 func RoleOf(name string) Roles {
 	if i := slices.Index(roleNames, name); i >= 0 {
 		return 1 << i
@@ -129,7 +129,7 @@ func newList(all []*Caller, now time.Time) *List {
 	return l
 }
 
-// bucket returns the part of a hash that is the key in List.tokens.
+// bucket returns the hash prefix used as the key in List.tokens.
 func (h *tokenHash) bucket() uint64 { return binary.LittleEndian.Uint64(h[:8]) }
 
 // All returns the callers, sorted by name.

@@ -53,13 +53,13 @@ type Entry struct {
 	MaxChecksPerSecond int64 // 0 for no limit
 }
 
-// An edit changes the lines of one caller. The other lines stay as they are, with their comments.
+// An edit changes only one caller's lines. All other lines and comments are preserved.
 //
 // Re-encoding the whole file with the YAML library would lose blank lines and alignment, so only
 // the caller's lines are re-encoded. The result is parsed again, and the edit fails if any other
 // caller has changed.
 
-// ErrLayout is returned for a callers file that is valid, but can't be edited by a program.
+// ErrLayout is returned when a callers file is valid but can't be edited automatically.
 var ErrLayout = errors.New("unsupported YAML layout in the callers file: edit it by " +
 	"hand, with each caller on its own lines")
 
@@ -88,7 +88,7 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 
 	switch {
 	case len(f.keys) > 0:
-		// The entry follows the last caller.
+		// Insert the entry after the last caller.
 		end := f.end(len(f.keys) - 1)
 		f.splice(end, end, encode(mapping(e.Name, entry)))
 
@@ -144,7 +144,8 @@ func RevokeOldTokens(text []byte, name string, now time.Time) ([]byte, error) {
 	})
 }
 
-// Remove returns the callers file without a caller and the comment directly above it.
+// Remove deletes the named caller and the comment directly above it, and returns the new file
+// contents.
 func Remove(text []byte, name string, now time.Time) ([]byte, error) {
 	f, index, err := openCaller(text, name, now)
 	if err != nil {
@@ -211,7 +212,7 @@ func tokenList(entry *yaml.Node) *yaml.Node {
 		}
 
 		if value.Kind == yaml.ScalarNode {
-			// The comment moves from the hash to the list.
+			// Move the hash's YAML comment to the new list.
 			only := *value
 			*value = yaml.Node{
 				Kind: yaml.SequenceNode, Style: yaml.FlowStyle, Content: []*yaml.Node{&only},
@@ -263,7 +264,7 @@ func openText(text []byte, now time.Time) (*fileText, error) {
 	}
 	f.lines = linesOf([]byte(body))
 
-	// Parse refuses an empty file, but the first caller may be added to it.
+	// Parse rejects an empty file, but adding the first caller to one must work.
 	var document yaml.Node
 	err := yaml.Unmarshal([]byte(body), &document)
 	if err == nil && len(document.Content) == 0 {

@@ -57,8 +57,8 @@ func createLock(path string) (*os.File, error) {
 	}
 }
 
-// rewriteFile writes the changed text into the lock file, and renames that to the callers file. So
-// one atomic step replaces the text and releases the lock.
+// rewriteFile writes the new contents to the lock file and renames it to path, which atomically
+// replaces the file and releases the lock.
 func rewriteFile(path string, lock *os.File, change func(text []byte) ([]byte, error)) error {
 	text, before, err := readIfExists(path)
 	if err != nil {
@@ -97,8 +97,8 @@ func readIfExists(path string) (text []byte, info fs.FileInfo, err error) {
 	return text, info, err
 }
 
-// keepOwnerAndMode gives a new file the owner and the mode of the file that it replaces. before is
-// nil if it replaces no file.
+// keepOwnerAndMode copies the owner and mode of the original file to f. before is nil if there is
+// no original.
 func keepOwnerAndMode(f *os.File, before fs.FileInfo) error {
 	if before == nil {
 		fileowner.Inherit(f)

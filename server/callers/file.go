@@ -86,7 +86,7 @@ func Open(path string, o Options) (*File, error) {
 	return f, nil
 }
 
-// Fixed returns a File that never changes, for callers that aren't in a file.
+// Fixed returns a File backed by a static, in-memory list.
 func Fixed(list *List) *File {
 	f := &File{changed: make(chan struct{}), stop: func() {}}
 	f.list.Store(list)
@@ -200,7 +200,7 @@ const writableByAll = 0o002
 // Reload reloads the file immediately, without waiting for the next poll.
 func (f *File) Reload() { f.reload(true) }
 
-// reload applies the changes of the file, and the expiries since the last call.
+// reload applies any file changes and caller expirations since the last call.
 func (f *File) reload(atOnce bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -36,7 +36,7 @@ func (e *FileError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Parse reads a callers file. It returns a *FileError for a file that can't be used.
+// Parse parses a callers file. It returns a *FileError if the file is invalid.
 func Parse(text []byte, now time.Time) (*List, error) {
 	root, fault := yamldoc.Read(text)
 	if fault != nil {
@@ -111,7 +111,7 @@ func resolve(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// maxNameBytes limits a caller's name, which is in every event that the caller writes.
+// maxNameBytes limits the length of a caller's name, which is stored in every event it writes.
 const maxNameBytes = 64
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`)

@@ -45,9 +45,9 @@
 //
 // # When it fails
 //
-// A failure prints the earliest wrong answer of each kind, the calls that led to it, and the
-// command that replays the person. The manual decides whether the product or the oracle is wrong.
-// Never teach the oracle a bug.
+// A failure prints the earliest wrong decision of each kind, the calls that led to it, and a
+// command to reproduce it. Consult the manual to determine whether the server or the oracle is
+// wrong. Never change the oracle to match a bug.
 //
 // # Limits
 //

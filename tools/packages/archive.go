@@ -16,15 +16,15 @@ import (
 	"time"
 )
 
-// entry is a file of an archive.
+// entry is an archive entry.
 type entry struct {
 	name   string
-	source string // the file with the content; empty for a directory
+	source string // path to the contents; empty for a directory
 	mode   fs.FileMode
-	owner  int // the numeric id of user and group
+	owner  int // UID and GID
 }
 
-// writeArchive packs the program of a platform with its license, completions and manual.
+// writeArchive archives a platform's binary with the license, shell completions and man page.
 func (r *release) writeArchive(target platform) error {
 	folder := fmt.Sprintf("consentd_%s_%s_%s", r.plainVersion(), target.os, target.arch)
 	program := r.binary(target, "consentd")

@@ -9,7 +9,7 @@ import (
 	"regexp"
 )
 
-// chartFolder is the Helm chart, below the root of the checkout.
+// chartFolder is the Helm chart's path, relative to the repository root.
 const chartFolder = "deploy/kubernetes"
 
 // chartFiles lists the chart's files other than Chart.yaml. It is an allowlist, so that local keys
@@ -21,8 +21,8 @@ var chartFiles = []string{
 
 var appVersion = regexp.MustCompile(`(?m)^appVersion: .*$`)
 
-// writeChart packs the Helm chart, without needing Helm. The usual name of such an archive,
-// consentd-VERSION.tgz, belongs to the package for npm.
+// writeChart packages the Helm chart without invoking Helm. It avoids the conventional name,
+// consentd-VERSION.tgz, which the npm package uses.
 func (r *release) writeChart() error {
 	folder := filepath.Join(r.root, chartFolder)
 	description, err := r.describeChart(folder)

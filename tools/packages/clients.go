@@ -112,7 +112,7 @@ func (r *release) clientFiles(
 	return slices.DeleteFunc(entries, isCompiled), string(found[1]), nil
 }
 
-// wheelEntries adds the metadata of a wheel to the files of a package. See
+// wheelEntries adds the wheel metadata files to entries. See
 // https://packaging.python.org/en/latest/specifications/binary-distribution-format/.
 func (r *release) wheelEntries(entries []entry, info, version string) ([]entry, error) {
 	readme, err := os.ReadFile(filepath.Join(r.root, "clients", "python", "README.md"))
@@ -139,7 +139,7 @@ func (r *release) wheelEntries(entries []entry, info, version string) ([]entry, 
 		return nil, err
 	}
 
-	// The file RECORD has the hash and size of each other file.
+	// RECORD lists the hash and size of every other file.
 	var record strings.Builder
 	for _, e := range entries {
 		content, err := os.ReadFile(e.source)

@@ -20,9 +20,8 @@ import (
 // distroless images use the same UID.
 const imageUser = 65532
 
-// writeImage writes one image of a program for several architectures as an OCI layout in a tar
-// archive. It has nothing but the program: no CA certificates, because consentd trusts only the CAs
-// that it is given.
+// writeImage writes a multi-arch image as an OCI layout tarball. The image contains only the
+// binary. It omits CA certificates, because consentd trusts only explicitly configured CAs.
 func (r *release) writeImage(targets []platform, program string) error {
 	if len(targets) == 0 {
 		return nil
@@ -101,9 +100,9 @@ func (r *release) image(target platform, program string) (v1.Image, error) {
 	return mutate.ConfigFile(image, config)
 }
 
-// containerConfig returns the settings with which a container runs a program.
+// containerConfig returns the image configuration for program.
 func (r *release) containerConfig(program string) v1.Config {
-	// consentd may run any command, so only the sidecar has a health check.
+	// Only the sidecar image has a health check, because the consentd image may run any subcommand.
 	var check *v1.HealthConfig
 	if program != "consentd" {
 		check = &v1.HealthConfig{

@@ -11,12 +11,12 @@ import (
 	"regexp"
 
 	"github.com/goreleaser/nfpm/v2"
-	_ "github.com/goreleaser/nfpm/v2/deb" // the packager deb
+	_ "github.com/goreleaser/nfpm/v2/deb" // registers the deb packager
 	"github.com/goreleaser/nfpm/v2/files"
-	_ "github.com/goreleaser/nfpm/v2/rpm" // the packager rpm
+	_ "github.com/goreleaser/nfpm/v2/rpm" // registers the rpm packager
 )
 
-// writePackage writes a package of a program for a Linux distribution.
+// writePackage writes a deb or rpm package for program.
 func (r *release) writePackage(target platform, program, format string) error {
 	packager, err := nfpm.Get(format)
 	if err != nil {
@@ -39,7 +39,7 @@ func (r *release) writePackage(target platform, program, format string) error {
 			"The package consentd has the sidecar, too."
 	}
 
-	// The script that runs after the installation needs useradd.
+	// The post-install script requires useradd.
 	info.Depends = []string{"passwd"}
 	if format == "rpm" {
 		info.Depends = []string{"shadow-utils"}
@@ -139,8 +139,8 @@ var described = regexp.MustCompile(
 	`^v?(\d+\.\d+\.\d+)(?:-([a-z][0-9a-z.]*))?(?:-(\d+)-(g[0-9a-f]+))?(-dirty)?$`,
 )
 
-// packageVersion returns a version that dpkg and rpm order as the releases were made: 1.2.0~rc1 is
-// before 1.2.0, and 1.2.0+3.gabcdef0 after it. Without a tag, the time of the commit decides.
+// packageVersion returns a version that dpkg and rpm sort in release order: 1.2.0~rc1 < 1.2.0 <
+// 1.2.0+3.gabcdef0. If there is no tag, versions sort by commit time.
 func (r *release) packageVersion() string {
 	parts := described.FindStringSubmatch(r.version)
 	if parts == nil {
@@ -160,5 +160,5 @@ func (r *release) packageVersion() string {
 	return version
 }
 
-// notInVersion matches what a version in rpm can't contain.
+// notInVersion matches characters that are invalid in an rpm version.
 var notInVersion = regexp.MustCompile(`[^0-9A-Za-z.]+`)

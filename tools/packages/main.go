@@ -33,7 +33,7 @@ type release struct {
 	documents []string // documentation files, relative to root
 }
 
-// platform is an operating system and a processor architecture, in Go's terms.
+// platform is a GOOS/GOARCH pair.
 type platform struct {
 	os, arch string
 }
@@ -82,7 +82,7 @@ func run(ctx context.Context, args []string) (err error) {
 	return r.build(ctx)
 }
 
-// build writes all packages into an emptied directory.
+// build clears the output directory and writes all packages to it.
 func (r *release) build(ctx context.Context) error {
 	if err := os.RemoveAll(r.out); err != nil {
 		return err
@@ -150,7 +150,8 @@ func (r *release) buildTarget(ctx context.Context, target platform) error {
 	return nil
 }
 
-// programs each get Linux packages and an image. The archives contain only consentd.
+// programs lists the binaries shipped as Linux packages and images. The archives contain only
+// consentd.
 var programs = []string{"consentd", "consentd-sidecar"}
 
 func (r *release) binary(target platform, name string) string {
@@ -160,5 +161,5 @@ func (r *release) binary(target platform, name string) string {
 	return filepath.Join(r.scratch, target.os+"_"+target.arch, name)
 }
 
-// plainVersion is the version without the v of its tag.
+// plainVersion returns the version without the "v" prefix.
 func (r *release) plainVersion() string { return strings.TrimPrefix(r.version, "v") }

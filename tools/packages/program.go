@@ -42,7 +42,7 @@ func (r *release) compile(ctx context.Context, target platform, program string) 
 	return nil
 }
 
-// describe writes the completions and the manual, which the program prints itself.
+// describe runs consentd to generate the shell completions and the man page.
 func (r *release) describe(ctx context.Context) error {
 	here := platform{runtime.GOOS, runtime.GOARCH}
 	if err := r.compile(ctx, here, "consentd"); err != nil {
@@ -81,7 +81,8 @@ func (r *release) describe(ctx context.Context) error {
 	)
 }
 
-// outputOf runs consentd without the settings of this machine. Empty output is an error.
+// outputOf runs consentd, ignoring any local configuration, and returns its output. Empty output is
+// an error.
 func outputOf(ctx context.Context, program string, args []string) ([]byte, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)

@@ -42,7 +42,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 
 	random := rand.New(rand.NewPCG(o.seed, 0)) //nolint:gosec // the demo can be repeated
 	people := population(random, o.people)
-	var events []*consentv1.Event // the answers that people gave before they saw an ad
+	var events []*consentv1.Event // consent choices made before the first ad request
 	for i := range people {
 		if p := &people[i]; p.answer.record != nil {
 			events = append(events, p.answer.record(p)...)

@@ -55,7 +55,7 @@ var (
 	nothing = choice{disclosed: all}
 )
 
-// firstVendors returns the first ids of the Global Vendor List.
+// firstVendors returns the first n vendor ids.
 func firstVendors(n int) []int {
 	ids := make([]int, n)
 	for i := range ids {
@@ -64,7 +64,7 @@ func firstVendors(n int) []int {
 	return ids
 }
 
-// with returns the choice with a consent to the first vendors and the ad server only.
+// with returns a copy of c that consents only to vendor ids 1 through vendors and to the ad server.
 func (c choice) with(vendors int) choice {
 	c.vendors = append(firstVendors(vendors), ownVendor)
 	return c
@@ -91,7 +91,7 @@ const (
 	cutAt  = 40                   // length of a string truncated inside its core segment
 )
 
-// made returns the string of a choice that was made some time ago.
+// made returns the TC string for c, backdated by ago.
 func (c choice) made(ago time.Duration) string {
 	c.at = time.Now().Add(-ago)
 	return c.String()
@@ -183,7 +183,7 @@ type person struct {
 
 func (p *person) customer() string { return fmt.Sprintf("%s:%d", ownIDs, p.number) }
 
-// population returns people whose answers have the shares of the table.
+// population generates size people, distributed over the consent scenarios by percentage.
 func population(random *rand.Rand, size int) []person {
 	people := make([]person, 0, size)
 	for i := range answers {

@@ -57,7 +57,7 @@ func verifyKept(views []view, results []reply) error {
 	return nil
 }
 
-// columns are kinds of personal data in the answers of the ad server.
+// columns lists the kinds of personal data shown in the report.
 var columns = []string{"ids", "profile", "location", "IP address"}
 
 func columnWidth(kind string) int { return max(len(kind), len("50")) + 2 }
@@ -76,7 +76,7 @@ func printKept(views []view, results []reply, out io.Writer) {
 		a := &answers[i]
 		requests := 0
 		kept := make([]int, len(columns))
-		var personalization, measurement []string // The reasons of consentd's answers.
+		var personalization, measurement []string // decision reasons
 		for i, v := range views {
 			if v.person.answer != a {
 				continue
@@ -102,7 +102,7 @@ func printKept(views []view, results []reply, out io.Writer) {
 
 const reasonWidth = len("OBJECTED_MARKETING")
 
-// notes explain what the table can't.
+// notes are the footnotes to the table.
 const notes = `
 One bidder has no id in the Global Vendor List, so it never receives personal data. Every fifth
 bidder isn't registered for the profiling purposes, so it receives no ids. If only some bidders are

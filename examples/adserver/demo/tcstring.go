@@ -30,7 +30,7 @@ func (c choice) String() string {
 		policyVersion    = 4
 		disclosedVendors = 1
 	)
-	tenths := int(c.at.Truncate(24*time.Hour).UnixMilli() / 100) // a string has the day only
+	tenths := int(c.at.Truncate(24*time.Hour).UnixMilli() / 100) // truncated to the day
 
 	var core bits
 	core.number(version, 6)
@@ -52,7 +52,7 @@ func (c choice) String() string {
 	core.letters("DE")
 	core.vendors(c.vendors)
 	core.vendors(c.vendors)
-	core.number(0, 12) // restrictions of the publisher
+	core.number(0, 12) // publisher restrictions
 
 	var disclosed bits
 	disclosed.number(disclosedVendors, 3)
@@ -61,7 +61,7 @@ func (c choice) String() string {
 	return core.String() + "." + disclosed.String()
 }
 
-// bits are binary digits. Slow, and easy to compare with the specification.
+// bits builds a bit string. It is slow, but easy to verify against the specification.
 type bits struct{ digits strings.Builder }
 
 func (b *bits) number(n, size int) { fmt.Fprintf(&b.digits, "%0*b", size, n) }
@@ -103,7 +103,7 @@ func (b *bits) vendors(ids []int) {
 	}
 }
 
-// String returns the digits in base64url, with zeros up to a multiple of 24.
+// String returns the bits in base64url, zero-padded to a multiple of 24 bits.
 func (b *bits) String() string {
 	digits := b.digits.String()
 	digits += strings.Repeat("0", (24-len(digits)%24)%24)

@@ -1,5 +1,5 @@
-// Package demo is shared by the demos of the examples. It runs their servers on this machine, and
-// measures how long these take.
+// Package demo provides helpers for the example demos. It runs local servers and measures their
+// latency.
 package demo
 
 import (
@@ -22,9 +22,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Main runs a demo, which prints to out. The context ends when the demo is interrupted, or when
-// nobody reads its output anymore. After this or another failure, Main ends the process with exit
-// code 1.
+// Main runs a demo that prints to out. The context is canceled on interrupt or when stdout is
+// closed. In those cases, and on any other failure, Main exits with code 1.
 func Main(run func(ctx context.Context, out io.Writer) error) {
 	signal.Ignore(syscall.SIGPIPE) // so that writes to a closed pipe return an error
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM,
@@ -42,7 +41,7 @@ func Main(run func(ctx context.Context, out io.Writer) error) {
 	}
 }
 
-// output ends the demo's context after a failed write.
+// output is a writer that cancels the demo's context when a write fails.
 type output struct {
 	io.Writer
 	failed context.CancelCauseFunc
@@ -73,7 +72,7 @@ func Milliseconds(d time.Duration) string {
 	return fmt.Sprintf("%.3f", float64(d)/float64(time.Millisecond))
 }
 
-// Timing says when a request was sent, and how long it and the check in it took.
+// Timing holds a request's start time, total latency and check latency.
 type Timing struct {
 	Sent         time.Time
 	Whole, Check time.Duration
@@ -101,7 +100,7 @@ func Send(request *http.Request) (body []byte, t Timing, err error) {
 	return body, t, err
 }
 
-// StartTimeout is how long servers may take until they answer.
+// StartTimeout is the maximum time to wait for a server to become ready.
 const StartTimeout = time.Minute
 
 // Servers are programs that run until the demo ends.
@@ -113,7 +112,7 @@ type Servers struct {
 // Server is a running program.
 type Server struct {
 	*localserver.Process
-	Running context.Context // ends with the program
+	Running context.Context // canceled when the process exits
 	URL     string          // set by StartHTTP
 }
 
@@ -188,8 +187,8 @@ func (s *Servers) StartHTTP(ctx context.Context, program string, args ...string)
 	return server, err
 }
 
-// Close stops the servers, the last one first, and removes their files. It returns the demo's
-// error, if there is one, with what the servers logged.
+// Close stops the servers in reverse order and removes their files. If failure is non-nil, Close
+// returns it with the server logs appended.
 func (s *Servers) Close(failure error) error {
 	for _, server := range slices.Backward(s.started) {
 		server.Stop()

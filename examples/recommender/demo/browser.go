@@ -17,7 +17,7 @@ type browser struct {
 	shop string
 }
 
-// page is an answer of the shop.
+// page is a response from the shop.
 type page struct {
 	Title    string   `json:"title"`
 	Products []string `json:"products"`
@@ -29,7 +29,7 @@ type page struct {
 	demo.Timing `json:"-"`
 }
 
-// isPersonal reports whether the shop used what it knows of the visitor.
+// isPersonal reports whether the page is personalized.
 func (p *page) isPersonal() bool {
 	return p.Title != "bestsellers" || p.Ad.Kind != "contextual"
 }
@@ -46,7 +46,7 @@ func (p *page) String() string {
 	return fmt.Sprintf("%s: %s, ad: %s", p.Title, p.Products[0], p.Ad.Kind)
 }
 
-// received returns the time at which the visitor had the whole page.
+// received returns the time at which the page was fully received.
 func (p *page) received() time.Time { return p.Sent.Add(p.Whole) }
 
 func (b *browser) get(ctx context.Context, path, visitor string) (p page, err error) {

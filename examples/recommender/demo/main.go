@@ -82,7 +82,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	return s.end(ctx)
 }
 
-// scope has the permissions that the shop checks.
+// scope lists the permissions that the shop checks.
 var scope = &consentv1.Scope{Permissions: []string{"recommendations/web", "ad_personalization/web"}}
 
 // consent returns the event of a visitor who agreed before the demo.

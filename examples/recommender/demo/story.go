@@ -93,8 +93,8 @@ func (s *story) show(ctx context.Context, visitor, reason string) error {
 	return p.verify(visitor, reason)
 }
 
-// answered returns a page for which consentd has answered, unless no answer is expected. A server
-// that starts, or a busy machine, may take longer than the shop waits.
+// answered reloads a page until its check succeeds, unless the check is expected to fail. Checks
+// may time out during startup or on a busy machine.
 func (b *browser) answered(ctx context.Context, visitor, reason string) (page, error) {
 	const pause = 10 * time.Millisecond
 	for began := time.Now(); ; time.Sleep(pause) {
@@ -116,7 +116,7 @@ func (p *page) verify(visitor, reason string) error {
 }
 
 const (
-	// stalenessBound is how long a withdrawn consent may still be decided ALLOW in a new cluster.
+	// stalenessBound is the default limit on how long checks may return ALLOW after a withdrawal.
 	stalenessBound = 2 * time.Second
 	// contextualPages is the number of consecutive unpersonalized pages that ends a measurement.
 	contextualPages = 20
@@ -145,7 +145,8 @@ func (s *story) withdraw(ctx context.Context, visitor string) (time.Duration, er
 		done <- written{time.Now(), err}
 	}()
 
-	// Pages are loaded until the acknowledgment has come, and enough in a row aren't personalized.
+	// Keep loading until the withdrawal is acknowledged and contextualPages consecutive pages are
+	// unpersonalized.
 	last := before.received()
 	var acknowledged time.Time
 	for others := 0; others < contextualPages || acknowledged.IsZero(); others++ {
@@ -182,7 +183,7 @@ type latencies struct {
 	path, reason string
 	first        demo.Times // the check of each visitor's first page
 	whole, check demo.Times // page and check times of later pages
-	unanswered   int        // checks that took longer than the shop waits
+	unanswered   int        // checks that timed out
 }
 
 // loadPage loads a page for a visitor, records its times, and verifies it.
@@ -199,7 +200,7 @@ func (l *latencies) loadPage(ctx context.Context, visitor string, isFirst bool) 
 		l.check = append(l.check, p.Check)
 	}
 
-	// A check may get no answer in time. The page must not be personalized then.
+	// If the check timed out, the page must not be personalized.
 	expected := l.reason
 	if p.reason() == noAnswer && expected != "" {
 		l.unanswered++
@@ -208,8 +209,8 @@ func (l *latencies) loadPage(ctx context.Context, visitor string, isFirst bool) 
 	return p.verify(visitor, expected)
 }
 
-// measure prints how long pages take with and without a check, and how soon a withdrawal applies.
-// The kinds of pages take turns, so that the machine's load is the same for all.
+// measure prints the page latency with and without a check, and how soon a withdrawal takes effect.
+// The page types are interleaved so that all see the same machine load.
 func (s *story) measure(
 	ctx context.Context, cachingShop *browser, visitors []string, o options,
 ) error {

@@ -112,7 +112,8 @@ func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 	return h.renewing(e, recorded, p)
 }
 
-// objection returns an objection of Global Privacy Control or "do not sell" to a permission.
+// objection returns the event for a Global Privacy Control or "do not sell" objection to a
+// permission.
 func (s *Statement) objection(
 	kind consent.ObjectionKind, p *consent.Permission, h *History,
 ) consent.Event {
@@ -139,8 +140,8 @@ func (s *Statement) objection(
 	return h.renewing(e.WithPlausibleTime(), h.currentOptOut(p, isSame), p)
 }
 
-// hasTimeOfClick reports whether the caller sent the time at which the person answered. A time at
-// midnight is only a date.
+// hasTimeOfClick reports whether the caller sent the time of the person's click. A midnight
+// timestamp is treated as a date without a time.
 func (s *Statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
 
 // isConsentOfString reports whether e is a consent that came from this statement's TC string.

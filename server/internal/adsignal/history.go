@@ -30,8 +30,8 @@ type History struct {
 	elsewhere map[consent.Time][]consent.Record
 }
 
-// NewHistory returns the history that a statement's events depend on. The person's events may be
-// all of them, or those that the statement's filter has selected.
+// NewHistory builds the History for a statement. It accepts either all of the person's events or
+// the subset selected by the statement's filter.
 func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents) *History {
 	own := person.IDs[0]
 	h := &History{tenant: t, own: applyingEvents(own), lacksLinked: person.LacksLinked}
@@ -89,7 +89,7 @@ func (h *History) lastReassignment() consent.Time {
 }
 
 // filter selects the events of one id that Statement.Events needs. A regular visitor has thousands
-// of answers, and only the latest of each kind matters.
+// of recorded choices, and only the latest of each kind matters.
 type filter struct {
 	reference string // identifies the statement's TC string
 	isSeen    map[answerKind]bool
@@ -103,8 +103,8 @@ type answerKind struct {
 	permission                         string
 }
 
-// NewFilter returns a filter for the events that the statement depends on. It has to get one id's
-// events from the newest to the oldest.
+// NewFilter returns a filter for the events that the statement depends on. The filter must be
+// called with a single id's events, newest first.
 func (s *Statement) NewFilter() func(*consent.Event) bool {
 	f := filter{reference: s.tcString.Reference, isSeen: map[answerKind]bool{}}
 	return f.wants
@@ -164,7 +164,7 @@ func (h *History) ids() [][]consent.Event {
 	return append([][]consent.Event{h.own}, h.linked...)
 }
 
-// contains reports whether a list has an equal event.
+// contains reports whether events contains an event equal to e.
 func contains(events []consent.Event, e *consent.Event) bool {
 	return slices.ContainsFunc(events, func(known consent.Event) bool {
 		return known.OccurredAt == e.OccurredAt && known.ID() == e.ID()
@@ -184,7 +184,7 @@ func (h *History) anyID(matches func(consent.Event) bool) bool {
 	})
 }
 
-// latest returns the latest event about a permission that matches, or nil.
+// latest returns the latest matching event for a permission, or nil.
 func latest(
 	events []consent.Event, p *consent.Permission, matches func(*consent.Event) bool,
 ) *consent.Event {

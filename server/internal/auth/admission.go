@@ -20,9 +20,9 @@ const (
 	backupWeight     = 40  // a backup weighs as much as a batch of 10,000 checks
 )
 
-// admission limits the load of running calls. A call beyond the capacity is refused at once,
-// because a queue would only delay all calls. Large calls may use half of the capacity, and small
-// lists three quarters. So jobs are shed first, and single checks last.
+// admission limits concurrent load. Calls over capacity are rejected immediately, because queuing
+// would only delay all calls. Large calls may use half of the capacity and small lists three
+// quarters, so bulk jobs are shed first and single checks last.
 type admission struct {
 	capacity int64
 	running  atomic.Int64 // the total weight of the running calls
@@ -76,8 +76,8 @@ func (a *admission) acquireBackup() (Reservation, error) {
 	return a.reserve(nil, min(backupWeight, half), a.capacity)
 }
 
-// reserve admits a call if its weight fits in the capacity. It also rejects a caller that already
-// holds more than is free. So a single caller can use half of the capacity, several callers get
+// reserve admits a call if its weight fits, unless the caller already holds more capacity than
+// remains free. As a result, a single caller can use half of the capacity, several callers get
 // equal shares, and there is always room for a new caller.
 func (a *admission) reserve(caller *callerLoad, weight, capacity int64) (Reservation, error) {
 	// Add the weight optimistically and release it on rejection, to avoid a lock.
@@ -185,14 +185,14 @@ func (l *callerLoad) delay(now time.Time, checks int) time.Duration {
 			return ahead - checksBurst
 		}
 
-		// The cost is added from now at the earliest, so an idle caller accumulates no credit.
+		// Charge from no earlier than now, so that an idle caller accumulates no credit.
 		if l.checkedFor.CompareAndSwap(usedUntil, max(usedUntil, now.UnixNano())+cost) {
 			return 0
 		}
 	}
 }
 
-// areAllBlocking reports whether a write has nothing but blocking events.
+// areAllBlocking reports whether events contains only blocking events.
 func areAllBlocking(events []*consentv1.Event) bool {
 	return !slices.ContainsFunc(events, func(e *consentv1.Event) bool {
 		return !isBlocking(e.GetKind())

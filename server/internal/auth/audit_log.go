@@ -33,10 +33,10 @@ type AuditLog struct {
 	callers map[string]*callerReads
 }
 
-// callerReads are the reads of a caller in a readPeriod.
+// callerReads tracks one caller's reads during a readPeriod.
 type callerReads struct {
 	logged  map[consent.Pseudonym]struct{}
-	further int         // the number of reads of people who aren't in the log
+	further int         // reads not logged individually
 	end     *time.Timer // ends the period
 	// ended is set if the period is over, but its summary line couldn't be logged yet.
 	ended bool
@@ -97,8 +97,8 @@ func (l *AuditLog) Read(caller, tenant string, subject consent.Pseudonym) error 
 	return nil
 }
 
-// periodOf returns the reads of a caller's current period, and begins a period if there is none. It
-// fails while the end of the last period can't be logged. The mutex has to be held.
+// periodOf returns the caller's current period, starting one if needed. It fails if the previous
+// period's summary can't be logged. l.mutex must be held.
 func (l *AuditLog) periodOf(caller string) (*callerReads, error) {
 	if reads := l.callers[caller]; reads != nil {
 		if !reads.ended {
@@ -143,12 +143,12 @@ func (l *AuditLog) finish(caller string) error {
 	return nil
 }
 
-// Close ends all periods.
+// Close flushes the summaries of all open periods.
 func (l *AuditLog) Close() {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	for caller, reads := range l.callers {
-		_ = l.finish(caller) // the process ends, so there is no later attempt
+		_ = l.finish(caller) // shutting down, so no retry
 		reads.end.Stop()
 	}
 	clear(l.callers)

@@ -22,7 +22,7 @@ const extraHeader = "consentd-extra"
 // connection then adds no token, and replicas ignore the sidecar's certificate.
 const forwardedHeader = "consentd-forwarded"
 
-// Authenticate returns the caller of a call. It needs Options.Callers. For a caller that has
+// Authenticate identifies the caller. It requires Options.Callers to be set. If the caller has
 // expired, it returns both the caller and an error.
 func (g *Gate) Authenticate(ctx context.Context) (*callers.Caller, error) {
 	return authenticate(ctx, g.callers.List())
@@ -41,7 +41,7 @@ func authenticate(ctx context.Context, list *callers.List) (*callers.Caller, err
 	return caller, nil
 }
 
-// identify finds the caller of a call by its token, or else by the certificate of its connection.
+// identify looks up the caller by its token or, without one, by its client certificate.
 func identify(ctx context.Context, list *callers.List) (*callers.Caller, error) {
 	info, local := transport.ConnInfoOf(ctx)
 	token, err := bearerToken(ctx)
@@ -54,7 +54,7 @@ func identify(ctx context.Context, list *callers.List) (*callers.Caller, error) 
 		isPrivate := local || info.IsEncrypted()
 		return identifyByToken(list, token, isPrivate)
 	case len(metadata.ValueFromIncomingContext(ctx, forwardedHeader)) > 0:
-		// The certificate is the sidecar's. Its caller must not get the sidecar's rights.
+		// The certificate belongs to the sidecar. A proxied caller must not inherit its roles.
 		return nil, fmt.Errorf("%w: this call requires a token, because it came through a "+
 			"sidecar: send a token, or call a replica directly", errUnauthenticated)
 	case info.HasCertificate():
@@ -138,7 +138,7 @@ func authenticateReplica(ctx context.Context) error {
 	case info.IsReplica():
 		return nil
 	case info.AuthenticatesReplicas():
-		// Replicas have certificates here, and this caller has presented none.
+		// Peer certificates are required, but the caller presented none.
 		return errNoPeerCertificate
 	case local:
 		// Without certificates, a process on this machine can reach the peer port anyway.
@@ -180,7 +180,7 @@ func RequireRole(needs callers.Roles, file *callers.File, handler http.Handler) 
 	}
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// authenticate expects the connection and the token where a gRPC call has them.
+		// Put the connection info and token in the context, as gRPC does, for authenticate to read.
 		info := transport.HTTPIdentity{}.AuthInfo(r.TLS)
 		ctx := peer.NewContext(r.Context(), &peer.Peer{AuthInfo: info})
 		headers := metadata.MD{tokenHeader: r.Header.Values(tokenHeader)}

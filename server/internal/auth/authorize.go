@@ -31,7 +31,7 @@ func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, e
 		return nil, nil //nolint:nilnil // everybody is admitted
 	}
 
-	// An unknown method requires no role. Its call ends as UNIMPLEMENTED.
+	// An unknown method requires no role, and fails later with UNIMPLEMENTED.
 	needs := methodAccess[method]
 	if needs.open {
 		return nil, nil //nolint:nilnil // everybody is admitted

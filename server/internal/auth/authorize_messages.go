@@ -42,9 +42,9 @@ func (c *Call) authorizeMessage(ctx context.Context, message any) error {
 	return nil
 }
 
-// omitsTenant reports whether a message is about a tenant, but leaves out its name.
+// omitsTenant reports whether a tenant-scoped message has an empty tenant name.
 func omitsTenant(message any) bool {
-	// A change stream names a list of tenants. An empty list omits no name: it means all tenants.
+	// In a watch request, an empty tenant list means all tenants and isn't an omission.
 	if watch, ok := message.(*consentv1.WatchRequest); ok {
 		return slices.Contains(watch.GetStart().GetTenants(), "")
 	}
@@ -58,8 +58,8 @@ func omitsTenant(message any) bool {
 func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err error) {
 	switch message := message.(type) {
 	case *consentv1.WriteEventsRequest:
-		// The comparison contains answers, which not every writer may see. It is dropped instead of
-		// rejected, because an optional feature must never prevent a write.
+		// Compare reveals decisions, which not every writer may see. Clear the flag instead of
+		// rejecting the request, because an optional feature must never prevent a write.
 		message.Compare = message.GetCompare() && caller.Roles&(callers.Check|callers.Read) != 0
 		return checkEvents(caller, message.GetEvents())
 	case *consentv1.ImportEventsRequest:
@@ -91,7 +91,7 @@ func checkEvents(
 	return 0, nil
 }
 
-// rolesToWrite returns the roles that may each write a kind of event.
+// rolesToWrite returns the roles that permit writing events of the given kind. Any one suffices.
 func rolesToWrite(kind consentv1.EventKind) callers.Roles {
 	switch {
 	case kind == consentv1.EventKind_EVENT_KIND_ERASED:
@@ -118,7 +118,8 @@ func checkTenantAccess(caller *callers.Caller, message any) error {
 	return checkMayName(caller, tenant)
 }
 
-// checkWatchedTenants is checkTenantAccess for a change stream. Only its first message has a start.
+// checkWatchedTenants is like checkTenantAccess for a change stream. start is set only in the
+// stream's first message.
 func checkWatchedTenants(caller *callers.Caller, start *consentv1.WatchStart) error {
 	followsAll := start != nil && len(start.GetTenants()) == 0
 	if followsAll {
@@ -135,7 +136,7 @@ func checkWatchedTenants(caller *callers.Caller, start *consentv1.WatchStart) er
 	return nil
 }
 
-// checkMayName refuses a tenant that isn't among the caller's. "" is the default tenant.
+// checkMayName returns an error if caller may not access tenant. "" is the default tenant.
 func checkMayName(caller *callers.Caller, tenant string) error {
 	tenant = cmp.Or(tenant, convert.DefaultTenant)
 	if caller.MayName(tenant) {

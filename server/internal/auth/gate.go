@@ -12,9 +12,9 @@
 // A [Stream] repeats step 3 for each message, and its handler acquires capacity for each unit of
 // work. It ends when its caller expires, or the caller's roles or tenants change.
 //
-// Admission is in this package because its limits are per caller. A fixed share of the capacity for
-// each caller would be wasted while the caller is idle, and would have to be configured. So a
-// caller may hold as much as is free. Trade-off: a single caller gets only half of the capacity.
+// Admission is in this package because its limits are per caller. Fixed per-caller shares would
+// need configuration and be wasted on idle callers. Instead, a caller may hold as much capacity as
+// remains free. The trade-off is that a single caller can use only half of the capacity.
 package auth
 
 import (
@@ -87,7 +87,7 @@ func (g *Gate) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{g.refused, g.loads.requests, g.loads.refused}
 }
 
-// RequestCounts returns the number of requests of each caller since the start.
+// RequestCounts returns the per-caller request counts since startup.
 func (g *Gate) RequestCounts() map[string]float64 {
 	if g.callers == nil {
 		return nil
@@ -174,12 +174,12 @@ func (c *Call) Acquire(request any) (Reservation, error) {
 		// These calls need no capacity, so that they work on an overloaded server.
 		return Reservation{}, nil
 	case *consentv1.WriteEventsRequest:
-		// An opt-out must not get lost because the server is busy.
+		// Never shed opt-outs under load.
 		if areAllBlocking(request.GetEvents()) {
 			return c.gate.admission.acquireAlways(), nil
 		}
 	case *consentv1.RecordSignalRequest:
-		// The consent string isn't decoded yet, and may have an opt-out.
+		// The consent string isn't decoded yet and may contain an opt-out, so always admit it.
 		return c.gate.admission.acquireAlways(), nil
 	case *wire.Question:
 		if err := convert.CheckSize(request.Size()); err != nil {

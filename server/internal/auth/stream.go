@@ -40,8 +40,8 @@ func (s *Stream) RecvMsg(message any) error {
 		return err
 	}
 
-	// Other streams end when their caller loses access. A restore doesn't, so its caller is
-	// checked with each message.
+	// Unlike other streams, a restore isn't closed when its caller loses access, so reauthorize on
+	// every message.
 	if s.call.method == consentv1.ClusterService_Restore_FullMethodName {
 		if err := s.reauthorize(); err != nil {
 			return err
@@ -56,8 +56,8 @@ func (s *Stream) RecvMsg(message any) error {
 	return s.call.authorizeMessage(s.ctx, message)
 }
 
-// countRequests counts the requests in a message. It delays a caller that exceeds its rate limit,
-// so its job takes longer instead of failing.
+// countRequests counts the requests in a message. A caller over its rate limit is throttled, so
+// that its job slows down instead of failing.
 func (s *Stream) countRequests(message any) error {
 	requests, areChecks := requestsIn(message)
 	s.call.load.requests.Add(float64(requests))
@@ -86,13 +86,13 @@ func (s *Stream) Recheck() (changed <-chan struct{}, err error) {
 		return nil, nil
 	}
 
-	// The channel is taken before the caller is checked, so that no change is missed.
+	// Get the channel before reauthorizing, so that no change is missed.
 	changed = s.call.gate.callers.Changed()
 	return changed, s.reauthorize()
 }
 
-// reauthorize returns an error if the caller may no longer use the stream. A stream also ends if
-// the caller's roles or tenants have changed, because its messages are checked for the old ones.
+// reauthorize returns an error if the caller may no longer use the stream. Any change to the
+// caller's roles or tenants is an error, because messages are authorized against the old values.
 func (s *Stream) reauthorize() error {
 	if s.call.caller == nil {
 		return nil

@@ -1,4 +1,5 @@
-// Package changefeed serves WatchService, by which sidecars and other near caches follow a replica.
+// Package changefeed implements WatchService, which streams a replica's changes to sidecars and
+// other near caches.
 //
 // A stream carries the buckets and tenants that changed after a position. A position is a Raft log
 // index, so a near cache can resume on any replica. If the replica no longer has that position, or
@@ -50,7 +51,7 @@ type Policies interface {
 type Options struct {
 	Log      Log
 	Policies Policies
-	State    readview.State // proves the freshness of pongs
+	State    readview.State // source of freshness proofs for pongs
 	Tasks    *tasks.Group
 	Pacer    *pacer.Pacer
 	Now      func() time.Time
@@ -182,7 +183,7 @@ func (s *Service) Fill(
 		return nil, rpcerror.Invalid("epoch", "missing: send the epoch of the position")
 	}
 
-	// A check at a sidecar waits for this record, so bulk work gets lower priority.
+	// A sidecar check is waiting for this record, so deprioritize bulk work.
 	s.pacer.NoteCheck()
 	filled, err := s.log.Fill(ctx, tenant, subject, consent.Revision{
 		Epoch: r.GetEpoch(), Index: r.GetPosition(),

@@ -24,14 +24,14 @@ func (r *reader) newestState() (consent.Changes, error) {
 		return newest, err
 	}
 
-	// A replica has no epoch until it has the state of a cluster.
+	// The epoch is zero until the replica has received cluster state.
 	if newest.To.Epoch == 0 {
 		return newest, consent.ErrNotReady
 	}
 	return newest, nil
 }
 
-// reset makes the near cache start again from the newest state.
+// reset tells the near cache to resynchronize from the newest state.
 func (r *reader) reset(reason consentv1.WatchResetReason) error {
 	newest, err := r.newestState()
 	if err != nil {
@@ -98,8 +98,8 @@ func (r *reader) filterTenants(changes *consent.Changes) []*consent.Tenant {
 
 // sendChanges sends a batch of changes, even an empty one: the near cache needs the position.
 func (r *reader) sendChanges(changes *consent.Changes) error {
-	// The near cache may come from a replica that was ahead of this one. It may then follow tenants
-	// that didn't exist here when the stream began, so their numbers are looked up now.
+	// The near cache may have failed over from a replica that was ahead of this one, and follow
+	// tenants that didn't exist here when the stream began. Look up their numbers now.
 	if r.numbersAt < r.position.Index {
 		newest, err := r.newestState()
 		if err != nil {
@@ -148,8 +148,8 @@ func (r *reader) packSubjects(subjects []consent.ChangedSubject) []byte {
 	return packed.Bytes
 }
 
-// tenantMessage returns the data of a tenant that decisions need. Without a policy in the message,
-// the near cache answers nothing for the tenant.
+// tenantMessage returns the tenant data required to evaluate checks. If the message contains no
+// policy, the near cache serves no checks for the tenant.
 func (r *reader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, error) {
 	message := &consentv1.WatchTenant{Name: tenant.Name, Number: tenant.Number}
 	if tenant.Policy == nil {
@@ -200,8 +200,7 @@ func (r *reader) tenantMessage(tenant *consent.Tenant) (*consentv1.WatchTenant, 
 	return message, nil
 }
 
-// policyAtPosition returns the version of the policy that a tenant has at the stream's position,
-// never a newer version.
+// policyAtPosition returns the tenant's policy as of the stream's position, never a newer version.
 func (r *reader) policyAtPosition(tenant *consent.Tenant) (consent.PolicyVersion, error) {
 	policy, err := r.service.policies.Policy(r.ctx, tenant.Name, tenant.Policy.Version)
 	switch {

@@ -42,7 +42,7 @@ type reader struct {
 	stream  watchStream
 	ctx     context.Context
 	tenants map[string]bool // the tenants that the near cache follows; nil for all
-	rules   consent.Rules   // the newest rules that the near cache knows
+	rules   consent.Rules   // newest rules version that the near cache supports
 
 	// mu serializes sends, and protects the following fields.
 	mu            sync.Mutex
@@ -111,8 +111,8 @@ func (r *reader) queuePing(request *consentv1.WatchPing) error {
 		return nil
 	}
 
-	// A full ping needs a proof of freshness that begins after its arrival. Other messages must not
-	// wait for that proof.
+	// A full ping requires a freshness proof started after the ping arrived. Obtain it in the
+	// background to avoid blocking other messages.
 	r.service.tasks.Go(func() {
 		p.err = r.service.tasks.Try(r.ctx, func() error {
 			view, err := r.service.state.View(r.ctx, consent.Consistency{Full: true})
@@ -153,7 +153,7 @@ func (r *reader) sendLoop() error {
 	}
 }
 
-// catchUp brings the near cache to the current position, and tells it so.
+// catchUp brings the near cache to the current position and notifies it that it has caught up.
 func (r *reader) catchUp() error {
 	newest, err := r.newestState()
 	if err != nil {
@@ -258,7 +258,7 @@ func (r *reader) sendPong(p ping) error {
 		p.err = err
 	}
 
-	// Without a view, the pong has no age, and proves nothing.
+	// If no view could be loaded, the pong carries no age and doesn't prove freshness.
 	pong := &consentv1.WatchPong{Id: p.id, Bound: durationpb.New(r.service.log.ClusterBound())}
 	if p.err == nil && p.view.Head != nil {
 		if err := r.sendProvenChanges(p.view); err != nil {
@@ -278,7 +278,7 @@ func (r *reader) sendProvenChanges(view *consent.View) error {
 	return r.sendUpTo(view.Revision)
 }
 
-// setProof adds the bounds, the age and the cluster's time of a view to a pong.
+// setProof copies a view's staleness bounds, age and cluster time into the pong.
 func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedAt time.Time) {
 	// The staleness bound can change at runtime, so send the one that applies to this view.
 	if view.MaxStaleness > 0 {
@@ -297,7 +297,7 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 	pong.LatestTime = protoevent.Timestamp(times.Latest)
 }
 
-// setAge sets the age of the view that a pong proves.
+// setAge stores the view's age in the pong.
 func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
 	// After lost writes, the age goes in a separate field. Older near caches don't read that field,
 	// so the pong proves nothing to them.
@@ -319,7 +319,7 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.
 	}
 }
 
-// sendRecords answers a request for records, after all changes up to their positions.
+// sendRecords sends the requested records, preceded by all changes up to their positions.
 func (r *reader) sendRecords(fills *consentv1.WatchFills) error {
 	if n := len(fills.GetRequests()); n > MaxFills {
 		return rpcerror.Invalid("fills",
@@ -374,7 +374,7 @@ func (r *reader) fillAtOnce(
 	return filled
 }
 
-// send sends the next message. If that takes too long, the stream ends.
+// send sends the next message. A send timeout terminates the stream.
 func (r *reader) send(m *consentv1.WatchResponse) error {
 	r.sequence++
 	m.Sequence = r.sequence

@@ -1,4 +1,4 @@
-// Package checkcount counts every check of a server once, by its outcome.
+// Package checkcount counts each check exactly once, labeled by outcome.
 //
 // A check is a request about one person: a Check call, an item of a stream, batch, explanation or
 // comparison, or an id of a segment. It is answered if each of its permissions has a decision. An
@@ -197,7 +197,7 @@ func (s *series) addUnanswered(reason string, checks int) {
 	count.(*stripedCount).add(checks) //nolint:errcheck // the only type in the map
 }
 
-// collect sends the samples. Without withZero, it leaves out the answered checks if there are none.
+// collect emits the samples. A zero count of answered checks is omitted unless withZero is set.
 func (s *series) collect(metrics chan<- prometheus.Metric, withZero bool) {
 	send := func(n int64, outcome, reason string) {
 		metrics <- prometheus.MustNewConstMetric(checksDesc, prometheus.CounterValue, float64(n),

@@ -30,7 +30,7 @@ func checksIn(request any) int {
 	}
 }
 
-// checksSettledBy returns the number of checks that a message of a stream responds to.
+// checksSettledBy returns the number of checks completed by a stream response.
 func checksSettledBy(response any) int {
 	switch r := response.(type) {
 	case *wire.Answers:
@@ -99,8 +99,7 @@ func (s *series) addFailure(failure *statuspb.Status) int {
 	return 1
 }
 
-// ownFailure returns the error of a whole check, or else of its first permission without a
-// decision, or nil.
+// ownFailure returns the check-level error, or else the first per-permission error, or nil.
 func ownFailure(whole *statuspb.Status, results []wire.Result) *statuspb.Status {
 	if whole != nil {
 		return whole
@@ -161,7 +160,7 @@ func outcomeOf(reason string) string {
 		// This is a forward-auth reason: the visitor's id is unusable.
 		return "rejected"
 	case known.Repeat != 0:
-		// The same request may succeed later. That includes a client that has given up waiting.
+		// These errors are transient, including client timeouts and cancellations.
 		return "failed"
 	default:
 		return "rejected"

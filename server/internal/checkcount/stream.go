@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// Stream counts the checks of one stream. A check is pending from its arrival until its response is
-// sent, and the end of the stream settles the rest. It is safe for concurrent use.
+// Stream counts the checks on one stream. A check is pending from its arrival until its response is
+// sent or the stream ends. Stream is safe for concurrent use.
 //
 // Stream counts pending checks instead of matching their ids, which callers may repeat.
 type Stream struct {
@@ -92,8 +92,8 @@ func (s *Stream) Sent(response any, err error) {
 	s.series.addAnswered(settled - s.series.addFailuresIn(response))
 }
 
-// End counts the pending checks with the error of the stream. A stream that is refused before its
-// first check counts as one check.
+// End records all pending checks under the stream's error. A stream rejected before its first check
+// counts as one check.
 func (s *Stream) End(err error) {
 	reason := reasonOfError(cmp.Or(err, context.Canceled))
 

@@ -85,7 +85,7 @@ func (r *reader) question(q *wire.Question) {
 
 // streamQuestion appends a check of a stream to the list, and then the checks nested in it.
 func (r *reader) streamQuestion(q *wire.Questions, fields []string) {
-	// Nested checks may move the list in memory, so the check is addressed by its index.
+	// Appending nested checks may reallocate the slice, so keep an index instead of a pointer.
 	index := len(q.List)
 	q.List = append(q.List, wire.StreamQuestion{None: true})
 
@@ -246,7 +246,8 @@ func (r *reader) enum(numbers map[string]int32) int32 {
 	return number
 }
 
-// object calls a function for the value of each field. A repeated or unknown field sets slow.
+// object reads a JSON object, calling value for each field. A duplicate or unknown field sets
+// r.slow.
 func (r *reader) object(fields []string, value func(field string)) {
 	seen := 0 // a bit for each field
 	r.list('{', '}', func() {
@@ -265,7 +266,7 @@ func (r *reader) object(fields []string, value func(field string)) {
 	})
 }
 
-// list calls a function for each element between two brackets.
+// list calls element for each item between the begin and end delimiters.
 func (r *reader) list(begin, end byte, element func()) {
 	r.require(r.take(begin))
 	if r.take(end) {
@@ -312,8 +313,8 @@ func (r *reader) text() string {
 	return ""
 }
 
-// unescape decodes the escapes of a string. Half of a surrogate pair sets slow, because
-// encoding/json replaces it by U+FFFD without an error.
+// unescape decodes escape sequences. An unpaired surrogate sets r.slow, because encoding/json
+// silently replaces it with U+FFFD.
 func (r *reader) unescape(text string) string {
 	var decoded string
 	err := json.Unmarshal([]byte(`"`+text+`"`), &decoded)
@@ -371,7 +372,7 @@ func (r *reader) digits() uint64 {
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
-// take skips a character if it comes next, and reports whether it did.
+// take consumes c if it is the next character, and reports whether it did.
 func (r *reader) take(c byte) bool {
 	r.skipSpace()
 	if r.left == "" || r.left[0] != c {
@@ -389,7 +390,7 @@ func (r *reader) skipSpace() {
 
 func isSpace(c byte) bool { return c == ' ' || c == '\n' || c == '\t' || c == '\r' }
 
-// require sets slow unless a condition holds.
+// require forces the protojson fallback if condition is false.
 func (r *reader) require(condition bool) {
 	if !condition {
 		r.slow = true

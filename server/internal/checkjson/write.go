@@ -184,7 +184,7 @@ func (w *writer) answer(r *wire.Result) {
 // supports. A proxied response may contain any values.
 func hasUsualTimes(reply *consentv1.CheckSegmentResponse) bool {
 	isUsual := func(d *durationpb.Duration) bool {
-		const maxSeconds = math.MaxInt32 // it fits into a time.Duration
+		const maxSeconds = math.MaxInt32 // fits in a time.Duration
 		hasUsualSeconds := 0 <= d.GetSeconds() && d.GetSeconds() <= maxSeconds
 		return hasUsualSeconds && 0 <= d.GetNanos() && d.GetNanos() < 1e9
 	}
@@ -240,7 +240,7 @@ func (w *writer) counts(counts []*consentv1.ReasonCount) {
 	w.add("]")
 }
 
-// numbers adds a field with a list. The name includes everything up to the opening bracket.
+// numbers writes an integer array field. name includes everything up to the opening bracket.
 func (w *writer) numbers(name string, list []uint32) {
 	w.add(name)
 	for i, number := range list {
@@ -250,7 +250,7 @@ func (w *writer) numbers(name string, list []uint32) {
 	w.add("]")
 }
 
-// obligations adds a set as a list. Bit n of the set stands for the value n of the enum.
+// obligations writes set as a JSON array. Bit n corresponds to enum value n.
 func (w *writer) obligations(set wire.Obligations) {
 	w.add(`,"obligations":[`)
 	written := 0
@@ -270,7 +270,7 @@ func (w *writer) meta(revision string, policyVersion int64, age time.Duration) {
 	w.duration(`,"age":"`, age)
 }
 
-// version adds the versions of the data and the policy.
+// version writes the revision and the policy version.
 func (w *writer) version(revision string, policyVersion int64) {
 	w.add(`,"revision":`)
 	w.string(revision)
@@ -303,7 +303,7 @@ func (w *writer) considered(c wire.Considered) {
 	w.add("}")
 }
 
-// status adds a field with an error. Errors are rare, so protojson writes them.
+// status writes a status field. Errors are rare, so it uses protojson.
 func (w *writer) status(s *statuspb.Status) {
 	w.add(`,"status":`)
 	w.message(s)
@@ -333,7 +333,7 @@ func (w *writer) string(text string) {
 	w.add(`"`)
 }
 
-// enum adds the name of a value, or the number of an unknown value.
+// enum writes an enum value's name, or its number if the value is unknown.
 func (w *writer) enum(names map[int32]string, value int32) {
 	name, known := names[value]
 	if !known {
@@ -345,7 +345,7 @@ func (w *writer) enum(names map[int32]string, value int32) {
 	w.add(`"`)
 }
 
-// time adds a field with a time. The name includes everything up to the value's opening quote.
+// time writes a timestamp field. name includes everything up to the value's opening quote.
 func (w *writer) time(name string, t time.Time) {
 	w.add(name)
 	w.text = t.UTC().AppendFormat(w.text, "2006-01-02T15:04:05")

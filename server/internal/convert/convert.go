@@ -22,7 +22,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// DefaultTenant is the tenant of a request that names none.
+// DefaultTenant is the tenant used when a request doesn't specify one.
 const DefaultTenant = "default"
 
 // TenantName returns the tenant of a request, or an error for an invalid name.
@@ -31,7 +31,8 @@ func TenantName(name string) (string, error) {
 		return DefaultTenant, nil
 	}
 
-	// The message of ValidName quotes the name, which may be a person's id in the wrong field.
+	// Don't return ValidName's error: it quotes the name, which may be a person's id sent in the
+	// wrong field.
 	if consent.ValidName(name) != nil {
 		return "", rpcerror.Invalid("tenant",
 			"invalid name: use 1 to 64 characters of a to z, 0 to 9, _ - and .")
@@ -97,8 +98,8 @@ func Subject(id string, t *consent.Tenant) (string, error) {
 	return normalized, nil
 }
 
-// CheckableSubject normalizes the id of a check. Unlike Subject, it also refuses an id that comes
-// from an unset variable.
+// CheckableSubject normalizes a check's subject id. Unlike Subject, it also rejects placeholder ids
+// produced by an unset variable.
 func CheckableSubject(id string, keepCase bool) (string, error) {
 	normalized, problem := consent.CheckableSubject(id, keepCase)
 	if problem != "" {
@@ -118,7 +119,7 @@ func Permissions(q *wire.BatchQuestions, one *wire.Question) []string {
 // maxNameBytes limits the name of a replica or a cluster, and the address of a replica.
 const maxNameBytes = 255
 
-// CheckName validates the name of a replica or a cluster in a field of a request.
+// CheckName validates a request field that holds a replica or cluster name.
 func CheckName(field, name string) error {
 	hasValidSize := name != "" && len(name) <= maxNameBytes
 	if !hasValidSize || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
@@ -128,7 +129,7 @@ func CheckName(field, name string) error {
 	return nil
 }
 
-// CheckHostPort validates the address of a replica in a field of a request.
+// CheckHostPort validates a request field that holds a replica address.
 func CheckHostPort(field, address string) error {
 	if !isHostPort(address) || len(address) > maxNameBytes {
 		return rpcerror.Invalid(field, "invalid address: use host:port")

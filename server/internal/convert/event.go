@@ -114,8 +114,8 @@ func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string,
 	return slices.Compact(ids), nil
 }
 
-// checkLinkable refuses to link a placeholder such as "null". Many people would be linked with it,
-// and the opt-out of each of them would apply to all.
+// checkLinkable rejects placeholder ids such as "null". Linking one would connect many unrelated
+// people, and apply each person's opt-outs to all of them.
 func checkLinkable(field, id string) error {
 	if found := subjectid.Placeholder(id); found != "" {
 		return rpcerror.Invalid(field, "it contains %q, probably from an unset variable, and "+
@@ -230,7 +230,7 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 
 	// Callers may mark only non-blocking events as possible replays.
 	event.Stamped = event.Stamped && !event.IsDenial()
-	event.Dormant = nil // the store sets it
+	event.Dormant = nil // set by the store
 	event = event.WithPlausibleTime()
 
 	if err := checkNames(&event.Scope); err != nil {
@@ -239,8 +239,8 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 	return event, consent.ValidateEvent(event)
 }
 
-// checkEnumRanges refuses the numbers of enums that don't fit into a byte. The conversion would
-// truncate them, maybe to a valid value. consent.ValidateEvent refuses the other unknown numbers.
+// checkEnumRanges rejects enum values that don't fit in a byte, because the conversion could
+// truncate them to a valid value. consent.ValidateEvent rejects other unknown values.
 func checkEnumRanges(e *consentv1.Event) error {
 	enums := [...]struct {
 		field, name string
@@ -304,7 +304,7 @@ func checkAttributes(a *consentv1.Attributes) error {
 	return nil
 }
 
-// checkAttributeDate accepts a date, the word that deletes an attribute, and an unset field.
+// checkAttributeDate verifies that text is a date, the deletion keyword, or unset.
 func checkAttributeDate(field string, text *string) error {
 	if text == nil || *text == protoevent.Cleared {
 		return nil

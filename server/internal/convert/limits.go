@@ -15,8 +15,8 @@ const (
 	// MaxChunkIDs is the largest number of ids in one message of a segment.
 	MaxChunkIDs = 100_000
 
-	// MaxStreamQuestions is the largest number of checks in one message of StreamCheck. It bounds
-	// the delay of the first answer by the last check.
+	// MaxStreamQuestions is the maximum number of checks in a StreamCheck message. It bounds
+	// head-of-line blocking within a message.
 	MaxStreamQuestions = 64
 
 	// ClockSkew is the permitted difference between the clocks of callers and replicas.

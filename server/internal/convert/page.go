@@ -37,14 +37,14 @@ func PageSize(requested int32) (int, error) {
 	return min(int(requested), MaxPageSize), nil
 }
 
-// HistoryPosition is the last event of a page of a history.
+// HistoryPosition identifies the last event on a history page.
 type HistoryPosition struct {
 	OccurredAt consent.Time
 	Index      uint64
 	Ordinal    uint32
 }
 
-// Token encodes the last element of a page, which has a fixed size.
+// Token encodes a page's last element as a page token. last must be a fixed-size value.
 func (p Pages) Token(last any) string {
 	raw, _ := binary.Append([]byte{byte(p)}, binary.BigEndian, last) // fixed-size values can't fail
 	return base64.RawURLEncoding.EncodeToString(raw)

@@ -34,7 +34,7 @@ const maxUncountedBytes = convert.MaxCheckBytes
 
 // Options configure a Limiter. All fields are required.
 type Options struct {
-	// LimitOf returns the limit of a list in the requests of a method.
+	// LimitOf returns the length limit for a repeated field in a method's requests.
 	LimitOf func(method string, list protoreflect.FieldDescriptor) listlimit.Limit
 	Pacer   *pacer.Pacer
 	// Checks counts the checks that can't be decoded, which no interceptor sees.
@@ -47,8 +47,8 @@ type Limiter struct {
 	schemas sync.Map // maps a full method name to its *listlimit.Schema
 }
 
-// NewLimiter returns a limiter. A gRPC server needs its Codec, and has to pass all its services
-// through LimitMethods and its stream interceptor through LimitStreams.
+// NewLimiter returns a Limiter. The gRPC server must use its Codec, wrap all services with
+// LimitMethods, and wrap the stream interceptor with LimitStreams.
 func NewLimiter(o Options) *Limiter { return &Limiter{options: o} }
 
 // CheckJSON returns an error if a JSON request is too large to decode.

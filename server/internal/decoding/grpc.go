@@ -71,7 +71,7 @@ type limitingCodec struct {
 	pacer *pacer.Pacer
 }
 
-// Unmarshal decodes a message, or stores the reason for refusing it in its receiver.
+// Unmarshal decodes a message. If the message is rejected, the error is stored in the receiver.
 func (c limitingCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	r, ok := v.(*receiver)
 	if !ok {
@@ -156,8 +156,8 @@ func (l *Limiter) limitUnary(method string, handler grpc.MethodHandler) grpc.Met
 	}
 }
 
-// InterceptRefusal passes a refused request through the interceptor, which authenticates its
-// caller, counts the call, and makes the status. It returns other errors unchanged.
+// InterceptRefusal passes a rejected request through the interceptor for authentication, metrics
+// and status conversion. Other errors are returned unchanged.
 func InterceptRefusal(
 	ctx context.Context, method string, err error, intercept grpc.UnaryServerInterceptor,
 ) error {

@@ -29,7 +29,7 @@ const (
 	idsField, lengthsField protowire.Number = 1, 3
 )
 
-// maxListBytes bounds the time for decoding a small list. It allows ids of the greatest length.
+// maxListBytes bounds the decoding time of a small list, while leaving room for maximum-length ids.
 const maxListBytes = 1 << 20
 
 // isSmallList reports whether an encoded request is a batch or a chunk with few ids.
@@ -79,7 +79,7 @@ type decodingJob struct {
 func (j *decodingJob) begin(method string, request []byte) {
 	switch {
 	case isSmallList(method, request):
-		// A small list has the priority of a check.
+		// Small lists have the same priority as single checks, so don't pace them.
 		j.loop = pacer.Loop{}
 	case method == consentv1.RecordService_ImportEvents_FullMethodName:
 		// An import takes no slot, because its opt-outs mustn't wait behind segments.

@@ -61,7 +61,7 @@ func (c *coalescer) beyond(index uint64) <-chan struct{} {
 	return current.next
 }
 
-// run begins rounds until the context ends.
+// run starts rounds until ctx is done.
 func (c *coalescer) run(ctx context.Context) {
 	var intervalEnd <-chan time.Time // nil once the interval has passed
 
@@ -70,8 +70,8 @@ func (c *coalescer) run(ctx context.Context) {
 		select {
 		case <-more:
 			if !c.readLog() {
-				// The followers get the log's error themselves. The pause prevents a busy loop,
-				// because a closed log always reports more changes.
+				// Wake the followers so that they see the log's error. Then pause to avoid a busy
+				// loop, because a closed log always reports more changes.
 				c.beginRound()
 				_ = ctxsleep.For(ctx, max(c.group.interval(), time.Millisecond))
 			}
@@ -97,8 +97,8 @@ func (c *coalescer) readLog() bool {
 	changes, err := c.group.log.Changes(c.position, MaxBatch, c.buf)
 	c.subjects += len(changes.Subjects)
 
-	// After a restore, a snapshot or an overrun, the log continues at its newest position. The
-	// followers have to learn that at once, as if a full batch were waiting.
+	// After a restore, snapshot or overrun, skip to the newest position. Treat this as a full
+	// batch, so that followers are woken immediately.
 	if err != nil {
 		changes, err = c.group.log.Changes(consent.Revision{}, 0, nil)
 		c.subjects = MaxBatch

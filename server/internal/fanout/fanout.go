@@ -64,7 +64,7 @@ type Group struct {
 // NewGroup returns a group without followers.
 func NewGroup(log Log) *Group { return &Group{log: log} }
 
-// Join adds a follower. The caller has to call its Leave.
+// Join adds a follower. The caller must call Leave when done.
 func (g *Group) Join() *Follower {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -112,8 +112,8 @@ func (f *Follower) Leave() {
 	}
 }
 
-// Beyond returns a channel that is closed once the follower should read the changes after an index.
-// There may be none. A caller that stops waiting calls cancel.
+// Beyond returns a channel that is closed when the follower should read the changes after index.
+// Wakeups may be spurious. A caller that stops waiting must call cancel.
 func (f *Follower) Beyond(index uint64) (due <-chan struct{}, cancel func()) {
 	c := f.group.coalescer.Load()
 	if c == nil {

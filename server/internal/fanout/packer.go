@@ -25,8 +25,8 @@ type Packed struct {
 // Packer encodes lists of buckets, and caches the recent results. During an import, sorting the
 // same list for each follower would cost more than sending it.
 //
-// The cache key is the list itself. So a hit is correct for any position, epoch and set of tenants.
-// The zero value is ready, and safe for concurrent use.
+// The cache key is the list itself, so a hit is valid for any position, epoch and set of tenants.
+// The zero value is ready to use. A Packer is safe for concurrent use.
 type Packer struct {
 	slots [packerSlots]atomic.Pointer[packedList]
 }
@@ -56,7 +56,7 @@ func (p *Packer) Pack(buckets []uint32) Packed {
 	return list.packed
 }
 
-// pack sorts buckets in place, and encodes the distinct buckets as varints of their differences.
+// pack sorts buckets in place and delta-encodes the distinct values as varints.
 func pack(buckets []uint32) Packed {
 	if len(buckets) == 0 {
 		return Packed{}

@@ -172,8 +172,8 @@ func (g *Gateway) callUnary(
 	return reply, err
 }
 
-// reportBegin reports a call to the stats handler as the gRPC server does, except for single
-// messages. It returns the handler's context, and a function that reports the end of the call.
+// reportBegin reports a call to the stats handler as the gRPC server does, but without per-message
+// events. It returns the handler's context and a function to call on completion.
 func (g *Gateway) reportBegin(
 	ctx context.Context, method string,
 ) (_ context.Context, reportEnd func(error)) {
@@ -278,8 +278,8 @@ func (c *call) nextMessage() ([]byte, error) {
 	return text, nil
 }
 
-// decodeByReflection decodes any request. A message of package wire has no reflection, so its JSON
-// is decoded into the generated type first.
+// decodeByReflection decodes any request. Types in package wire don't support protobuf reflection,
+// so their JSON is decoded into the generated type first.
 func (c *call) decodeByReflection(text []byte, into any) error {
 	generated, isGenerated := into.(proto.Message)
 	if !isGenerated {

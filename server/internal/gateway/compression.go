@@ -21,8 +21,9 @@ var compressions = []struct{ name, magic string }{
 	{"br", ""},
 }
 
-// checkUncompressed returns an error that names the compression of a body. The header alone isn't
-// refused, because a proxy may decompress a body and leave the header.
+// checkUncompressed returns an error naming the format if the body is compressed. A
+// Content-Encoding header alone is accepted, because a proxy may decompress the body and leave the
+// header.
 func checkUncompressed(contentEncoding string, body []byte) error {
 	if json.Valid(body) {
 		return nil

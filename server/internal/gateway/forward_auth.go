@@ -29,7 +29,7 @@ const (
 	ReasonHeader  = "Consent-Reason"  // one reason per permission, or a single error reason
 )
 
-// The reasons for which a visitor's id isn't looked up.
+// Reasons for rejecting a visitor id without a lookup.
 const (
 	subjectMissing  = "SUBJECT_MISSING"
 	subjectRepeated = "SUBJECT_REPEATED"
@@ -70,8 +70,8 @@ func (g *Gateway) serveForwardAuth(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readForwardAuth reads the configured part of a URL. Envoy appends the visitor's path and
-// parameters, so the parameter path ends the configuration.
+// readForwardAuth parses the query parameters set by the proxy configuration. Parsing stops at the
+// "path" parameter, because Envoy appends the visitor's path and query there.
 func readForwardAuth(query string) (*forwardAuth, error) {
 	query, _, _ = strings.Cut(query, "&path=")
 	values, err := url.ParseQuery(query)
@@ -126,7 +126,7 @@ func (g *Gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, r
 		return nil, []string{rpcerror.Reason(rpcerror.Status(err))}
 	}
 
-	// A result has an answer, or the status of an error, as for an unknown permission.
+	// Each result holds either a decision or an error status, such as for an unknown permission.
 	for _, result := range reply.GetResults() {
 		reason := rpcerror.Reason(status.FromProto(result.GetStatus()))
 		if answer := result.GetAnswer(); answer != nil {

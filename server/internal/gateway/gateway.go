@@ -1,5 +1,5 @@
-// Package gateway serves the API as HTTP/JSON. It calls the handlers of the gRPC server of the same
-// process, behind the same interceptors. So callers, limits, metrics and errors are the same.
+// Package gateway serves the API as HTTP/JSON. It calls the in-process gRPC handlers through the
+// same interceptors, so both APIs share authentication, limits, metrics and errors.
 package gateway
 
 import (
@@ -22,11 +22,12 @@ import (
 
 // Limits of the HTTP listener. The limits of gRPC apply to each message as well.
 const (
-	// MaxBodyBytes is the limit of a request, or of a line of a stream. JSON takes up to four times
-	// the bytes of the same message in gRPC.
+	// MaxBodyBytes is the maximum size of a request body or stream line. A JSON message can be up
+	// to four times as large as its protobuf encoding.
 	MaxBodyBytes = 4 * transport.MaxMessageBytes
 
-	// maxHeaderBytes is the limit of a request's headers. Proxies send all cookies of a visitor.
+	// maxHeaderBytes is the maximum request header size. It allows for proxies that forward all of
+	// a visitor's cookies.
 	maxHeaderBytes = 64 << 10
 
 	// transferTimeout is the timeout for reading a non-streaming request, and for writing a
@@ -104,7 +105,7 @@ type Gateway struct {
 	endCalls sync.Once
 }
 
-// New returns a gateway that doesn't serve yet. It returns an error for an invalid origin.
+// New creates a gateway without starting it. It returns an error if an origin is invalid.
 func New(o Options) (*Gateway, error) {
 	guard, err := newSiteGuard(o.AllowOrigins)
 	if err != nil {

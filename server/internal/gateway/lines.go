@@ -20,7 +20,7 @@ type lineReader struct {
 	messages int // number of non-blank lines read
 }
 
-// newLineReader returns a reader of a body. The length is negative if it is unknown.
+// newLineReader returns a lineReader for body. length is negative if unknown.
 func newLineReader(body io.Reader, length int64) *lineReader {
 	size := lineBufferBytes
 	if 0 <= length && length < lineBufferBytes {
@@ -48,15 +48,15 @@ func (r *lineReader) next() ([]byte, error) {
 	}
 }
 
-// hasArrived reports whether the whole request was taken from the connection. The buffer may still
-// have lines.
+// hasArrived reports whether the entire body has been read from the connection. Lines may still be
+// buffered.
 func (r *lineReader) hasArrived() bool { return r.body.ended.Load() }
 
-// isExhausted reports whether the next line is known to be io.EOF.
+// isExhausted reports whether the next read is certain to return io.EOF.
 func (r *lineReader) isExhausted() bool { return r.hasArrived() && r.buffer.Buffered() == 0 }
 
-// watchedBody notes the end of a request's body. Over HTTP/1, a body of known length returns io.EOF
-// together with its last bytes.
+// watchedBody records when a request body reaches EOF. Over HTTP/1, a body of known length returns
+// io.EOF together with its last bytes.
 type watchedBody struct {
 	from  io.Reader
 	ended atomic.Bool

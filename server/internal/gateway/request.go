@@ -27,7 +27,7 @@ import (
 func isDeclaredAsJSON(r *http.Request, method transport.Method) bool {
 	contentType := r.Header.Get("Content-Type")
 	if contentType == jsonType {
-		// The usual header needs no parsing.
+		// Fast path: skip parsing on an exact match.
 		return true
 	}
 
@@ -43,8 +43,8 @@ func withPeer(ctx context.Context, conn net.Conn) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{Addr: conn.RemoteAddr(), LocalAddr: conn.LocalAddr()})
 }
 
-// callContext returns the context of a call as gRPC makes it: with the caller, the metadata and the
-// deadline.
+// callContext builds a gRPC handler context for r, with peer info, incoming metadata and the
+// Grpc-Timeout deadline.
 func (g *Gateway) callContext(r *http.Request) (context.Context, context.CancelFunc, error) {
 	timeout, err := parseTimeout(r.Header.Get("Grpc-Timeout"))
 	if err != nil {
@@ -92,15 +92,15 @@ func parseTimeout(header string) (time.Duration, error) {
 			"invalid header: use a number and a unit, such as 500m for half a second, or 10S")
 	}
 
-	// A timeout of centuries doesn't fit into a Duration, and is as good as none.
+	// Treat a timeout that overflows time.Duration as no timeout.
 	if number > uint64(math.MaxInt64/unit) {
 		return 0, nil
 	}
 	return time.Duration(number) * unit, nil
 }
 
-// callMetadata returns the metadata for the call of a request: the headers that identify the caller
-// and the trace, as in gRPC. No other header becomes metadata.
+// callMetadata converts the request's credential and tracing headers to gRPC metadata. All other
+// headers are ignored.
 func (g *Gateway) callMetadata(r *http.Request) (metadata.MD, error) {
 	isUnprintable := func(c rune) bool { return c < ' ' || c > '~' }
 
@@ -156,7 +156,7 @@ func readQuery(r *http.Request, input protoreflect.MessageType) ([]byte, error) 
 	return checkjson.Options.Marshal(request.Interface())
 }
 
-// setField sets the field of a request that a parameter of the URL names.
+// setField sets a request field from a query parameter.
 func setField(request protoreflect.Message, name string, values []string) error {
 	fields := request.Descriptor().Fields()
 	field := cmp.Or(fields.ByTextName(name), fields.ByJSONName(name))
@@ -169,7 +169,7 @@ func setField(request protoreflect.Message, name string, values []string) error 
 			cmp.Or(strings.Join(names, ", "), "none"))
 	}
 
-	// A field is set already if the URL has it under both of its names, page_size and pageSize.
+	// The field is already set if the query uses both spellings, such as page_size and pageSize.
 	isRepeated := len(values) != 1 || request.Has(field)
 	value := parseValue(field.Kind(), values[0])
 	if isRepeated || !value.IsValid() {

@@ -26,7 +26,7 @@ type route struct {
 // routeTable indexes the routes by path and HTTP method.
 type routeTable map[string]map[string]route
 
-// newRoutes returns the routes of the API, which are annotations in the protos.
+// newRoutes builds the route table from the proto annotations.
 func newRoutes() (routeTable, error) {
 	files := []protoreflect.FileDescriptor{
 		consentv1.File_consent_v1_permission_service_proto,
@@ -79,7 +79,7 @@ func (t routeTable) addPage(path string, page http.HandlerFunc) {
 	t[path] = map[string]route{http.MethodGet: {page: page}, http.MethodHead: {page: page}}
 }
 
-// ServeHTTP answers a request.
+// ServeHTTP implements http.Handler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer g.abortOnPanic(r)
 

@@ -14,13 +14,13 @@ import (
 // use its visitor's browser to reach a server on a private address.
 type siteGuard struct {
 	origins     map[string]bool // the allowed origins, such as https://shop.example
-	hosts       map[string]bool // the host names of these sites
+	hosts       map[string]bool // host names of the allowed origins
 	certificate Certificate     // nil if the server's certificate isn't known
 
 	authenticates bool
 }
 
-// CheckOrigins returns an error for Options.AllowOrigins that can't be used.
+// CheckOrigins validates Options.AllowOrigins.
 func CheckOrigins(origins []string) error {
 	_, err := newSiteGuard(origins)
 	return err
@@ -44,7 +44,7 @@ func newSiteGuard(allowed []string) (*siteGuard, error) {
 // defaultPorts maps each supported scheme to the port that browsers omit.
 var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
-// isOrigin reports whether a URL names a whole site, and nothing more.
+// isOrigin reports whether site is a bare origin: a scheme, a host and an optional port.
 func isOrigin(site *url.URL) bool {
 	_, isWebScheme := defaultPorts[site.Scheme]
 	if !isWebScheme || site.Hostname() == "" {
@@ -55,7 +55,7 @@ func isOrigin(site *url.URL) bool {
 	return site.User == nil && afterHost == ""
 }
 
-// browserOrigin returns a site as browsers write it in the Origin header.
+// browserOrigin formats site as browsers do in the Origin header.
 func browserOrigin(site *url.URL) string {
 	host := strings.ToLower(site.Host)
 	if port := site.Port(); port == defaultPorts[site.Scheme] {
@@ -72,8 +72,8 @@ func hostname(host string) string {
 	return strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
 }
 
-// check refuses requests from pages of other sites. It reports whether the request comes from a
-// site that is allowed by name.
+// check rejects disallowed cross-origin requests. It reports whether the request's origin is on the
+// allowlist.
 func (g *siteGuard) check(r *http.Request) (isAllowedSite bool, err error) {
 	if !g.knowsHost(r) {
 		return false, errForeignHost
@@ -87,7 +87,7 @@ func (g *siteGuard) check(r *http.Request) (isAllowedSite bool, err error) {
 	return false, nil
 }
 
-// isFromOtherSite reports whether a browser has sent a request for a page of another origin.
+// isFromOtherSite reports whether r is a cross-origin browser request.
 func isFromOtherSite(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" {

@@ -47,7 +47,7 @@ func (g *Gateway) callStream(ctx context.Context, cancel context.CancelFunc, c *
 		err = status.FromContextError(ctx.Err()).Err()
 	}
 
-	// The handler may still run. From here on it gets no further message, and sends none.
+	// The handler may still be running. Stop it from receiving or sending further messages.
 	cancel()
 	c.end(err)
 	if c.hasUnreadRequest() {
@@ -56,18 +56,19 @@ func (g *Gateway) callStream(ctx context.Context, cancel context.CancelFunc, c *
 	return nil
 }
 
-// hasUnreadRequest reports whether a part of a stream's request has yet to be taken from the
-// connection. Once the result is false, it stays false.
+// hasUnreadRequest reports whether part of a streaming request body is still unread on the
+// connection. Once false, it stays false.
 func (c *call) hasUnreadRequest() bool { return c.lines != nil && !c.lines.hasArrived() }
 
 // beginReply decides whether the connection can be reused, before the header is written. That
 // requires that the whole request has been read, which is the case for a single list of any size.
 // Otherwise the unread part could be mistaken for the next request.
 //
-// Reading short requests ahead of the handler would keep more connections. But it needs a size
-// limit and memory, and a client that waits for a result before it sends more would hang.
+// Reading short requests ahead of the handler would allow more connection reuse. However, it would
+// require a size limit and a buffer, and would hang clients that wait for a result before sending
+// more.
 func (c *call) beginReply() {
-	c.w.Header().Set("Content-Type", linesType) // a single message or an error replaces it
+	c.w.Header().Set("Content-Type", linesType) // overridden for unary responses and errors
 	if c.isHTTP1 && c.hasUnreadRequest() {
 		c.w.Header().Set("Connection", "close")
 	}
@@ -84,7 +85,7 @@ func (c *call) runHandler() (err error) {
 	return c.services.CallStream(info, c)
 }
 
-// recoverTo turns a panic of the function that defers it into that function's error.
+// recoverTo recovers from a panic and stores it in *err. It must be deferred.
 func (c *call) recoverTo(err *error) {
 	if value := recover(); value != nil {
 		*err = c.services.HandlePanic(c.ctx, value)
@@ -96,8 +97,8 @@ func (c *call) recoverTo(err *error) {
 func (c *call) discardRequest() {
 	deadline := time.Now()
 	if c.isHTTP1 {
-		// A client that still sends has to get the response. Closing a connection with unread data
-		// would reset it.
+		// Give a client that is still sending time to receive the response. Closing a connection
+		// with unread data would reset it.
 		deadline = deadline.Add(transport.DrainGrace)
 	}
 	_ = c.conn.SetReadDeadline(deadline)
@@ -111,7 +112,7 @@ func (c *call) discardRequest() {
 // some clients can't detect a truncated response.
 func (c *call) end(err error) {
 	if !c.writing.TryLock() {
-		// The handler is writing to a client that reads slowly. The deadline ends that write.
+		// The handler is blocked writing to a slow client. Set a deadline to unblock it.
 		_ = c.conn.SetWriteDeadline(time.Now().Add(transport.DrainGrace))
 		c.writing.Lock()
 	}
@@ -128,7 +129,7 @@ func (c *call) end(err error) {
 
 	switch {
 	case err != nil && !c.began:
-		// No header is sent yet, so the error can have its HTTP status.
+		// Headers haven't been sent yet, so the HTTP status code can still report the error.
 		writeError(c.w, err)
 	case c.method.ServerStreams:
 		c.writeStatusLine(err)
@@ -259,7 +260,7 @@ func (c *call) SendMsg(message any) (err error) {
 		return nil
 	}
 
-	// A write fails if the client has left, or has stopped reading. Neither is the server's fault.
+	// Writes fail if the client disconnects or stops reading. Neither is a server error.
 	if c.writeLine(text) != nil {
 		return status.FromContextError(context.Canceled).Err()
 	}

@@ -5,7 +5,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// CountBinary counts a request in the binary encoding of protocol buffers.
+// CountBinary counts the list elements in a protobuf-encoded request.
 func (s *Schema) CountBinary(data []byte) Result {
 	c := counter{schema: s}
 	c.binaryMessage(s.root, data, new(lengths))
@@ -45,7 +45,7 @@ func (c *counter) binaryMessage(m *message, data []byte, lens *lengths) {
 	}
 }
 
-// binaryNested counts the lists in the value of a field that is a message.
+// binaryNested counts the list elements in a nested message.
 func (c *counter) binaryNested(f *field, content []byte, lens *lengths) {
 	if !c.enter(f, lens) {
 		return

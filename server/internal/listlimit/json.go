@@ -16,7 +16,7 @@ const (
 	unicodeEscape = 6
 )
 
-// CountJSON counts a request in JSON.
+// CountJSON counts the list elements in a JSON request.
 func (s *Schema) CountJSON(text []byte) Result {
 	c := jsonCounter{counter: counter{schema: s}, text: text}
 	if c.peek() == '{' {
@@ -49,7 +49,7 @@ func isOpening(b byte) bool { return b == '{' || b == '[' }
 
 func isClosing(b byte) bool { return b == '}' || b == ']' }
 
-// object reads a message, from its opening bracket on.
+// object scans a JSON object, starting at its opening brace.
 func (c *jsonCounter) object(m *message, lens *lengths) {
 	c.at++
 	for !isClosing(c.peek()) {
@@ -74,7 +74,7 @@ func (c *jsonCounter) object(m *message, lens *lengths) {
 	c.at++
 }
 
-// list reads a list, from its opening bracket on.
+// list scans a JSON array, starting at its opening bracket.
 func (c *jsonCounter) list(f *field, lens *lengths) {
 	c.at++
 	for !isClosing(c.peek()) {
@@ -107,7 +107,7 @@ func (c *jsonCounter) value(f *field, lens *lengths) {
 	}
 }
 
-// nested reads the value of a field that is a message, from its opening bracket on.
+// nested scans a nested message, starting at its opening brace.
 func (c *jsonCounter) nested(f *field, lens *lengths) {
 	if !c.enter(f, lens) {
 		c.skipValue()
@@ -199,7 +199,7 @@ func minTextSize(quoted []byte, kind protoreflect.Kind) int {
 		return plain + escapes
 	}
 
-	// Base64 ignores line ends, which are escapes. Up to two characters are padding.
+	// Escapes may be newlines, which base64 ignores. Up to two characters may be padding.
 	return max(plain-2, 0) * 3 / 4
 }
 
@@ -219,8 +219,9 @@ func (m *message) byKey(quoted []byte) *field {
 	return nil
 }
 
-// unescapeKey appends a key without its escapes. It returns nil if no field can have that name.
-// Names consist of ASCII letters, digits and _, whose only escapes are like \u0061.
+// unescapeKey appends the unescaped form of quoted to key. It returns nil if the result can't be a
+// field name. Field names contain only ASCII letters, digits and underscores, so only \uXXXX
+// escapes are possible.
 func unescapeKey(key, quoted []byte) []byte {
 	for len(quoted) > 0 {
 		if len(key) == maxKeyBytes {

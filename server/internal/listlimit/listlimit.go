@@ -17,7 +17,7 @@ import (
 const (
 	// maxDepth limits the nesting of messages. No valid request has more than five levels.
 	maxDepth = 32
-	// maxLists is the number of different list fields that a type of request may have.
+	// maxLists is the maximum number of distinct list fields in a request type.
 	maxLists = 16
 )
 
@@ -25,8 +25,8 @@ const (
 type Limit struct {
 	Each  int // maximum elements per list
 	Total int // maximum elements of this field per request; 0 for no limit
-	// Slack is the number of elements beyond Each or Total that a request may have, in all lists of
-	// this field together. The request's handler refuses these elements.
+	// Slack is the number of elements tolerated beyond Each or Total, summed over all occurrences
+	// of the field. Rejecting them is left to the handler.
 	Slack  int
 	Remedy string // advice for the error message
 }
@@ -52,8 +52,8 @@ type field struct {
 	limit  Limit
 }
 
-// New returns the schema of a type of request. It calls limitOf once for each list field, also for
-// the fields of nested messages. It returns an error for a map, and for over 16 list fields.
+// New returns the schema for a request type. It calls limitOf once per list field, including those
+// of nested messages. It returns an error if the type contains a map or more than 16 list fields.
 func New(
 	request protoreflect.MessageDescriptor, limitOf func(protoreflect.FieldDescriptor) Limit,
 ) (*Schema, error) {
@@ -147,7 +147,7 @@ type tally struct {
 	parents []step // path of the message with the longest list
 }
 
-// counter is the part of counting that both encodings share.
+// counter holds the state shared by the binary and JSON scanners.
 type counter struct {
 	schema  *Schema
 	tallies [maxLists]tally
@@ -170,8 +170,8 @@ func (c *counter) add(f *field, lens *lengths, elements int) {
 	}
 }
 
-// enter begins a nested message. It returns false if the message is nested too deeply. Otherwise
-// leave has to follow.
+// enter descends into a nested message. It returns false if the depth limit is exceeded. Otherwise
+// the caller must call leave.
 func (c *counter) enter(f *field, lens *lengths) bool {
 	if len(c.path) < maxDepth {
 		c.path = append(c.path, step{f, int(lens[f.slot]) - 1})

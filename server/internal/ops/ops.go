@@ -1,7 +1,7 @@
 // Package ops serves the HTTP endpoints for operators: metrics, health probes, profiles, and the
 // settings that can be changed without a restart.
 //
-// The probes need no authentication. A changed setting reverts by itself after a while.
+// The probes require no authentication. Setting changes revert automatically after a timeout.
 package ops
 
 import (
@@ -61,7 +61,7 @@ func handleProbes(mux *http.ServeMux, ready func() error) {
 	mux.Handle("GET /startupz", probeHandler(hasStarted))
 }
 
-// probeHandler answers with 200, or with 503 and the error of the probe.
+// probeHandler responds with 200 if probe succeeds, or with 503 and its error.
 func probeHandler(probe func() error) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -76,7 +76,7 @@ func probeHandler(probe func() error) http.HandlerFunc {
 	}
 }
 
-// handleDebugPages adds the settings and the profiles, which need the role operate.
+// handleDebugPages registers the settings and pprof endpoints, which require the operate role.
 func handleDebugPages(mux *http.ServeMux, o Options) {
 	handle := func(pattern string, handler http.Handler) {
 		mux.Handle(pattern, auth.RequireRole(callers.Operate, o.Callers, handler))
@@ -100,7 +100,7 @@ func handleDebugPages(mux *http.ServeMux, o Options) {
 	handle("GET /debug/pprof/trace", settings.profiles(pprof.Trace))
 }
 
-// onlyFromThisMachine refuses changes of the settings that come from other machines.
+// onlyFromThisMachine rejects setting changes from remote clients.
 func onlyFromThisMachine(changeSettings http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		// A client on a unix socket has no IP address, and is on this machine.

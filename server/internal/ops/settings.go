@@ -13,11 +13,11 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// defaultChange is how long a change of the settings lasts, unless the request names a duration.
+// defaultChange is the default duration of a setting override.
 const defaultChange = time.Hour
 
-// liveSettings are the settings that operators change without a restart, as during an incident.
-// They revert to their initial values by themselves, because nobody remembers to restore them.
+// liveSettings holds the settings that operators can change at runtime, such as during an incident.
+// Changes revert automatically, because they are easily forgotten.
 type liveSettings struct {
 	log              *slog.Logger
 	level            *slog.LevelVar
@@ -26,7 +26,7 @@ type liveSettings struct {
 
 	mu        sync.Mutex
 	profiling bool
-	resets    map[string]*time.Timer // by the names of the changed settings
+	resets    map[string]*time.Timer // keyed by setting name
 }
 
 func newLiveSettings(log *slog.Logger, level *slog.LevelVar, profiling bool) *liveSettings {
@@ -40,13 +40,13 @@ func newLiveSettings(log *slog.Logger, level *slog.LevelVar, profiling bool) *li
 	}
 }
 
-// The names of the settings in a request.
+// Query parameter names for the settings.
 const (
 	levelSetting     = "log-level"
 	profilingSetting = "pprof"
 )
 
-// ServeHTTP answers with the settings. A PUT changes them first.
+// ServeHTTP responds with the current settings. A PUT request updates them first.
 func (s *liveSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPut {
 		if err := s.change(r); err != nil {
@@ -61,7 +61,7 @@ func (s *liveSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "log-level=%s pprof=%t\n", s.level.Level(), s.profiling)
 }
 
-// change applies the values of a request, and keeps the other settings.
+// change applies the settings in r and leaves the others unchanged.
 func (s *liveSettings) change(r *http.Request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,14 +82,14 @@ func (s *liveSettings) change(r *http.Request) error {
 	return nil
 }
 
-// settingsChange has the settings that a request asks for, and how long they last.
+// settingsChange holds the requested settings and their duration.
 type settingsChange struct {
 	level     slog.Level
 	profiling bool
 	lasts     time.Duration
 }
 
-// read overwrites the fields for which a query has a parameter.
+// read updates c from the parameters present in query.
 func (c *settingsChange) read(query url.Values) error {
 	if !query.Has(levelSetting) && !query.Has(profilingSetting) {
 		return errors.New("nothing to change")
@@ -144,7 +144,7 @@ func (s *liveSettings) resetAfter(lasts time.Duration, name string) {
 	s.resets[name] = reset
 }
 
-// restore gives one setting its initial value. s.mu must be held.
+// restore resets the named setting to its initial value. s.mu must be held.
 func (s *liveSettings) restore(name string) {
 	level := s.level.Level()
 	profiling := s.profiling
@@ -163,7 +163,7 @@ func (s *liveSettings) set(level slog.Level, profiling bool, message string, arg
 	_ = logs.Always(s.log, message, append(args, "log_level", level, "pprof", profiling)...)
 }
 
-// profiles serves profiles while they are on.
+// profiles wraps a pprof handler so that it is served only while profiling is enabled.
 func (s *liveSettings) profiles(serve http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()

@@ -242,9 +242,8 @@ func callPeer[Request, Response any](
 	}
 }
 
-// fromPeerStatus returns the error of another replica. errors.Is finds the sentinel error that the
-// status stands for. A call that ended with its context returns the context's error, and other
-// failures are returned as they are.
+// fromPeerStatus converts a peer's gRPC status to an error that wraps the corresponding sentinel.
+// Cancellations and timeouts map to the context errors. Others keep only their message.
 func fromPeerStatus(err error) error {
 	s := status.Convert(err)
 	if known := apierrors.Named(rpcerror.Reason(s)); known != nil {

@@ -18,15 +18,14 @@ import (
 // maxKeyCheck is the size limit of the key_check field, in bytes.
 const maxKeyCheck = 64
 
-// Discovery answers replicas that look for a cluster. server.Discovery describes the methods.
+// Discovery handles cluster discovery requests. See server.Discovery for the methods.
 type Discovery interface {
 	Introduce(ctx context.Context) (*peerv1.IntroduceResponse, error)
 	Promise(ctx context.Context, promise *peerv1.PromiseRequest) error
 	Enrol(ctx context.Context, enrol *peerv1.EnrolRequest) (*peerv1.EnrolResponse, error)
 }
 
-// NewDiscoveryService returns the service for replicas that look for a cluster. It validates the
-// form of their requests, and passes them to a Discovery.
+// NewDiscoveryService returns a gRPC service that validates requests and delegates to discovery.
 func NewDiscoveryService(discovery Discovery) peerv1.DiscoveryServiceServer {
 	return &discoveryService{discovery: discovery}
 }
@@ -98,7 +97,7 @@ func (c *Client) Promise(
 	return err
 }
 
-// Enrol adds a new replica to the cluster of the replica at an address.
+// Enrol asks the replica at address to add a new replica to its cluster.
 func (c *Client) Enrol(
 	ctx context.Context, address string, enrol *peerv1.EnrolRequest,
 ) (*peerv1.EnrolResponse, error) {
@@ -134,7 +133,7 @@ func fromDiscoveryStatus(statusErr error) error {
 
 	switch {
 	case cause == "EOF", strings.HasSuffix(cause, "connection reset by peer"):
-		// The other end has hung up at once, so it doesn't serve the API.
+		// The peer closed the connection immediately, so this isn't an API port.
 		return transport.ErrWrongPort
 	case cause != err.Error():
 		return errors.New(cause)

@@ -108,8 +108,8 @@ func (s *Server) Serve(l net.Listener) error {
 	return nil
 }
 
-// Stop refuses new calls, and returns once the running ones have ended. If the context ends first,
-// it cancels them and returns the context's error.
+// Stop rejects new calls and waits for in-flight calls. If ctx is done first, Stop cancels them and
+// returns the context's error.
 func (s *Server) Stop(ctx context.Context) error {
 	cancelForcedStop := context.AfterFunc(ctx, s.grpc.Stop)
 	s.grpc.GracefulStop()

@@ -22,7 +22,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// clockDriftParts divides the staleness bound to give a margin: clocks may drift by 1 %.
+// clockDriftParts sets the clock drift margin to 1/100 of the staleness bound.
 const clockDriftParts = 100
 
 // Write is a request whose caller chooses when it is acknowledged.
@@ -31,9 +31,9 @@ type Write interface {
 	GetValidateOnly() bool
 }
 
-// Awaited returns a request as a Write, if it has to be in effect everywhere before it is
-// acknowledged. It tests for concrete types, because every call passes here, and a test for the
-// interface would take longer.
+// Awaited returns request as a Write if it must propagate everywhere before it is acknowledged. It
+// runs on every call, so it switches on concrete types, which is faster than an interface
+// assertion.
 func Awaited(request any) (write Write, isAwaited bool) {
 	switch r := request.(type) {
 	case *consentv1.WriteEventsRequest:
@@ -45,8 +45,8 @@ func Awaited(request any) (write Write, isAwaited bool) {
 	}
 }
 
-// waitsEverywhere reports whether a write is acknowledged only when it is in effect everywhere.
-// Validation alone waits for nothing.
+// waitsEverywhere reports whether r must propagate everywhere before it is acknowledged.
+// Validate-only requests never wait.
 func waitsEverywhere(r Write) bool {
 	return r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE && !r.GetValidateOnly()
 }
@@ -68,7 +68,7 @@ type Waiter struct {
 	reached revisionTimes
 }
 
-// NewWaiter returns a waiter. Its NoteRevision has to be called periodically.
+// NewWaiter returns a Waiter. The caller must call NoteRevision periodically.
 func NewWaiter(o Options) *Waiter {
 	return &Waiter{state: o.State, views: o.Views, isSidecar: o.IsSidecar}
 }
@@ -76,8 +76,7 @@ func NewWaiter(o Options) *Waiter {
 // Waiting returns the number of committed writes that aren't acknowledged yet.
 func (w *Waiter) Waiting() int64 { return w.waiting.Load() }
 
-// Check refuses a write before it is executed if the caller's deadline is too short for its
-// acknowledgement.
+// Check rejects a write up front if the caller's deadline is too short to wait for propagation.
 func (w *Waiter) Check(ctx context.Context, r Write) error {
 	if _, known := consentv1.WaitFor_name[int32(r.GetWaitFor())]; !known {
 		return rpcerror.Invalid("wait_for",
@@ -107,12 +106,12 @@ func (w *Waiter) propagationTime() (time.Duration, error) {
 	return bound + bound/clockDriftParts, nil
 }
 
-// Wait returns once a successful write is in effect everywhere, or with the context's error.
-// It takes the write's response.
+// Wait blocks until the write that produced response is in effect everywhere. If ctx is done first,
+// it returns the context's error.
 func (w *Waiter) Wait(ctx context.Context, response any) error {
 	signal, isSignal := response.(*consentv1.RecordSignalResponse)
 	if isSignal && len(signal.GetRecorded()) == 0 {
-		return nil // the signals have no event to wait for
+		return nil // the signals produced no events
 	}
 
 	w.waiting.Add(1)
@@ -139,14 +138,15 @@ func (w *Waiter) Wait(ctx context.Context, response any) error {
 
 // propagationTimeAfter returns the propagationTime for a write with a revision.
 //
-// The bound may have been raised just before the write. A replica knows that once it has applied
-// the write, and a sidecar from a proof that was requested after the write.
+// The staleness bound may have been raised just before the write. A replica sees the new bound once
+// it has applied the write. A sidecar sees it in a freshness proof requested after the write.
 func (w *Waiter) propagationTimeAfter(
 	ctx context.Context, revision consent.Revision,
 ) (time.Duration, error) {
 	_, err := w.state.View(ctx, consent.Consistency{AtLeast: revision, Full: w.isSidecar})
 
-	// ErrEpoch means that a backup was restored since the write, which changes no bound.
+	// Ignore ErrEpoch: it means that a backup was restored since the write, and restores don't
+	// change the staleness bound.
 	if err != nil && !errors.Is(err, consent.ErrEpoch) {
 		return 0, err
 	}

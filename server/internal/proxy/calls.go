@@ -37,8 +37,8 @@ func ServiceNames() []string {
 	return names
 }
 
-// Services returns the descriptions of the services that are proxied as a whole. Their handlers
-// need no implementation of the service.
+// Services returns descriptors for the fully proxied services. They can be registered without a
+// service implementation.
 func (p *Proxy) Services() ([]*grpc.ServiceDesc, error) {
 	var services []*grpc.ServiceDesc
 	for _, like := range proxiedServices {
@@ -139,8 +139,8 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 	return response, nil
 }
 
-// waitForWrite waits until the local state includes a write, for an eighth of the bound at most. A
-// caller then usually reads its own writes, as on the replica. Only at_least guarantees it.
+// waitForWrite waits up to an eighth of the staleness bound for the local state to include a write.
+// This provides best-effort read-your-writes consistency. Only at_least guarantees it.
 func (p *Proxy) waitForWrite(ctx context.Context, response proto.Message) {
 	var written string
 	switch response := response.(type) {
@@ -150,7 +150,7 @@ func (p *Proxy) waitForWrite(ctx context.Context, response proto.Message) {
 		written = response.GetPolicy().GetRevision()
 	}
 
-	// A response without a revision has nothing to wait for.
+	// If the response has no revision, there is nothing to wait for.
 	revision, err := consent.ParseRevision(written)
 	if err != nil {
 		return
@@ -159,8 +159,8 @@ func (p *Proxy) waitForWrite(ctx context.Context, response proto.Message) {
 	_, _ = p.views.ViewSoon(ctx, revision) // the write has succeeded in any case
 }
 
-// handleStream is the grpc.StreamHandler of a method with a stream in either direction. It
-// forwards requests in a goroutine, and responses itself.
+// handleStream is the grpc.StreamHandler for streaming methods. It forwards requests in a new
+// goroutine and responses in the calling one.
 func (m *proxiedMethod) handleStream(_ any, caller grpc.ServerStream) error {
 	// A change stream needs no capacity, because it is long-lived and mostly idle.
 	if m.Name != consentv1.WatchService_Watch_FullMethodName {
@@ -234,13 +234,13 @@ func (m *proxiedMethod) forwardRequests(
 	}
 }
 
-// endRequests tells the replica that the requests are complete, unless the server drains.
+// endRequests half-closes the upstream stream, unless the server is draining.
 func (m *proxiedMethod) endRequests(replica grpc.ClientStream, done *atomic.Bool) error {
 	if m.tasks.Draining().Err() != nil {
 		return rpcerror.ErrDraining
 	}
 	if !done.CompareAndSwap(false, true) {
-		// Draining has begun just now, and cancels the call itself.
+		// A concurrent drain won the race and will cancel the call.
 		return nil
 	}
 	return replica.CloseSend()
@@ -250,7 +250,7 @@ func (m *proxiedMethod) endRequests(replica grpc.ClientStream, done *atomic.Bool
 func (m *proxiedMethod) forwardResponses(
 	ctx context.Context, caller grpc.ServerStream, replica grpc.ClientStream, upstream *peer.Peer,
 ) (last proto.Message, err error) {
-	// A method without a stream of responses has a single response.
+	// Stop after one response unless the method is server-streaming.
 	for last == nil || m.ServerStreams {
 		response := m.Output.New().Interface()
 		err := replica.RecvMsg(response)

@@ -44,9 +44,9 @@ func (p *Proxy) Batch(
 	return response, err
 }
 
-// correctItem makes the item of an older replica safe to use. The item fails if the replica has
-// ignored a part of the request. A failed item gets a result for each permission, which replicas of
-// the first release leave out.
+// correctItem sanitizes a batch item from an older replica. It fails the item if the replica
+// ignored part of the request. It also adds per-permission results to failed items, because
+// first-release replicas omit them.
 func correctItem(
 	item *consentv1.BatchCheckItem, q *wire.BatchQuestions, asked *wire.Question,
 ) {
@@ -78,7 +78,7 @@ func (p *Proxy) Explain(
 
 	var err error
 	if r.GetAt() != nil {
-		// A past answer has no age, and may take longer than the staleness bound.
+		// Point-in-time results can't go stale, so the call may outlast the staleness bound.
 		err = p.invoke(ctx, method, r, response)
 	} else {
 		err = p.read(ctx, method, r, response)
@@ -93,8 +93,8 @@ func (p *Proxy) Explain(
 	return response, nil
 }
 
-// errNotConsidered is returned for the response of a replica that ignores aliases or signals, and
-// so the opt-outs in them.
+// errNotConsidered is returned when a replica ignored aliases or signals, and may therefore have
+// missed an opt-out.
 var errNotConsidered = fmt.Errorf("the replica doesn't support also_known_as, signals or at, and "+
 	"would ignore opt-outs: upgrade the replicas: %w", consent.ErrUpgrade)
 

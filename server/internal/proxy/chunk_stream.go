@@ -33,8 +33,8 @@ type chunkStream struct {
 	replies chan *consentv1.CheckSegmentResponse
 }
 
-// newChunkStream returns a stream with the values of a context. The stream outlives the context, so
-// the caller has to call either Finish or Cancel.
+// newChunkStream returns a stream that inherits ctx's values but not its cancellation. The caller
+// must call Finish or Cancel.
 func newChunkStream(ctx context.Context) *chunkStream {
 	s := &chunkStream{
 		chunks:  make(chan *wire.Chunk, pipelineDepth),
@@ -52,7 +52,7 @@ func (s *chunkStream) Send(chunk *wire.Chunk) { s.chunks <- chunk }
 // has ended or failed.
 func (s *chunkStream) Replies() <-chan *consentv1.CheckSegmentResponse { return s.replies }
 
-// Finish ends a stream without chunks in flight, so that the replica counts a successful call.
+// Finish gracefully closes an idle stream, so that the replica records the call as successful.
 func (s *chunkStream) Finish() {
 	close(s.chunks)
 

@@ -18,13 +18,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// readRequest is a request with a consistency.
+// readRequest is a request with a consistency field.
 type readRequest interface {
 	proto.Message
 	GetConsistency() *consentv1.Consistency
 }
 
-// hasAge is a response with the age of its state.
+// hasAge is a response that reports the age of its data.
 type hasAge interface {
 	GetAge() *durationpb.Duration
 }
@@ -70,7 +70,8 @@ func (p *Proxy) callFresh(
 		return consent.ErrStale
 	}
 
-	// A response with an age would be stale if it came later than the bound.
+	// If the response reports an age, time out at the staleness bound, after which it would be
+	// stale.
 	callCtx := ctx
 	if _, ok := response.(hasAge); ok {
 		var cancel context.CancelFunc
@@ -88,8 +89,8 @@ func (p *Proxy) callFresh(
 	return p.adjustAge(response, view.Bound, began)
 }
 
-// readError returns the error for the caller of a failed read. The sidecar has added a
-// deadline and a revision to the request, and errors about them would mean nothing to the caller.
+// readError translates an upstream read error for the caller. Errors about the deadline and
+// revision that the sidecar added would be meaningless to the caller.
 func readError(ctx context.Context, err error, namesRevision bool) error {
 	isLate := errors.Is(err, context.DeadlineExceeded) ||
 		status.Code(err) == codes.DeadlineExceeded
@@ -145,13 +146,13 @@ func (p *Proxy) waitForRevision(
 	}
 }
 
-// setAtLeast sets the minimum revision of a request. The request belongs to the handler.
+// setAtLeast sets r's minimum revision in place. The handler owns r.
 func setAtLeast(r readRequest, revision string) {
 	consistency := (&consentv1.Consistency{
 		Requirement: &consentv1.Consistency_AtLeast{AtLeast: revision},
 	}).ProtoReflect()
 
-	// Fields of later versions are kept, because the replica may know them.
+	// Preserve unknown fields, because a newer replica may support them.
 	consistency.SetUnknown(r.GetConsistency().ProtoReflect().GetUnknown())
 
 	message := r.ProtoReflect()
@@ -167,8 +168,8 @@ func (p *Proxy) adjustAge(response proto.Message, bound time.Duration, began tim
 		return nil
 	}
 
-	// The replica has measured the age at some time during the call. To be safe, the age is counted
-	// back from the beginning of the call.
+	// The replica measured the age at some point during the call. Conservatively assume that it did
+	// so at the start.
 	reportedAge := aged.GetAge()
 	view := consent.View{
 		Head: new(consent.Head), FreshAsOf: began.Add(-reportedAge.AsDuration()), Bound: bound,

@@ -25,9 +25,9 @@ import (
 // its cache. While it waits for a response, it reads and forwards the next chunks on the same
 // stream. Trade-off: segments load the replicas even if the cache has their records.
 //
-// The pipeline is only a prefetch. Its response is used if it meets the rules of a proxied read at
-// the moment when it is due. In any other case the chunk is answered like a small chunk: from the
-// cache, or else by proxyChunk. So errors and failover have a single path.
+// The pipeline is only a prefetch. A prefetched response is used if it still meets the freshness
+// rules for proxied reads when it is due. Otherwise the chunk is handled like a small one: from the
+// cache, or else by proxyChunk. This keeps errors and failover on a single code path.
 //
 // A segment is a small list while its chunks total at most checkcore.MaxListIDs ids. These chunks
 // go to the cache, which fetches their missing records. Later chunks fetch nothing, so that a job
@@ -37,13 +37,12 @@ import (
 // monotonic reads, and one job would take several pacer slots.
 
 const (
-	// minForwardedIDs is the size from which a round trip takes less time than the cache lookups.
+	// minForwardedIDs is the smallest chunk size for which forwarding is faster than cache lookups.
 	minForwardedIDs = 1000
 	// maxPipelineBytes is the size of the ids in flight at which a sidecar stops reading ahead.
 	maxPipelineBytes = 2 << 20
 
-	// maxHedgeDelay is the time after which the cache is tried for a chunk whose response is
-	// missing.
+	// maxHedgeDelay is the longest wait for a replica's response before trying the cache.
 	maxHedgeDelay = 100 * time.Millisecond
 	// forwardingBackoff is how long the cache is preferred after it has answered faster than a
 	// replica.
@@ -54,8 +53,8 @@ const (
 // the sidecar's machine, so it paces the segment as if it had these checks itself.
 const duringChecksHeader = "consentd-during-checks"
 
-// errUnusableResponse is returned if the pipeline has failed, or has a response that can't be used.
-// It never reaches callers of the API.
+// errUnusableResponse is returned when the pipeline fails or its response must be discarded. It
+// never reaches API callers.
 var errUnusableResponse = errors.New("no usable response from the pipeline")
 
 // IsDuringChecks reports whether a segment comes from a sidecar that is answering checks.
@@ -91,14 +90,14 @@ type segmentProxy struct {
 	// queue contains the unanswered chunks, oldest first. The first inFlight of them are forwarded.
 	queue    []*queuedChunk
 	inFlight int
-	// replica is nil without chunks in flight. An idle segment thus occupies none of the streams of
-	// the connection, which checks need too.
+	// replica is nil when no chunks are in flight, so that an idle segment doesn't occupy a stream
+	// on the connection shared with checks.
 	replica      *chunkStream
 	backoffUntil time.Time
 
 	// reading delivers the caller's next message. It is nil unless a goroutine reads ahead.
 	reading chan *queuedChunk
-	// received counts the ids of all chunks. It belongs to the goroutine that reads.
+	// received is the total number of ids received. It is owned by the reading goroutine.
 	received int
 }
 
@@ -317,7 +316,7 @@ func (p *segmentProxy) fillPipeline(ctx context.Context) {
 	})
 }
 
-// shouldForward reports whether a replica is asked for a chunk before the cache.
+// shouldForward reports whether to send a chunk to a replica before trying the cache.
 func (p *segmentProxy) shouldForward(c *queuedChunk) bool {
 	isLarge := !c.isSmall && c.ids.Len() >= minForwardedIDs
 	return c.err == nil && isLarge && !p.now().Before(p.backoffUntil)
@@ -354,7 +353,8 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode readvie
 	return nil
 }
 
-// firstMessage returns the first message of a stream whose responses are at least as new as a view.
+// firstMessage returns the opening message for an upstream stream, with view's revision as the
+// minimum.
 func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
 	request := proto.CloneOf(p.request)
 	setAtLeast(request, p.views.Token(view.Revision))
@@ -415,7 +415,7 @@ func (p *Proxy) exchangeChunk(
 		return err
 	}
 
-	// The end of the stream is read too, or else the replica would count the call as cancelled.
+	// Read to EOF, or the replica would record the call as canceled.
 	_, _ = stream.Recv()
 	return nil
 }

@@ -42,8 +42,8 @@ func (p *Proxy) withCredentials(ctx context.Context, method string) (context.Con
 	return metadata.NewOutgoingContext(ctx, headers), nil
 }
 
-// convertError returns the error for the caller of a proxied call. It is the replica's status
-// if there is one. No message has text from a request.
+// convertError translates an upstream error for the caller, passing through the replica's status if
+// there is one. The message never contains request data.
 func convertError(ctx context.Context, method string, err error, upstream *peer.Peer) error {
 	if err == nil {
 		return nil
@@ -53,7 +53,7 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 	isRefused := code == codes.Unauthenticated || code == codes.PermissionDenied
 	switch {
 	case isRefused && ownChecks[method]:
-		// The replica has refused the sidecar's own credential. The caller has done nothing wrong.
+		// The replica rejected the sidecar's credentials, not the caller's.
 		return rpcerror.WithText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
 			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
 			"--upstream-tls-cert")

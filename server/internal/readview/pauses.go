@@ -2,9 +2,9 @@ package readview
 
 import "github.com/consentd/consentd/consent"
 
-// A cluster that knows that it has lost acknowledged writes has no fresh views, so every decision
-// fails with STALE. The rest of the API continues. The pause of checks after a migration works in
-// the same way, but ends by itself.
+// After a cluster detects that it has lost acknowledged writes, no view is fresh, so every check
+// fails with STALE. The rest of the API stays available. A migration suspends checks in the same
+// way, but they resume automatically.
 
 // lossReporter is a State that knows whether its cluster has lost acknowledged writes. A replica's
 // node and a near cache implement it.
@@ -13,7 +13,7 @@ type lossReporter interface {
 	LostWrites() error
 }
 
-// LostWrites returns why checks pause after a loss of writes, or nil if they don't.
+// LostWrites returns an error if checks are suspended because of lost writes.
 func LostWrites(state State) error {
 	if reporter, ok := state.(lossReporter); ok {
 		return reporter.LostWrites()
@@ -28,7 +28,7 @@ type migrationReporter interface {
 	Migrating() error
 }
 
-// Migrating returns why checks pause during a migration, or nil if they don't.
+// Migrating returns an error if checks are suspended because of a migration.
 func Migrating(state State) error {
 	if reporter, ok := state.(migrationReporter); ok {
 		return reporter.Migrating()

@@ -1,9 +1,9 @@
-// Package readview loads the view that a call is answered from: the newest state, with the time at
-// which it was last proven to be current.
+// Package readview loads the views used to serve reads. A view is the latest local state, together
+// with the time at which that state was last confirmed to be up to date.
 //
-// A [Loader] applies the consistency of a request, and finds its tenant. It doesn't guarantee that
-// the view is fresh, because a view ages while it is used. A handler loads the view, reads its
-// records, reads the clock, and only then tests the age.
+// A [Loader] enforces a request's consistency level and resolves its tenant. It doesn't guarantee
+// freshness, because a view ages while in use. A handler loads the view, reads its records, reads
+// the clock, and only then checks for staleness.
 package readview
 
 import (
@@ -41,7 +41,7 @@ type Loader struct {
 	lastToken atomic.Pointer[revisionToken]
 }
 
-// NewLoader returns a loader for a state.
+// NewLoader returns a Loader for o.State.
 func NewLoader(o Options) *Loader {
 	if o.Bounds == nil {
 		o.Bounds = o.State
@@ -99,8 +99,8 @@ func (l *Loader) LocalView(
 	return view, nil
 }
 
-// Tenant returns a view that meets the consistency, and a tenant in it. With
-// consent.ErrUnknownTenant it also returns the view.
+// Tenant returns a view that meets the requested consistency, and the named tenant from it. The
+// view is also returned if the error is consent.ErrUnknownTenant.
 func (l *Loader) Tenant(
 	ctx context.Context, name string, required *consentv1.Consistency, mode Mode,
 ) (view consent.View, tenant *consent.Tenant, err error) {
@@ -143,8 +143,8 @@ func (l *Loader) Refresh(
 	return newest
 }
 
-// ViewSoon returns the local view once it includes a revision. It waits for an eighth of the bound,
-// and at most half of the time until the caller's deadline.
+// ViewSoon waits for the local view to include a revision. The timeout is an eighth of the
+// staleness bound or half of the caller's remaining time, whichever is shorter.
 func (l *Loader) ViewSoon(
 	ctx context.Context, revision consent.Revision,
 ) (consent.View, error) {

@@ -18,7 +18,7 @@ import (
 
 // Errors with server-specific messages. The messages are public, so they contain no request data.
 var (
-	// ErrOverloaded is returned when more calls run than are admitted.
+	// ErrOverloaded is returned when the server is at its concurrency limit.
 	ErrOverloaded = WithText(consent.ErrOverloaded,
 		"too many calls are running: wait, then try again")
 
@@ -26,7 +26,8 @@ var (
 	ErrCheckTooLarge = WithText(apierrors.ErrTooLarge,
 		"the message is too large for a check, whose limit is 64 KiB: split it into several calls")
 
-	// ErrNoPolicy is returned for the newest policy of a tenant that has records but no policy.
+	// ErrNoPolicy is returned when the latest policy is requested for a tenant that has records but
+	// no policy.
 	ErrNoPolicy = WithText(consent.ErrUnknownVersion, "this tenant has no policy yet: apply one")
 
 	// ErrUnimplemented is returned for an unknown method or service.
@@ -57,14 +58,14 @@ func Public(err error) error {
 	return &publicError{err}
 }
 
-// WithText returns a public error with the reason of err and another message.
+// WithText returns a public error with err's reason and the given message.
 func WithText(err error, text string) error { return Public(apierrors.WithText(err, text)) }
 
 // UnknownPermission returns the error for a permission that the tenant's policy doesn't declare.
 func UnknownPermission(name string) error { return Public(apierrors.UnknownPermission(name)) }
 
-// ShortDeadlineError is returned for a write that has to be in effect everywhere, if the call's
-// deadline comes before that.
+// ShortDeadlineError is returned when the deadline of a WAIT_FOR_EVERYWHERE write would expire
+// before the write has propagated.
 type ShortDeadlineError struct {
 	Left  time.Duration // time until the deadline
 	Takes time.Duration // time until a write is in effect everywhere

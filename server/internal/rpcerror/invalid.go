@@ -10,7 +10,7 @@ import (
 // MaxViolations is the maximum number of invalid fields listed in one response.
 const MaxViolations = 100
 
-// InvalidError is returned for a request with invalid fields. The zero value has none yet.
+// InvalidError lists the invalid fields of a request. The zero value is an empty list.
 type InvalidError struct {
 	violations []*violation
 	omitted    int // the number of violations beyond MaxViolations

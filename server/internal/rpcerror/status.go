@@ -39,12 +39,12 @@ func Status(err error) *status.Status {
 		return publicStatus(public)
 	}
 	if deadline, ok := errors.AsType[*ShortDeadlineError](err); ok {
-		// Callers get the required time, so that they can adjust their deadline.
+		// Include the propagation time so that callers can adjust their deadline.
 		return newStatusWithMetadata(consentv1.ErrorReason_DEADLINE_TOO_SHORT, deadline.Error(),
 			map[string]string{"takes": deadline.Takes.String()})
 	}
 
-	// An error of consentd takes precedence over a status that it wraps.
+	// A consentd error takes precedence over any gRPC status that it wraps.
 	known := Lookup(err)
 	if s, ok := embeddedStatus(err); ok && known.Reason == consentv1.ErrorReason_INTERNAL {
 		return s
@@ -95,8 +95,8 @@ func publicStatus(err *publicError) *status.Status {
 	return NewStatus(reason, Truncate(err.Error()))
 }
 
-// knownStatus returns the status for an error whose entry in the API's table is known. The message
-// is the table's, except for errors whose own message never names a subject.
+// knownStatus returns the status for an error listed in apierrors.Table. It uses the table's
+// message, unless the error's own message can never contain a subject id.
 func knownStatus(known *apierrors.Error, err error) *status.Status {
 	requestTime, ok := errors.AsType[*consent.RequestTimeError](err)
 	if ok && errors.Is(requestTime.Err, known.Err) {
@@ -124,7 +124,8 @@ func knownStatus(known *apierrors.Error, err error) *status.Status {
 	return NewStatus(known.Reason, known.Err.Error())
 }
 
-// namesNoSubject reports whether the errors of a kind name only replicas, imports and times.
+// namesNoSubject reports whether errors of this kind mention only replicas, imports and times, and
+// never a subject id.
 func namesNoSubject(kind error) bool {
 	harmless := []error{
 		consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrPastUnknown, consent.ErrRestoring,
@@ -133,9 +134,9 @@ func namesNoSubject(kind error) bool {
 	return slices.ContainsFunc(harmless, func(target error) bool { return errors.Is(kind, target) })
 }
 
-// embeddedStatus returns the gRPC status that an error wraps. It is a replica's response to a
-// proxied call, or an error of the gRPC library. The library has sent the caller its own status
-// already, but metrics and log use the returned one.
+// embeddedStatus returns the gRPC status wrapped by err, which comes from either an upstream
+// replica or grpc-go. In the latter case grpc-go has already responded, and the result is used only
+// for metrics and logs.
 func embeddedStatus(err error) (s *status.Status, ok bool) {
 	var wrapper interface{ GRPCStatus() *status.Status }
 	if !errors.As(err, &wrapper) {
@@ -151,7 +152,7 @@ func embeddedStatus(err error) (s *status.Status, ok bool) {
 	return libraryStatus(s)
 }
 
-// libraryStatus adds a reason to a status of the gRPC library, if its code is an expected one.
+// libraryStatus adds an error reason to a grpc-go status if its code is recognized.
 func libraryStatus(s *status.Status) (withReason *status.Status, ok bool) {
 	switch s.Code() {
 	case codes.NotFound:
@@ -190,7 +191,7 @@ func Lookup(err error) *apierrors.Error {
 	return cmp.Or(apierrors.Of(err), apierrors.For(consentv1.ErrorReason_INTERNAL))
 }
 
-// Reason returns the reason in a status of consentd, or an empty string.
+// Reason returns the consentd error reason in s, or "" if there is none.
 func Reason(s *status.Status) string {
 	for _, detail := range s.Details() {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetDomain() == apierrors.Domain {

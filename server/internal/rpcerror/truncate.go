@@ -48,8 +48,8 @@ func FitHeaders(s *status.Status) *status.Status {
 	return status.FromProto(short)
 }
 
-// fitDetail returns as much of a detail as a status has room for, or nil. Only a list of violations
-// can be shortened.
+// fitDetail returns detail, truncated to fit in s, or nil if it can't fit. Only violation lists can
+// be truncated.
 func fitDetail(s *statuspb.Status, detail *anypb.Any) *anypb.Any {
 	if hasRoom(s, detail) {
 		return detail
@@ -94,7 +94,7 @@ func omitLast(all []*violation, omitted int) []*violation {
 	last := all[len(all)-1]
 	kept := all[:len(all)-omitted]
 
-	// The list may have been shortened before. Its last violation then stands for several.
+	// If the list was already truncated, its last entry holds a count of omitted violations.
 	if omittedBefore, ok := yamldoc.ParseOmitted(last.GetDescription()); ok {
 		omitted += omittedBefore - 1
 	}

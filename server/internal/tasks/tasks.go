@@ -38,7 +38,7 @@ func (g *Group) Go(f func()) { g.running.Go(f) }
 // Drain unblocks all calls of UntilDrained and WhileAllowed, and cancels the Draining context.
 func (g *Group) Drain() { g.drain() }
 
-// Draining returns a context that ends when Drain is called.
+// Draining returns a context that is canceled when Drain is called.
 func (g *Group) Draining() context.Context { return g.draining }
 
 // Wait returns when all goroutines of the group have returned.
@@ -87,7 +87,7 @@ func (g *Group) Try(ctx context.Context, f func() error) (err error) {
 	return f()
 }
 
-// Recover turns a panic of the function that defers it into that function's error.
+// Recover recovers from a panic and stores it in *err. It must be deferred.
 func (g *Group) Recover(ctx context.Context, err *error) {
 	if value := recover(); value != nil {
 		*err = g.HandlePanic(ctx, value)

@@ -52,7 +52,7 @@ type Calls struct {
 
 type methodName struct{ service, method string }
 
-// slowCall is the duration from which a unary call is logged. Checks take microseconds, and writes
+// slowCall is the latency threshold for logging a unary call. Checks take microseconds, and writes
 // about as long as a disk sync.
 const slowCall = time.Second
 
@@ -109,7 +109,7 @@ func (m *Calls) Resolve(services map[string]grpc.ServiceInfo) {
 		}
 	}
 
-	// The map has the unknown methods too, so that Running counts their calls.
+	// Add an entry for unknown methods, so that Running includes their calls.
 	m.unknown = m.newMethod(interceptors.BidiStream, "unknown", "unknown")
 	m.methods[methodName{}] = m.unknown
 }
@@ -186,7 +186,7 @@ func counterValue(c prometheus.Counter) float64 {
 	return metric.GetCounter().GetValue()
 }
 
-// CheckTimes returns the histogram of the durations of checks.
+// CheckTimes returns the check latency histogram.
 func (m *Calls) CheckTimes() prometheus.Collector { return m.checks }
 
 // RefusedWrites returns the counter of failed writes.

@@ -32,7 +32,7 @@ func (t *checkTimes) observe(checks int, took time.Duration) {
 	stripe.sum.Add(uint64(checks) * uint64(took))
 }
 
-// checkCounts are numbers of checks by bucket.
+// checkCounts holds the check count for each latency bucket.
 type checkCounts [len(latencyBuckets) + 1]uint64
 
 // read returns the sums of the stripes.
@@ -76,7 +76,7 @@ func (t *checkTimes) Describe(descs chan<- *prometheus.Desc) { descs <- checkTim
 func (t *checkTimes) Collect(metrics chan<- prometheus.Metric) {
 	counts, sum := t.read()
 
-	// The buckets of Prometheus are cumulative.
+	// Prometheus buckets are cumulative.
 	var total uint64
 	atMost := map[float64]uint64{}
 	for bucket, n := range counts {
@@ -88,9 +88,9 @@ func (t *checkTimes) Collect(metrics chan<- prometheus.Metric) {
 	metrics <- prometheus.MustNewConstHistogram(checkTimesDesc, total, sum.Seconds(), atMost)
 }
 
-// streamedChecks measures the checks of one shared stream, from their arrival until the answer is
-// sent. It finds the check of an answer by its id. Nearly all answers to a message are sent
-// together, in the order of the checks, so only late answers need a map.
+// streamedChecks measures per-check latency on one stream, from arrival to response. Responses are
+// matched to checks by correlation id. Most are sent together and in order, so only late responses
+// require a map.
 type streamedChecks struct {
 	*methodMetrics
 	times *checkTimes
@@ -101,7 +101,7 @@ type streamedChecks struct {
 	earlier  map[uint64]time.Time // arrival times of older unanswered checks
 }
 
-// PostMsgReceive notes when the checks of a message have arrived.
+// PostMsgReceive records the arrival time of a message's checks.
 func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Duration) {
 	s.methodMetrics.PostMsgReceive(message, err, took)
 
@@ -113,7 +113,7 @@ func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Durati
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// The unanswered checks of the previous message keep their own time of arrival.
+	// Save the arrival time of checks still pending from the previous message.
 	for _, id := range s.newest {
 		if s.earlier == nil {
 			s.earlier = map[uint64]time.Time{}
@@ -128,7 +128,7 @@ func (s *streamedChecks) PostMsgReceive(message any, err error, took time.Durati
 	}
 }
 
-// PostMsgSend measures the checks that a message answers.
+// PostMsgSend records the latency of the checks in a response.
 func (s *streamedChecks) PostMsgSend(message any, err error, took time.Duration) {
 	s.methodMetrics.PostMsgSend(message, err, took)
 

@@ -42,7 +42,7 @@ type Tally [maxReasons]uint64
 // Add counts a decision.
 func (t *Tally) Add(r consent.Reason) { t[int(r)%maxReasons]++ }
 
-// Add counts a decision about a permission that a policy declares.
+// Add counts a decision. The permission must be declared in a policy.
 func (d *Decisions) Add(permission string, r consent.Reason) {
 	d.forPermission(permission).add(r, 1)
 }
@@ -84,7 +84,7 @@ func (d *Decisions) snapshot() map[string]*reasonCounts {
 	return nil
 }
 
-// forPermission returns the counts of a permission that a policy declares.
+// forPermission returns the counters for a declared permission.
 func (d *Decisions) forPermission(permission string) *reasonCounts {
 	if counts := d.snapshot()[permission]; counts != nil {
 		return counts
@@ -217,7 +217,7 @@ func (c *Comparisons) Add(ownAllows bool, permission string, r consent.Reason) {
 	}
 }
 
-// AddUnanswered counts decisions of applications for which consentd had no decision.
+// AddUnanswered counts n comparisons for which consentd returned no decision.
 func (c *Comparisons) AddUnanswered(n uint64) { c.unanswered.Add(n) }
 
 var (

@@ -16,7 +16,7 @@ const (
 	loadInterval = 10 * time.Second // sampling interval
 )
 
-// RequestCounter counts the requests of each caller since the start.
+// RequestCounter reports per-caller request counts since startup.
 type RequestCounter interface {
 	RequestCounts() map[string]float64
 }
@@ -32,7 +32,7 @@ type LoadMonitor struct {
 	samples []loadSample // oldest first
 }
 
-// NewLoadMonitor returns a monitor whose Sample has to be called periodically.
+// NewLoadMonitor returns a LoadMonitor. The caller must call Sample periodically.
 func NewLoadMonitor(calls *Calls, decisions *Decisions, callers RequestCounter) *LoadMonitor {
 	return &LoadMonitor{checks: calls.checks, decisions: decisions, callers: callers}
 }
@@ -97,7 +97,7 @@ func (l *LoadMonitor) Recent(
 	return all, callerRates(first.callers, last.callers, elapsed)
 }
 
-// callerRates returns the callers with requests between two samples, the busiest first.
+// callerRates returns the request rate of each caller active between two samples, highest first.
 func callerRates(first, last map[string]float64, elapsed time.Duration) []*consentv1.CallerLoad {
 	var rates []*consentv1.CallerLoad
 	for name, requests := range last {

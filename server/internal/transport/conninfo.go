@@ -55,7 +55,7 @@ func (i *ConnInfo) IsReplica() bool { return i != nil && i.replica }
 // AuthenticatesReplicas reports whether this server accepts peer certificates.
 func (i *ConnInfo) AuthenticatesReplicas() bool { return i != nil && i.authenticatesReplicas }
 
-// HasCertificate reports whether the other end has presented a valid certificate of a caller.
+// HasCertificate reports whether the peer presented a valid client certificate.
 func (i *ConnInfo) HasCertificate() bool { return i != nil && i.certificate != nil }
 
 // CertificateNames returns the URIs and the DNS names in the caller's certificate. It ignores a DNS

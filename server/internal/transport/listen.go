@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// UnixScheme precedes the path in the address of a unix socket.
+	// UnixScheme is the prefix of unix socket addresses.
 	UnixScheme = "unix://"
 
 	// socketMode permits connections from the owner and the group. Every process that can connect
@@ -26,12 +26,12 @@ const (
 )
 
 var (
-	// ErrNotLoopback is returned by Listen for an address that other machines could reach, unless
-	// that is allowed.
+	// ErrNotLoopback is returned by Listen for a non-loopback address, unless AllowNonLoopback is
+	// set.
 	ErrNotLoopback = errors.New("other machines can reach this address, which requires callers " +
 		"and TLS: listen on 127.0.0.1, [::1] or a unix socket, or allow it explicitly")
-	// ErrSocketInUse is returned by Listen for a unix socket with a running listener, and for a
-	// path with another kind of file.
+	// ErrSocketInUse is returned by Listen if the socket already has a listener, or if the path
+	// exists and isn't a socket.
 	ErrSocketInUse = errors.New("the unix socket is in use: stop the process that listens there, " +
 		"or choose another path")
 )
@@ -41,8 +41,8 @@ type ListenOptions struct {
 	AllowNonLoopback bool
 }
 
-// Listen listens on host:port for TCP, or on unix:///path for a unix socket with access for the
-// owner and the group. It replaces the socket file of a process that has ended.
+// Listen listens on a TCP address (host:port) or a unix socket (unix:///path). The socket is
+// accessible to its owner and group. A stale socket file is replaced.
 func Listen(ctx context.Context, address string, o ListenOptions) (net.Listener, error) {
 	if path, found := strings.CutPrefix(address, UnixScheme); found {
 		return listenUnix(ctx, path)

@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 )
 
-// replicaProtocol is the ALPN name by which a replica selects the peer certificates at an API
-// address.
+// replicaProtocol is the ALPN protocol that replicas request to use peer certificates on the API
+// port.
 const replicaProtocol = "consentd-replica"
 
 var (
@@ -76,14 +76,14 @@ func (d ReplicaDialer) Dial(ctx context.Context, address string) (net.Conn, erro
 	}
 }
 
-// isRemoteTLSAlert reports whether the other end has TLS, and has refused a handshake.
+// isRemoteTLSAlert reports whether the peer rejected the handshake with a TLS alert.
 func isRemoteTLSAlert(err error) bool {
 	alert, ok := errors.AsType[*net.OpError](err)
 	return ok && alert.Op == "remote error"
 }
 
-// showsMissingTLS reports whether a handshake has failed as it does at a server without TLS. Such a
-// server answers in plaintext, or hangs up.
+// showsMissingTLS reports whether a handshake error suggests that the server doesn't speak TLS: it
+// responded in plaintext or closed the connection.
 func showsMissingTLS(err error) bool {
 	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
 	hasHungUp := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) ||

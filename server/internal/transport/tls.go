@@ -71,8 +71,8 @@ type clientCerts struct {
 	validUntil time.Time  // the expiry according to that verification
 }
 
-// NewTLS reads the files, and reloads them until Close. It returns an error with file, cause and
-// remedy for files that can't be used.
+// NewTLS loads the TLS files and reloads them on change until Close. If a file is unreadable or
+// invalid, the error names the file, the cause and the remedy.
 func NewTLS(o TLSOptions) (*TLS, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.Now == nil {
@@ -103,7 +103,7 @@ func NewTLS(o TLSOptions) (*TLS, error) {
 	return t, nil
 }
 
-// openServerCerts reads the files of the options. The store refuses an expired certificate.
+// openServerCerts loads the TLS files named in o. It rejects an expired certificate.
 func openServerCerts(o TLSOptions) (*certs.Store, error) {
 	store, err := certs.Open(certs.Options{
 		Files:      certs.Files{Cert: o.Cert, Key: o.Key, CA: o.ClientCA},
@@ -128,15 +128,15 @@ func openServerCerts(o TLSOptions) (*certs.Store, error) {
 	return store, nil
 }
 
-// Close stops reloading the files, and ends the connections of callers with a certificate.
+// Close stops reloading the files and closes connections that use a client certificate.
 func (t *TLS) Close() {
 	t.stop()
 	t.stopped.Wait()
 	t.closeConns(func(*clientCerts) error { return net.ErrClosed })
 }
 
-// CertificateExpires returns when callers stop accepting the server's certificate, or the zero time
-// if there is none.
+// CertificateExpires returns the expiry time of the server certificate, or the zero time if there
+// is none.
 func (t *TLS) CertificateExpires() time.Time {
 	if t.certs == nil {
 		return time.Time{}
@@ -261,7 +261,7 @@ func (t *TLS) trackCerts(config *tls.Config, hello *tls.ClientHelloInfo, replica
 	}
 }
 
-// refresh reads changed files, and ends the connections that they no longer admit.
+// refresh reloads changed files and closes connections whose certificates are no longer valid.
 func (t *TLS) refresh() {
 	if t.certs != nil {
 		t.certs.Refresh()

@@ -24,9 +24,9 @@ func (t *TLS) Listener(l net.Listener) net.Listener {
 	return listener
 }
 
-// tlsListener reads the first byte of local connections before it returns them, because an HTTP
-// server has to know the type of a connection. Each is read in its own goroutine, so that a silent
-// client delays no other client.
+// tlsListener sniffs the first byte of each local connection to tell TLS from plaintext before
+// passing it to the HTTP server. Sniffing runs in a goroutine per connection, so that a silent
+// client can't block others.
 type tlsListener struct {
 	net.Listener
 	tls      *TLS
@@ -95,7 +95,8 @@ func (l *tlsListener) detect(conn *tlsConn) {
 	}
 }
 
-// peekInTime waits for a connection's first byte, until the timeout or the end of the listener.
+// peekInTime waits for a connection's first byte. It gives up on timeout or when the listener
+// closes.
 func (l *tlsListener) peekInTime(conn *tlsConn) error {
 	_ = conn.SetReadDeadline(time.Now().Add(HandshakeTimeout)) // reading fails if this does
 	keepOpen := context.AfterFunc(l.open, func() { _ = conn.Close() })
@@ -119,7 +120,7 @@ func (l *tlsListener) pass(conn net.Conn) {
 // tlsHandshake is the first byte of a TLS connection. No plaintext HTTP connection begins with it.
 const tlsHandshake = 0x16
 
-// tlsConn is the connection below TLS, or a connection from this machine without TLS.
+// tlsConn is the raw connection underlying TLS, or a local plaintext connection.
 type tlsConn struct {
 	net.Conn
 	tls   *TLS
@@ -149,7 +150,7 @@ func (c *tlsConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Close closes the connection, and ends the tracking of its certificates.
+// Close closes the connection and stops tracking its certificates.
 func (c *tlsConn) Close() error {
 	c.tls.mu.Lock()
 	delete(c.tls.conns, c)
