@@ -18,7 +18,7 @@ type Answer struct {
 	consent.Decision
 	Revision      consent.Revision // the data includes at least this revision
 	PolicyVersion int64            // the version of the policy that decided
-	// Age is the maximum age of the data: the time since it was proven to be the newest.
+	// Age is an upper bound on the data's staleness: the time since its last freshness proof.
 	Age time.Duration
 	// CacheFor is how long the answer may be cached. Zero forbids caching, regardless of
 	// NextChange.
@@ -29,8 +29,8 @@ type Answer struct {
 	// MayAskFrom is the time from which you may ask a denied person for consent, but only when they
 	// visit on their own. Zero means never. It requires ask_again_after in the policy.
 	MayAskFrom consent.Time
-	// IgnoredSignals are the signals in the request that the policy can't use for this permission,
-	// because it lacks tcf or gpc: objection. Replicas of 0.4.0 and older report none.
+	// IgnoredSignals are the request's signals that were ignored because the policy doesn't enable
+	// them for this permission (with "tcf" or "gpc: objection"). Replicas up to 0.4.0 report none.
 	IgnoredSignals SignalSet
 }
 
@@ -57,7 +57,8 @@ func (a Answer) LogValue() slog.Value {
 // Result is the answer for one of several permissions, or an error. The zero Result denies.
 type Result struct {
 	Answer
-	// Err is non-nil if the check failed. Answer then denies, and has at most metadata.
+	// Err is non-nil if the check failed. Answer is then a denial that carries only metadata, if
+	// any.
 	Err error
 }
 
@@ -90,7 +91,7 @@ type dataState struct {
 // setAge adds the time since the attempt began to the age of the data. It returns consent.ErrEpoch
 // or consent.ErrStale for data that doesn't meet the required consistency or is too old.
 func (c *Client) setAge(s *dataState, required consent.Consistency, began time.Time) error {
-	// Later answers must not be older than this one, from the near cache or from a fallback.
+	// Record the revision, so that the near cache and the fallbacks never return older data.
 	c.near.observe(c.tenant, s.revision)
 	if len(c.o.conn.fallbacks) > 0 && !includes(c.seen.revision(), s.revision) {
 		c.seen.update(s.revision, required.AtLeast.Epoch)
@@ -120,8 +121,8 @@ func (c *Client) setAge(s *dataState, required consent.Consistency, began time.T
 	}
 }
 
-// inferBound derives the staleness bound of an older server, whose responses omit it. An answer
-// without a next change may be cached until the data reaches the bound.
+// inferBound derives the staleness bound of an older server, whose responses omit it. It relies on
+// CacheFor, which extends to the bound if the answer has no NextChange.
 func (s *dataState) inferBound(cacheFor time.Duration, hasNextChange bool) {
 	if s.bound == 0 && cacheFor > 0 && !hasNextChange {
 		s.bound = s.age + cacheFor

@@ -29,7 +29,7 @@ type lbBuilder struct{}
 // Name returns the name that selects the policy in a service config.
 func (lbBuilder) Name() string { return lbPolicyName }
 
-// Build returns a policy with one group.
+// Build returns a load-balancing policy with a single connection group.
 func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer.Balancer {
 	p := &lbPolicy{ClientConn: cc, options: o}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -52,8 +52,9 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 	return p
 }
 
-// lbPolicy routes calls by the states of the servers. gRPC's round robin only keeps the connections
-// open, in one group or, while no server is routable, in several: see hedge.
+// lbPolicy routes calls based on server health. It uses gRPC's round-robin balancer only to
+// maintain connections. There is normally one connection group, and hedge adds more while no server
+// is routable.
 type lbPolicy struct {
 	balancer.ClientConn
 	options   balancer.BuildOptions
@@ -96,7 +97,7 @@ type group struct {
 	replicas            []*replica
 }
 
-// has reports whether the state of one of the group's servers meets a condition.
+// has reports whether any server in the group satisfies condition.
 func (g *group) has(condition func(serverstate.State) bool) bool {
 	return slices.ContainsFunc(g.replicas, func(r *replica) bool {
 		return condition(r.health.State())
@@ -124,7 +125,7 @@ func (p *lbPolicy) addGroup() {
 	}
 }
 
-// connecting returns the state of a group without a connection. Calls wait for one.
+// connecting returns the balancer state that queues calls until a connection is ready.
 func connecting() balancer.State {
 	return balancer.State{
 		ConnectivityState: connectivity.Connecting,
@@ -165,8 +166,8 @@ func (p *lbPolicy) UpdateClientConnState(s balancer.ClientConnState) error {
 	return p.forEach(func(b balancer.Balancer) error { return b.UpdateClientConnState(s) })
 }
 
-// ResolverError makes calls fail with the error while no address is known. A round robin would
-// replace it by "no children to pick from".
+// ResolverError fails calls with err while no address is resolved. gRPC's round-robin balancer
+// would hide err behind "no children to pick from".
 func (p *lbPolicy) ResolverError(err error) {
 	p.callMu.Lock()
 	defer p.callMu.Unlock()
@@ -333,7 +334,7 @@ func (p *lbPolicy) beginRedial() bool {
 	return p.servers.Load().states.BeginRedial()
 }
 
-// NewSubConn returns the connection to a server, with a state machine.
+// NewSubConn creates a server connection and its health state machine.
 func (g *group) NewSubConn(
 	addresses []resolver.Address, o balancer.NewSubConnOptions,
 ) (balancer.SubConn, error) {
@@ -377,9 +378,10 @@ func (r *replica) Shutdown() {
 	r.SubConn.Shutdown()
 }
 
-// resetBackoff makes gRPC dial all servers now. gRPC iterates over its map of connections for that
-// without a lock, so a concurrent change would crash the program. A shutdown may block, and a
-// caller has a deadline, so the reset is skipped during a change.
+// resetBackoff makes gRPC redial all servers immediately. ResetConnectBackoff iterates over gRPC's
+// connection map without locking, and would crash if a SubConn were added or removed concurrently.
+// In that case the reset is skipped, because waiting for a blocked SubConn shutdown could exceed
+// the caller's deadline.
 func (p *lbPolicy) resetBackoff(conn interface{ ResetConnectBackoff() }) {
 	if p.subConnsMu.TryLock() {
 		defer p.subConnsMu.Unlock()

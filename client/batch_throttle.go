@@ -19,10 +19,10 @@ const (
 	maxWindow     = 32 * checkcore.MaxQuestions
 )
 
-// throttle limits concurrent large batches. Replicas process all batches in parallel, so too many
-// at once are all late, although a few at a time would all be on time. The limit adapts like the
-// congestion window of TCP: it doubles with each round of answers until one is late. A late answer
-// halves it, and from then on it grows by one batch per round.
+// throttle limits concurrent large batches. Replicas process batches in parallel, so sending too
+// many at once makes all of them late. The limit adapts like TCP's congestion window: it doubles
+// every round trip until a response is late, is then halved, and afterwards grows by one batch per
+// round trip.
 type throttle struct {
 	mu         sync.Mutex
 	window     int // maximum number of checks in flight

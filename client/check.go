@@ -80,7 +80,7 @@ func (c *Client) Check(ctx context.Context, q Question) (Answer, error) {
 	return answer, err
 }
 
-// check asks the near cache, and then a replica if the cache can't answer.
+// check tries the near cache first, and falls back to a replica.
 func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
 	var space checkcore.IDSpace
 	ids, err := q.checkedIDs(&space)
@@ -91,7 +91,7 @@ func (c *Client) check(ctx context.Context, q *Question) (Answer, error) {
 	if c.usesNearCache() {
 		answer, err := c.near.check(ctx, c, q, ids)
 		if errors.Is(err, errNoDeadline) {
-			// The cache has to wait, so the check starts again with a deadline.
+			// The cache lookup would block, so retry it with a deadline.
 			var cancel context.CancelFunc
 			ctx, cancel = withTimeout(ctx, c.o.timeout)
 			defer cancel()
@@ -131,7 +131,7 @@ func (c *Client) CheckAll(
 	return results, err
 }
 
-// checkAll is check for several permissions.
+// checkAll is like check, but takes multiple permissions.
 func (c *Client) checkAll(
 	ctx context.Context, q *Question, permissions []string,
 ) ([]Result, error) {
@@ -244,7 +244,8 @@ func (c *Client) checkOnce(
 	ctx context.Context, deadline time.Time, q *Question, permissions []string,
 	required consent.Consistency,
 ) (r reply, err error) {
-	// A fully consistent check may block for a long time, and a stream has room for few of them.
+	// Fully consistent checks may block for a long time, and a stream allows only a few of them, so
+	// use a unary call.
 	useUnary := c.o.unary || required.Full
 	began := c.o.now()
 	if !useUnary {

@@ -75,7 +75,7 @@ func strictestConsistency(questions []Question) consent.Consistency {
 	return strictest
 }
 
-// checkBatch returns the checked ids of each check, and the errors of invalid checks by their
+// checkBatch validates a batch. It returns each check's validated ids, and the validation errors by
 // index.
 func checkBatch(tenant string, questions []Question) (ids [][]string, bad map[int]error, _ error) {
 	if n := len(questions); n == 0 || n > checkcore.MaxQuestions {

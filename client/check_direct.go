@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// maxDirectCalls is the number of concurrent calls up to which a stream uses direct connections.
-// With more, gRPC is cheaper, because the calls share its messages.
+// maxDirectCalls is the maximum concurrency at which a stream uses direct connections. Above it,
+// gRPC is cheaper, because calls are batched into shared messages.
 const maxDirectCalls = 4
 
 // directConns are the direct connections of a checkStream: see package direct. A call that gets one
@@ -74,7 +74,7 @@ func (s *checkStream) takeDirect(c *call) *directConn {
 	return nil
 }
 
-// dialDirect adds a connection. Without it, calls just use gRPC.
+// dialDirect opens a direct connection. If dialing fails, calls keep using gRPC.
 func (s *checkStream) dialDirect() {
 	if conn, err := s.direct.dial(); err == nil {
 		s.releaseDirect(&directConn{Conn: conn})
@@ -116,8 +116,8 @@ func (s *checkStream) exchange(ctx context.Context, c *call) {
 
 // deliverDirect passes on the result of a read, and frees the connection for the next call.
 func (s *checkStream) deliverDirect(conn *directConn, err error) {
-	// A server closes the connection only with its stream. So the stream is broken, and its calls
-	// are retried on another one.
+	// The server closes a direct connection only when the stream ends. Treat the stream as broken,
+	// so that its calls are retried on a new one.
 	if err != nil {
 		s.cancel()
 		return

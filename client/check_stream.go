@@ -77,7 +77,7 @@ type checkStream struct {
 	deadlineTimer *time.Timer
 	nextDeadline  time.Time // when deadlineTimer fires; zero if it isn't running
 
-	waking atomic.Int32 // number of callers whose call has finished and that haven't run since
+	waking atomic.Int32 // callers that were woken but haven't run yet
 
 	// These fields belong to the current sender.
 	outgoing    wire.Questions
@@ -86,23 +86,23 @@ type checkStream struct {
 	inbox // belongs to the receiver
 }
 
-// inbox is the reused memory of a goroutine that receives answers.
+// inbox holds a receiving goroutine's reusable buffers.
 type inbox struct {
 	incoming  wire.Answers
 	completed []*call // calls that the last message answered
 }
 
-// submit sends a call on a direct connection. Or it adds the call to the queue, and sends the queue
-// unless another goroutine does or will. It returns errDraining or errStreamFull if the stream
-// doesn't accept the call.
+// submit sends a call on a direct connection if possible. Otherwise it queues the call, and flushes
+// the queue unless another goroutine is responsible for that. It returns errDraining or
+// errStreamFull if the stream rejects the call.
 func (s *checkStream) submit(ctx context.Context, c *call, required consent.Consistency) error {
 	send, err := s.enqueue(c, required)
 	if c.direct != nil {
 		s.exchange(ctx, c)
 	}
 	if send {
-		// Yield, so that other callers can add their checks to the message. Skip that while callers
-		// are waking up, because a send is then due only if the message is already full.
+		// Yield to let other callers join the batch. While waking > 0, only full batches are sent,
+		// so don't yield.
 		if s.waking.Load() == 0 {
 			runtime.Gosched()
 		}
@@ -174,9 +174,8 @@ func (s *checkStream) isSendDue() bool {
 	return len(s.queue) >= maxMessageQuestions || (len(s.queue) > 0 && s.waking.Load() == 0)
 }
 
-// resumed records that a woken caller runs again. The last one triggers the send of the checks
-// queued meanwhile. A new goroutine sends them, which usually runs after this caller has queued its
-// own next check.
+// resumed is called when a woken caller starts running. The last such caller flushes the queue from
+// a new goroutine, which usually runs late enough to include that caller's next check.
 func (s *checkStream) resumed() {
 	if s.waking.Add(-1) != 0 {
 		return
@@ -259,8 +258,8 @@ func (s *checkStream) deliver(in *inbox) {
 	}
 }
 
-// complete stores an answer in its call, if that is still in its slot and was sent, and frees the
-// slot. It returns the call if its caller still waits, and otherwise nil.
+// complete stores a response in the matching in-flight call, if any, and frees its slot. It returns
+// the call if the caller is still waiting, and otherwise nil.
 func (s *checkStream) complete(answer *wire.Answer) *call {
 	slot := uint32(answer.ID) //nolint:gosec // the lower half
 	if int(slot) >= len(s.slots) {
@@ -337,7 +336,7 @@ func (s *checkStream) drain() {
 	}
 }
 
-// end ends all remaining calls with an error.
+// end fails all pending calls with err.
 func (s *checkStream) end(err error) {
 	s.mu.Lock()
 	s.draining = true
@@ -355,9 +354,8 @@ func (s *checkStream) end(err error) {
 	wake(left)
 }
 
-// A caller waits only for its answer and for its context, if that can end. The stream handles all
-// other reasons to end a call, with one timer for all calls: a timer for each call would cost more
-// than the rest of the waiting.
+// Callers block only on their response and their context. The stream enforces all other timeouts
+// with one shared timer, because per-call timers would dominate the cost of waiting.
 
 // wait returns once the call has finished, or abandons it with the context's error.
 func (s *checkStream) wait(ctx context.Context, c *call) error {
@@ -441,7 +439,7 @@ func (s *checkStream) expire() {
 	wake(late)
 }
 
-// silenceTick is the interval at which a stream with unanswered checks is checked for answers.
+// silenceTick is the polling interval for detecting an unresponsive stream.
 const silenceTick = 100 * time.Millisecond
 
 // silence measures how long a stream has left checks unanswered.
@@ -452,7 +450,7 @@ type silence struct {
 	ticks    int         // ticks since the last answer, or since the first unanswered check
 }
 
-// watchSilence starts to measure the silence. The caller holds the lock.
+// watchSilence starts the timer that detects an unresponsive stream. The caller holds the lock.
 func (s *checkStream) watchSilence() {
 	silence := &s.silence
 	silence.running = true
@@ -489,14 +487,15 @@ func (s *checkStream) onSilenceTick() {
 
 	silent := time.Duration(silence.ticks) * silenceTick
 	bound := max(cmp.Or(time.Duration(s.pool.bound.Load()), defaultBound), time.Second/4)
-	// The limit doubles with each stream that exceeded it: if all replicas are slow, retries only
-	// add to their load.
+	// Double the timeout after each consecutive stream that timed out. If all replicas are slow,
+	// retries only add load.
 	ended := s.pool.silentStreams.Load()
 	limit := answerTimeout << min(ended, 10)
 
 	switch {
 	case silent > 2*bound:
-		// A check may wait for newer state and then for a record, each for up to the bound.
+		// A healthy check waits at most one staleness bound for newer state, and one for its
+		// record.
 		s.cancel()
 	case silent >= limit && s.replica.avoid():
 		// A write reaches all replicas within milliseconds. A replica that waits this long for a

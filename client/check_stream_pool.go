@@ -26,8 +26,7 @@ const (
 	placementInterval = time.Second / 2
 	// After a server has refused a stream, no stream is tried for streamRetryDelay.
 	streamRetryDelay = 10 * time.Second
-	// minDrainInterval is the minimum time between two streams that are drained because their
-	// replica couldn't answer.
+	// minDrainInterval rate-limits stream drains triggered by replica errors.
 	minDrainInterval = time.Second / 4
 	// answerTimeout is how long a stream may be silent if there is another replica.
 	answerTimeout = time.Second / 2
@@ -45,8 +44,7 @@ type streamPool struct {
 	mayUseDirect  bool // see directConns
 	current       atomic.Pointer[checkStream]
 	disabledUntil atomic.Int64 // streams are disabled until this time, in Unix nanoseconds
-	// drainedAt is when a stream was last drained because its replica couldn't answer, in
-	// nanoseconds of Unix time.
+	// drainedAt is the time of the last drain triggered by a replica error, in Unix nanoseconds.
 	drainedAt     atomic.Int64
 	bound         atomic.Int64 // last known staleness bound in nanoseconds; 0 if unknown
 	silentStreams atomic.Int32 // number of consecutive streams that timed out
@@ -192,7 +190,7 @@ func (p *streamPool) run(o *streamOpening) {
 // expire drains a stream at the end of its lifetime, or once it is misplaced: at a fallback or a
 // distant replica while a better server is Healthy. It returns early if the context ends.
 func (p *streamPool) expire(ctx context.Context, s *checkStream) {
-	// The jitter keeps clients that started together from changing their streams together.
+	// Add jitter, so that clients that started together don't all replace their streams at once.
 	end := time.Now().Add(streamLifetime + rand.N(streamLifetime/4))
 	route := routeOf(ctx)
 

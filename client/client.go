@@ -127,7 +127,7 @@ func (c *Client) Ready(ctx context.Context) error {
 			return err
 		}
 
-		// An attempt that the context ended has a less precise error than the previous one.
+		// Keep the previous error if ctx interrupted this attempt, because it is more informative.
 		if lastErr == nil || ctx.Err() == nil {
 			lastErr = err
 		}
@@ -173,7 +173,7 @@ const (
 	defaultBound   = nearcache.DefaultBound // used until a response reports the actual bound
 )
 
-// warnInterval is the minimum time between two equal log lines.
+// warnInterval is the minimum interval between identical log lines.
 const warnInterval = time.Minute
 
 // warnLog returns the logger for usage errors and outages.

@@ -37,7 +37,7 @@ const (
 	clusterRetry = 100 * time.Millisecond
 )
 
-// clusterPinner shows gRPC only the ready replicas of one cluster.
+// clusterPinner restricts gRPC to the ready replicas of a single cluster.
 type clusterPinner struct {
 	policy *lbPolicy
 	// mismatch is the error of calls while only servers of other clusters are connected, or nil.
@@ -58,8 +58,8 @@ func newClusterPinner(policy *lbPolicy) *clusterPinner {
 	return p
 }
 
-// inherit takes over the cluster of a former pinner, before p is in use. gRPC closes the policy of
-// an idle connection, and builds a new one for the next call.
+// inherit copies the pinned cluster from former, before p is first used. This preserves the pin
+// when gRPC rebuilds the balancer after the connection was idle.
 func (p *clusterPinner) inherit(former *clusterPinner) {
 	former.mu.Lock()
 	defer former.mu.Unlock()
@@ -67,7 +67,7 @@ func (p *clusterPinner) inherit(former *clusterPinner) {
 	p.chosenAt = former.chosenAt
 }
 
-// identity describes a connected replica since the last change of its health.
+// identity tracks a connected replica's cluster identity. It is replaced on each health change.
 type identity struct {
 	// updateState is gRPC's health listener. It is nil if gRPC has the replica's health already.
 	updateState func(balancer.SubConnState)
@@ -110,7 +110,7 @@ func (p *clusterPinner) update(
 	p.choose()
 }
 
-// ask asks a replica for its cluster. A ready replica is asked until it answers.
+// ask fetches a replica's cluster id. If the replica is ready, it retries until it succeeds.
 func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 	for {
 		answer, err := r.askCluster()
@@ -148,8 +148,8 @@ func (p *clusterPinner) accept(id *identity, answer clusterAnswer) {
 	p.choose()
 }
 
-// askCluster makes a health check, whose headers name the replica's cluster. It also records the
-// round-trip time, which the picker needs before the first call, and the size of the fleet.
+// askCluster reads the replica's cluster id from the headers of a health check. It also records the
+// replica's client count, and the round-trip time that the picker needs before the first call.
 func (r *replica) askCluster() (clusterAnswer, error) {
 	calls, release := r.calls()
 	defer release()
@@ -185,7 +185,8 @@ func (r *replica) askCluster() (clusterAnswer, error) {
 	}, err
 }
 
-// checkHealth makes a health check as a stream, which shows the headers and the connection.
+// checkHealth runs a health check through the streaming API, which exposes the response headers and
+// the connection.
 func checkHealth(
 	ctx context.Context, conn grpc.ClientConnInterface, response *healthpb.HealthCheckResponse,
 ) (grpc.ClientStream, error) {
@@ -196,7 +197,7 @@ func checkHealth(
 	return check, errors.Join(sendCheck(check), check.RecvMsg(response))
 }
 
-// recheck is choose for callers without the lock.
+// recheck acquires the lock and calls choose.
 func (p *clusterPinner) recheck() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -270,7 +271,7 @@ func (p *clusterPinner) chooseFirst(r *replica, hasPending bool) {
 	p.pin(r)
 }
 
-// pin makes the cluster of a replica the client's cluster.
+// pin pins the client to r's cluster.
 func (p *clusterPinner) pin(r *replica) {
 	p.chosen = p.connected[r].cluster
 	p.chosenAt = r.address

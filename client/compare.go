@@ -38,7 +38,7 @@ type comparisons struct {
 	compared   map[Comparison]uint64
 }
 
-// Comparison is a kind of result that Client.Compared counts.
+// Comparison is the key by which Client.Compared groups its counts.
 type Comparison struct {
 	Permission string
 	Own        bool           // how the application decided

@@ -43,12 +43,13 @@ const (
 	maxDialBackoff      = time.Second
 	maxLocalDialBackoff = 250 * time.Millisecond
 	connectTimeout      = 2 * time.Second
-	// dialJitter spreads the handshakes of a fleet over a whole backoff after a replica's restart.
+	// dialJitter spreads reconnects over the backoff interval, to avoid a thundering herd after a
+	// replica restarts.
 	dialJitter = 0.5
 )
 
-// serviceConfig balances calls over all replicas that report themselves as ready. A replica that is
-// stale or shutting down reports that it isn't, long before its connection ends.
+// serviceConfig balances calls over all healthy replicas. A replica that is stale or shutting down
+// fails its health check well before it closes the connection.
 const serviceConfig = `{"loadBalancingConfig": [{"` + lbPolicyName + `": {}}],
 	"healthCheckConfig": {"serviceName": ""}}`
 

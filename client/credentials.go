@@ -119,7 +119,8 @@ func (c trackedCredentials) ClientHandshake(
 		c = fallback.transport
 	}
 
-	// In a list, gRPC passes the name of each endpoint, although a server name is configured.
+	// For an address list, gRPC passes the endpoint's name. Override it with the configured server
+	// name.
 	authority = cmp.Or(c.serverName, authority)
 	conn, info, err := c.transportFor(raw).ClientHandshake(ctx, authority, rawconn.Wrap(raw))
 	if err != nil {
@@ -168,8 +169,8 @@ var ErrTokenPlaintext = errors.New("the target is on another machine, and tokens
 
 const (
 	tokenHeader = "authorization"
-	// forwardedHeader marks the calls that a sidecar passes on for its own callers. They have the
-	// caller's token, and must not get the sidecar's.
+	// forwardedHeader marks calls that a sidecar proxies. They carry the original caller's token,
+	// so the sidecar's token must not be added.
 	forwardedHeader = "consentd-forwarded"
 
 	maxTokenBytes = 1 << 10 // catches a wrong file; tokens have 46 bytes
@@ -180,9 +181,9 @@ const (
 	fileTick = 2 * time.Second
 )
 
-// TokenCredentials returns credentials that send the token in a file with every call, except for
-// health checks, which need none. The file is read again when it changes. While it can't be used,
-// the last token stays in use; without one, calls fail with ErrUnauthenticated.
+// TokenCredentials returns credentials that attach the token stored at path to every call except
+// health checks. The file is reloaded when it changes. If it is unreadable or invalid, the last
+// valid token is used. If there is none, calls fail with ErrUnauthenticated.
 //
 // Connect and Dial use these credentials for ConnOptions.TokenFile, and refuse to send a token to
 // another machine in plaintext. Callers that dial their own connection must enforce that
@@ -200,7 +201,7 @@ type tokenCredentials struct {
 	header map[string]string // the header with the token; nil before the first token
 }
 
-// RequireTransportSecurity returns false, because tokens are sent in plaintext on this machine.
+// RequireTransportSecurity returns false to allow tokens on local plaintext connections.
 func (*tokenCredentials) RequireTransportSecurity() bool { return false }
 
 // GetRequestMetadata returns the header with the token.

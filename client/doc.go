@@ -25,10 +25,10 @@
 //
 // # Failing closed
 //
-// A denial is an answer, and an unknown answer is an error. Both mean that the data must not be
-// used: the zero [Answer] denies, and Allowed is false on every error. A call about several
-// permissions or people that fails returns a denial for each, because callers test whether all are
-// allowed, which is true for an empty list.
+// A denial is a normal result. An error means that no decision could be made. In both cases the
+// data must not be used: the zero [Answer] denies, and Allowed is false on every error. A failed
+// call for several permissions or people returns one denial each, because an "all allowed" test
+// would pass on an empty list.
 //
 // Only an ALLOW for the exact request allows anything. A response that doesn't match the request,
 // or that ignores one of its aliases or signals, is an error. Every error of a check is an [*Error]
@@ -67,10 +67,10 @@
 // circuit breaker is open. A chunk of a segment is retried until its deadline, so that the restart
 // of a server doesn't end a job.
 //
-// A write has its request id before the first attempt, so its retries are idempotent. Once an
-// attempt may have succeeded, the outcome is unknown until another attempt succeeds. An event that
-// can allow something and has no time gets the time of that id. Otherwise it would override a later
-// opt-out if it arrived late.
+// A write is assigned its request id before the first attempt, so retries are idempotent. After an
+// ambiguous failure, the outcome is unknown until a retry succeeds. An untimestamped event that can
+// grant a permission is stamped with the request id's time, so that it can't override a later
+// opt-out by arriving late.
 //
 // An opt-out returns at its caller's deadline, and the write continues in the background. Its
 // outcome is unknown then, even if nothing was sent yet. So store each form in an outbox before you

@@ -47,8 +47,8 @@ var (
 	ErrClosed = errors.New("the client is closed: create a new one")
 )
 
-// errOutdated is returned instead of an answer that doesn't take all aliases and signals of its
-// question into account. Servers of the first release ignore them, and the opt-outs in them.
+// errOutdated is returned if the server ignored a request's aliases or signals, and may therefore
+// have missed an opt-out. First-release servers ignore both.
 var errOutdated = apierrors.WithText(consent.ErrUpgrade, "the server is too old to support the "+
 	"request's aliases, signals or time: upgrade the replicas and sidecars")
 
@@ -115,8 +115,8 @@ func errorOf(err error) error {
 	return statusError(withStatus.GRPCStatus())
 }
 
-// itemError converts the status of an item to an error. A status OK in place of an answer is an
-// error too.
+// itemError converts a per-item status to an error. Even an OK status is an error, because the item
+// has no result.
 func itemError(s *statuspb.Status) error {
 	if s.GetCode() == int32(codes.OK) {
 		return errMismatch
@@ -183,8 +183,8 @@ func causeOf(info *errdetails.ErrorInfo) error {
 	return nil
 }
 
-// asError converts an error to an *Error, and returns nil for nil. So callers get the same types
-// from a replica, the near cache and the client.
+// asError converts err to an *Error, so that callers see one error type whether it came from a
+// replica, the near cache or the client. It returns nil for nil.
 func asError(err error) error {
 	//nolint:errorlint // a wrapped *Error may belong to an earlier attempt
 	if _, isError := err.(*Error); isError || err == nil {

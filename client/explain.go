@@ -62,7 +62,7 @@ func (c *Client) explainOnce(
 		return nil, errOutdated
 	}
 	if request.GetAt() != nil {
-		return reply, nil // an answer about the past doesn't age
+		return reply, nil // historical answers can't go stale
 	}
 
 	state := explainedState(reply)

@@ -151,7 +151,7 @@ func isOldData(err error) bool {
 func (c *Client) noteCheck(r *replica, err error, began time.Time, limit time.Duration) {
 	switch {
 	case r == nil, errors.Is(err, context.Canceled):
-		// The result shows nothing about a server.
+		// This result says nothing about server health.
 	case !isTimeout(err):
 		r.noteAnswer()
 	case r.isSidecar.Load():

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// fallback is a target that is used while the targets before it don't answer.
+// fallback is a target that is used while all higher-priority targets are unavailable.
 type fallback struct {
 	target
 	given     string // the target as it was written
@@ -70,7 +70,7 @@ type serverTokens struct {
 	first credentials.PerRPCCredentials // the first target's token; nil for none
 }
 
-// RequireTransportSecurity returns false, because tokens are sent in plaintext on this machine.
+// RequireTransportSecurity returns false to allow tokens on local plaintext connections.
 func (serverTokens) RequireTransportSecurity() bool { return false }
 
 // GetRequestMetadata returns the header with the token.

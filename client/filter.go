@@ -167,8 +167,8 @@ func (n *nearChecker) filter(
 	return allowed, true
 }
 
-// readList returns the record of each subject that isn't empty, after one fetch at most. It fails
-// if a record is late or has changed since, and if the tenant's policy has changed.
+// readList returns the records of all non-empty subjects, with at most one fetch. It fails if a
+// record arrives late or is already outdated, or if the tenant's policy has changed.
 func (n *nearChecker) readList(
 	ctx context.Context, t *consent.Tenant, subjects []string,
 ) (records []consent.Record, isComplete bool) {

@@ -284,7 +284,7 @@ func (f *Form) consentError(err error) error {
 // noEffectError returns an ErrNoEffect that lists the consents that had no effect, or nil if there
 // are none.
 func noEffectError(events []*consentv1.Event, reply *consentv1.WriteEventsResponse) error {
-	// There are no answers for a caller without the check role.
+	// The server omits the resulting answers if the caller lacks the check role.
 	answers := map[string]*consentv1.ComparedAnswer{}
 	if subjects := reply.GetComparison().GetSubjects(); len(subjects) > 0 {
 		for _, answer := range subjects[0].GetAnswers() {

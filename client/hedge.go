@@ -21,8 +21,8 @@ type hedging struct {
 }
 
 var (
-	// One address may lead to several replicas, like the address of a Kubernetes Service. Each
-	// connection to it may end at a frozen replica, and block until connectTimeout.
+	// One address, such as a Kubernetes Service, may front several replicas. Any dial may hit a
+	// frozen replica and block until connectTimeout.
 	hedgeSlowDial = hedging{groups: 2, delay: 250 * time.Millisecond}
 	// The only address has just become Silent. A new connection may reach another replica behind
 	// it.
@@ -31,10 +31,10 @@ var (
 	hedgeSilentList = hedging{groups: 1, delay: time.Second}
 )
 
-// hedgePerClient is the delay that each other client of a Silent server adds to a schedule: about
-// the CPU time of a handshake. An overload makes a server Silent for its whole fleet at once, and
-// their handshakes would prolong it. Trade-off: behind a single address, a fleet of 1,000 takes
-// seconds to leave a frozen replica.
+// hedgePerClient is the extra hedging delay per other client of a Silent server, roughly the CPU
+// cost of a handshake. An overloaded server appears Silent to all clients at once, and a reconnect
+// storm would prolong the overload. Trade-off: behind a single address, 1,000 clients take seconds
+// to fail over from a frozen replica.
 const (
 	hedgePerClient = 2 * time.Millisecond
 	maxFleetDelay  = 10 * time.Second // gRPC's keepalive closes the connection not much later

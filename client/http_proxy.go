@@ -20,9 +20,9 @@ type (
 	proxyKey  struct{} // resolver.Address attribute: the proxy's host and port
 )
 
-// restoreListed returns the endpoints of a list as its resolver has passed them, each with its
-// proxy. It omits a server if the proxy has no address. A single name needs no restoring: it is one
-// endpoint, and the server name is that of the connection.
+// restoreListed recovers the resolver's original endpoints, and annotates each with its proxy.
+// Servers whose proxy has no address are omitted. A single-name target needs no restoring, because
+// it is one endpoint and uses the connection's server name.
 func restoreListed(s resolver.State) ([]resolver.Endpoint, error) {
 	listed, isList := s.Attributes.Value(listedKey{}).(*[]resolver.Address)
 	if isList && len(*listed) != len(s.Endpoints) {

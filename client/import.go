@@ -86,7 +86,7 @@ func (c *Client) Import(
 	}
 }
 
-// errStopped is returned when the caller needs no further results.
+// errStopped signals that the caller stopped iterating.
 var errStopped = errors.New("stopped")
 
 // importRun is a running import.
@@ -119,7 +119,7 @@ func (r *importRun) run(ctx context.Context) error {
 		case err == nil && errors.Is(r.readErr, io.EOF):
 			return nil
 		case err == nil:
-			// The caller's rows ended with an error. All rows before it have their results.
+			// The row iterator failed. Results for all earlier rows have been delivered.
 			return r.readErr
 		case errors.Is(err, errStopped):
 			return err
@@ -327,8 +327,8 @@ func (r *importRun) readMessage() bool {
 	return true
 }
 
-// accept passes on the response to a message, if it has a result for each row. It returns the first
-// retryable error of a row, so that the rows are sent again.
+// accept validates that a response has one result per row, and yields it. If a row failed with a
+// retryable error, it returns that error so that the rows are resent.
 func (r *importRun) accept(
 	rows *consentv1.ImportRows, reply *consentv1.ImportEventsResponse,
 ) error {
@@ -361,7 +361,7 @@ func (r *importRun) accept(
 	return nil
 }
 
-// lastOf returns the number of the last row of a message.
+// lastOf returns the last row number in rows.
 func lastOf(rows *consentv1.ImportRows) uint64 {
 	return rows.GetRows()[len(rows.GetRows())-1].GetRow()
 }

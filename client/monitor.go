@@ -59,7 +59,7 @@ func newMonitor(r *replica) *monitor {
 	return m
 }
 
-// expect records that the server owes a response.
+// expect records that a response is outstanding.
 func (m *monitor) expect() {
 	reads := m.conn.reads.Load()
 	m.owed.Store(reads + 1)
@@ -75,7 +75,7 @@ func (m *monitor) expect() {
 	}
 }
 
-// tick passes the progress of the connection to the state machine.
+// tick reports the connection's read activity to the state machine.
 func (m *monitor) tick() {
 	r := m.replica
 	before := r.health.State()
@@ -140,7 +140,7 @@ func (m *monitor) noteReads() bool {
 	return true
 }
 
-// poll passes the arrival of bytes to the state machine without waiting for a tick.
+// poll reports newly received data to the state machine without waiting for the next tick.
 func (m *monitor) poll() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -207,8 +207,8 @@ func (m *monitor) probe() {
 	}
 }
 
-// A server that seems distant may only have been busy, like a replica that a fleet connects to
-// after its restart. So it is measured up to remeasurements times, at doubling intervals.
+// A high round-trip time may be due to temporary load, such as a reconnect storm after a restart.
+// It is therefore resampled up to remeasurements times, at doubling intervals.
 const (
 	remeasurements   = 8
 	remeasureBackoff = 100 * time.Millisecond

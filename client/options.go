@@ -40,9 +40,9 @@ func WithTenant(name string) Option {
 // minute: see CheckSegment.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
-// WithWriteTimeout limits a write whose context has no deadline, including all retries, and for how
-// long an import waits without progress. The default is 5 s, or the value of WithTimeout if that is
-// longer, because an opt-out that gets lost is worse than a slow page.
+// WithWriteTimeout sets the timeout, including retries, for writes whose context has no deadline.
+// It also limits how long an import may stall. The default is the longer of 5 s and WithTimeout,
+// because a lost opt-out is worse than a slow page.
 func WithWriteTimeout(d time.Duration) Option { return func(o *options) { o.writeTimeout = d } }
 
 // WithMaxStaleness rejects answers from data that may be d old or older. It can only lower the

@@ -69,8 +69,8 @@ func (q *Question) check() error {
 	return err
 }
 
-// checkedIDs validates the question, and returns the ids to look up. No later step validates them.
-// They aren't normalized yet, because that depends on the tenant's policy.
+// checkedIDs validates q, and returns the ids to look up. They aren't validated again later.
+// Normalization is deferred, because it depends on the tenant's policy.
 func (q *Question) checkedIDs(space *checkcore.IDSpace) ([]string, error) {
 	switch {
 	case q.Subject == "":
@@ -118,8 +118,8 @@ func invalidUTF8(field string) error {
 	return invalid(field, "isn't valid UTF-8: convert the string first")
 }
 
-// checkText returns an error if the tenant or a permission of a question isn't UTF-8. On the shared
-// stream, such a question would fail the calls of others.
+// checkText returns an error if the tenant or a permission isn't valid UTF-8. Sending such a
+// request would also fail other calls on the shared stream.
 func (q *Question) checkText(tenant string, permissions []string) error {
 	switch {
 	case !utf8.ValidString(tenant):

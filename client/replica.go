@@ -92,8 +92,8 @@ func healthOf(s connectivity.State) serverstate.State {
 	}
 }
 
-// logIfHTTPPort logs that the replica's address has the HTTP API, if an error of its health check
-// says so. Calls return that error only if there is no other address.
+// logIfHTTPPort logs a health check error that shows that the address serves the HTTP API. Callers
+// see that error only if there is no other address.
 func (r *replica) logIfHTTPPort(err error) {
 	p := r.group.policy
 	isHTTPPort := err != nil && strings.Contains(err.Error(), httpPort)
@@ -118,7 +118,7 @@ func (r *replica) refresh() {
 	p.publish()
 }
 
-// hasAlternative reports whether the state of another server meets a condition.
+// hasAlternative reports whether any other server's state satisfies condition.
 func (r *replica) hasAlternative(condition func(serverstate.State) bool) bool {
 	for _, other := range r.group.policy.servers.Load().replicas {
 		if other != r && condition(other.health.State()) {
@@ -150,8 +150,8 @@ func (r *replica) expectResponse() {
 	}
 }
 
-// noteRead records that a direct connection has received a message. So the server responds,
-// although its gRPC connection is quiet.
+// noteRead counts a message on a direct connection as a sign of liveness, even if the gRPC
+// connection is idle.
 func (r *replica) noteRead() {
 	if r == nil {
 		return

@@ -78,7 +78,7 @@ func (b dnsBuilder) follow(
 			conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", host)))
 		}
 
-		// A request shortens the interval, but never below its minimum.
+		// ResolveNow can trigger an early lookup, but not before minLookupInterval.
 		if ctxsleep.For(ctx, minLookupInterval) != nil {
 			return
 		}

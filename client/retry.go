@@ -23,7 +23,7 @@ func (c *Client) Retry(ctx context.Context, call func(context.Context) error) er
 	return c.retryFor(ctx, c.o.timeout, call)
 }
 
-// retryFor is Retry, which gives up after the timeout if the context has no deadline.
+// retryFor is like Retry, but uses the given timeout if ctx has no deadline.
 func (c *Client) retryFor(
 	ctx context.Context, timeout time.Duration, call func(context.Context) error,
 ) error {
@@ -101,7 +101,8 @@ func (c *Client) query(
 			return err
 		}
 
-		// While no server is routable, attempts fail in this process, and add to no server's load.
+		// Skip the retry budget while no server is routable: attempts then fail locally and add no
+		// server load.
 		if c.servers().connectivity == connectivity.Ready && !c.retries.Failed(backoff.attempts) {
 			return err
 		}
@@ -112,8 +113,8 @@ func (c *Client) query(
 	}
 }
 
-// forgetEpoch forgets a revision whose epoch is over, as after a restore. It returns the
-// consistency to require from now on, like required.
+// forgetEpoch discards a revision from an obsolete epoch, such as one from before a restore. It
+// returns the updated consistency requirement, as Client.required does.
 func (c *Client) forgetEpoch(
 	ended consent.Revision, asked consent.Consistency,
 ) (required consent.Consistency, own bool) {
@@ -164,8 +165,8 @@ func (c *Client) asLate(err error, began time.Time) error {
 	return err
 }
 
-// maxAge returns the age at which an answer is useless: the staleness bound, or the client's lower
-// one.
+// maxAge returns the effective staleness bound: the cluster's, or WithMaxStaleness if that is
+// lower.
 func (c *Client) maxAge() time.Duration {
 	maxAge := cmp.Or(time.Duration(c.streams.bound.Load()), defaultBound)
 	if c.o.maxStaleness > 0 {
@@ -174,9 +175,9 @@ func (c *Client) maxAge() time.Duration {
 	return maxAge
 }
 
-// attempt makes a unary call for a check. The call ends at the deadline, if there is one, or
-// when its answer would be useless. The replica gets the same deadline, and stops too. The deadline
-// is slightly after the staleness bound, because a replica reports STALE only after the bound.
+// attempt makes one unary call for a check. It times out at the caller's deadline, if any, or once
+// the response would be stale, and propagates that deadline to the replica. The timeout is slightly
+// longer than the staleness bound, to give the replica time to report STALE.
 func (c *Client) attempt(
 	ctx context.Context, deadline time.Time, call func(context.Context) error,
 ) error {
@@ -230,9 +231,9 @@ func withPrevious(previous, err error) error {
 	return newError(err, &endedError{err, previous})
 }
 
-// required returns the consistency to require from a replica: the check's, but at least this
-// client's writes, the state of its near cache, and with fallbacks all earlier answers, so that
-// repeated checks never go back in time. own is true if only the client requires a revision.
+// required returns the consistency to request from a replica. To keep reads monotonic, it raises
+// asked to cover this client's writes, its near cache and, with fallbacks, all earlier responses.
+// own is true if the revision requirement comes from the client alone, not the caller.
 func (c *Client) required(asked consent.Consistency) (required consent.Consistency, own bool) {
 	required, own = c.session.require(asked)
 	known := [...]consent.Revision{c.seen.revision(), {}}
@@ -288,7 +289,7 @@ func isWriteRetryable(err error) bool {
 // errNoRetry marks an otherwise retryable error that the caller handles itself.
 var errNoRetry = errors.New("not retried")
 
-// isReplicaError reports whether an error is about the replica and not about the check.
+// isReplicaError reports whether err is caused by the replica's state rather than the request.
 func isReplicaError(err error) bool {
 	return isAny(err, consent.ErrStale, consent.ErrNotReady, consent.ErrUpgrade)
 }

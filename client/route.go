@@ -56,8 +56,8 @@ func (r *route) replica() *replica {
 	return r.last.Load()
 }
 
-// picker chooses the server for a call: by state, then by the order of the targets, then by
-// round-trip time. Equal servers take turns.
+// picker selects a server by health state, then target priority, then round-trip time. Ties are
+// broken round robin.
 type picker struct {
 	replicas []*replica // routable when the picker was made; not empty
 	turn     *atomic.Uint32
@@ -91,7 +91,8 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	return balancer.PickResult{SubConn: chosen.SubConn, Done: done}, nil
 }
 
-// appendBest appends the nearest of the servers with the lowest cost: at least one.
+// appendBest appends the lowest-cost servers, keeping only the nearest of them. It appends at least
+// one.
 func (p *picker) appendBest(best []*replica, call *route) []*replica {
 	least := math.MaxInt
 	for _, r := range p.replicas {
@@ -116,8 +117,8 @@ func (p *picker) appendBest(best []*replica, call *route) []*replica {
 	})
 }
 
-// costFor ranks the replica for a call, whose route may be nil. The state comes before the order,
-// so a Healthy fallback is better than a first target that is Slow.
+// costFor returns the replica's routing cost for call, which may be nil. Health outweighs target
+// priority, so a Healthy fallback beats a Slow primary.
 func (r *replica) costFor(call *route) int {
 	const maxTargets = 64 // the bits of route.refusedBy
 	state := r.health.State()
@@ -142,7 +143,7 @@ func (r *route) placement() nearcache.Placement {
 		return nearcache.Best
 	}
 
-	// A connection past the server's --max-connection-age ends only with its last stream.
+	// A connection past the server's --max-connection-age stays open until its last stream closes.
 	isDraining := r.connection.Load() != own.monitor.Load() || !own.health.State().IsRoutable()
 
 	placement := nearcache.Best

@@ -31,10 +31,10 @@ func (t *sessionToken) revision() consent.Revision {
 // update records the revision of an acknowledged write. epoch is the token's epoch when the write
 // began, or 0.
 //
-// Epochs are random, so comparing two of them doesn't show which is later. A write that began when
-// the newest revision was known is later than it. A write that was already running may belong to an
-// earlier epoch, with a delayed acknowledgment, or to a later one. It becomes the candidate, until
-// a replica reports that the newest revision's epoch is over. An epoch that is over never returns.
+// Epoch ids are random, so they can't be ordered by value. A write that started after t.newest was
+// recorded is known to be later. A concurrent write may belong to an earlier epoch (a delayed
+// acknowledgment) or a later one, so it is kept in t.candidate until a replica reports that
+// t.newest's epoch has ended. An ended epoch never resumes.
 func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -57,7 +57,7 @@ func (t *sessionToken) update(r consent.Revision, epoch uint64) {
 	}
 }
 
-// updateBy adds the revision in the response to a write.
+// updateBy calls update with the revision from a write response.
 func (t *sessionToken) updateBy(reply interface{ GetRevision() string }, epoch uint64) error {
 	r, err := consent.ParseRevision(reply.GetRevision())
 	if err != nil {

@@ -32,7 +32,7 @@ func (e silentError) GRPCStatus() *status.Status { return status.New(codes.Unava
 type callKind uint8
 
 const (
-	// An ordinary call expects a response whenever it receives.
+	// An ordinary call expects a response whenever it is blocked in a receive.
 	ordinary callKind = iota
 	// A bulk stream is an ordinary call that can't be retried without losing its work.
 	bulk
@@ -160,9 +160,9 @@ func (r *replica) describeCalls() (hasWaiting, hasBulk bool) {
 	return hasWaiting, hasBulk
 }
 
-// abortCalls ends the calls of a Silent replica with errSilent, so that they are retried elsewhere.
-// Without a responsive server they keep waiting, until new connections have failed too. Change
-// streams wait even then.
+// abortCalls fails a Silent replica's calls with errSilent, so that they are retried elsewhere. If
+// no other server is responsive, calls are aborted only after reconnecting has also failed, and
+// change streams aren't aborted at all.
 func (r *replica) abortCalls(s *servers) {
 	hasAlternative := s.states.Any(serverstate.State.IsResponsive)
 	if !hasAlternative && s.connectivity != connectivity.TransientFailure {

@@ -311,7 +311,7 @@ func sendWrite[Q writeRequest, R writeReply](
 	failed.Err = c.retryFor(ctx, c.o.writeTimeout, func(ctx context.Context) (err error) {
 		var unknown bool
 		reply, unknown, err = writeOnce(ctx, request, call, timeout, failed.Unknown)
-		// A later refusal doesn't show that an earlier attempt wrote nothing.
+		// A rejected retry doesn't prove that earlier attempts failed to commit.
 		failed.Unknown = failed.Unknown || unknown
 		timeout = min(2*timeout, maxTimeout)
 		return err
@@ -428,7 +428,8 @@ func mayHaveHappened(err error) bool {
 		return apierrors.Doubt.After(err)
 	}
 
-	// An error without a reason comes from gRPC or a proxy. ErrTooLarge is about the request,
-	// because responses are short. A proxy refuses callers before it passes a call on.
+	// An error without a reason comes from gRPC or a proxy, so the outcome is usually unknown.
+	// ErrTooLarge is an exception: responses are small, so the request was rejected. Auth errors
+	// are too, because proxies reject callers before forwarding.
 	return err != nil && !isAny(err, ErrTooLarge, ErrUnauthenticated, ErrPermissionDenied)
 }

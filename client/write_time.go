@@ -40,8 +40,8 @@ type leaderClock struct {
 // a leader whose clock was wrong, and servers refuse request ids from the future.
 const maxBehind = 5 * time.Minute
 
-// update adds the stamp of a response. The response to a retry may have the stamp of an earlier
-// write.
+// update records the leader timestamp from a response. A retry's response may carry the older
+// timestamp of the original write.
 func (c *leaderClock) update(stamp *timestamppb.Timestamp, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,7 +71,7 @@ func (c *leaderClock) time(now time.Time) (at time.Time, certain bool) {
 	}
 }
 
-// maxEvents is the number of events that a server of any release takes in a request.
+// maxEvents is the per-request event limit that all server releases accept.
 const maxEvents = 1000
 
 // blockingParts holds the blocking attributes that were split off from events that both allow and
@@ -243,7 +243,8 @@ func (c *Client) writeThenParts(
 		return reply, err
 	}
 
-	// The second id inverts random bytes of the first, so that a retry gets the same two ids.
+	// Derive the second request id by inverting bytes in the random part of the first, so that
+	// retries reuse both ids.
 	id := uuid.MustParse(request.GetRequestId())
 	for i := 9; i < len(id); i++ {
 		id[i] = ^id[i]

@@ -31,11 +31,10 @@ type publisher interface {
 // another stream continues from it. So lost, duplicated or reordered messages can delay the state,
 // but never corrupt it.
 //
-// A pong proves that the published state is fresh: it follows all changes up to the proof, and is
-// only accepted for a ping of the same stream. A replica may lag behind the previous one. Its proof
-// for an earlier position also holds for the published one, which includes that position. But the
-// published state never goes back: neither to an earlier position, nor to a previous epoch, in
-// which a lagging replica may still be.
+// A pong proves that the published state is fresh: it arrives after all changes that the proof
+// covers, and must match a ping on the same stream. After a reconnect, the new replica may lag. Its
+// proof for an earlier position is still valid for the published state, which includes that
+// position. The published state never regresses to an earlier position or epoch.
 //
 // A reader has no clock and no goroutine, and isn't safe for concurrent use.
 type reader struct {
@@ -50,8 +49,8 @@ type reader struct {
 
 	sequence uint64      // number of messages so far
 	parts    *resetParts // the received parts of an incomplete reset
-	// pendingReset is a complete reset to another epoch. It isn't published before a proof shows
-	// that it is later than the published state.
+	// pendingReset is a fully received reset to a different epoch. It is held back until a
+	// freshness proof shows that it is newer than the published state.
 	pendingReset *resetParts
 	buckets      []uint32      // reused decoding buffer
 	caughtUp     chan struct{} // closed by the CaughtUp message
@@ -84,7 +83,7 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 	if reset, ok := m.GetMessage().(*consentv1.WatchResponse_Reset_); ok {
 		return r.reset(reset.Reset_)
 	}
-	// All other messages need a complete state to refer to.
+	// The remaining message types are valid only after a complete reset.
 	if r.parts != nil || r.position() == (consent.Revision{}) {
 		return fmt.Errorf("%w: message %d arrived before a complete reset", errSequence, r.sequence)
 	}
@@ -275,7 +274,7 @@ func (r *reader) checkPong(m *consentv1.WatchPong) error {
 	age := proofAge(m)
 	hasProof := age != nil
 	hasInvalidAge := hasProof && (age.CheckValid() != nil || age.AsDuration() < 0)
-	lacksBound := hasProof && bound == 0 // a proof is valid for as long as its bound
+	lacksBound := hasProof && bound == 0 // a proof's validity period is the bound
 	if bound < 0 || hasInvalidAge || lacksBound {
 		return fmt.Errorf("%w: pong has an invalid age %s or staleness bound %s", errSequence,
 			age.AsDuration(), bound)

@@ -16,9 +16,10 @@ import (
 // try another replica. The requests continue, and late records are cached.
 const batchWaitPart = 4
 
-// A fill costs several times as much as a replica's decision, and fills are answered in order. So a
-// flood of lists with new ids would take the CPU from single checks, and delay their misses. Once
-// a list finds maxBacklog pending fills, batches of several messages are refused for listBackoff.
+// A cache fill costs a replica several times as much as a check, and fills are served in order. A
+// flood of lists with uncached ids would therefore starve single checks of CPU and delay their
+// misses. When a list sees maxBacklog pending fills, multi-message batches are rejected for
+// listBackoff.
 const (
 	maxBacklog  = checkcore.MaxListIDs
 	listBackoff = 500 * time.Millisecond
@@ -60,7 +61,7 @@ func (b *batch) Add(t *consent.Tenant, subjects []string) bool {
 				continue
 			}
 		}
-		// The subject may share memory that its caller reuses.
+		// Copy the subject, because the caller may reuse its memory.
 		b.misses = append(b.misses, miss{tenant: t, subject: strings.Clone(subject)})
 	}
 	return true
@@ -108,7 +109,7 @@ func (b *batch) request(atLeast consent.Revision) {
 	}
 }
 
-// await reports whether a fill has its response before the context ends.
+// await waits for f to complete. It returns false if ctx is done first.
 func (b *batch) await(ctx context.Context, f *fill) bool {
 	// Fast path: responses arrive together, so most fills are already done, and a non-blocking
 	// receive is much cheaper than the select below.

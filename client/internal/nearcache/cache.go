@@ -146,11 +146,12 @@ func (n *Cache) Close() {
 // That View is at least as new as any View loaded before the call. If its tenant isn't t anymore,
 // the tenant's policy has changed. The caller must not modify the record.
 //
-// A missing record is requested from a replica, within the staleness bound if the context has no
-// earlier deadline. A record that arrives after the deadline is cached for the next call. For a
-// missing record Look may return consent.ErrStale, if the bound has passed since the last proof;
-// consent.ErrNotReady, if no replica can be reached or the tenant is of another epoch than the
-// cache, and for an id that a tool has changed; consent.ErrOverloaded; or the context's error.
+// On a cache miss, Look fetches the record from a replica, waiting until ctx's deadline or at most
+// the staleness bound. A late record is still cached for the next call. A miss can fail with:
+//   - consent.ErrStale, if the last freshness proof is older than the bound;
+//   - consent.ErrNotReady, if no replica is reachable, t is from another epoch, or the id is
+//     mangled;
+//   - consent.ErrOverloaded, or the context's error.
 func (n *Cache) Look(
 	ctx context.Context, t *consent.Tenant, subject string,
 ) (consent.View, consent.Record, error) {
@@ -170,24 +171,24 @@ func (n *Cache) Record(
 	return n.cache.Record(ctx, t, subject)
 }
 
-// Held returns a subject's record like Look if the cache holds it. It never requests a record.
+// Held is like Look, but never fetches on a cache miss.
 func (n *Cache) Held(
 	t *consent.Tenant, subject string,
 ) (v consent.View, r consent.Record, here bool) {
 	return n.cache.Peek(t, subject)
 }
 
-// LookAll stores the records of several subjects in records, nil for unknown subjects, and returns
-// the View at which all are exact. It is Look for checks that need several records of one state:
-// separate calls might return one from before a write and another from after it. If the View's
-// tenant isn't t anymore, the tenant's policy has changed, and the records are useless.
+// LookAll is like Look, but reads several records from one consistent state, whereas separate calls
+// could straddle a write. It fills records (nil for unknown subjects), and returns a View at which
+// all are current. If the View's tenant differs from t, the policy has changed and the records must
+// be discarded.
 func (n *Cache) LookAll(
 	ctx context.Context, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (consent.View, error) {
 	return checkcore.LookAll(ctx, n, t, subjects, records)
 }
 
-// HeldAll is LookAll if the cache holds all of the records. It never requests one.
+// HeldAll is like LookAll, but never fetches on a cache miss.
 func (n *Cache) HeldAll(
 	t *consent.Tenant, subjects []string, records []consent.Record,
 ) (v consent.View, here bool) {
@@ -197,9 +198,8 @@ func (n *Cache) HeldAll(
 // Foresee prefetches the memory that Held will read for the subjects. It affects only performance.
 func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
 
-// LastChange returns the position up to which the records of a bucket may have changed: the
-// position of their last change, or of the last reset. CheckSegment returns the buckets of
-// subjects.
+// LastChange returns the log position of the bucket's latest change or reset. CheckSegment reports
+// which bucket each subject belongs to.
 func (n *Cache) LastChange(bucket uint32) uint64 { return n.cache.LastChange(bucket) }
 
 // Ready returns nil while the cache is fresh, and otherwise the reason. The cache stays ready
@@ -225,8 +225,8 @@ func (n *Cache) Ready() error {
 	return nil
 }
 
-// LostWrites returns nil, unless the cluster knows that it has lost acknowledged writes. Then it
-// returns a consent.ErrLostWrites with the commands that restore them, and no View is fresh.
+// LostWrites returns a consent.ErrLostWrites with recovery instructions if the cluster has detected
+// the loss of acknowledged writes, and otherwise nil. No View is fresh in that state.
 func (n *Cache) LostWrites() error {
 	if loss := n.watcher.bounds.loss.Load(); loss != nil {
 		return *loss
@@ -234,8 +234,8 @@ func (n *Cache) LostWrites() error {
 	return nil
 }
 
-// Migrating returns nil, unless the replicas may have different records after an upgrade from an
-// older release. Then it returns a consent.ErrStale, and no View is fresh. That ends by itself.
+// Migrating returns a consent.ErrStale while replicas may diverge after an upgrade, and otherwise
+// nil. No View is fresh in that state, which clears automatically.
 func (n *Cache) Migrating() error {
 	if cause := n.watcher.bounds.migration.Load(); cause != nil {
 		return *cause
@@ -253,8 +253,8 @@ func (n *Cache) Reached() (r consent.Revision, heard bool) {
 // may be lower.
 func (n *Cache) ClusterBound() time.Duration { return n.watcher.bounds.clusterBound() }
 
-// EverywhereWithin returns the time within which a write takes effect in every process, 0 while it
-// is unknown: the cluster's staleness bound, or the former one for a while after it was lowered.
+// EverywhereWithin returns the maximum time for a write to become visible in every process, or 0 if
+// unknown. This is the cluster's staleness bound or, shortly after it was lowered, its old value.
 func (n *Cache) EverywhereWithin() time.Duration {
 	return time.Duration(n.watcher.bounds.everywhere.Load())
 }

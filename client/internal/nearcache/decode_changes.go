@@ -19,7 +19,7 @@ var errTenant = errors.New("invalid tenant in the change stream")
 // name.
 var errNameID = fmt.Errorf("%w: name id exceeds %d", errTenant, math.MaxUint16)
 
-// tenantOf decodes a tenant of an epoch.
+// tenantOf decodes m into a tenant for the given epoch.
 func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 	t := &consent.Tenant{Name: m.GetName(), Number: m.GetNumber(), Epoch: epoch}
 	version := m.GetPolicyVersion()
@@ -95,9 +95,9 @@ func sameAddressOf(m *consentv1.WatchTenant) (map[consent.NameID][]consent.Scope
 
 var errBuckets = errors.New("invalid buckets in the change stream")
 
-// appendBuckets decodes the buckets of a change: ascending, each once, and each as the varint of
-// its difference to the previous bucket. It returns errBuckets if they are invalid, because then
-// the cache can't know which subjects are unchanged.
+// appendBuckets decodes a strictly ascending list of delta-encoded varint buckets, and appends it
+// to dst. It returns errBuckets for invalid input, because the cache then can't tell which subjects
+// changed.
 func appendBuckets(dst []uint32, encoded []byte) ([]uint32, error) {
 	var bucket uint64
 	for at := 0; at < len(encoded); {

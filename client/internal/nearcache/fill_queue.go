@@ -34,16 +34,16 @@ var (
 		"replica: try again, or run 'consentd cluster status'")
 )
 
-// fillQueue holds the requests for records that have no result yet: at most one for each subject.
+// fillQueue holds pending record fetches (fills), deduplicated by subject.
 //
 // A fill belongs to the queue and not to its caller. It continues after the caller's deadline,
 // later callers join it, and a record that arrives late is cached. So a slow replica gets one
 // request for a subject, however many checks ask for the subject and however short their deadlines
 // are.
 //
-// Fills are sent on the change stream, many in a message, which takes a fraction of the CPU time of
-// unary calls. They wait while there is no stream, and a lost stream's fills move to the next one.
-// Only a record that a stream can't provide gets a unary call.
+// Fills are batched on the change stream, which takes far less CPU time than unary calls. They stay
+// queued while there is no stream, and are resent if the stream breaks. A unary call is the
+// fallback for records that the stream can't deliver.
 type fillQueue struct {
 	filler  filler
 	queued  chan struct{} // holds a signal while unsent may not be empty
@@ -60,7 +60,7 @@ type filler interface {
 	// startUnary fetches a record by unary calls, and passes the outcome to fillQueue.finish. With
 	// isDetour, it avoids the stream's replica.
 	startUnary(f *fill, isDetour bool)
-	// keep caches a record that no caller waits for.
+	// keep caches a record that arrived after all its waiters left.
 	keep(wanted cache.FillRequest, reply *consentv1.FillResponse)
 }
 
@@ -215,7 +215,7 @@ func (q *fillQueue) finish(f *fill, reply *consentv1.FillResponse, err error) {
 	}
 }
 
-// remove is finish without caching. The caller holds the lock.
+// remove is like finish, but doesn't cache the record. The caller holds the lock.
 func (q *fillQueue) remove(f *fill, reply *consentv1.FillResponse, err error) {
 	f.reply, f.err = reply, err
 	delete(q.pending, f.key())

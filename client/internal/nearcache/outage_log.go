@@ -7,8 +7,8 @@ import (
 	"github.com/consentd/consentd/internal/logs"
 )
 
-// failoverGrace is how long change streams may keep failing before that is an outage. It covers
-// failure detection and a leader election.
+// failoverGrace is how long change streams may fail before an outage is logged. It covers failure
+// detection and a leader election.
 const failoverGrace = 3 * time.Second
 
 // outageLog logs interruptions of the change stream. A failover is normal operation, and gets no

@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
-// Placement compares the replica of a stream with the other healthy replicas.
+// Placement ranks a stream's replica relative to the other healthy replicas.
 type Placement uint8
 
 const (
@@ -20,14 +20,15 @@ const (
 
 // Each duration gets up to 100% jitter, so that the clients of a fleet don't move at the same time.
 const (
-	// streamLifetime is when a Tied stream moves to a random one of the best replicas. So a replica
-	// gets its share of the followers again after a restart.
+	// streamLifetime is the age at which a Tied stream moves to a random replica among the best.
+	// This rebalances streams onto a restarted replica.
 	streamLifetime = time.Minute
-	// moveDelay is how long a stream has to be Misplaced before it moves. A replica that renews
-	// a connection is absent for less than that.
+	// moveDelay is how long a stream must stay Misplaced before it moves. It exceeds the brief
+	// unavailability caused by a connection renewal.
 	moveDelay = time.Second
-	// moveRetryDelay replaces moveDelay after a failed move, because a partitioned replica
-	// looks healthy for a while. It doesn't grow, because each miss is slow until the move.
+	// moveRetryDelay replaces moveDelay after a failed move, because a partitioned replica looks
+	// healthy for a while. There is no exponential backoff, because cache misses stay slow until
+	// the stream moves.
 	moveRetryDelay = 4 * time.Second
 )
 

@@ -21,7 +21,7 @@ var (
 	errNoPong = errors.New("the replica isn't responding")
 	// errUnproven ends a stream without a recent freshness proof. Its replica may still respond.
 	errUnproven = errors.New("timed out waiting for the replica to confirm freshness")
-	// errMoved ends a stream that has worked, in favor of a better replica.
+	// errMoved closes a healthy stream in order to switch to a better replica.
 	errMoved = errors.New("the change stream has moved to another replica")
 )
 
@@ -33,8 +33,8 @@ const retryDelay = 25 * time.Millisecond
 const maxWatchBytes = 16 << 20
 
 const (
-	// heartbeatInterval is the longest time without a message before the replica gets a ping. So a
-	// hung replica is abandoned within a second, whatever the staleness bound.
+	// heartbeatInterval is the idle time after which the replica is pinged. It ensures failover
+	// from a hung replica within a second, regardless of the staleness bound.
 	heartbeatInterval = 300 * time.Millisecond
 	// drainTimeout is how long a stream that moves waits for its outstanding responses.
 	drainTimeout = 250 * time.Millisecond
@@ -66,8 +66,8 @@ type changeStream struct {
 	hasReplied atomic.Bool
 }
 
-// run opens the stream and publishes its messages until it ends. It waits for its goroutines. It
-// returns the fills that have no response, and always an error.
+// run opens the stream and applies its messages until it ends, and then waits for its goroutines.
+// It returns the unanswered fills and a non-nil error.
 func (s *changeStream) run() (unanswered []*fill, err error) {
 	s.proofTimer = time.AfterFunc(time.Hour, s.checkProof)
 	s.expectProof(s.bounds.proofTimeout())
@@ -216,8 +216,8 @@ func (s *changeStream) write() {
 	defer retry.Stop()
 	retry.Stop()
 
-	// A nil channel switches its case off. requested is nil until the stream has caught up, while a
-	// round waits for its pong, and until a retry. The Done of an empty round is nil too.
+	// A nil channel disables its select case. requested is nil during catch-up, while a round is in
+	// flight, and during the retry delay. Done is nil for the zero Round.
 	var requested, queued <-chan struct{}
 	caughtUp := s.reader.caughtUp
 	acceptsFills := s.acceptsFills
@@ -263,7 +263,8 @@ func (s *changeStream) write() {
 	}
 }
 
-// onHeartbeat moves the stream if that is due, or pings a replica that has been quiet.
+// onHeartbeat moves the stream if rebalancing is due, and otherwise pings the replica if the stream
+// is idle.
 func (s *changeStream) onHeartbeat(timer *time.Timer) error {
 	if s.reader.hasCaughtUp() && s.rebalancer.isDue(time.Now(), s.calls.Placement(s.ctx)) {
 		return s.move()

@@ -24,7 +24,7 @@ const (
 	maxReopenDelay = 500 * time.Millisecond
 )
 
-// watcher keeps the cache current. It reads one change stream after another.
+// watcher keeps the cache current by following a change stream, and reconnects when it ends.
 type watcher struct {
 	rpc     consentv1.WatchServiceClient
 	calls   Calls
@@ -160,8 +160,8 @@ const (
 	// DefaultBound is the default staleness bound of a cluster. It applies until a response
 	// includes the actual one.
 	DefaultBound = 2 * time.Second
-	// minPongTimeout limits the timeouts for low bounds, because a normal answer may take that
-	// long.
+	// minPongTimeout is a floor for timeouts derived from small staleness bounds, because even a
+	// healthy replica may take this long.
 	minPongTimeout = 50 * time.Millisecond
 )
 

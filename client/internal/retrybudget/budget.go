@@ -17,9 +17,9 @@ const (
 	maxDebt = maxFailures * successes
 )
 
-// Budget is a token bucket for retries. Only a retry that fails is charged. So any number of
-// requests can fail over from one server to another at once, but overloaded servers get about a
-// tenth more requests than they answer, and not a multiple.
+// Budget is a token bucket for retries. Only failed retries consume tokens, so any number of
+// requests can fail over at once, while retries add only about 10% to the requests that overloaded
+// servers complete.
 //
 // The zero value is a full budget. It is safe for concurrent use.
 type Budget struct {

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// A server, or a proxy in front of it, may answer probes and still hang in each check. So the
-// circuit breaker opens after breakerCount timeouts in a row, over breakerSilence at least.
+// A server or its proxy may answer probes while every check hangs. The circuit breaker opens after
+// breakerCount consecutive timeouts that span at least breakerSilence.
 //
 // Concurrent checks count once. A pause of the application times out all checks in flight, which
 // says nothing about the server.
 const (
 	breakerCount   = 3
 	breakerSilence = 500 * time.Millisecond // a shorter server pause doesn't open the breaker
-	// trialInterval is the time between two checks that an open breaker admits.
+	// trialInterval is the interval between trial checks while the breaker is open.
 	trialInterval = time.Second
 	// breakerExpiry is the time without a timeout after which a breaker is half-open. A Stalled
 	// server gets no trial while other servers answer, and would otherwise stay Stalled.
@@ -86,7 +86,7 @@ func (b *breaker) noteTimeout(now, began time.Time, limit time.Duration) {
 
 // admitTrial reports whether an open breaker admits a check with a time limit.
 func (b *breaker) admitTrial(now time.Time, limit time.Duration) bool {
-	// A check with much more time than the unanswered checks may still get an answer.
+	// Admit a check with a much longer timeout than the failed ones, because it may still succeed.
 	if limit > 2*b.lastLimit {
 		return true
 	}

@@ -64,8 +64,8 @@ const (
 	minSilence = 5 * Tick
 	// maxRTT caps the round-trip time used for timeouts, because a sample may include a pause.
 	maxRTT = time.Second
-	// bulkFactor extends the tolerated silence during an import, a backup or a restore. These keep
-	// a server busy, and would lose all of their work.
+	// bulkFactor multiplies the silence timeout during an import, backup or restore. These calls
+	// keep the server busy, and aborting them would lose their progress.
 	bulkFactor = 5
 
 	// A Silent server that responds again was overloaded or paused. Each such false alarm doubles
@@ -91,8 +91,9 @@ type Machine struct {
 	slowUntil time.Time
 	enteredAt time.Time // when the current state began
 
-	// unusableSince is zero while the server is routable. staleAt is the time of its last STALE,
-	// and provenAt the latest time at which its data can have been fresh then.
+	// unusableSince is zero while the server is routable. staleAt is the time of its last STALE
+	// response, and provenAt is the latest time at which that response's data could have been
+	// fresh.
 	unusableSince, staleAt, provenAt time.Time
 
 	isRTTMeasured bool // otherwise rtt is the duration of the dial
@@ -138,7 +139,7 @@ func (m *Machine) apply(event func(now time.Time)) {
 	case next.IsRoutable():
 		m.unusableSince = time.Time{}
 	case now.Sub(m.staleAt) < unreadyGrace && m.unusableSince.IsZero():
-		// A server that has just answered STALE has been cut off since its last proof.
+		// The server recently returned STALE, so backdate the outage to its last freshness proof.
 		m.unusableSince = m.provenAt
 	case m.unusableSince.IsZero():
 		m.unusableSince = now
@@ -217,8 +218,8 @@ func (m *Machine) AnsweredStale(bound time.Duration) {
 	})
 }
 
-// Measured records the duration of a health check. The minimum of a connection is kept, because
-// load only adds to the round-trip time.
+// Measured records a health check's round-trip time. It keeps the per-connection minimum, because
+// load only inflates samples.
 func (m *Machine) Measured(rtt time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -231,7 +232,8 @@ func (m *Machine) Measured(rtt time.Duration) {
 // RTT returns the round-trip time to the server.
 func (m *Machine) RTT() time.Duration { return time.Duration(m.rtt.Load()) }
 
-// IsCertainlyNear reports whether no other server can be clearly nearer.
+// IsCertainlyNear reports whether the round-trip time is so low that no other server can be
+// significantly closer.
 func (m *Machine) IsCertainlyNear() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -275,8 +277,8 @@ func (m *Machine) Responded() {
 	})
 }
 
-// Answered records the answer to a check, and closes the circuit breaker. An error of the server is
-// an answer too, and so is a late answer. Most calls take no lock.
+// Answered records a check response, including a server error or a late response, and closes the
+// circuit breaker. The fast path is lock-free.
 func (m *Machine) Answered() {
 	if m.breaker.noteAnswer(time.Now()) {
 		m.apply(func(time.Time) { m.breaker.close() })

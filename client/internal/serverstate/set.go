@@ -19,8 +19,8 @@ const (
 	// redialInterval is the minimum time between two redials, before jitter.
 	redialInterval = time.Second
 
-	// nearSlack is the difference in round-trip time that doesn't matter: the zones of a region are
-	// equally near.
+	// nearSlack is the tolerance for comparing round-trip times, so that all availability zones in
+	// a region count as equally near.
 	nearSlack = 5 * time.Millisecond
 )
 
@@ -30,7 +30,7 @@ func IsAsNear(rtt, shortest time.Duration) bool { return rtt <= shortest+shortes
 // Set holds the machines of all servers of a client.
 type Set []*Machine
 
-// Any reports whether the state of a server meets a condition.
+// Any reports whether any server's state satisfies condition.
 func (s Set) Any(condition func(State) bool) bool {
 	return slices.ContainsFunc(s, func(m *Machine) bool { return condition(m.State()) })
 }
@@ -86,7 +86,7 @@ func (s Set) AdmitsCheck(limit time.Duration) bool {
 		return true
 	}
 
-	// All trials begin together, because the check may go to any of the servers.
+	// Start a trial on all breakers at once, because the check may be routed to any server.
 	admitted := false
 	for _, m := range s {
 		m.apply(func(now time.Time) {
@@ -108,7 +108,7 @@ func (s Set) BeginRedial() bool {
 		return false
 	}
 
-	// The jitter keeps clients that lost their servers together from dialing together.
+	// Add jitter, so that clients that were disconnected together don't all redial at once.
 	interval := redialInterval + rand.N(redialInterval/2)
 	for _, m := range down {
 		m.apply(func(now time.Time) {
@@ -132,8 +132,8 @@ func (m *Machine) wasJustRedialed() bool {
 	return time.Now().Before(m.nextRedial)
 }
 
-// Redialing returns how long a redial has been without a result, and whether there is such a
-// redial that hasn't reached RedialTimeout.
+// Redialing returns how long the current redial has been running, and whether one is in progress
+// and within RedialTimeout.
 func (s Set) Redialing() (elapsed time.Duration, isRunning bool) {
 	for _, m := range s {
 		m.mu.Lock()
