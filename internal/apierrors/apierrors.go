@@ -93,7 +93,7 @@ type Repeat uint8
 const (
 	// Question means that a read may succeed a moment later, or on another replica.
 	Question Repeat = 1 << iota
-	// Write means that a write is worth a retry with the same request id.
+	// Write means that a write may succeed if retried with the same request id.
 	Write
 	// Doubt means that a write may have happened: only the same request id makes a retry safe.
 	Doubt

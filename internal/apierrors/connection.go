@@ -26,7 +26,7 @@ func ConnectionCause(message string) string {
 		return "no replica is ready"
 	}
 	if _, cause, found := strings.Cut(message, "health check failure: "); found {
-		// The last part is the server's own text.
+		// The server's message follows the last separator.
 		parts := strings.Split(cause, " desc = ")
 		return parts[len(parts)-1]
 	}
@@ -57,7 +57,7 @@ func ConnectionCause(message string) string {
 	return cause
 }
 
-// OtherClusterRemedy ends the error of a client that refuses a server of another cluster.
+// OtherClusterRemedy is the hint appended to a client's cluster mismatch error.
 const OtherClusterRemedy = "start that server with its original data directory, or correct the " +
 	"list of addresses, and replay the opt-outs that other clients have sent to it. If the new " +
 	"cluster is intended, restore its data, and then restart the sidecars and Go applications"

@@ -1,6 +1,6 @@
-// Package atomicfile replaces and removes files at paths that users name. A rename or an unlink at
-// such a path would destroy whatever is there: as root, --ready-file /dev/null would delete the
-// device. So all code that changes such a path calls Resolve first.
+// Package atomicfile replaces and removes files at user-supplied paths. A blind rename or unlink
+// could destroy a special file: as root, --ready-file /dev/null would delete the device. Code that
+// modifies such a path therefore calls Resolve first.
 package atomicfile
 
 import (
@@ -17,7 +17,7 @@ import (
 // ErrDirectory is returned when a path names a directory instead of a file.
 var ErrDirectory = errors.New("is a directory: specify a file")
 
-// maxLinks is the length of the longest chain of symbolic links, as in Linux.
+// maxLinks limits the length of a symlink chain, matching Linux.
 const maxLinks = 40
 
 // descriptors matches file descriptor directories, such as /dev/fd and /proc/PID/fd.
@@ -50,7 +50,7 @@ func Resolve(path string) (Target, error) {
 	return Target{Path: end, Info: info, IsStream: isSpecial || isDescriptor}, nil
 }
 
-// followLinks returns the end of a chain of links. It stops at the descriptor of an open file.
+// followLinks resolves a symlink chain. It stops at a file descriptor path, such as /dev/fd/1.
 func followLinks(path string) (end string, isDescriptor bool) {
 	for followed := range maxLinks {
 		dir, name := filepath.Split(path)

@@ -19,7 +19,7 @@ type Files struct {
 	CA   string // the CA certificates for verifying peers
 }
 
-// Set is the content of the files at one time. It is immutable.
+// Set is an immutable snapshot of the certificate files.
 type Set struct {
 	Certificate tls.Certificate
 	Chain       []*x509.Certificate // the certificate and the intermediate ones
@@ -76,7 +76,7 @@ func load(o *Options, c contents) (s *Set, err error) {
 	return s, nil
 }
 
-// readableByAll is the permission for users who neither own a file nor are in its group.
+// readableByAll is the world-readable permission bit.
 const readableByAll = 0o004
 
 // CheckPrivate returns an error for a world-readable key. File modes are ignored on Windows.

@@ -32,7 +32,7 @@ type Options struct {
 	PrivateKey bool // rejects a world-readable key
 }
 
-// Store holds the newest usable content of the files. It is safe for concurrent use.
+// Store holds the most recently loaded valid Set. It is safe for concurrent use.
 type Store struct {
 	o              Options
 	expiryLimiter  *logs.Limiter

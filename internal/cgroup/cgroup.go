@@ -49,9 +49,9 @@ func Find(root fs.FS, controller string) []Group {
 	return groups
 }
 
-// hierarchy returns the named group and its parents, up to the top. A container without a cgroup
-// namespace sees the host's path, but has its own group at the top. So missing directories are
-// skipped.
+// hierarchy returns the named cgroup and its ancestors, up to top. It skips missing directories,
+// because a container without a cgroup namespace sees the host's path although its own cgroup is
+// mounted at top.
 func hierarchy(root fs.FS, top Group, name string) []Group {
 	var groups []Group
 	for name = path.Clean("/" + name); ; name = path.Dir(name) {

@@ -13,8 +13,8 @@ func Remaining(cacheFor, elapsed, left time.Duration) time.Duration {
 	return max(min(cacheFor-elapsed, left), 0)
 }
 
-// Elapsed returns the time since an earlier reading of the local clock, by the monotonic or the
-// wall clock, whichever moved more. Either may stand still while a machine is suspended.
+// Elapsed returns now minus since, using the larger of the monotonic and wall clock differences.
+// Either clock may stop while the machine is suspended.
 func Elapsed(since, now time.Time) time.Duration {
 	return max(now.Sub(since), time.Duration(now.UnixNano()-since.UnixNano()), 0)
 }

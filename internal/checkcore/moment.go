@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// Moment is the time at which answers are given from a view.
+// Moment is the time at which checks are evaluated against a view.
 type Moment struct {
 	Times consent.Interval // bounds on the current time
 	Age   time.Duration    // the age of the view
@@ -37,8 +37,8 @@ func (m *Moment) CacheFor(change consent.Time) time.Duration {
 	return max(left, 0)
 }
 
-// Signals decodes the signals of a request, nil for none. It is short enough to be inlined, so that
-// its result stays on the caller's stack.
+// Signals decodes a request's signals, or returns nil if there are none. It is small enough to be
+// inlined, which keeps the result on the caller's stack.
 func Signals(s *wire.Signals) *privacysignal.Answers {
 	if s == nil {
 		return nil
@@ -48,8 +48,8 @@ func Signals(s *wire.Signals) *privacysignal.Answers {
 	return decoded
 }
 
-// Decide is consent.DecideWithin for a check with signals. If they name vendors, it also returns
-// the allowed vendors, nil for none.
+// Decide is like consent.DecideWithin, but applies the request's signals. If they list vendors, it
+// also returns the allowed vendors, or nil if none is allowed.
 func (m *Moment) Decide(
 	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
 	s *privacysignal.Answers,

@@ -29,7 +29,7 @@ func (p *Person) SetIDs(keepCase bool, subject string, aliases []string) (field,
 	return field, fault
 }
 
-// IDSpace has room for the ids of a check.
+// IDSpace is a fixed-size buffer for a check's subject and aliases.
 type IDSpace = [1 + MaxAliases]string
 
 // CheckIDs validates the ids of a check, and returns them normalized: the subject, and the aliases
@@ -73,18 +73,18 @@ func FurtherIDs(ids []string) []string {
 	return slices.DeleteFunc(slices.Clone(ids), subjectid.IsHiddenDevice)
 }
 
-// Record returns the subject's record with the blocking events of the other ids.
+// Record returns the subject's record merged with the aliases' blocking events.
 func (p *Person) Record(t *consent.Tenant) consent.Record {
 	return Join(t, p.Records[0], p.Records[1:p.N]...)
 }
 
-// Join returns the record of one id of a person with the blocking events of the other records.
+// Join returns r merged with the blocking events from the person's other records.
 func Join(t *consent.Tenant, r consent.Record, others ...consent.Record) consent.Record {
 	return r.WithFurtherIDs(others, t)
 }
 
-// LastChange returns the log index of the latest change to any of the records. They are consistent
-// with a state that includes this index, and was loaded before the first record.
+// LastChange returns the highest log index at which any of the records changed. The records are
+// consistent with a state if it includes this index and was loaded before they were read.
 func LastChange(records []consent.Record) (index uint64) {
 	for _, r := range records {
 		index = max(index, r.Index())

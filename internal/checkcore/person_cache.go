@@ -36,8 +36,8 @@ type Batch interface {
 	// Add queues the subjects of a check that had a cache miss. It returns false if the caller must
 	// use Look instead.
 	Add(t *consent.Tenant, subjects []string) bool
-	// Fetch requests the added records, and waits for them until the context ends, or for a part of
-	// the staleness bound. Add fails from then on.
+	// Fetch requests the queued records, and waits until they arrive, ctx is done, or a fraction of
+	// the staleness bound has elapsed. Subsequent Add calls return false.
 	Fetch(ctx context.Context)
 	// Reset empties the batch for its next use.
 	Reset()
@@ -69,10 +69,10 @@ func HeldAll(
 	}
 }
 
-// LookAll stores the records of several subjects in records, nil for unknown subjects, and returns
-// the View at which all are exact. If the View's tenant isn't t anymore, the tenant's policy has
-// changed, and the records are useless. Missing records are requested, all at the same time. The
-// errors are as in Look.
+// LookAll fills records with the subjects' records (nil for unknown subjects), and returns a View
+// at which all of them are current. Cache misses are fetched concurrently. If the View's tenant
+// differs from t, the policy has changed and the records must be discarded. It returns the same
+// errors as Look.
 func LookAll(
 	ctx context.Context, c Cache, t *consent.Tenant, subjects []string, records []consent.Record,
 ) (consent.View, error) {

@@ -66,11 +66,11 @@ const (
 	allOrders = dayMonthYear | monthDayYear | yearMonthDay
 )
 
-// Column detects the format of a column's times from all its values, and reads them.
+// Column infers the timestamp format from all values in a column, and parses them.
 //
-// 05/06/2023 is in June or in May. The other values of the column usually decide: one 25/06/2023
-// leaves a single order in which every value is a date. If both orders fit, the stated one is used.
-// Without one, an ambiguous value is an error, and the unambiguous values are still read.
+// 05/06/2023 could be in May or June. Other values usually resolve this: a single 25/06/2023 rules
+// out month-first. If both orders fit, Stated is used. If Stated is unset, ambiguous values fail to
+// parse, but the others still succeed.
 //
 // Spreadsheets store days as serial numbers of five digits, and many ids and postal codes have five
 // digits too. Such numbers are read as days only if the column holds nothing else.
@@ -96,8 +96,7 @@ func NewColumn(stated Order) *Column {
 	return &Column{Stated: stated, now: time.Now(), possible: allOrders}
 }
 
-// Observe adds a value to the detection. All values of the column must be observed before the first
-// is read.
+// Observe feeds a value to format detection. Observe all values before the first call to Read.
 func (c *Column) Observe(text string) {
 	if text == "" {
 		return
@@ -124,7 +123,7 @@ func (c *Column) Observe(text string) {
 	}
 }
 
-// observeOrder rules out the orders of day, month and year that a date can't have.
+// observeOrder rules out the date orders under which written would be invalid.
 func (c *Column) observeOrder(written parsedDate) {
 	// The order is clear if the year comes first, or if the month is a name.
 	isName := func(part datePart) bool { return part.digits == 0 }
@@ -160,7 +159,7 @@ func (c *Column) Order() (o Order, sure bool) {
 	return c.Stated, false
 }
 
-// Read returns the time of a value. The error is an [Error].
+// Read parses a value. Any error is of type [Error].
 func (c *Column) Read(text string) (read Time, err error) {
 	if n, isNumber := parseNumber(text); isNumber {
 		read, err = c.readNumber(n)
@@ -223,7 +222,7 @@ func (c *Column) resolveDay(written *parsedDate) (time.Time, error) {
 	return time.Time{}, ErrUnknownOrder
 }
 
-// number is a time that is written as one number.
+// number is a numeric timestamp, such as a Unix time or a spreadsheet serial date.
 type number struct {
 	whole        string // the digits before the decimal separator
 	fraction     string // the digits after it
@@ -262,7 +261,7 @@ func (c *Column) isSerial(n number) bool {
 		!serialEpoch.AddDate(0, 0, days).After(c.now.AddDate(1, 0, 0))
 }
 
-// unixUnits are the units of Unix times by their number of digits, which is constant from 2001 to
+// unixUnits maps a Unix timestamp's digit count to its unit. The counts are valid from 2001 to
 // 2286.
 var unixUnits = map[int]time.Duration{
 	10: time.Second, 13: time.Millisecond, 16: time.Microsecond, 19: time.Nanosecond,

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// parsedDate holds the parts of a time before the order of its numbers is known.
+// parsedDate holds a timestamp's components before the day/month order is resolved.
 type parsedDate struct {
 	parts     [4]datePart
 	count     int
@@ -48,8 +48,8 @@ func (p *parsedDate) isZero() bool {
 	return zeros > 1 || zeros == 1 && long
 }
 
-// candidateDays are the possible days of a date, by the order of its parts. The zero time means
-// that the order doesn't fit.
+// candidateDays holds a date's interpretation under each order, or the zero time where that order
+// is invalid.
 type candidateDays [3]time.Time
 
 func (d *candidateDays) orders() orderSet {
@@ -165,7 +165,7 @@ func parse(text string) (p parsedDate, ok bool) {
 		copy(p.parts[:], p.parts[1:])
 		p.count--
 	}
-	// At most one part is a name, and not the last one.
+	// Allow at most one month name, in the first or second position.
 	hasNumbers := p.parts[2].digits > 0 && p.parts[0].digits+p.parts[1].digits > 0
 	return p, p.count == 3 && hasNumbers && p.applyMeridiem()
 }
@@ -204,8 +204,8 @@ func nextDateField(text string) (field, rest string) {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// cutDigits returns the number at the start of a string, its number of digits, and the rest of the
-// text. It returns no digits for a number with more than nine.
+// cutDigits parses a leading number, and returns its value, its digit count and the remaining text.
+// digits is 0 if the number is longer than nine digits.
 func cutDigits(text string) (number, digits int, rest string) {
 	for digits < len(text) && isDigit(text[digits]) {
 		if digits == 9 {
@@ -217,7 +217,7 @@ func cutDigits(text string) (number, digits int, rest string) {
 	return number, digits, text[digits:]
 }
 
-// addField adds a field of the text, and returns false for an unknown field.
+// addField parses one field into p, and reports whether it was recognized.
 func (p *parsedDate) addField(field string) bool {
 	switch c := field[0]; {
 	case c == '(' || c == '[':
@@ -470,7 +470,7 @@ var weekdays = [7]string{
 	"sunday sonntag dimanche domingo domenica zondag so zo",
 }
 
-// fillers are words without meaning around dates and times of day.
+// fillers are the words that the parser ignores.
 var fillers = map[string]bool{
 	"": true, "-": true, "–": true, "|": true, "@": true,
 	"at": true, "on": true, "the": true, "of": true,
@@ -487,8 +487,8 @@ var (
 	weekdayNumbers = sync.OnceValue(func() map[string]int { return indexNames(weekdays[:]) })
 )
 
-// indexNames returns the number, from 1 on, of every name in the lists and of its prefixes. An
-// ambiguous prefix such as "jui" has the number 0.
+// indexNames maps each name and its prefixes to the name's 1-based index in lists. An ambiguous
+// prefix, such as "jui", maps to 0.
 func indexNames(lists []string) map[string]int {
 	numbers := map[string]int{}
 	for i, list := range lists {
@@ -510,8 +510,8 @@ func indexNames(lists []string) map[string]int {
 	return numbers
 }
 
-// zoneOffsetHours are the offsets, in hours east of UTC, of abbreviations that RFC 5322 defines or
-// that only one zone uses. Others, such as IST, are ambiguous.
+// zoneOffsetHours maps zone abbreviations to hours east of UTC. It omits ambiguous abbreviations,
+// such as IST, unless RFC 5322 defines them.
 var zoneOffsetHours = map[string]int{
 	"z": 0, "ut": 0, "utc": 0, "gmt": 0, "wet": 0, "west": 1, "cet": 1, "mez": 1, "cest": 2,
 	"mesz": 2, "eet": 2, "eest": 3,

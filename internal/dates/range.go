@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Range is the range of instants that a written time may mean: see lists.TimeRange.
+// Range is the interval that an imprecise timestamp may refer to. See lists.TimeRange.
 type Range struct {
 	Earliest, Latest, Start time.Time
 	HasZone, IsDate         bool
 }
 
-// Range returns the instants that a time may mean. The zone applies if the time names none.
+// Range returns the interval that t may refer to. zone is used if t has no time zone.
 func (t Time) Range(zone *time.Location) Range {
 	zone = cmp.Or(t.Zone, zone)
 	first, last := instants(t.Clock, zone)
@@ -23,10 +23,9 @@ func (t Time) Range(zone *time.Location) Range {
 	return at
 }
 
-// instants returns the earliest and the latest instant at which a clock in a zone may have shown a
-// time. They differ for the hour that is repeated when clocks are set back, and for the hour that
-// is skipped when clocks are set forward: a time in the skipped hour comes from a clock that was
-// wrong before or after the change. If the zone is unknown, they are those of the farthest zones.
+// instants returns the earliest and latest instants that match a wall-clock time in zone. They
+// differ during daylight saving transitions: a repeated hour is ambiguous, and a time in a skipped
+// hour may use either offset. If the zone is unknown, the most extreme UTC offsets are used.
 func instants(clock time.Time, zone *time.Location) (earliest, latest time.Time) {
 	switch zone {
 	case nil:

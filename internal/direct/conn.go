@@ -42,7 +42,7 @@ const (
 )
 
 var (
-	// ErrInterrupted is returned by a RecvMsg that Interrupt has ended.
+	// ErrInterrupted is returned by RecvMsg when Interrupt unblocks it.
 	ErrInterrupted = errors.New("the read was interrupted")
 
 	errTooLarge = errors.New("the message is too large for a direct connection")
@@ -104,7 +104,7 @@ func (c *Conn) RecvMsg(message any) error {
 	return c.codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(encoded)}, message)
 }
 
-// readUpTo reads until received has at least the given size.
+// readUpTo reads until c.received holds at least size bytes.
 func (c *Conn) readUpTo(size int) error {
 	arrived := len(c.received)
 	if arrived >= size {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// header requests a key, and carries it in the response.
+	// header is the gRPC header used to request and return a connection key.
 	header = "consentd-direct"
 	// preface begins a connection. Its first byte differs from those of HTTP/2 and TLS.
 	preface = "consentd direct 1\n"

@@ -25,9 +25,9 @@ import (
 // Server accepts direct connections on the Unix sockets of a gRPC server, which has to use both
 // Intercept and Credentials. It is safe for concurrent use.
 type Server struct {
-	// Call runs a call of StreamCheck through the server's interceptors.
+	// Call invokes StreamCheck through the server's interceptors.
 	Call func(*grpc.StreamServerInfo, grpc.ServerStream) error
-	// Go starts the goroutine of a connection.
+	// Go starts the goroutine that serves a connection.
 	Go func(func())
 
 	streams sync.Map // the context of each open gRPC stream, by its key
@@ -111,7 +111,7 @@ func (d dispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInf
 	return nil, nil, credentials.ErrConnDispatched
 }
 
-// rewoundConn is a connection whose first byte is read again.
+// rewoundConn replays the first byte, which the dispatcher already consumed.
 type rewoundConn struct {
 	net.Conn
 	reader io.Reader
@@ -164,7 +164,7 @@ func (*serverStream) SetHeader(metadata.MD) error  { return nil }
 func (*serverStream) SendHeader(metadata.MD) error { return nil }
 func (*serverStream) SetTrailer(metadata.MD)       {}
 
-// statusOf converts the error of a connection to the one that gRPC returns in the same situation.
+// statusOf converts a connection error to the equivalent gRPC error.
 func statusOf(err error) error {
 	if err == nil {
 		return nil

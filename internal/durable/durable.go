@@ -16,7 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/fileowner"
 )
 
-// TemporarySuffix ends the names of incomplete files.
+// TemporarySuffix is the file name suffix for incomplete files.
 const TemporarySuffix = ".tmp"
 
 // WriteFile atomically creates or replaces a file.
@@ -37,13 +37,13 @@ func WriteFile(fs vfs.FS, dir, name string, contents []byte) error {
 	return SyncDir(fs, dir)
 }
 
-// MakeDir creates a directory and its parents with a mode. It syncs the name of an existing
-// directory too: a killed process may have created the directory without syncing it.
+// MakeDir creates a directory and its parents with the given mode. It syncs the directory entry
+// even if it already exists, because a killed process may have left it unsynced.
 func MakeDir(disk vfs.FS, path string, mode os.FileMode) error {
 	_, err := disk.Stat(path)
 	existed := err == nil
 
-	// A name is stored in its parent, so the parent of each new directory needs a sync.
+	// Sync the parent of each new directory to persist its directory entry.
 	parents := []string{disk.PathDir(path)}
 	for dir := parents[0]; !existed && disk.PathDir(dir) != dir; dir = disk.PathDir(dir) {
 		if _, err := disk.Stat(dir); err == nil {
@@ -70,7 +70,7 @@ func MakeDir(disk vfs.FS, path string, mode os.FileMode) error {
 	return nil
 }
 
-// SyncDir makes created, renamed and removed names in a directory durable.
+// SyncDir fsyncs dir, making file creations, renames and removals durable.
 func SyncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {
@@ -101,10 +101,10 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return w.File.Write(w.space)
 }
 
-// ManifestFS makes the names of Pebble's manifests durable. Pebble syncs a new manifest, then
-// updates its marker, and syncs the directory only afterwards. A power loss in between may keep the
-// marker and lose the manifest's name, and the database can't be opened anymore. Common Linux file
-// systems keep this order, but it isn't guaranteed.
+// ManifestFS syncs the directory entry of each new Pebble manifest. Pebble itself syncs the
+// directory only after updating the manifest marker. A power loss in between could leave the marker
+// pointing to a missing manifest, and the database would fail to open. Common Linux file systems
+// persist the two entries in order, but don't guarantee it.
 type ManifestFS struct{ vfs.FS }
 
 // Create implements vfs.FS.

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// An operation ends before its caller's deadline, so that the response arrives in time: by
-// 1/replyFraction of the remaining time, and at most by maxReplyMargin.
+// The reply margin is the time reserved for sending the response before the caller's deadline. It
+// is 1/replyFraction of the remaining time, capped at maxReplyMargin.
 const replyFraction, maxReplyMargin = 10, 20 * time.Millisecond
 
-// WithReplyMargin returns a context that ends early enough before the caller's deadline for a
-// response, or after limit if there is no deadline.
+// WithReplyMargin shortens ctx's deadline to leave time for sending the response. If ctx has no
+// deadline, the returned context times out after limit.
 func WithReplyMargin(
 	ctx context.Context, limit time.Duration,
 ) (context.Context, context.CancelFunc) {

@@ -58,7 +58,7 @@ func (r *Rounds) Request() {
 	}
 }
 
-// End wakes all callers with consent.ErrNotReady, and refuses later ones.
+// End fails all current and future waiters with consent.ErrNotReady.
 func (r *Rounds) End() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,8 +68,8 @@ func (r *Rounds) End() {
 	}
 }
 
-// Wait returns nil once a round that began after the call has ended with a proof. Failed rounds, as
-// during an election, are followed by others until the context ends: see ProofError.
+// Wait blocks until a round that started after the call proves freshness. Failed rounds, for
+// example during an election, are retried until ctx is done. See ProofError.
 func (r *Rounds) Wait(ctx context.Context, wasProven func() bool) error {
 	var failed error
 	for {

@@ -13,17 +13,17 @@ import (
 type Replicated interface {
 	// Reached returns the newest revision of the copy.
 	Reached() consent.Revision
-	// MayMissRestore reports whether a revision of another epoch may come from a restore that
-	// hasn't arrived here yet. A proof of freshness covers every acknowledged restore.
+	// MayMissRestore reports whether r, a revision from another epoch, may come from a restore that
+	// this copy hasn't applied yet. A freshness proof covers every acknowledged restore.
 	MayMissRestore(r consent.Revision) bool
-	// Wait returns nil once the copy includes a revision.
+	// Wait blocks until the copy includes revision r.
 	Wait(ctx context.Context, r consent.Revision) error
 	// WaitProof blocks until a freshness proof that started after the call succeeds.
 	WaitProof(ctx context.Context) error
 }
 
-// WaitRevision returns nil once a local copy includes a revision. At the context's deadline it
-// returns a consent.StaleError, and consent.ErrEpoch for a revision of another epoch.
+// WaitRevision blocks until s includes the given revision. It returns a consent.StaleError if ctx's
+// deadline expires, and consent.ErrEpoch if the revision is from another epoch.
 func WaitRevision(ctx context.Context, s Replicated, r consent.Revision) error {
 	if s.Reached().Epoch != r.Epoch && s.MayMissRestore(r) {
 		if err := s.WaitProof(ctx); err != nil {

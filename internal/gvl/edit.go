@@ -71,7 +71,7 @@ func (e *editor) replace(first, end int, lines []string) {
 // prepareVendors converts tcf.vendors to a block mapping, and creates it if necessary. It also
 // returns the document's indentation per level.
 func (e *editor) prepareVendors() (vendors pair, step int, err error) {
-	// Each round makes one change, after which the positions have to be read again.
+	// Make one edit per iteration, because each edit invalidates the parsed line numbers.
 	const rounds = 4
 	for range rounds {
 		text := []byte(strings.Join(e.lines, "\n"))
@@ -187,8 +187,8 @@ func encode(mapping *yaml.Node, indent int) ([]string, error) {
 	return lines, nil
 }
 
-// changedEntries returns the lines below the key vendors, after some changes. Unchanged entries and
-// comment lines stay as they are. A new entry goes before the first one with a larger id.
+// changedEntries returns the lines of the vendors mapping with the changes applied. Other entries
+// and comments are preserved. A new entry is inserted before the first larger id.
 func (e *editor) changedEntries(vendors pair, step int, changes []Change) (lines []string) {
 	entries := e.pairs(vendors)
 	indent := vendors.indent() + step
@@ -230,7 +230,7 @@ func (e *editor) changedEntries(vendors pair, step int, changes []Change) (lines
 	return lines
 }
 
-// entryLine returns the line of a vendor. Without a comment to keep, it gets the vendor's name.
+// entryLine formats a vendor's YAML line. The comment defaults to the vendor's name.
 func entryLine(indent int, change Change, comment string) string {
 	if comment == "" && change.Name != "" {
 		comment = "# " + change.Name
@@ -244,7 +244,7 @@ func entryLine(indent int, change Change, comment string) string {
 // against a stale download, so it isn't a policy key.
 var versionNote = regexp.MustCompile(`(?m)^ +"?vendors"?: *#.*(GVL version (\d{1,9}))`)
 
-// notedVersion returns the version of the list that last changed a document, or 0.
+// notedVersion returns the GVL version recorded in document, or 0.
 func notedVersion(document []byte) (version int) {
 	if found := versionNote.FindSubmatch(document); found != nil {
 		version, _ = strconv.Atoi(string(found[2])) // these are digits

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	maxListBytes = 64 << 20 // the list of 2023 has half a megabyte
+	maxListBytes = 64 << 20 // the 2023 list is about 0.5 MB
 	maxNameRunes = 60
 
 	// oldestSpecification is the format of TCF 2.2. Lists of older formats are no longer updated.
@@ -29,17 +29,17 @@ const (
 
 // List is a version of the Global Vendor List.
 type List struct {
-	Version int // 0 if the file names none
+	Version int // 0 if the file doesn't specify one
 	vendors map[int]entry
 }
 
-// entry is a vendor, with the registration that a policy can express.
+// entry is a GVL vendor, reduced to the registration fields that policies support.
 type entry struct {
 	tcf.Registration
 	name string // printable, on one line
 }
 
-// listFile has the fields of vendor-list.json that decisions depend on.
+// listFile is the subset of vendor-list.json that affects decisions.
 type listFile struct {
 	Specification int             `json:"gvlSpecificationVersion"`
 	Version       int             `json:"vendorListVersion"`
@@ -55,7 +55,7 @@ type vendorInFile struct {
 	Deleted  string `json:"deletedDate"`
 }
 
-// Read returns the list in a vendor-list.json.
+// Read parses a vendor-list.json file.
 func Read(in io.Reader) (*List, error) {
 	text, err := io.ReadAll(io.LimitReader(in, maxListBytes+1))
 	if err != nil {

@@ -11,14 +11,14 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// Selection says which vendors to update. The zero value selects all: those of the list, and those
-// of the policy.
+// Selection specifies which vendors to update. The zero value selects every vendor in the list or
+// the policy.
 type Selection struct {
 	IDs      []int
-	InPolicy bool // the vendors that the policy has already
+	InPolicy bool // selects the vendors already in the policy
 }
 
-// Change is a difference between the entry of a vendor in a policy and in the list.
+// Change describes how a vendor's policy entry differs from its GVL entry.
 type Change struct {
 	ID     int
 	Name   string            // empty if the list lacks the vendor
@@ -38,9 +38,9 @@ type Result struct {
 // ErrNoTCF is returned for a policy that doesn't use consent strings.
 var ErrNoTCF = errors.New("the policy has no top-level tcf key")
 
-// Update returns a policy with the list's entries of the selected vendors. A selected vendor that
-// the list lacks is removed. All other lines of the document stay. It returns a
-// *consent.PolicyError for a document that is invalid.
+// Update copies the selected vendors' GVL entries into a policy document, and removes selected
+// vendors that aren't in the GVL. All other lines are preserved. It returns a *consent.PolicyError
+// if the document is invalid.
 func (l *List) Update(document []byte, selected Selection) (*Result, error) {
 	policy, err := consent.ParsePolicy(document)
 	if err != nil {
@@ -123,7 +123,7 @@ func (l *List) selectedIDs(s Selection, inPolicy map[int]tcf.Registration) ([]in
 	return slices.Compact(ids), nil
 }
 
-// changes returns the differences between a policy and the list, for some ids.
+// changes compares the policy's entries with the GVL's for the given vendor ids.
 func (l *List) changes(ids []int, inPolicy map[int]tcf.Registration) (changes []Change) {
 	for _, id := range ids {
 		before, isInPolicy := inPolicy[id]

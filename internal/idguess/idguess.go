@@ -1,13 +1,13 @@
-// Package idguess lets a command accept a guessed id column with a warning, if no record shows
-// whether the guess is right. Callers without a Warner fail closed instead.
+// Package idguess lets a command warn and continue when an auto-detected id column can't be
+// confirmed against stored records. Callers without a Warner fail closed instead.
 package idguess
 
 import "context"
 
 // Warner shows warnings to the user.
 type Warner interface {
-	// WarnGuess reports that the ids of a file are read from a column, although other columns are
-	// plausible too.
+	// WarnGuess warns that column was chosen as the file's id column. others lists the remaining
+	// candidates.
 	WarnGuess(file, column string, others []string)
 }
 

@@ -1,5 +1,5 @@
-// Package ignoredsignals reports the signals of a check, such as a TC string, for which the policy
-// has no key. Replicas, sidecars and the SDK share it.
+// Package ignoredsignals counts and logs privacy signals, such as TC strings, that checks ignore
+// because the policy doesn't enable them. Replicas, sidecars and the SDK share it.
 package ignoredsignals
 
 import (
@@ -13,17 +13,17 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 )
 
-// maxKeys bounds the memory, the log lines and the series of a Counter.
+// maxKeys bounds a Counter's memory use, log volume and metric cardinality.
 const maxKeys = 1024
 
-// Key identifies a signal that a policy can't use for a permission.
+// Key identifies an ignored signal by tenant and permission.
 type Key struct {
 	Tenant, Permission string
 	Signal             wire.SignalSet // exactly one signal
 }
 
-// Counter counts the answers that ignored a signal, and logs the first of each key. The zero
-// value is ready, and it is safe for concurrent use.
+// Counter counts ignored signals, and logs the first occurrence of each Key. The zero value is
+// ready to use. It is safe for concurrent use.
 type Counter struct {
 	counts atomic.Pointer[map[Key]*atomic.Uint64] // copy-on-write
 	adding sync.Mutex
@@ -39,7 +39,7 @@ func (c *Counter) WarnOfVendors(log *slog.Logger, t *consent.Tenant) {
 		return
 	}
 
-	// Load doesn't allocate, and LoadOrStore does.
+	// Try Load first, because LoadOrStore allocates.
 	if _, isWarned := c.warnedOfVendors.Load(t.Name); isWarned {
 		return
 	}
@@ -85,7 +85,8 @@ func (c *Counter) snapshot() map[Key]*atomic.Uint64 {
 	return nil
 }
 
-// addKey returns the counter for a key that the caller didn't find, and logs a new key.
+// addKey is the slow path after a lookup miss. It returns key's counter, and logs the key if it is
+// new.
 func (c *Counter) addKey(log *slog.Logger, key Key) *atomic.Uint64 {
 	c.adding.Lock()
 	defer c.adding.Unlock()

@@ -65,7 +65,7 @@ func MostPermissive() consent.Question {
 	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 }
 
-// comparedPermission is a permission before and after a change. One of them may be nil.
+// comparedPermission holds the old and new versions of a permission. Either may be nil.
 type comparedPermission struct {
 	name     string
 	from, to *consent.Permission
@@ -73,8 +73,8 @@ type comparedPermission struct {
 	retitled bool // the title changed without a new notice, so old consents stay valid
 }
 
-// New begins a comparison between two policies, which may be the same. Each is bound to the
-// names in the records of its time, and may be nil.
+// New returns a Comparison of two policies, which may be identical or nil. from is bound to the
+// names in the old records, and to is bound to the names in the new records.
 func New(from, to *consent.Policy) *Comparison {
 	c := &Comparison{Flips: map[Flip]People{}, Retitled: map[string]int64{}}
 	if from != nil {
@@ -94,7 +94,7 @@ func New(from, to *consent.Policy) *Comparison {
 	return c
 }
 
-// addPair adds a permission that at least one of the policies has.
+// addPair adds a permission declared in either policy.
 func (c *Comparison) addPair(name string, from, to *consent.Policy) {
 	p := comparedPermission{name: name, from: from.Permission(name), to: to.Permission(name)}
 	if p.from != nil && p.to != nil {

@@ -2,17 +2,16 @@ package impact
 
 import "math"
 
-// Fraction is the probability with which each id is in a random sample. It is above 0, and 1 if the
-// sample has all ids.
+// Fraction is a sampling rate in (0, 1]: the probability that a given id is sampled.
 type Fraction float64
 
-// IsPartial reports whether counts of the sample are only estimates.
+// IsPartial reports whether the sampling rate is below 1, making the counts estimates.
 func (f Fraction) IsPartial() bool { return f < 1 }
 
-// Scale estimates a count of all ids from the count in the sample.
+// Scale extrapolates a sample count to all ids.
 func (f Fraction) Scale(count int64) int64 { return int64(math.Round(float64(count) / float64(f))) }
 
-// missProbability is the chance of a miss that MayMiss accepts.
+// missProbability is the false negative rate that MayMiss assumes.
 const missProbability = 0.05
 
 // MayMiss returns the smallest number of affected ids that a partial sample detects with 95%
@@ -25,8 +24,8 @@ func (f Fraction) scalePeople(p People) People {
 	return People{Number: f.Scale(p.Number), Refused: f.Scale(p.Refused)}
 }
 
-// Scale turns the counts of a sample into estimates for all ids. After a partial sample, Retitled
-// has every retitled permission, because people outside the sample may have consented to it.
+// Scale extrapolates the sample counts to all ids. For a partial sample, Retitled includes every
+// retitled permission, because people outside the sample may have consented to it.
 func (c *Comparison) Scale(f Fraction) {
 	if !f.IsPartial() {
 		return

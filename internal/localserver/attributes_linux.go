@@ -2,7 +2,8 @@ package localserver
 
 import "syscall"
 
-// attributes puts a process into its own group, and has the kernel kill it when this process ends.
+// attributes starts the child in its own process group, and makes the kernel kill it when the
+// parent exits.
 func attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

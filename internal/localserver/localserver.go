@@ -123,10 +123,10 @@ func (p *Process) Log() string {
 // PID returns the process id.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Ended returns a channel that is closed when the process ends.
+// Ended returns a channel that is closed when the process exits.
 func (p *Process) Ended() <-chan struct{} { return p.ended }
 
-// Signal sends a signal to the process, if it runs.
+// Signal sends s to the process if it is running.
 func (p *Process) Signal(s os.Signal) {
 	if p.cmd != nil {
 		_ = p.cmd.Process.Signal(s)
@@ -143,10 +143,10 @@ func (p *Process) Kill() time.Duration {
 	return p.cmd.ProcessState.UserTime() + p.cmd.ProcessState.SystemTime()
 }
 
-// Stop ends the process gracefully.
+// Stop shuts the process down gracefully.
 func (p *Process) Stop() { StopAll(p) }
 
-// StopAll ends processes gracefully. It kills those that still run after five seconds.
+// StopAll shuts the processes down gracefully, and kills any still running after five seconds.
 func StopAll(all ...*Process) {
 	for _, p := range all {
 		p.Signal(syscall.SIGTERM)

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// ErrorInterval is the minimum time between two equal errors in a log.
+// ErrorInterval is the minimum interval between log lines for the same error.
 const ErrorInterval = 10 * time.Second
 
-// maxKeys is the maximum number of keys of a Limiter.
+// maxKeys is the maximum number of keys that a Limiter tracks.
 const maxKeys = 1024
 
 // Limiter allows one message per key and interval.
@@ -53,9 +53,9 @@ func (l *Limiter) Allow(key string) bool {
 	return true
 }
 
-// Stale logs when checks become STALE, and when they are answered again. Short interruptions are
-// logged at most once per ErrorInterval. A lasting one is always logged, because Update is called
-// regularly.
+// Stale logs when checks start failing with STALE, and when they recover. Brief outages are logged
+// at most once per ErrorInterval. A sustained outage is always logged, because Update is called
+// periodically.
 type Stale struct {
 	message string // text of the warning
 	log     *slog.Logger

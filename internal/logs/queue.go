@@ -40,7 +40,7 @@ type Queue struct {
 	written chan struct{} // closed once all entries are written; nil if there are none
 }
 
-// Format returns a handler that writes lines in the format of a log.
+// Format creates the slog handler for a log format.
 type Format func(output io.Writer, level slog.Leveler) slog.Handler
 
 // queueEntry is a line, or the number of lines that were dropped in its place.
@@ -54,7 +54,7 @@ func NewQueue(output io.Writer, format Format) *Queue {
 	return &Queue{output: output, format: format}
 }
 
-// Output returns the output.
+// Output returns the underlying writer.
 func (q *Queue) Output() io.Writer { return q.output }
 
 // Logger returns a logger that writes to the queue. Its handler returns ErrDropped for a line that
@@ -112,7 +112,7 @@ func (q *Queue) writeAll() {
 	q.written = nil
 }
 
-// writeEntry returns how much of a line was written.
+// writeEntry writes e, and returns the number of bytes of its line that were written.
 func (q *Queue) writeEntry(e queueEntry) (int, error) {
 	if e.dropped == 0 {
 		return q.output.Write(e.line)

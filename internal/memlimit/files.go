@@ -33,8 +33,8 @@ func readCgroups(root fs.FS) []memoryGroup {
 	return groups
 }
 
-// readV2 reads a group of version 2. Above memory.high the kernel throttles the process until it
-// misses its heartbeats, so that is a limit too.
+// readV2 reads a cgroup v2 group. memory.high is treated as a limit, because the kernel throttles a
+// process above it enough to miss heartbeats.
 func readV2(root fs.FS, dir string) memoryGroup {
 	limit := lowerLimit(readBytes(root, dir+"/memory.max"), readBytes(root, dir+"/memory.high"))
 	if limit == 0 {
@@ -77,8 +77,7 @@ func softLimit(limits, name string) int64 {
 	return parseBytes(soft, 1)
 }
 
-// readStats reads a file with lines such as "anon 4096" or "VmData:  4 kB". It returns the bytes
-// by name.
+// readStats parses lines such as "anon 4096" or "VmData: 4 kB" into a map from name to bytes.
 func readStats(root fs.FS, name string) map[string]int64 {
 	stats := map[string]int64{}
 	for line := range strings.Lines(readFile(root, name)) {
@@ -96,7 +95,7 @@ func readStats(root fs.FS, name string) map[string]int64 {
 	return stats
 }
 
-// readBytes reads a file with one number of bytes.
+// readBytes reads a file that contains a single byte count.
 func readBytes(root fs.FS, name string) int64 {
 	return parseBytes(strings.TrimSpace(readFile(root, name)), 1)
 }
@@ -105,7 +104,8 @@ func readBytes(root fs.FS, name string) int64 {
 // larger number for "unlimited".
 const maxBytes = 1 << 56
 
-// parseBytes parses a number of units. It returns 0 for values such as "max" or "unlimited".
+// parseBytes parses a number and multiplies it by unit. It returns 0 for values such as "max" or
+// "unlimited".
 func parseBytes(text string, unit int64) int64 {
 	number, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || number < 0 || number > maxBytes/unit {
@@ -114,8 +114,7 @@ func parseBytes(text string, unit int64) int64 {
 	return number * unit
 }
 
-// readFile returns the text of a file. It is empty if the file can't be read: every file is missing
-// on some systems.
+// readFile returns a file's contents, or "" on error. None of these files exists on every system.
 func readFile(root fs.FS, name string) string {
 	text, _ := fs.ReadFile(root, name)
 	return string(text)

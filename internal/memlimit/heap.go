@@ -24,7 +24,7 @@ func readHeap() heapUsage {
 	value := func(i int) int64 { return int64(samples[i].Value.Uint64()) } //nolint:gosec // a size
 	total, released, free, objects, live := value(0), value(1), value(2), value(3), value(4)
 
-	// Objects that are newer than the last collection count as garbage until the next one.
+	// Objects allocated since the last GC cycle count as garbage until the next one.
 	garbage := max(0, objects-live)
 	if hasCollected := live > 0; !hasCollected {
 		garbage = 0
@@ -46,21 +46,21 @@ func (h heapUsage) residentLimit(source Source, usage, limit int64) Limit {
 	}
 }
 
-// sharedLimit returns a limit on resident memory that other processes share, and of which
-// available bytes are left.
+// sharedLimit is like residentLimit for a limit shared with other processes. available is the
+// remaining memory in bytes.
 func (h heapUsage) sharedLimit(source Source, resident, available int64) Limit {
 	return h.residentLimit(source, resident, max(1, resident+available)) // 0 would mean unknown
 }
 
-// mappingLimit returns a limit on mappings. Garbage counts as used: its pages stay mapped after a
-// collection, so only the heap can use them again, and records can't.
+// mappingLimit returns a limit on mapped memory. Garbage counts as used, because its pages stay
+// mapped after collection and are available only to the Go heap, not to off-heap records.
 func (h heapUsage) mappingLimit(source Source, mapped, limit int64) Limit {
 	return Limit{Source: source, Bytes: limit, Used: mapped, outsideHeap: max(0, mapped-h.mapped)}
 }
 
 const (
-	// usableTenths is the share of a cgroup's limit for the heap and the memory outside of it. The
-	// rest is for growth between two adjustments.
+	// usableTenths is the share of a cgroup's limit, in tenths, available for heap and off-heap
+	// memory. The rest is headroom for growth between heap limit adjustments.
 	usableTenths = 9
 	// minGarbage is the minimum headroom for garbage. With less, the GC would run constantly.
 	minGarbage = 16 << 20

@@ -22,9 +22,9 @@ const (
 
 // Limit is one memory limit of the process. The zero value stands for an unknown limit.
 //
-// Other processes share the machine and the parents of the process's cgroup. Their memory is
-// subtracted from Bytes instead of added to Used. So a reserve, which is a fraction of Bytes,
-// follows the size of this process and not the size of its neighbors.
+// The machine's memory and ancestor cgroups are shared with other processes. Their usage is
+// subtracted from Bytes rather than added to Used, so that the reserve, a fraction of Bytes, scales
+// with this process only.
 type Limit struct {
 	Source Source
 	// Bytes is how much memory the process may use.
@@ -47,8 +47,8 @@ func Reserve(limit int64) int64 { return min(64<<20+limit/8, limit/2) }
 // Tightest returns the limit with the least headroom now. root is the root of the file system.
 func Tightest(root fs.FS) Limit { return tightest(readLimits(root, readHeap())) }
 
-// Configured returns the least limit of the process's cgroups, or else the machine's memory. Unlike
-// a Limit, it doesn't depend on other processes. It is 0 if neither can be read.
+// Configured returns the lowest cgroup memory limit, falling back to the machine's memory, or 0 if
+// neither is readable. Unlike a Limit, it doesn't depend on other processes.
 func Configured(root fs.FS) int64 {
 	groups := readCgroups(root)
 	if len(groups) == 0 {

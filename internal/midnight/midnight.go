@@ -55,8 +55,8 @@ func In(country [2]byte, day time.Time) time.Time {
 	return day.Add(-offset)
 }
 
-// beginsInSummerTime reports whether the European Union has summer time at the start of a day.
-// The clocks change on the last Sunday of March and of October, after midnight.
+// beginsInSummerTime reports whether EU daylight saving time is in effect at the start of day. The
+// clocks change after midnight on the last Sundays of March and October.
 func beginsInSummerTime(day time.Time) bool {
 	sunday := day.Day() - int(day.Weekday())
 	isAfterChange := sunday > 31-7 && sunday != day.Day()

@@ -12,15 +12,15 @@ const (
 	// budgetShare is the fraction of the CPU quota above which bulk work is delayed. The rest is
 	// reserved for bursts of checks and for the garbage collector.
 	budgetShare = 0.6
-	// burstShare is the share of one period's quota that an idle process can save up.
+	// burstShare is the token bucket's burst size, as a fraction of one period's quota.
 	burstShare = 0.1
-	// minBulkShare is the share of the quota that bulk work gets however much checks use.
+	// minBulkShare is the fraction of the quota granted to bulk work regardless of check load.
 	minBulkShare = 0.2
 
 	// chargeInterval is how much work a loop does between charges. Each charge costs a system call.
 	chargeInterval = 500 * time.Microsecond
-	// budgetMemory is how long the budget applies after a check. It is much longer than a window,
-	// because even a single check would wait for most of a period if the quota were used up.
+	// budgetMemory is how long the budget stays active after a check. It is much longer than
+	// window, because an exhausted quota would stall even an occasional check for most of a period.
 	budgetMemory = 10 * time.Second
 )
 
@@ -37,7 +37,7 @@ type cpuBudget struct {
 	quota       cgroup.CPUQuota
 	activeUntil time.Duration
 	cpuTime     time.Duration // process CPU time at the last charge
-	debt        time.Duration // CPU time that no delay covers yet; negative if some is saved up
+	debt        time.Duration // CPU time not yet offset by delays; negative for credit
 	paidUntil   time.Duration // the end of the last delay, or the time of the last charge
 }
 
@@ -90,8 +90,8 @@ func (b *cpuBudget) applies(now time.Duration) bool {
 	return b.isActive.Load()
 }
 
-// charge returns how long a job has to wait after some work. The delays of concurrent jobs end one
-// after another, so that the jobs don't use the quota all at once.
+// charge accounts for work, and returns how long the job must sleep. Delays of concurrent jobs are
+// staggered, so that the jobs don't consume the quota all at once.
 func (b *cpuBudget) charge(now, work time.Duration, s scheduler) (delay time.Duration) {
 	if !b.isActive.Load() {
 		return 0

@@ -13,7 +13,7 @@ import (
 const (
 	// throttledWrite is the number of events per write of a throttled import. Any row fits in it.
 	throttledWrite = 64
-	// fullWrite is the usual number of events in a write of an import that isn't throttled.
+	// fullWrite is the typical number of events per write for an unthrottled import.
 	fullWrite = 1000
 	// restFactor is the pause after a throttled write, as a multiple of the write's duration.
 	restFactor = 4
@@ -25,10 +25,11 @@ const (
 
 	// distantRoundTrip is the round-trip time above which network latency dominates a write.
 	distantRoundTrip = 2 * maxRest
-	// distantEventInterval is the minimum time per event for a throttled import above that latency.
+	// distantEventInterval is a throttled import's minimum time per event when the round-trip time
+	// exceeds distantRoundTrip.
 	distantEventInterval = maxRest / throttledWrite
 
-	// eventWork is the work for which the CPU budget is charged before an event is written.
+	// eventWork is the estimated CPU time per event, charged to the budget before a write.
 	eventWork = 30 * time.Microsecond
 
 	// manyChecks is the number of checks per window (100 checks/s) at which imports are throttled.
@@ -37,15 +38,15 @@ const (
 	manyChecks = 10
 	// importProcessors is the number of CPUs that an import keeps busy by itself.
 	importProcessors = 2
-	// CPUs are scarce if more than one in scarceShare scheduling waits is long. With only checks
-	// running, about one in 1,000 is.
+	// CPUs count as contended if more than 1/scarceShare of scheduling waits exceed longWait. The
+	// baseline with only checks running is about 1/1000.
 	scarceShare = 100
 	// scarceFor is how long CPUs count as scarce after long scheduling waits. It is generous,
 	// because throttling itself makes those waits disappear.
 	scarceFor = 5 * time.Second
 )
 
-// importThrottle is the state of all imports of a process.
+// importThrottle holds the throttling state shared by all imports in the process.
 type importThrottle struct {
 	scarceUntil atomic.Int64
 	rested      atomic.Int64 // total duration of all pauses
@@ -82,12 +83,12 @@ func (p *Pacer) throttlesImports() bool {
 	}
 }
 
-// NoteRoundTrip takes a sample of the time that a write waits for the network: from this replica to
-// the leader and a quorum, and back. Only the minimum of the recent samples is used, because load
-// makes samples longer, and must not loosen the throttle.
+// NoteRoundTrip records a write's network round-trip time to the leader and a quorum. Only the
+// recent minimum is used, so that samples inflated by load don't loosen the throttle.
 func (p *Pacer) NoteRoundTrip(sample time.Duration) { p.imports.roundTrip.add(p.now(), sample) }
 
-// WriteSize returns the number of events for an import's next write, up to most.
+// WriteSize returns the batch size for an import's next write, in events, capped at the given
+// maximum.
 func (p *Pacer) WriteSize(most int) int {
 	if !p.throttlesImports() {
 		return most
@@ -98,8 +99,7 @@ func (p *Pacer) WriteSize(most int) int {
 		return min(most, throttledWrite)
 	}
 
-	// A message's rows are written sequentially, so each write carries one round trip's worth of
-	// events.
+	// Writes for one message are sequential, so scale the batch size with the round-trip time.
 	return min(most, int(roundTrip/distantEventInterval))
 }
 
@@ -121,12 +121,11 @@ func (p *Pacer) BeginReplicatedWrite(ctx context.Context, events int) (end func(
 	return func() {}, nil
 }
 
-// BeginWrite blocks until an import may write, or the context ends. The caller calls end after the
-// write. Only imports call it.
+// BeginWrite blocks until an import may write or ctx is done. The caller must call end after the
+// write. It is used only for imports.
 //
-// Much of a write's work is in goroutines that can't call Pace: those of Raft, Pebble and the
-// garbage collector. So while imports compete with checks, they write one at a time, and rest in
-// between.
+// Much of a write's cost is in Raft, Pebble and GC goroutines, which can't call Pace. While imports
+// compete with checks, their writes are therefore serialized, with pauses in between.
 func (p *Pacer) BeginWrite(ctx context.Context) (end func(), err error) {
 	if !p.throttlesImports() {
 		return func() {}, p.waitForBudget(ctx, fullWrite*eventWork)
@@ -168,9 +167,10 @@ func (p *Pacer) waitToWrite(ctx context.Context, events int) error {
 
 // ImportLoop returns the Loop for applying a log entry that contains only imported events.
 //
-// Withdrawals wait for all earlier entries. If every import entry were paced, a replica that serves
-// checks could fall seconds behind an idle leader. So only one small entry is paced per throttled
-// write of this process, and a withdrawal waits for at most one paced entry.
+// Entries are applied in order, so slowing down an import entry delays any withdrawal behind it.
+// Pacing every entry could leave a busy follower seconds behind an idle leader. ImportLoop
+// therefore paces at most one small entry per local throttled write, and otherwise returns a no-op
+// Loop. A withdrawal thus waits for at most one paced entry.
 func (p *Pacer) ImportLoop(events int) Loop {
 	if p == nil || events > throttledWrite || !p.imports.mayPace.Swap(false) {
 		return Loop{}
@@ -181,8 +181,8 @@ func (p *Pacer) ImportLoop(events int) Loop {
 	return loop
 }
 
-// Rest is Pace for a compaction, whose work is in a goroutine that can't yield. Whenever imports
-// are throttled, it sleeps for a multiple of the time since the last rest. It also waits for the
+// Rest is like Pace, but for compactions, which run in a goroutine that can't yield. While imports
+// are throttled, it sleeps for a multiple of the time since the last pause. It also waits for the
 // CPU budget.
 func (l *Loop) Rest() {
 	p := l.pacer
@@ -205,7 +205,7 @@ func (l *Loop) Rest() {
 // Rested returns the total time for which imports were paused.
 func (p *Pacer) Rested() time.Duration { return time.Duration(p.imports.rested.Load()) }
 
-// minWindow is the least time for which a windowedMin remembers a sample.
+// minWindow is the minimum time that windowedMin retains a sample.
 const minWindow = 15 * time.Second
 
 // windowedMin is the minimum of the samples in the current and the previous window. A sample begins

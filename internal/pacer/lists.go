@@ -15,16 +15,16 @@ import (
 // A small list normally doesn't yield, because on a busy machine each yield costs a whole time
 // slice. If many lists are queued, they are paced like bulk work.
 
-// listSlots limits the number of small lists that are decided at the same time.
+// listSlots limits the number of small lists evaluated concurrently.
 type listSlots struct {
-	free    *semaphore.Weighted // the pacer itself holds the slots that lists may not use
+	free    *semaphore.Weighted // the pacer holds all capacity beyond usable
 	waiting atomic.Int64
 
 	resizing sync.Mutex
 	usable   int64 // guarded by resizing
 }
 
-// resize sets the number of slots. It waits for the lists that hold surplus slots.
+// resize sets the number of slots. When shrinking, it blocks until the excess slots are released.
 func (s *listSlots) resize(usable int64) {
 	s.resizing.Lock()
 	defer s.resizing.Unlock()
@@ -37,8 +37,8 @@ func (s *listSlots) resize(usable int64) {
 	s.usable = usable
 }
 
-// BeginList is Begin for a small list, which waits only for other small lists. It counts as a
-// check.
+// BeginList is like Begin, but for a small list, which queues only behind other small lists. The
+// call counts as check traffic.
 func (p *Pacer) BeginList(ctx context.Context) (Loop, error) {
 	p.NoteCheck()
 	if p.lists.free.TryAcquire(1) {
@@ -62,8 +62,8 @@ func (p *Pacer) BeginList(ctx context.Context) (Loop, error) {
 // IsPaced reports whether the loop has lower priority than checks.
 func (l *Loop) IsPaced() bool { return l.pacer != nil }
 
-// endList releases a list's slot. If other lists wait, checks run first: a queue of lists would
-// otherwise keep a CPU from ever polling the network.
+// endList releases a list's slot. If other lists are queued, it yields to checks first, because
+// back-to-back lists would starve the network poller.
 func (p *Pacer) endList() {
 	if p.lists.waiting.Load() > 0 {
 		p.polledAt.Store(int64(p.now()))

@@ -36,7 +36,7 @@ import (
 )
 
 const (
-	// step is the work between two yields of the thread. A yield takes about a microsecond.
+	// step is how long a loop runs between thread yields. A yield takes about a microsecond.
 	step = 30 * time.Microsecond
 	// turn is how long a loop runs before it polls the network and hands over its slot. Both may
 	// migrate the job to another CPU: with a turn of 0.5 ms, segment throughput drops by a sixth.
@@ -46,11 +46,11 @@ const (
 	window = 100 * time.Millisecond
 	// shortQueue is the number of waiting jobs per CPU above which the server is overloaded.
 	shortQueue = 4
-	// limitsInterval is the least time between two readings of GOMAXPROCS and the CPU quota. Both
-	// change when a pod is resized.
+	// limitsInterval is the minimum interval between refreshes of GOMAXPROCS and the CPU quota.
+	// Both change when a pod is resized.
 	limitsInterval = time.Second
-	// maxSlots is more than any GOMAXPROCS. A semaphore has a fixed size, so the pacer itself holds
-	// the slots that jobs may not use.
+	// maxSlots is the semaphore's capacity, larger than any GOMAXPROCS. A semaphore can't be
+	// resized, so the pacer acquires the excess capacity itself.
 	maxSlots = 1 << 30
 )
 
@@ -65,7 +65,7 @@ type Pacer struct {
 
 	checks       atomic.Int64 // checks in the current window; counting stops at manyChecks
 	checksBefore atomic.Int64 // checks in the previous window
-	hasChecks    atomic.Bool  // from the first check until a window has passed without one
+	hasChecks    atomic.Bool  // set by a check, cleared after a window without checks
 
 	slots   *semaphore.Weighted // one for each CPU
 	waiting atomic.Int64        // jobs that wait for a slot
@@ -74,7 +74,7 @@ type Pacer struct {
 	usableSlots int64 // guarded by resizing
 	keepsSlot   bool  // one slot is reserved for checks; guarded by resizing
 
-	polledAt   atomic.Int64 // when a loop last had the network polled
+	polledAt   atomic.Int64 // time of the last forced network poll
 	mayYieldAt atomic.Int64 // see chargeYield
 
 	lists   listSlots
@@ -84,9 +84,9 @@ type Pacer struct {
 
 // scheduler abstracts the kernel and Go runtime schedulers.
 type scheduler interface {
-	// yieldThread lets the kernel run the threads that wait for this CPU.
+	// yieldThread yields the CPU to other OS threads.
 	yieldThread()
-	// yieldToNetwork runs the goroutines that are ready, and those whose input has arrived.
+	// yieldToNetwork polls the network and yields to runnable goroutines.
 	yieldToNetwork()
 	// waits returns the number of scheduling waits so far, and how many of them were long.
 	waits() (all, long uint64)
@@ -117,8 +117,8 @@ func newPacer(root fs.FS, s scheduler) *Pacer {
 
 func (p *Pacer) now() time.Duration { return time.Since(p.created) }
 
-// refreshLimits reads the limits again if that is due. Checks and jobs call it, so that an idle
-// pacer needs no timer. It doesn't block.
+// refreshLimits reloads GOMAXPROCS and the CPU quota in the background, at most once per
+// limitsInterval. It is triggered by checks and jobs, so an idle pacer needs no timer.
 func (p *Pacer) refreshLimits(now time.Duration) {
 	last := p.limitsReadAt.Load()
 	isDue := now-time.Duration(last) >= limitsInterval
@@ -155,8 +155,8 @@ func (p *Pacer) resizeSlots(change func()) {
 	}
 }
 
-// NoteCheck is called for each check. Only the first calls of a window write to memory, so that
-// CPUs don't contend for it.
+// NoteCheck records a check. To avoid cache line contention, only the first few calls in each
+// window write to shared memory.
 func (p *Pacer) NoteCheck() {
 	if p.checks.Load() >= manyChecks {
 		return
@@ -171,7 +171,7 @@ func (p *Pacer) NoteCheck() {
 // HasChecks reports whether checks have arrived recently.
 func (p *Pacer) HasChecks() bool { return p.hasChecks.Load() }
 
-// beginChecks keeps a slot empty until a window has passed without a check.
+// beginChecks reserves a CPU slot for checks until a full window passes without any.
 func (p *Pacer) beginChecks() {
 	p.budget.noteChecks(p.now(), p.scheduler)
 	p.resizeSlots(func() { p.keepsSlot = true })
@@ -224,7 +224,7 @@ type Loop struct {
 	pacer     *Pacer
 	listOf    *Pacer // set while the loop holds a slot for lists
 	hasSlot   bool
-	isUrgent  bool // withdrawals may wait for it, so it doesn't wait for the CPU budget
+	isUrgent  bool // skips the CPU budget, to avoid delaying withdrawals
 	stepBegan time.Duration
 	turnBegan time.Duration
 	uncharged time.Duration // work since the last charge of the CPU budget
@@ -246,8 +246,8 @@ func (p *Pacer) Begin(ctx context.Context) (Loop, error) {
 		return Loop{}, err
 	}
 
-	// Charge the budget up front, because a short job ends before its loop does so. Waiting here
-	// also keeps the delay from aging the caller's view of the data.
+	// Charge the budget up front, because a short job finishes before its first periodic charge.
+	// Sleeping before the caller reads any data also keeps that data fresh.
 	if err := p.waitForBudget(ctx, chargeInterval); err != nil {
 		p.slots.Release(1)
 		return Loop{}, err
@@ -271,9 +271,9 @@ func (p *Pacer) waitForBudget(ctx context.Context, work time.Duration) error {
 	return nil
 }
 
-// BeginUnlessBusy is Begin for a call that isn't admitted yet. If many jobs wait, or the context
-// ends, it returns a loop without a slot: an overloaded server has to refuse calls, not to queue
-// them.
+// BeginUnlessBusy is like Begin, but for calls that haven't passed admission control. If the queue
+// is long or ctx is done, it returns a loop without a slot, so that an overloaded server rejects
+// calls instead of queuing them.
 func (p *Pacer) BeginUnlessBusy(ctx context.Context) Loop {
 	if p.waiting.Load() >= shortQueue*p.processors.Load() {
 		return p.Loop()
@@ -364,9 +364,8 @@ func (p *Pacer) yield(now time.Duration) {
 	p.chargeYield(now)
 }
 
-// chargeYield limits yields to three quarters of the time. On a busy machine, each yield gives a
-// whole time slice to another program. Without the limit, a job would get a hundredth of a
-// CPU there.
+// chargeYield caps the time spent yielding at 75%. On a busy machine, each yield gives up a whole
+// time slice, which would otherwise leave a job about 1% of a CPU.
 func (p *Pacer) chargeYield(began time.Duration) {
 	took := p.now() - began
 	from := max(time.Duration(p.mayYieldAt.Load()), began-window)

@@ -5,7 +5,8 @@ import "io"
 // readBytes is roughly how much input a record decoder consumes in one step.
 const readBytes = 4 << 10
 
-// Reader paces a decoder by its input, which it hands out in small pieces. A nil pacer returns r.
+// Reader wraps r to pace its consumer by splitting the input into small reads. If p is nil, it
+// returns r.
 func (p *Pacer) Reader(r io.Reader) io.Reader {
 	if p == nil {
 		return r

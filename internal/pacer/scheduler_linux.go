@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// systemScheduler is the scheduler of Linux and of Go's runtime.
+// systemScheduler implements scheduler for Linux.
 type systemScheduler struct {
 	mu sync.Mutex
 	// The ends of a pipe; nil before its first use. They are closed by the garbage collector.

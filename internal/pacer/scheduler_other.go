@@ -4,7 +4,8 @@ package pacer
 
 import "time"
 
-// systemScheduler is the scheduler of Go's runtime. Only Linux is known to need yieldThread.
+// systemScheduler implements scheduler using only the Go runtime. Only Linux is known to need
+// yieldThread.
 type systemScheduler struct{}
 
 func (*systemScheduler) yieldThread() {}

@@ -14,8 +14,8 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// sections is a set of sections of a GPP string. The last bit stands for all the ids from 63 on,
-// which no section has yet.
+// sections is a bit set of GPP section ids. The top bit represents all ids from 63 up, which are
+// currently unassigned.
 type sections uint64
 
 func sectionsOf(id tcf.Section) sections { return 1 << min(max(id, 0), 63) }
@@ -45,8 +45,8 @@ func inForce(gppSID []int32) (applicable, named sections) {
 
 func (s sections) has(id tcf.Section) bool { return s&sectionsOf(id) != 0 }
 
-// Answers are decoded signals. They refer to the strings of the request, and aren't safe for
-// concurrent use.
+// Answers holds a request's decoded privacy signals. It references the request's strings, and isn't
+// safe for concurrent use.
 type Answers struct {
 	tc tcString // from the tc_string field, or else from the GPP string
 	// inGPP is the GPP string's TC section, if it differs from the tc_string field. Only its
@@ -158,8 +158,8 @@ func (a *Answers) readSection(id tcf.Section, text, ownTCString string) {
 	}
 }
 
-// addMissing treats the sections that the request names, and that its GPP string lacks, as
-// unreadable: they may have held an opt-out. A separate TC string replaces the EU section.
+// addMissing marks sections listed in gpp_sid but absent from the GPP string as unreadable, because
+// they may have contained an opt-out. A separate TC string substitutes for the EU section.
 func (a *Answers) addMissing(missing sections) {
 	if missing.has(tcf.SectionEU) && !a.tc.given {
 		a.tc = tcString{given: true, err: errMissingEU}
@@ -195,7 +195,7 @@ var (
 // withoutAnswers are the sections that aren't evaluated: TCF v1, the header, and signal integrity.
 const withoutAnswers sections = 1<<1 | 1<<3 | 1<<4
 
-// tcString is a decoded TC string. The zero value is none.
+// tcString is a decoded TC string. The zero value means that the string is absent.
 type tcString struct {
 	tcf.Consent
 	err   error
@@ -231,7 +231,7 @@ func (a *Answers) addOptOut(id tcf.Section, err error) {
 	}
 }
 
-// For returns the signal for a permission of a policy, at a time. It doesn't allocate.
+// For returns the signal that applies to the permission at the given time. It doesn't allocate.
 func (a *Answers) For(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) consent.Signal {
@@ -247,7 +247,7 @@ func (a *Answers) Explain(
 	return f.signal
 }
 
-// findOwn returns the verdict that decides for the policy's own registration.
+// findOwn returns the verdict for the policy's own TCF vendor or publisher.
 func (a *Answers) findOwn(
 	p *consent.Policy, permission *consent.Permission, now time.Time,
 ) verdict {
@@ -370,7 +370,7 @@ func (a *Answers) isAllowedInCanada(r *consent.TCF, permission *consent.Permissi
 // without tcf.
 const adsByProfile = 1<<3 | 1<<4
 
-// notInCanada is purpose 1, which the framework for Canada doesn't have.
+// notInCanada is the bit for purpose 1, which TCF Canada doesn't define.
 const notInCanada = 1 << 1
 
 // findCommonObjection returns the objection that holds for every vendor.

@@ -14,7 +14,7 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
-// The sources of the events that signals are recorded as. They are stored, so they never change.
+// Source values for events recorded from signals. They are stored, so they never change.
 const (
 	SourceTCF = "tcf/" // followed by the CMP id
 	SourceGPP = "gpp/" // followed by the section number
@@ -33,9 +33,9 @@ type Evidence struct {
 // ErrNoTCString is returned for a request without an applicable TC string.
 var ErrNoTCString = errors.New("no consent string")
 
-// EvidenceOf returns the evidence for a person's answers: the TC string, or else the section for
-// the EU of the GPP string. It returns ErrNoTCString if there is none in force, or an error of
-// package tcf for a string that can't be read.
+// EvidenceOf returns the evidence for a person's choices, taken from the TC string or else the GPP
+// string's EU section. It returns ErrNoTCString if neither applies, or a tcf error if the string is
+// malformed.
 func EvidenceOf(s *wire.Signals) (Evidence, error) {
 	text := s.TCString
 	applicable, _ := inForce(s.GPPSID)

@@ -37,16 +37,16 @@ type vendorList struct {
 
 const wordBits = 64
 
-// words returns how many words of a tcf.Positions the list uses. Most lists use one of the sixteen,
-// so looping over these is faster than calling the type's methods.
+// words returns the number of tcf.Positions words in use. Most lists need only one of the 16, so a
+// loop over the used words is faster than the tcf.Positions methods.
 func (l *vendorList) words() int { return (len(l.ids) + wordBits - 1) / wordBits }
 
 // NamesVendors reports whether the request lists vendors. If so, use DecideVendors.
 func (a *Answers) NamesVendors() bool { return a.vendors.ids != nil }
 
-// VendorDecision is the decision for a request with vendors. It allows only if all vendors are
-// allowed. Otherwise it has the reason of one denied vendor, and the obligations of the allowed
-// ones.
+// VendorDecision is the decision for a request that lists vendors. It is an ALLOW only if every
+// vendor is allowed. A denial carries one denied vendor's reason and the allowed vendors'
+// obligations.
 type VendorDecision struct {
 	consent.Decision
 	Allowed []uint32 // ascending
@@ -277,7 +277,7 @@ func (a *Answers) groupVendors(
 // unanswered is the verdict for a vendor that none of the request's consent strings covers.
 var unanswered = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: notAnswered}
 
-// hasOneAnswerForAll reports whether all vendors get the permission's own answer.
+// hasOneAnswerForAll reports whether the permission's decision applies to all vendors alike.
 func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 	switch {
 	case a.tc.given, a.hasCanada, permission.TCF != 0:
@@ -285,7 +285,7 @@ func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 		// tcf key requires one of the two.
 		return false
 	case a.hasUS:
-		// A US section names no vendors.
+		// US sections have no per-vendor choices.
 		return true
 	default:
 		// No GPP section covers the visitor's region. Recorded consents don't extend to other
@@ -347,8 +347,8 @@ func (a *Answers) findOthers(
 	return f, allowed
 }
 
-// lacksAnswer reports whether neither a verdict nor the Canadian section has an answer that could
-// allow another vendor.
+// lacksAnswer reports whether neither f nor the Canadian section contains a user choice that could
+// allow a third-party vendor.
 func (a *Answers) lacksAnswer(f *verdict, now time.Time) bool {
 	return f.signal.Kind == consent.SignalNone && f.cause != byInterest && !a.agreesInCanada(now)
 }
@@ -438,7 +438,7 @@ func (a *Answers) findOther(
 	return unanswered
 }
 
-// findRegistered returns the verdict for a vendor of a policy with tcf.vendors.
+// findRegistered returns a vendor's verdict when the policy sets tcf.vendors.
 func (a *Answers) findRegistered(
 	registry *tcf.Registry, id int, permission *consent.Permission, now time.Time,
 ) verdict {
@@ -510,7 +510,7 @@ func (a *Answers) findStrictest(
 	return answer
 }
 
-// findVendor is find for the registration of another vendor.
+// findVendor is like find, but for a third-party vendor.
 func (a *Answers) findVendor(v tcf.Vendor, permission *consent.Permission, now time.Time) verdict {
 	r := consent.TCF{
 		Vendor: v.ID, Consent: uint32(v.Consent), Interest: uint32(v.Interest),

@@ -52,7 +52,7 @@ func isPersonal(c cause, basis tcf.Basis) bool { return c != notAsked && basis !
 // denies reports whether the verdict of a TC string is an opt-out.
 func (f *verdict) denies() bool { return f.rank() >= rankInvalid }
 
-// The ranks of the verdicts of TC strings. The highest one decides.
+// Precedence of TC string verdicts. The highest rank wins.
 const (
 	rankNone = iota
 	rankGiven
@@ -78,7 +78,7 @@ func rankOfSignal(kind consent.SignalKind, isPersonal bool) int {
 	}
 }
 
-// find returns what the TC string says about a permission.
+// find evaluates the TC string for a permission.
 func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time.Time) verdict {
 	switch {
 	case !s.given, permission.TCF == 0 && !permission.NeedsDeviceConsent():
@@ -97,7 +97,7 @@ func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time
 	}
 }
 
-// deviceAccess is the framework's purpose of storing and reading information on a device.
+// deviceAccess is TCF purpose 1: storing or accessing information on a device.
 const deviceAccess = 1
 
 // readDeviceRefusal returns a denial if the person refused device access, and otherwise the zero
@@ -147,8 +147,8 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) verdict 
 	return s.limit(answer, now)
 }
 
-// purposeAnswer is what a TC string says about one purpose, with the fields of a verdict. The zero
-// value stands for a legitimate interest without an objection.
+// purposeAnswer is a compact verdict for a single TCF purpose. The zero value means legitimate
+// interest without an objection.
 type purposeAnswer struct {
 	kind    consent.SignalKind
 	cause   cause
@@ -158,7 +158,7 @@ type purposeAnswer struct {
 
 func (a purposeAnswer) rank() int { return rankOfSignal(a.kind, isPersonal(a.cause, a.basis)) }
 
-// readPurpose returns what the TC string says about one purpose, whatever its age.
+// readPurpose evaluates one purpose, ignoring the TC string's age.
 func (s *tcString) readPurpose(r *consent.TCF, purpose int) purposeAnswer {
 	if purpose == deviceAccess && s.OneTreatment() {
 		return purposeAnswer{kind: consent.SignalRefused, cause: notAsked}
@@ -210,7 +210,8 @@ func (s *tcString) isPublisherEmpty() bool {
 	return s.CustomPurposes() == 0
 }
 
-// basisFor returns the basis on which the publisher or vendor may pursue a purpose, or why not.
+// basisFor returns the publisher's or vendor's legal basis for purpose, or the reason that there is
+// none.
 func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
 	isByConsent := tcf.Purposes(r.Consent).Has(purpose)
 	if r.Publisher {

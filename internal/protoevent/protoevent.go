@@ -1,5 +1,5 @@
-// Package protoevent converts between the API's events and those of package consent, for servers
-// and their clients alike. It validates nothing.
+// Package protoevent converts between protobuf events and consent.Event, without validation. Both
+// servers and clients use it.
 package protoevent
 
 import (
@@ -69,7 +69,7 @@ func Event(e *consentv1.Event) consent.Event {
 // Cleared is the value that removes a date or a country from the record.
 const Cleared = "none"
 
-// Date returns the date in an attribute. A cleared one is the zero date.
+// Date parses a date attribute. Cleared maps to the zero date.
 func Date(text *string) *consent.Date {
 	if text == nil {
 		return nil
@@ -100,7 +100,7 @@ func Time(t *timestamppb.Timestamp) consent.Time {
 	return consent.MinTime
 }
 
-// Timestamp returns a time as a message, and nil for zero.
+// Timestamp converts t to protobuf. It returns nil if t is zero.
 func Timestamp(t consent.Time) *timestamppb.Timestamp {
 	if t == 0 {
 		return nil
@@ -108,7 +108,7 @@ func Timestamp(t consent.Time) *timestamppb.Timestamp {
 	return timestamppb.New(t.Std())
 }
 
-// Message returns an event as a message, without its subject.
+// Message converts e to protobuf, leaving the subject unset.
 func Message(e *consent.Event) *consentv1.Event {
 	event := &consentv1.Event{
 		Kind:           consentv1.EventKind(e.Kind),
@@ -137,7 +137,7 @@ func Message(e *consent.Event) *consentv1.Event {
 	return event
 }
 
-// Scope returns a scope as a message, or nil if it is empty.
+// Scope converts s to protobuf. It returns nil if s is empty.
 func Scope(s consent.Scope) *consentv1.Scope {
 	if len(s.Permissions)+len(s.Purposes)+len(s.Channels) == 0 {
 		return nil
@@ -157,7 +157,7 @@ func DateText(d *consent.Date) *string {
 	return &text
 }
 
-// Attributes returns attributes as a message, or nil if none is set.
+// Attributes converts a to protobuf. It returns nil if no attribute is set.
 func Attributes(a *consent.Attributes) *consentv1.Attributes {
 	if *a == (consent.Attributes{}) {
 		return nil

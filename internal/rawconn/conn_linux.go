@@ -11,7 +11,7 @@ import (
 	"unsafe"
 )
 
-// maxRawBytes limits one system call, because the garbage collector may have to wait for it.
+// maxRawBytes caps the size of a raw system call, which can block the garbage collector.
 const maxRawBytes = 64 << 10
 
 // socket is a TCP or Unix connection of package net.
@@ -90,7 +90,8 @@ func newDirection(name string, number uintptr, poll func(func(uintptr) bool) err
 	return d
 }
 
-// transfer reads or writes a part of a buffer that isn't empty. The caller holds the lock.
+// transfer reads or writes up to len(buffer) bytes. buffer must not be empty. The caller holds the
+// lock.
 func (d *direction) transfer(buffer []byte) (int, error) {
 	d.buffer = buffer[:min(len(buffer), maxRawBytes)]
 	err := d.poll(d.try)

@@ -17,7 +17,7 @@ const (
 // Trade-off: a long downtime or the restore of an old backup looks like a jump, so records stay
 // longer for that month.
 type Clock struct {
-	Trusted     consent.Time // a time that has certainly passed
+	Trusted     consent.Time // a lower bound on the true time
 	LastReading consent.Time // the cluster's clock at the last call of Advance
 	SteadySince consent.Time // the cluster's clock after its last jump
 }
@@ -27,7 +27,7 @@ func StartClock(now consent.Time) Clock {
 	return Clock{Trusted: now, LastReading: now, SteadySince: now}
 }
 
-// Advance returns the clock after a reading of the cluster's clock.
+// Advance returns c updated with the cluster time now.
 func (c Clock) Advance(now consent.Time) Clock {
 	step := now - c.LastReading
 	c.LastReading = now
@@ -41,7 +41,7 @@ func (c Clock) Advance(now consent.Time) Clock {
 		c.Trusted += step
 	}
 
-	// If the cluster's clock moved backward, the earlier readings were too late.
+	// If the cluster time moved backward, assume that the earlier readings were ahead.
 	c.Trusted = min(c.Trusted, now)
 	return c
 }

@@ -6,7 +6,7 @@ import "github.com/consentd/consentd/consent"
 // histories, in which some events prevent a deletion.
 type Counter struct {
 	Deleted int64 // the records that have expired
-	Kept    int64 // the records beyond the longest forget_after that have to stay
+	Kept    int64 // records older than the longest forget_after that must be kept
 
 	rules   *Rules
 	longest consent.Time // the longest forget_after

@@ -35,6 +35,6 @@
 //
 // # Why not a due time for each id
 //
-// An index by due time would save the daily scan of the memory. But it costs a key for each id, a
-// write for each event, and a full scan after each change of the policy anyway.
+// An expiry index would avoid the daily in-memory scan. However, it would cost a key per id and a
+// write per event, and every policy change would still require a full scan.
 package retention

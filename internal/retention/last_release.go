@@ -9,8 +9,8 @@ import (
 // With forget_after, the last release drops consents that have no explicit timestamp, and doesn't
 // let a policy remove that key. Replicas of both versions must agree on this.
 
-// CheckKeyStays returns consent.ErrUpgrade if a permission of a tenant's next policy lacks
-// forget_after, although some of its records are deleted.
+// CheckKeyStays returns consent.ErrUpgrade if the new policy omits forget_after for a permission
+// whose records retention has already started deleting.
 func (t Tenant) CheckKeyStays(next *consent.Tenant) error {
 	names, policy := t.withNamesOfTraces(next)
 	for _, trace := range t.Traces {
@@ -25,8 +25,8 @@ func (t Tenant) CheckKeyStays(next *consent.Tenant) error {
 	return nil
 }
 
-// Rejects reports whether an event must not be recorded, because it may be the replay of a consent
-// that a deleted opt-out had ended. The policy may be nil.
+// Rejects reports whether e must be dropped because it may replay a consent whose opt-out has since
+// been deleted. policy may be nil.
 func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Time) bool {
 	if !GivesConsent(e) {
 		return false
@@ -50,7 +50,7 @@ func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Ti
 	return false
 }
 
-// newestAbout returns the newest time in the traces of a permission and of its purpose, or zero.
+// newestAbout returns the latest Trace.Newest for the permission or its purpose, or zero.
 func (t Tenant) newestAbout(permission string) (newest consent.Time) {
 	purpose, _ := consent.SplitPermission(permission)
 	for i := range t.Traces {
@@ -85,8 +85,8 @@ func GivesConsent(e *consent.Event) bool {
 	return isPart && !e.IsDenial()
 }
 
-// isUntimed reports whether the replay of a consent to a permission would look newer than it is.
-// The permission is nil if the policy doesn't declare it.
+// isUntimed reports whether e lacks a reliable timestamp, so that a replay would look like a new
+// consent. p is nil if the policy doesn't declare the permission.
 func isUntimed(e *consent.Event, p *consent.Permission) bool {
 	// A TC string's consent expires based on the string's date, and tcf retains all opt-outs.
 	usesStrings := p != nil && p.TCF != 0

@@ -9,9 +9,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// CheckPolicy returns a *consent.PolicyError if a tenant's next policy could allow somebody whom a
-// deleted record would have denied. next has that policy, bound to its names, and document is its
-// text. current is the policy before, and may be nil.
+// CheckPolicy returns a *consent.PolicyError if a new policy could allow a check that a deleted
+// record would have denied. next is the tenant with the new policy bound, and document is that
+// policy's source. current is the existing policy, and may be nil.
 func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *consent.Policy) error {
 	if len(t.Traces) == 0 {
 		return nil

@@ -23,7 +23,8 @@ type Rules struct {
 	footprint consent.Footprint
 }
 
-// ruleKey is a name in a record, and whether the record has an opt-out under it.
+// ruleKey identifies a retention rule by permission or purpose name, and by whether the record
+// holds an opt-out for that name.
 type ruleKey struct {
 	name     consent.NameID
 	isOptOut bool
@@ -47,8 +48,8 @@ func ShortestPeriod(p *consent.Policy) (shortest consent.Time) {
 	return shortest
 }
 
-// NewRules returns the rules of a tenant with a bound policy, as of a time that has certainly
-// passed.
+// NewRules returns the tenant's retention rules. Its policy must be bound, and now must not be
+// ahead of the true time.
 func NewRules(tenant *consent.Tenant, now consent.Time) *Rules {
 	return &Rules{
 		tenant: tenant, now: now, shortest: ShortestPeriod(tenant.Policy),
@@ -56,8 +57,8 @@ func NewRules(tenant *consent.Tenant, now consent.Time) *Rules {
 	}
 }
 
-// Expired returns the footprint of a record that no answer of the policy depends on anymore, or
-// nil. The footprint is valid until the next call.
+// Expired returns the record's footprint if no decision depends on the record anymore, and
+// otherwise nil. The footprint is valid until the next call.
 func (r *Rules) Expired(record consent.Record) *consent.Footprint {
 	// Fast path: the header shows that most records are too recent.
 	age := r.now - record.Newest()
@@ -103,7 +104,7 @@ func (r *Rules) period(of ruleKey) consent.Time {
 	return period
 }
 
-// affectedBy returns the permissions whose answers may depend on the events under a name.
+// affectedBy returns the permissions whose decisions may depend on events for the key's name.
 func affectedBy(policy *consent.Policy, of ruleKey) (affected []*consent.Permission) {
 	isName := func(s consent.ScopeID) bool { return s.ID == of.name }
 	for i := range policy.Permissions {
@@ -119,7 +120,7 @@ func affectedBy(policy *consent.Policy, of ruleKey) (affected []*consent.Permiss
 	return affected
 }
 
-// periodOf returns how long a permission needs a record after its last event.
+// periodOf returns p's retention period, measured from a record's last event.
 func periodOf(p *consent.Permission, hasOptOut bool) consent.Time {
 	isStillNeeded := keyThatNeedsOldForms(p) != "" || (hasOptOut && needsOldOptOuts(p))
 	if p.ForgetAfter == 0 || isStillNeeded {

@@ -9,7 +9,8 @@ import (
 // State is the replicated retention state, keyed by tenant number. It is immutable once published.
 // The zero value means that retention isn't used.
 type State struct {
-	// Tenants has the tenants that have forget_after, or have had records deleted by it.
+	// Tenants holds the state of each tenant that uses forget_after, or has deleted records with
+	// it.
 	Tenants map[uint32]Tenant
 	// Purged lists purged tenants, so that their numbers are never reused. The value is the
 	// tenant's name while the purge runs, and "" afterward.
@@ -30,7 +31,7 @@ func (s *State) IsPurged(tenant uint32) bool {
 	return isPurged
 }
 
-// Purging returns the names of the tenants that have records left to purge, by their numbers.
+// Purging maps tenant numbers to names for all purges in progress.
 func (s *State) Purging() map[uint32]string {
 	purging := maps.Clone(s.Purged)
 	maps.DeleteFunc(purging, func(_ uint32, name string) bool { return name == "" })
@@ -68,7 +69,7 @@ type Command struct {
 	Epoch  uint64
 	Tenant uint32
 
-	// Policy is the version by which the subjects of DeleteExpired were chosen.
+	// Policy is the policy version used to select the subjects for DeleteExpired.
 	Policy int64
 	// Floor is a lower bound for Trace.Newest of these subjects. Only leaders of the last release
 	// set it.

@@ -67,7 +67,7 @@ func (t Tenant) WithDeleted(
 	return t
 }
 
-// withTrace returns a list with a trace added. It copies the list if that changes it.
+// withTrace adds a trace to the list, using copy-on-write.
 func withTrace(traces []Trace, added Trace) []Trace {
 	i, isKnown := slices.BinarySearchFunc(traces, added, compareTraces)
 	switch {
@@ -94,9 +94,10 @@ func (t Tenant) Merge(backup Tenant) Tenant {
 	return t
 }
 
-// KnownFrom returns the time from which the past of an id is known, or zero if all of it is.
-// firstRecorded is when its oldest remaining event was recorded, or consent.MaxTime without one.
-// Nothing shows whether the id had an earlier record that was deleted.
+// KnownFrom returns the time from which an id's history is known to be complete, or zero if it is
+// complete throughout. Deletions leave no per-id marker, so any id may have had an earlier record.
+// firstRecorded is the recording time of its oldest remaining event, or consent.MaxTime if there is
+// none.
 func (t Tenant) KnownFrom(firstRecorded consent.Time) consent.Time {
 	if firstRecorded < t.FirstDeletion {
 		return 0

@@ -15,13 +15,13 @@ const (
 // Sequence numbers the rows of one pass over the input. The zero value is ready to use.
 type Sequence struct{ checksum uint32 }
 
-// Next returns the number of the next row, given its position from 1 and its id.
+// Next returns the next row's number, given its 1-based position and its id.
 func (s *Sequence) Next(position uint64, id string) uint64 {
 	s.checksum = crc32.Update(s.checksum, crc32.IEEETable, []byte(id+"\n"))
 	return minNumber + position<<checksumBits + uint64(s.checksum>>(32-checksumBits))
 }
 
-// Position returns the position of the row with a number.
+// Position extracts the row's position from a row number.
 func Position(number uint64) uint64 {
 	if number < minNumber {
 		return number

@@ -23,7 +23,7 @@ const (
 // Address is a unix socket, or a host with its port.
 type Address struct {
 	Socket     string // absolute path; empty for a host
-	Host, Port string // a server without a host listens on all addresses of its machine
+	Host, Port string // an empty Host means listening on all interfaces
 }
 
 // Parse parses one address. A socket path may be relative, after either "unix:" or "unix://".

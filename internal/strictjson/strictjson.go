@@ -32,10 +32,10 @@ type Fault struct {
 	Mistake string // the problem and its remedy
 }
 
-// Error returns the field and the mistake.
+// Error implements error.
 func (f *Fault) Error() string { return f.Field + ": " + f.Mistake }
 
-// Unmarshal decodes a message. It returns a *Fault for any mistake.
+// Unmarshal decodes text into m. It returns a *Fault if the input is invalid.
 func Unmarshal(text []byte, m proto.Message) error {
 	if protojson.Unmarshal(text, m) == nil {
 		return nil
@@ -62,11 +62,11 @@ func Unmarshal(text []byte, m proto.Message) error {
 // ignored is any JSON value. Decoding it only checks the syntax.
 type ignored struct{}
 
-// UnmarshalJSON keeps nothing.
+// UnmarshalJSON discards the value.
 func (*ignored) UnmarshalJSON([]byte) error { return nil }
 
-// search locates the first error in the input. protojson's own errors can't be used, because they
-// quote the input.
+// search locates the first error in the input. It replaces protojson's error messages, which would
+// leak the input.
 type search struct {
 	text []byte
 	long []byte // text[:end] with enum prefixes added; empty if none was missing
@@ -156,7 +156,7 @@ func exclusiveGroup(field protoreflect.FieldDescriptor) string {
 	return string(field.Name())
 }
 
-// remedyForUnknown says what to write instead of a key that names no field.
+// remedyForUnknown returns the hint for an unknown field error.
 func remedyForUnknown(key string, fields protoreflect.FieldDescriptors) string {
 	var names []string
 	for i := range fields.Len() {
@@ -199,8 +199,8 @@ func (s *search) list(
 	return nil
 }
 
-// lengthen adds the prefix to the name of an enum's value that lacks it, and reports whether there
-// is such a value. It is called in the order of the input.
+// lengthen expands a short enum value name by adding its prefix, and reports whether that value
+// exists. Calls are made in input order.
 func (s *search) lengthen(field protoreflect.FieldDescriptor, value part) bool {
 	var name string
 	if field.Kind() != protoreflect.EnumKind || json.Unmarshal(value.text, &name) != nil {
@@ -231,7 +231,7 @@ func fits(m protoreflect.Message, field protoreflect.FieldDescriptor, value []by
 	return protojson.Unmarshal(text, m.New().Interface()) == nil
 }
 
-// expected describes the values of a field.
+// expected describes a field's valid values for an error message.
 func expected(field protoreflect.FieldDescriptor) string {
 	switch field.Kind() {
 	case protoreflect.StringKind:

@@ -34,7 +34,8 @@ func (p part) values() iter.Seq2[int, part] {
 	}
 }
 
-// valueSize returns the size of the first value in the rest of a list or an object.
+// valueSize returns the length of the first JSON value in text, the remainder of an array or
+// object.
 func valueSize(text []byte) int {
 	if first := text[0]; first != '"' && first != '[' && first != '{' {
 		return bytes.IndexAny(text, " \t\r\n,]}")

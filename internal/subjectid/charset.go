@@ -1,7 +1,7 @@
 package subjectid
 
-// charSet is a set of ASCII characters. Functions such as strings.TrimLeft build one in each call,
-// which takes longer than their work on an id.
+// charSet is a precomputed ASCII character set. Functions such as strings.TrimLeft rebuild their
+// set on every call, which dominates their cost on short ids.
 type charSet [256]bool
 
 func newCharSet(chars string) *charSet {
@@ -45,7 +45,7 @@ func (s *charSet) has(char byte) bool { return s[char] }
 // ends reports whether the last character of a string is in the set.
 func (s *charSet) ends(text string) bool { return text != "" && s[text[len(text)-1]] }
 
-// cutPrefix splits a string after the characters of the set at its start.
+// cutPrefix splits off the longest prefix of text that consists of characters in s.
 func (s *charSet) cutPrefix(text string) (prefix, rest string) {
 	n := 0
 	for n < len(text) && s[text[n]] {

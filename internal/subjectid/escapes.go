@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// unescape decodes the characters that are escaped as in a URL, and each @ that is escaped as in
-// HTML. Unlike url.PathUnescape, it keeps a % that escapes nothing.
+// unescape decodes percent-encoding and HTML entities for @. Unlike url.PathUnescape, it leaves
+// invalid % sequences unchanged.
 func unescape(text string) string {
 	var space [64]byte
 	decoded, copied := space[:0], 0
@@ -26,8 +26,8 @@ func unescape(text string) string {
 	return string(append(decoded, text[copied:]...))
 }
 
-// readEscape returns the character that is escaped at the start of a string, and the length of the
-// escape. The length is 0 if there is none.
+// readEscape decodes the escape sequence at the start of text. size is its length, or 0 if there is
+// none.
 func readEscape(text string) (char byte, size int) {
 	if text[0] == '&' {
 		for _, at := range [...]string{"&#64;", "&#x40;", "&#X40;", "&commat;"} {

@@ -91,11 +91,11 @@ func mayBeUnset(id string) bool {
 		return true
 	}
 
-	// The length of each hash is a multiple of eight.
+	// All supported hex digests have a length divisible by eight.
 	return n&7 == 0 && isUnsetHash(id)
 }
 
-// unsetTexts are the values of unset variables that programs hash in place of an id.
+// unsetTexts are the strings that buggy callers hash when their id variable is unset.
 var unsetTexts = [...]string{
 	"", " ", "undefined", "null", "None", "nil", "<nil>", "NaN", "N/A", "false", "true",
 	"anonymous", "0", "-1", "{}", "[]", `""`, "[object Object]", "[object Promise]", "Array",

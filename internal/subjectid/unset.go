@@ -27,8 +27,8 @@ func unsetValue(id string) string {
 
 const undefined = "undefined"
 
-// undefinedName returns the first word of an email address whose name consists of undefined, as in
-// undefined.undefined@example.com, or "".
+// undefinedName returns the first word of the local part if all its words are "undefined", as in
+// undefined.undefined@example.com. Otherwise it returns "".
 func undefinedName(address string) string {
 	for rest := address; len(rest) > len(undefined); rest = rest[len(undefined)+1:] {
 		if !strings.EqualFold(rest[:len(undefined)], undefined) {
@@ -151,7 +151,7 @@ func isAnyOf(word string, words ...string) bool {
 	return false
 }
 
-// cutLastWord splits a string before the letters at its end.
+// cutLastWord splits off the trailing run of letters.
 func cutLastWord(text string) (before, word string) {
 	const iotaSubscript = '\u0345' // a mark whose uppercase form is a letter
 	before = text

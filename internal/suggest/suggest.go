@@ -5,8 +5,8 @@ package suggest
 // comparison.
 const maxBytes = 129
 
-// Nearest returns the name that a misspelled one most likely stands for, or "" if none is similar.
-// The edit distance may be a third of the misspelled name's length, rounded up, and at most three.
+// Nearest returns the closest match for name in names, or "" if none is similar. The maximum edit
+// distance is len(name)/3, rounded up and capped at three.
 func Nearest(name string, names []string) string {
 	if len(name) > maxBytes {
 		return ""

@@ -1,5 +1,5 @@
-// Package textfile reads text files in any usual encoding: as lines, as rows of cells, and as JSON
-// values. Its memory is limited by the longest row.
+// Package textfile reads text files in common encodings as lines, delimited rows or JSON values.
+// Memory use is bounded by the longest row.
 package textfile
 
 import (
@@ -24,8 +24,8 @@ const (
 // BOM is the byte order mark of UTF-8.
 const BOM = "\xef\xbb\xbf"
 
-// ParseEncoding returns the encoding with this name. Latin-1 is read as Windows-1252, as in
-// browsers: it has the same letters, and more.
+// ParseEncoding returns the named encoding. As in browsers, Latin-1 is treated as Windows-1252,
+// which is a superset of its printable characters.
 func ParseEncoding(name string) (string, error) {
 	switch strings.ToLower(name) {
 	case "":
@@ -68,7 +68,7 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 
 	content := strings.TrimLeft(strings.TrimPrefix(string(start), BOM), " \t\r\n")
 	for _, s := range signatures {
-		// The tags of markup may be in any case.
+		// Markup tags are case-insensitive.
 		isTag := s.start[0] == '<' && len(content) >= len(s.start) &&
 			strings.EqualFold(content[:len(s.start)], s.start)
 		if isTag || strings.HasPrefix(content, s.start) {
@@ -116,15 +116,15 @@ func guessEncoding(in *bufio.Reader) (string, error) {
 	}
 }
 
-// encodingCounts has the evidence for the encoding of a text.
+// encodingCounts accumulates byte statistics for encoding detection.
 type encodingCounts struct {
 	valid   int // UTF-8 characters beyond ASCII
 	invalid int // bytes that aren't valid UTF-8
 	words   nonASCIIRuns
 }
 
-// add counts a part of the text, and returns the number of bytes that it has used. It leaves a
-// character that may continue in the next part.
+// add scans a chunk, and returns the number of bytes consumed. An incomplete trailing rune is left
+// for the next chunk, unless isLast is set.
 func (c *encodingCounts) add(text []byte, isLast bool) (used int) {
 	for used < len(text) {
 		rest := text[used:]
@@ -143,14 +143,15 @@ func (c *encodingCounts) add(text []byte, isLast bool) (used int) {
 			c.words.add(rest[0])
 		} else {
 			c.valid++
-			c.words.add(utf8.RuneSelf) // two bytes that happen to be valid don't end a word
+			c.words.add(utf8.RuneSelf) // legacy encodings can be valid UTF-8 by chance
 		}
 		used += size
 	}
 	return used
 }
 
-// encoding returns the encoding once the whole text is counted.
+// encoding picks UTF-8 or Windows-1252 from the statistics, or fails if the input looks like
+// another encoding. Call it after the last add.
 func (c *encodingCounts) encoding() (string, error) {
 	c.words.add(0)
 
@@ -221,7 +222,8 @@ func IsValid(cells []string, encoding string) bool {
 	return true
 }
 
-// signatures are the first bytes of files that aren't lists, whatever their extensions.
+// signatures lists the magic bytes of unsupported formats, which are rejected regardless of file
+// extension.
 var signatures = []struct {
 	start string // matched case-insensitively if it is a markup tag
 	err   error

@@ -35,8 +35,8 @@ type Lines struct {
 	buffer  []byte // for a line that exceeds the buffer of in
 }
 
-// NewLines returns the lines of a text in an encoding, without its byte order mark. If crEndsLine
-// is set, a single carriage return is read as a line feed.
+// NewLines returns a line reader that decodes the given encoding and skips any byte order mark. If
+// crEndsLine is set, a lone CR is treated as LF.
 func NewLines(in io.Reader, encoding string, crEndsLine bool) (*Lines, error) {
 	encoded := bufio.NewReaderSize(in, SampleBytes)
 	start, err := encoded.Peek(len(BOM))
@@ -128,8 +128,8 @@ func (l *Lines) Next() (Line, error) {
 	return Line{Number: l.number, Text: string(text[:len(text)-len(end)]), End: end}, nil
 }
 
-// readRest completes a line whose first part was read with an error. A line that is too long is
-// read to its end, and isn't kept.
+// readRest finishes a line after the initial read returned part and err. An oversized line is
+// consumed and discarded.
 func (l *Lines) readRest(part []byte, err error) (text []byte, tooLong bool, _ error) {
 	l.buffer = append(l.buffer[:0], part...)
 	for errors.Is(err, bufio.ErrBufferFull) {
@@ -148,9 +148,8 @@ func (l *Lines) readRest(part []byte, err error) (text []byte, tooLong bool, _ e
 	return l.buffer, tooLong, nil
 }
 
-// HasCRLineEnds reports whether single carriage returns end the lines of a text, as in files of old
-// spreadsheets for the Mac. Quoted cells may contain other line ends. In any other text, a single
-// carriage return belongs to its cell.
+// HasCRLineEnds reports whether the sample uses lone CRs as line endings, as old Mac spreadsheets
+// do. Quoted cells may contain other line endings. If it returns false, a lone CR is cell content.
 func HasCRLineEnds(start []byte) bool {
 	single, others := 0, 0
 	quoted := false

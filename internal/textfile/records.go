@@ -38,11 +38,11 @@ type Records struct {
 	lines     *Lines
 	delimiter string
 
-	width int      // the number of cells in the last record, which the next one usually has too
+	width int      // cell count of the previous record, used as a capacity hint
 	spare []string // unused memory for cells
 }
 
-// NewRecords returns the records of lines with a delimiter.
+// NewRecords returns a reader that splits lines at delimiter.
 func NewRecords(lines *Lines, delimiter string) *Records {
 	return &Records{lines: lines, delimiter: delimiter}
 }
@@ -150,8 +150,8 @@ type cellSplitter struct {
 	cells     []string
 	state     splitState
 
-	// The current cell is the earlier pieces and the last piece. Most cells have only one piece,
-	// and so share the memory of their line.
+	// The current cell is accumulated in pieces, with the last piece kept separately. Single-piece
+	// cells, the common case, thus need no copy.
 	earlier []byte
 	last    string
 }
@@ -171,7 +171,7 @@ func (s *cellSplitter) add(text string) {
 	}
 }
 
-// startCell reads the start of a cell from a text that isn't empty, and returns the rest.
+// startCell begins a new cell, and returns the remaining text. text must not be empty.
 func (s *cellSplitter) startCell(text string) (rest string) {
 	switch {
 	case text[0] == '"':
@@ -199,8 +199,8 @@ func (s *cellSplitter) addQuoted(text string) (rest string) {
 	return rest
 }
 
-// addUnquoted adds the text up to the next delimiter, and returns the rest. No text may stand
-// between a closing quote and the delimiter.
+// addUnquoted consumes text up to the next delimiter, and returns the rest. Text between a closing
+// quote and the delimiter is an error.
 func (s *cellSplitter) addUnquoted(text string) (rest string) {
 	before, rest, found := s.cut(text)
 	if s.state == afterQuote && before != "" {
@@ -226,7 +226,7 @@ func (s *cellSplitter) cut(text string) (before, rest string, found bool) {
 	return text, "", false
 }
 
-// addPiece appends a text to the current cell.
+// addPiece appends text to the current cell.
 func (s *cellSplitter) addPiece(text string) {
 	if text == "" {
 		return

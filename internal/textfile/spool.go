@@ -10,14 +10,14 @@ import (
 // SpoolMemoryBytes is the size up to which a Spool needs no temporary file.
 const SpoolMemoryBytes = 4 << 20
 
-// Spool stores bytes: the first ones in memory, and the rest in a temporary file.
+// Spool is an in-memory buffer that spills to a temporary file.
 type Spool struct {
 	start    []byte
 	rest     *os.File
 	restSize int64
 }
 
-// Write appends to the spool. Its errors name a remedy.
+// Write implements io.Writer.
 func (s *Spool) Write(p []byte) (int, error) {
 	if len(s.start) < SpoolMemoryBytes {
 		s.start = append(s.start, p...)

@@ -12,7 +12,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// JSONLinesFile marks a destination that takes rows from JSON as JSON Lines instead of CSV.
+// JSONLinesFile marks a writer to which rows of JSON input are written as JSON Lines rather than
+// CSV.
 type JSONLinesFile struct{ io.Writer }
 
 // ValueText returns the content of a JSON string, "" for null, and the JSON of any other value, so
@@ -34,7 +35,7 @@ type Values struct {
 	isArray bool
 }
 
-// NewValues returns the values of a text.
+// NewValues returns a reader for the JSON values in text.
 func NewValues(text *Lines, isArray bool) *Values {
 	in := &tokenReader{in: text.in}
 	return &Values{json: json.NewDecoder(in), in: in, isArray: isArray}
@@ -96,8 +97,8 @@ type tokenReader struct {
 	linesBefore   int     // number of lines that end before it
 }
 
-// allow permits reading the next token, which starts at the offset. The limit leaves room for
-// reading ahead, because decoders double their buffers.
+// allow raises the read limit for the token at offset. The limit includes read-ahead, because
+// decoders double their buffers.
 func (r *tokenReader) allow(offset int64) { r.allowed = offset + 4*RowBytes }
 
 func (r *tokenReader) Read(p []byte) (int, error) {

@@ -15,7 +15,8 @@ type Table struct {
 	Header []string
 	// Open holds the first unrecognized value of each ambiguous column.
 	Open []Cell
-	// MixesPurposes is set if the column Purpose holds other purposes than the imported one.
+	// MixesPurposes is set if the Purpose column contains purposes other than the one being
+	// imported.
 	MixesPurposes bool
 	// Hints lists the columns that a suggested import command can't safely ignore.
 	Hints map[string]Hint
@@ -30,11 +31,13 @@ type Table struct {
 	Answers []Answer
 	// OtherPermissions are the boolean columns that are named after another permission.
 	OtherPermissions []Answer
-	// UpdatedAt is the column with a row's last change, and ChosenAt with the time of the choice.
+	// UpdatedAt names the modification time column, and ChosenAt the column for the time of the
+	// choice.
 	UpdatedAt, ChosenAt  string
 	GrantedAt, RevokedAt string
 
-	// IsCreationTime is set if UpdatedAt is the creation of a row, which may precede its answer.
+	// IsCreationTime is set if UpdatedAt holds the row's creation time, which may predate the
+	// choice.
 	IsCreationTime bool
 
 	LacksZone bool // a timestamp has no time zone
@@ -43,7 +46,7 @@ type Table struct {
 	IsPortable bool
 }
 
-// Hint says why a column may affect the answers.
+// Hint classifies how a column may affect the imported consents and opt-outs.
 type Hint uint8
 
 // Hint values.
@@ -54,9 +57,11 @@ const (
 	Categories
 	// Scopes is like Categories, but the column's name suggests consents or channels: consent_type.
 	Scopes
-	// PossibleOptOut is named like an opt-out, which may be about something else: do_not_track.
+	// PossibleOptOut marks a column whose name suggests a possibly unrelated opt-out, such as
+	// do_not_track.
 	PossibleOptOut
-	// OwnOptOut is named like an opt-out from the imported purpose: ads_opt_out.
+	// OwnOptOut marks a column whose name suggests an opt-out from the imported purpose, such as
+	// ads_opt_out.
 	OwnOptOut
 	// Limit is a recognized column that can end or invalidate a consent: expires_at.
 	Limit
@@ -65,13 +70,13 @@ const (
 // Cell is a value of a column. The value is quoted for an error message.
 type Cell struct{ Column, Value string }
 
-// Answer is a column with answers for a permission.
+// Answer describes a column that holds consents or opt-outs for a permission.
 type Answer struct {
 	Column, Permission string
 	Values             map[string]Meaning
 }
 
-// Meaning is the meaning of a value in a column of answers.
+// Meaning is the interpretation of a value in an Answer column.
 type Meaning string
 
 // Meaning values.
@@ -99,7 +104,7 @@ func (t *Table) Error() string {
 	return t.File + ": unrecognized value " + strings.Join(cells, ", ")
 }
 
-// Source gives Of access to a reader that embeds it.
+// Source is embedded by readers so that they can be passed to [Of].
 type Source struct{ find func() *Table }
 
 // NewSource returns a Source that calls find.

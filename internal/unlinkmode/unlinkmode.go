@@ -1,4 +1,4 @@
-// Package unlinkmode encodes what an unlink does to the links of its id.
+// Package unlinkmode encodes the semantics of a stored unlink event.
 //
 // The meaning of an unlink changed twice between releases, and a stored unlink keeps its original
 // meaning. Events have no field for the mode, so it is encoded by listing the event's own id zero,
@@ -23,7 +23,7 @@ const (
 // Decode returns the mode of an unlink, given the event's list of ids.
 func Decode[ID any](ids []ID) Mode { return min(Mode(len(ids)), LeaveAndShare) }
 
-// Encode returns the list of ids for an unlink of an id.
+// Encode returns the linked ids that represent mode in an unlink event for the id own.
 func Encode[ID any](mode Mode, own ID) []ID {
 	if mode == Dissolve {
 		return nil

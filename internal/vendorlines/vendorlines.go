@@ -2,9 +2,9 @@
 //
 //	52: {consent: [1, 3, 4], interest: [2], flexible: [2], since: {4: 168}} # Name
 //
-// A list of 1,500 vendors is almost all of its policy. It is updated weekly, and a replica parses
-// every version at its start. So lines of exactly this form are read here, which is many times
-// faster than YAML. Any other spelling of an entry is left to the YAML parser.
+// With 1,500 vendors, these lines make up almost the whole policy. They change weekly, and a
+// replica parses every policy version at startup. This package is a fast path for lines in exactly
+// this format. Anything else falls back to the much slower YAML parser.
 package vendorlines
 
 import (
@@ -32,8 +32,8 @@ var (
 	consentOnly   = tcf.PurposesOf(1, 3, 4, 5, 6)
 )
 
-// Normalize returns a registration without the parts that a policy can't have: unknown purposes,
-// and bases that the framework forbids. The result allows nothing that the original doesn't.
+// Normalize strips unknown purposes and legal bases that TCF forbids, which are invalid in a
+// policy. The result is never more permissive than v.
 func Normalize(v tcf.Vendor) tcf.Vendor {
 	v.Consent &= knownPurposes
 	v.Interest &= knownPurposes &^ consentOnly &^ v.Consent
@@ -107,8 +107,7 @@ func WithoutVersions(document []byte) (edited []byte) {
 	return edited
 }
 
-// Omitted has the entries that Abridge has cut from a document. The key is the line of the entry
-// that they followed.
+// Omitted holds the entries that Abridge removed, keyed by the line number of the preceding entry.
 type Omitted map[int][]tcf.Registration
 
 // Abridge blanks all but the first line in each run of vendor lines, so line numbers are preserved.
@@ -175,7 +174,7 @@ func isLineEnd(rest []byte) bool {
 	return bytes.HasPrefix(rest, []byte(" #")) && !bytes.ContainsFunc(rest, isUnprintable)
 }
 
-// scanner reads the parts of a line. After a failure, its results mean nothing.
+// scanner tokenizes a vendor line. Its results are undefined after a failure.
 type scanner struct {
 	rest     []byte
 	hasField bool // the next field needs a comma

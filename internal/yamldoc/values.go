@@ -15,7 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/suggest"
 )
 
-// Node is a value of a document, with its path. A key has the path of its value.
+// Node is a YAML node with its path in the document. A key shares its value's path.
 type Node struct {
 	*yaml.Node
 	Path string
@@ -137,8 +137,7 @@ func (f *Faults) rejectReferences(n *yaml.Node) {
 	}
 }
 
-// Keys are the possible keys of a mapping, with the functions that read their values. The functions
-// report whether the value could be read.
+// Keys maps each allowed key to a function that parses its value and reports success.
 type Keys map[string]func(key, value Node) bool
 
 // Noting wraps the readers so that each key is added to set when it is read.
@@ -308,8 +307,8 @@ const (
 	maxDuration = 100 * 365 * day
 )
 
-// durationUnits are the units of durations in milliseconds. A month has 30 days and a year 365, so
-// that all replicas and readers count alike, whatever the calendar.
+// durationUnits maps each unit to milliseconds. Months are fixed at 30 days and years at 365, so
+// that durations are deterministic and independent of the calendar.
 var durationUnits = map[string]int64{"min": minute, "h": hour, "d": day, "w": 7 * day,
 	"mo": 30 * day, "y": 365 * day}
 

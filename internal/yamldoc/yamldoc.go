@@ -77,7 +77,7 @@ func syntaxFault(text []byte, cause string) *Fault {
 	}
 
 	if before := tabIndent.Find(text); before != nil {
-		// The library may report the line before or after that of the tab.
+		// The library's line number for a tab error can be off by one.
 		if tab := LineOf(text, len(before)); tab >= line-1 && tab <= line+1 {
 			line = tab
 			cause = "tab used for indentation: use spaces"
@@ -108,10 +108,10 @@ func LineOf(text []byte, offset int) int {
 	return line - bytes.Count(before, []byte("\r\n"))
 }
 
-// Pair is a key of a mapping, with its value.
+// Pair is a key-value pair in a YAML mapping.
 type Pair struct {
 	Key, Value *yaml.Node
-	Mistake    string // why the pair can't be used, and the remedy; empty for none
+	Mistake    string // error message if the pair is invalid, otherwise empty
 }
 
 // Pairs returns the keys and values of a mapping. It returns false if n isn't a mapping.

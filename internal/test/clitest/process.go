@@ -25,14 +25,15 @@ import (
 // runAsConsentd is the environment variable that makes this test binary run as consentd.
 const runAsConsentd = "RUN_AS_CONSENTD"
 
-// Program returns the path of a binary of consentd, which is built at the first call.
+// Program returns the path to a consentd binary, building it on first use.
 type Program func() (path string, err error)
 
 // The programs that tests run. Releases have no race detector.
 var (
-	// Checked is this test binary, so it has the race detector if the tests have it.
+	// Checked is the test binary itself, so it is race-enabled under go test -race.
 	Checked Program = os.Executable
-	// Plain has no race detector. It is for tests of output and data, not of shared memory.
+	// Plain is built without the race detector, for tests of output and data rather than
+	// concurrency.
 	Plain         Program = sync.OnceValues(buildPlain)
 	FirstRelease          = releasedProgram(released.First)
 	SecondRelease         = releasedProgram(released.Second)
@@ -114,7 +115,8 @@ type ServerProcess struct {
 	Ops   string
 }
 
-// Start starts serve or sidecar without waiting. The address is one that it listens on.
+// Start launches a replica or sidecar without waiting for readiness. addr is one of its listen
+// addresses.
 func (p Program) Start(t *testing.T, addr string, args ...string) *ServerProcess {
 	t.Helper()
 	s := &ServerProcess{Addr: addr, Cmd: p.Command(t, args...)}
@@ -177,7 +179,7 @@ func (p *ServerProcess) WaitReady(t *testing.T) {
 	p.Ops = ready.OpsListen
 }
 
-// Kill ends the process like a crash.
+// Kill kills the process to simulate a crash.
 func (p *ServerProcess) Kill(t *testing.T) {
 	t.Helper()
 	if p.Cmd.ProcessState != nil { // Wait has returned
@@ -235,7 +237,8 @@ func (p *ServerProcess) Get(t *testing.T, path string) (status int, body string)
 	return reply.StatusCode, string(text)
 }
 
-// WaitStatus waits until a page of the ops address has a status, and returns the page.
+// WaitStatus polls path on the ops listener until it returns the given HTTP status, and returns the
+// body.
 func (p *ServerProcess) WaitStatus(t *testing.T, path string, want int) (body string) {
 	t.Helper()
 	testwait.For(t, fmt.Sprintf("%s with status %d", path, want), func() bool {

@@ -79,7 +79,8 @@ func Dial(t *testing.T, addr string) *grpc.ClientConn {
 	return conn
 }
 
-// FindEvent returns the name of a subject's event of a kind, and its line in the history.
+// FindEvent looks up an event by kind in the subject's history, and returns its name and output
+// line.
 func FindEvent(t *testing.T, addr, subject, kind string) (name, line string) {
 	t.Helper()
 	history := Must(t, addr, "subject", "history", subject)
@@ -92,7 +93,7 @@ func FindEvent(t *testing.T, addr, subject, kind string) (name, line string) {
 	return "", ""
 }
 
-// EventLines returns n grants as NDJSON. The subjects begin with the name.
+// EventLines returns n grants as NDJSON, using name as the subject prefix.
 func EventLines(name string, n int) string {
 	var text strings.Builder
 	for i := range n {

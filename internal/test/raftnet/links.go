@@ -30,8 +30,7 @@ func New() *Net {
 	}
 }
 
-// Close drops the messages that are being delivered, and waits for their goroutines. All replicas
-// have to be closed before.
+// Close drops in-flight messages, and waits for their goroutines. Close all replicas first.
 func (n *Net) Close() {
 	close(n.closed)
 	n.messages.Wait()
@@ -73,8 +72,8 @@ func (n *Net) Change(from, to string, f func(*Link)) {
 	f(l)
 }
 
-// carry calls deliver once a message has passed a link. The message is lost if the link is cut when
-// it is sent, or when it arrives without having been held.
+// carry applies the link's faults to a message, and then calls deliver. The message is dropped if
+// the link is cut at send time or, unless the message was held, at delivery time.
 func (n *Net) carry(from, to string, deliver func()) {
 	l := n.link(from, to)
 	n.messages.Go(func() {

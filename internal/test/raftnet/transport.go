@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// RPCTimeout is how long Raft waits for a response. A lost message is noticed this late, whereas a
-// real connection breaks earlier.
+// RPCTimeout is how long Raft waits for a response. Lost messages are detected only by this
+// timeout, whereas a real connection would fail sooner.
 const RPCTimeout = 200 * time.Millisecond
 
 // SnapshotTimeout is how long Raft waits for the response to a snapshot.
@@ -31,7 +31,7 @@ type Transport struct {
 	heartbeat            func(raft.RPC)
 }
 
-// Transport returns a new transport for a replica, which replaces the one from before a restart.
+// Transport creates a transport for the replica, replacing any previous one.
 func (n *Net) Transport(id string) *Transport {
 	_, addresses := raft.NewInmemTransport(raft.ServerAddress(id))
 	made := &Transport{InmemTransport: addresses, net: n, id: id, consumer: make(chan raft.RPC)}
@@ -224,7 +224,7 @@ type memSnapshot struct {
 }
 
 func (s *memSnapshot) Close() (err error) {
-	if s.sink != nil { // a state machine may close it, and Raft does again
+	if s.sink != nil { // both the FSM and Raft may call Close
 		return nil
 	}
 	if s.sink, err = s.create(); err != nil {

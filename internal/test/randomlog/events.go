@@ -9,7 +9,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// policyFormat is a policy that all rules accept, with settings that vary.
+// policyFormat is a policy template that is valid under every rules version.
 const policyFormat = `notice: {current: 3, min_material: %d}
 purposes:
   news:
@@ -99,7 +99,7 @@ func (l *Log) Retraction(key store.Key) store.KeyedEvent {
 	}
 }
 
-// newOrRepeated returns a new event about an id, or a recent event again, as a nightly sync does.
+// newOrRepeated returns a new event for key, or replays a recent event, as a nightly sync would.
 func (l *Log) newOrRepeated(key store.Key) store.KeyedEvent {
 	if len(l.sent) == 0 || !l.oneIn(4) {
 		event := store.KeyedEvent{Key: key, Event: l.event(l.kind())}
@@ -117,7 +117,7 @@ func (l *Log) newOrRepeated(key store.Key) store.KeyedEvent {
 	return again
 }
 
-// kind returns a kind of event that concerns one id, and that all rules know.
+// kind returns a random single-id event kind that every rules version supports.
 func (l *Log) kind() consent.EventKind {
 	if l.oneIn(2) {
 		return consent.Granted + consent.EventKind(l.random.IntN(int(consent.Erased)))
@@ -127,7 +127,7 @@ func (l *Log) kind() consent.EventKind {
 		consent.Withdrawn)
 }
 
-// time returns no time, a time that many events share, or a past or future time.
+// time returns a random timestamp: zero, a frequently reused value, or a past or future time.
 func (l *Log) time() consent.Time {
 	switch percent := l.random.IntN(100); {
 	case percent < 40:
@@ -141,7 +141,7 @@ func (l *Log) time() consent.Time {
 	}
 }
 
-// event draws events of a kind until one is valid, and known to the log's rules.
+// event generates a random event of the given kind that is valid under l.Rules.
 func (l *Log) event(kind consent.EventKind) consent.Event {
 	for {
 		e := consent.Event{

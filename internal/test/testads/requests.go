@@ -33,8 +33,8 @@ purposes:
 // lastVendor is the largest id in the Global Vendor List of the requests.
 const lastVendor = 1500
 
-// PolicyWithVendors returns Policy with the registrations of 1,500 vendors. Their shares resemble
-// those of real bidders. Each week changes the registrations of a few.
+// PolicyWithVendors returns Policy with 1,500 vendor registrations, distributed like those of real
+// bidders. A few registrations vary with week.
 func PolicyWithVendors(week int) string {
 	registrations := [...]string{
 		"consent: [1, 3, 4], interest: [2, 7, 9, 10], flexible: [2, 7, 9, 10]",
@@ -91,8 +91,8 @@ type Shape struct {
 // Shapes covers both vendor encodings of a TC string: ranges and a bit field.
 var Shapes = []Shape{{"ranges", 52, 8, 10}, {"bits", 900, 3, 4}}
 
-// Requests returns requests of n visitors. Each has answered a dialog with other vendors, two days
-// ago. All have accepted the purposes and the ad server, and a few bidders aren't allowed.
+// Requests generates requests for n visitors, each with a two-day-old TC string and a different
+// vendor set. All visitors accept the purposes and the ad server, but a few bidders are denied.
 func (s Shape) Requests(n int) []Request {
 	r := rand.New(rand.NewPCG(2, uint64(len(s.Name))))
 	requests := make([]Request, n)

@@ -20,7 +20,7 @@ func MapHit(b *testing.B) {
 	}
 }
 
-// MapHitAndClock is MapHit with a reading of the clock. That cost differs most between machines.
+// MapHitAndClock is MapHit plus a clock read, whose cost varies the most between machines.
 func MapHitAndClock(b *testing.B) {
 	keys, values := newMap()
 	for i := 0; b.Loop(); i++ {

@@ -55,7 +55,7 @@ func (c *CA) Issue(tb testing.TB, nodeID string, edits ...func(*x509.Certificate
 	return files
 }
 
-// IssueInto is Issue for existing files.
+// IssueInto is like Issue, but overwrites existing files.
 func (c *CA) IssueInto(
 	tb testing.TB, files *Files, nodeID string, edits ...func(*x509.Certificate),
 ) {

@@ -11,8 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Seed returns the seed of a random test: a new one each time, printed after a failure, or
-// CONSENTD_SEED to repeat a run.
+// Seed returns CONSENTD_SEED if it is set, and otherwise a random seed that is logged on failure.
 func Seed(t *testing.T) uint64 {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())

@@ -17,7 +17,7 @@ type Disk struct {
 // NewDisk returns an empty disk.
 func NewDisk() *Disk { return &Disk{MemFS: vfs.NewCrashableMem()} }
 
-// CrashClone returns the disk as a power loss leaves it.
+// CrashClone returns a copy of the disk after a simulated power loss.
 func (d *Disk) CrashClone(survives vfs.CrashCloneCfg) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()

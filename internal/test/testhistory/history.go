@@ -34,7 +34,7 @@ func New(at consent.Revision, subjects int) *History {
 // Newest returns the newest state.
 func (h *History) Newest() *State { return &h.States[len(h.States)-1] }
 
-// Add appends a state that is indexes entries later, and in which the given subjects changed.
+// Add appends a state in which the given subjects changed, advancing the log index by indexes.
 func (h *History) Add(indexes uint64, changed ...int) *State {
 	next := *h.Newest()
 	next.At.Index += indexes

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// host returns an address of this machine that no other test process uses. So no other process can
-// take a server's port during a restart. Only Linux has enough loopback addresses.
+// host returns a loopback IP unique to this test process, so that other processes can't take a
+// restarting server's port. Only Linux provides enough loopback addresses.
 var host = sync.OnceValue(func() string {
 	pid := os.Getpid()
 	own := net.IPv4(127, byte(1+pid>>16%254), byte(pid>>8), byte(pid)).String()
@@ -24,7 +24,7 @@ var host = sync.OnceValue(func() string {
 	return own
 })
 
-// nextPort counts through ports below the range that the system uses for outgoing connections.
+// nextPort allocates ports sequentially, below the ephemeral port range.
 var nextPort atomic.Int32
 
 const firstPort, ports = 10_000, 20_000

@@ -12,13 +12,13 @@ import (
 	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
-// A direction of a connection holds up to maxChunks reads of chunkBytes each.
+// Each direction buffers up to maxChunks reads of chunkBytes each.
 const maxChunks, chunkBytes = 4096, 64 << 10
 
 // Proxy is a TCP proxy that simulates a distant or a hung server. It delays bytes without limiting
 // the bandwidth. It is safe for concurrent use.
 type Proxy struct {
-	// Address is the loopback address that leads to the target.
+	// Address is the proxy's loopback listen address.
 	Address string
 
 	target      string
@@ -30,7 +30,8 @@ type Proxy struct {
 	thawed chan struct{} // closed while the proxy isn't frozen
 }
 
-// NewProxy returns a proxy to a TCP address that adds a round-trip time. It ends with the test.
+// NewProxy starts a TCP proxy to target that adds the given round-trip latency. It is closed on
+// test cleanup.
 func NewProxy(tb testing.TB, target string, roundTrip time.Duration) *Proxy {
 	tb.Helper()
 	listener, err := net.Listen("tcp", FreeAddress(tb))

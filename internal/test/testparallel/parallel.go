@@ -18,7 +18,7 @@ const (
 )
 
 const (
-	chunk  = 20 * time.Microsecond // least time between two readings of the clock
+	chunk  = 20 * time.Microsecond // minimum time between clock reads
 	window = 25                    // chunks of each goroutine that are measured together
 	phase  = 20 * window           // chunks per goroutine before switching between one and all CPUs
 )
@@ -27,7 +27,8 @@ const (
 // operation for both. Without contention, the times are equal. With a global lock, they differ by a
 // factor of the CPU count.
 //
-// Each goroutine calls start once, and then only its own operation, with consecutive numbers.
+// Each goroutine calls start once, and then calls the returned operation with an incrementing
+// counter.
 //
 // Background load only increases durations, so the minimum is reported. It is taken over short
 // windows, because a busy machine rarely runs all goroutines at once for long.
@@ -48,8 +49,8 @@ func Contention(b *testing.B, start func() (operation func(n int))) {
 	b.ReportMetric(all, All)
 }
 
-// chunkSize returns how many operations a chunk has. The shortest of several runs counts, because a
-// chunk that is too short would mostly measure the clock.
+// chunkSize calibrates the number of operations per chunk. It uses the fastest of several runs,
+// because clock overhead would dominate an undersized chunk.
 func chunkSize(operation func(int)) int {
 	for size := 1; ; size *= 2 {
 		least := chunk
@@ -109,8 +110,8 @@ func deeper(levels int, f func()) {
 	runtime.KeepAlive(&frame)
 }
 
-// shortestWindow returns the nanoseconds of an operation in the shortest window, given when each
-// goroutine ended its chunks.
+// shortestWindow returns the ns/op of the fastest window. ended holds each goroutine's chunk
+// completion times.
 func shortestWindow(ended [][]time.Duration, size int) float64 {
 	all := slices.Concat(ended...)
 	slices.Sort(all)

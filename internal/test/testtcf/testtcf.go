@@ -1,5 +1,5 @@
-// Package testtcf makes TC strings for tests. Strings are valid for 13 months, so tests date them
-// by their own clock.
+// Package testtcf builds TC strings for tests. TC strings expire after 13 months, so tests generate
+// them relative to their own clock.
 package testtcf
 
 import (
@@ -29,17 +29,18 @@ type Choice struct {
 
 	ListVersion  int // Global Vendor List version; 7 by default
 	Restrictions []Restriction
-	UsesRanges   bool // vendors are written as ranges where that is shorter than a bit for each
+	UsesRanges   bool // range-encode vendors when that is shorter than a bit field
 
 	DeviceNotAsked bool // the dialog didn't ask for purpose 1
 
-	// PublisherPurposes have consent for the publisher itself. Nil leaves that segment out.
+	// PublisherPurposes lists the consented purposes in the publisher segment. Nil omits the
+	// segment.
 	PublisherPurposes []int
-	// HasEmptyPublisher adds that segment with only zeros, as many dialogs do by default.
+	// HasEmptyPublisher adds an all-zero publisher segment, as many CMPs do by default.
 	HasEmptyPublisher bool
 }
 
-// Restriction is a publisher's rule for a purpose of some vendors.
+// Restriction is a TCF publisher restriction on one purpose for a set of vendors.
 type Restriction struct {
 	Purpose, Type int
 	Vendors       []int
@@ -48,10 +49,10 @@ type Restriction struct {
 // NeedsConsent is the Type of a restriction that demands consent.
 const NeedsConsent = 1
 
-// Day returns the start of the day of a time, in UTC.
+// Day truncates at to midnight UTC.
 func Day(at time.Time) time.Time { return at.UTC().Truncate(24 * time.Hour) }
 
-// AcceptAll returns "accept all" on a day, in a dialog with the vendors 12, 32 and 755.
+// AcceptAll returns an "accept all" choice for vendors 12, 32 and 755, made on the given day.
 func AcceptAll(at time.Time) Choice {
 	c := RejectAll(at)
 	c.Purposes = []int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}
@@ -60,7 +61,7 @@ func AcceptAll(at time.Time) Choice {
 	return c
 }
 
-// RejectAll returns "reject all" in the dialog of AcceptAll.
+// RejectAll is the "reject all" counterpart of AcceptAll.
 func RejectAll(at time.Time) Choice { return Choice{At: Day(at), Disclosed: []int{12, 32, 755}} }
 
 // String returns the TC string.
@@ -109,7 +110,7 @@ func (c Choice) InGPP() string { return "DBABMA~" + c.String() }
 
 const purposeBits = 24
 
-// bitsOf returns a binary digit for each number from 1 to size.
+// bitsOf encodes members as a bit field covering 1 to size.
 func bitsOf(members []int, size int) string {
 	digits := []byte(strings.Repeat("0", size))
 	for _, n := range members {
@@ -126,7 +127,7 @@ func (c Choice) vendorBits(ids []int) string {
 	return fmt.Sprintf("%016b0", last) + bitsOf(ids, last)
 }
 
-// rangesOf returns the number of runs of consecutive ids, and each run.
+// rangesOf range-encodes ids as a count followed by the runs of consecutive ids.
 func rangesOf(ids []int) string {
 	var ranges strings.Builder
 	count := 0
@@ -145,7 +146,7 @@ func rangesOf(ids []int) string {
 	return fmt.Sprintf("%012b", count) + ranges.String()
 }
 
-// encode returns binary digits in base64url, filled up to whole bytes.
+// encode pads a bit string to whole bytes, and encodes it as base64url.
 func encode(digits string) string {
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	digits += strings.Repeat("0", (24-len(digits)%24)%24)

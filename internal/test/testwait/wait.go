@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// For waits until a condition holds, and ends the test if that takes longer than a minute. The text
-// names the condition.
+// For polls until holds returns true, and fails the test after a minute. what describes the
+// condition in the failure message.
 func For(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
 	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {

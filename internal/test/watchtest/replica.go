@@ -21,7 +21,7 @@ import (
 type Replica struct {
 	consentv1.UnimplementedWatchServiceServer
 	Opened chan *Stream // each stream that the client opens
-	// OnFill answers a request for a record.
+	// OnFill handles Fill requests.
 	OnFill func(context.Context, *consentv1.FillRequest) (*consentv1.FillResponse, error)
 }
 
@@ -113,7 +113,7 @@ func (f *Replica) Watch(
 	}
 }
 
-// Fill answers with OnFill.
+// Fill delegates to OnFill.
 func (f *Replica) Fill(
 	ctx context.Context, r *consentv1.FillRequest,
 ) (*consentv1.FillResponse, error) {
@@ -157,7 +157,8 @@ func (s *Stream) Ping() *consentv1.WatchPing {
 	return receive(s.t, "a ping", s.Pings)
 }
 
-// Begin resets the stream to a position of epoch 7 with the tenant shop, and proves it.
+// Begin resets the stream to position in epoch 7 with the tenant "shop", and sends a freshness
+// proof.
 func (s *Stream) Begin(position uint64) {
 	s.t.Helper()
 	s.Send(Reset(7, position, Tenant("shop", 1, 1)), CaughtUp())
