@@ -72,11 +72,11 @@ func New(server *client.Client, list *lists.Reader, o Options) (*Auditor, error)
 	return a, err
 }
 
-// Row is a row with its answer.
+// Row is a list row and its consent decision.
 type Row struct {
 	lists.Row
 	Answer   *consentv1.Explanation // nil for a rejected row
-	Rejected error                  // why the row can't be used
+	Rejected error                  // why the row was rejected
 
 	checked client.Result      // the result from stored records only
 	events  []*consentv1.Event // the person's events in the list
@@ -118,7 +118,7 @@ func (r *Row) decided() *consentv1.FailedCondition {
 	return nil
 }
 
-// chunk is a part of the list. The answers are valid once ready is closed.
+// chunk is a batch of rows. Their decisions are valid once ready is closed.
 type chunk struct {
 	rows        []*Row
 	ready       chan struct{}
@@ -138,8 +138,8 @@ func (a *Auditor) Run(ctx context.Context, visit func(row *Row, done, total int6
 	return group.Wait()
 }
 
-// decideChunks reads the list, and decides several chunks at a time. A chunk enters the queue
-// before it is decided, so that the queue keeps the order of the list.
+// decideChunks reads the list, and checks several chunks concurrently. Each chunk is queued before
+// it is checked, to preserve list order.
 func (a *Auditor) decideChunks(ctx context.Context, queue chan<- *chunk) error {
 	deciders, ctx := errgroup.WithContext(ctx)
 	deciders.SetLimit(chunks)
@@ -165,7 +165,7 @@ func (a *Auditor) decideChunks(ctx context.Context, queue chan<- *chunk) error {
 	return deciders.Wait()
 }
 
-// visitChunks waits for the answers of each chunk in the queue, and visits its rows.
+// visitChunks waits for each queued chunk to be checked, and visits its rows.
 func visitChunks(
 	ctx context.Context, queue <-chan *chunk, visit func(row *Row, done, total int64) error,
 ) error {
@@ -276,7 +276,7 @@ func (s *Summary) Add(row *Row) {
 	}
 }
 
-// Reason returns the name of the reason of the row's answer, such as NO_CONSENT.
+// Reason returns the row's decision reason, such as NO_CONSENT.
 func (r *Row) Reason() string {
 	return strings.TrimPrefix(r.Answer.GetAnswer().GetReason().String(), "REASON_")
 }

@@ -22,7 +22,7 @@ const (
 	explainedRows = 125 // rows per Explain call
 )
 
-// decide fetches the answers for rows. Explain costs more than a check, so it is called only for
+// decide fetches the decisions for rows. Explain costs more than a check, so it is called only for
 // rows that need more detail.
 func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 	questions := make([]client.Question, len(rows))

@@ -39,7 +39,7 @@ type action struct {
 	events func(*request) ([]*consentv1.Event, error)
 }
 
-// The names of actions that other files need.
+// Action names that are referenced in other files.
 const (
 	actionWithdraw = "withdraw"
 	actionProfile  = "profile"
@@ -49,7 +49,7 @@ const (
 	actionErase    = "erase"
 )
 
-// actions are in the order of the menu on a person's page.
+// actions lists the actions in menu order.
 var actions = []action{
 	{
 		Name: actionWithdraw, Says: phrase{"Stop this", "Das möchte ich nicht mehr"},
@@ -221,7 +221,7 @@ func (r *request) mistake(field, english, german string) error {
 	return &mistakeError{english, german}
 }
 
-// timeIn returns the time in a form: a day, and a time of day if that is known.
+// timeIn returns the form's date, followed by the time of day if one was entered.
 func timeIn(form url.Values) string {
 	return strings.TrimSpace(form.Get("at") + " " + form.Get("time"))
 }

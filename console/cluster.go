@@ -114,7 +114,7 @@ func (r *request) describeMembers(
 	}
 }
 
-// firstExpiry returns when the first of a replica's two certificates expires, or nil without any.
+// firstExpiry returns the earlier expiry of a replica's two certificates, or nil if it has none.
 func firstExpiry(member *consentv1.Member) *timestamppb.Timestamp {
 	api, peer := member.GetCertificateExpires(), member.GetPeerCertificateExpires()
 	if api == nil || (peer != nil && peer.GetSeconds() < api.GetSeconds()) {
@@ -201,7 +201,7 @@ func (h *loadHistory) record(
 	return slices.Clone(h.samples)
 }
 
-// poll records samples in the background until ctx ends, or ask fails because its session has
+// poll records samples in the background until ctx is done, or ask fails because its session has
 // ended. It does nothing if polling is already active.
 func (h *loadHistory) poll(
 	ctx context.Context, ask func(context.Context) (*consentv1.GetClusterStatusResponse, error),

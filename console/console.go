@@ -28,7 +28,7 @@ type Options struct {
 	Hosts []string
 	// Client is used for anyone who opens the console's link. If it is nil, users must sign in.
 	Client *client.Client
-	// SignIn returns a client that acts for the caller with a token. The console closes it.
+	// SignIn returns a client that authenticates with token. The console closes the client.
 	SignIn func(ctx context.Context, token string) (*client.Client, error)
 	Tenant string         // empty for the server's default tenant
 	Zone   *time.Location // time zone for pages and forms; nil means UTC

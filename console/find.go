@@ -117,7 +117,7 @@ func findPerson(r *request) error {
 		return err
 	case len(ids) > 1:
 		return r.render(http.StatusOK, "find-choice", findData{Subject: typed, IDs: ids})
-	case ids[0] == "": // nothing but invisible characters
+	case ids[0] == "": // the input contains only invisible characters
 		return r.redirect("/people")
 	}
 	return r.redirect(r.pathOf(ids[0], typed))
@@ -262,8 +262,8 @@ func (r *request) recordOf(ctx context.Context, id string) (*consentv1.SubjectRe
 	return record, err
 }
 
-// country returns the country of phone numbers without a code: the one that was chosen in this
-// browser, or else Options.Country.
+// country returns the default country for phone numbers without a calling code. The country
+// selected in this browser overrides Options.Country.
 func (r *request) country() string {
 	if chosen := r.cookie("country"); lists.CallingCode(chosen) != "" {
 		return chosen
@@ -271,7 +271,7 @@ func (r *request) country() string {
 	return r.console.o.Country
 }
 
-// isPhone reports whether a typed text is a phone number in a country.
+// isPhone reports whether typed is a phone number, given the default country.
 func isPhone(typed, country string) bool {
 	ids, err := lists.ParseSubject(typed, country)
 	return err == nil && strings.HasPrefix(ids[len(ids)-1], "+")

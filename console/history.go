@@ -152,8 +152,8 @@ func groupUses(words *people.Renderer, entries []eventData) (list []eventData) {
 	return list
 }
 
-// collectUses assigns each use to a group, regardless of group size. A use with details stays a
-// separate entry, and ends the current groups like any other event.
+// collectUses assigns each data use to a group, regardless of group size. A use with details
+// remains a separate entry, and closes the current groups, as other event kinds do.
 func collectUses(entries []eventData) (list []eventData) {
 	type group struct{ what, denied string }
 	indexOf := map[group]int{}
@@ -177,7 +177,8 @@ func collectUses(entries []eventData) (list []eventData) {
 	return list
 }
 
-// reportPath returns the path of the page about a permission at a time. The zero time is now.
+// reportPath returns the URL path of the decision report for permission at the given time. The zero
+// time means now.
 func (p person) reportPath(permission string, at time.Time) string {
 	when := "now"
 	if !at.IsZero() {

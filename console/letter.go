@@ -39,7 +39,7 @@ func showLetter(r *request) error {
 	return r.render(http.StatusOK, "letter", letterData{personData: data, Sent: r.PostForm})
 }
 
-// sendCopy sends the letter with everything that is recorded.
+// sendCopy sends a letter with a copy of all the person's data.
 func sendCopy(r *request) error {
 	if err := r.ParseForm(); err != nil {
 		return errLongForm
@@ -140,7 +140,7 @@ func (r *request) sendLetter(kind string, write func(io.Writer, people.Letter) e
 		func(w io.Writer) error { return write(w, l) })
 }
 
-// fileName returns a name with the day and the person, so that downloads don't get mixed up.
+// fileName returns a file name that includes the date and the person's id, to tell downloads apart.
 func (r *request) fileName(kind string) string {
 	name := fmt.Sprintf("%s %.50s %s", time.Now().In(r.console.o.Zone).Format(time.DateOnly),
 		r.who.ID, kind)

@@ -171,7 +171,7 @@ func (r *request) showUnreadList(c *listCheck) error {
 	return r.render(http.StatusOK, "list-unread", data)
 }
 
-// describeReasons returns the reasons of a result by class, and within a class by frequency.
+// describeReasons returns the decision reasons in result, sorted by class and then by frequency.
 func (r *request) describeReasons(result *listResult) []listReason {
 	words := r.words(0)
 	var reasons []listReason
@@ -227,7 +227,7 @@ func describeMonths(words *people.Renderer, counts map[time.Time]int, total int)
 	return months
 }
 
-// barOf returns the parts of the bar, from the number of rows in each class.
+// barOf computes the summary bar's segments from the row count of each class.
 func barOf(sums map[string]int, rows int) []barPart {
 	var bar []barPart
 	x := 0.0
@@ -240,7 +240,7 @@ func barOf(sums map[string]int, rows int) []barPart {
 	return bar
 }
 
-// listClasses are the classes of rows, in the order of the bar.
+// listClasses lists the row classes in the order in which the summary bar shows them.
 var listClasses = []string{"yes", "amber", "no", "rest"}
 
 // runningData is the template data for the progress page of a check, import or undo.

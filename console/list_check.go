@@ -197,7 +197,7 @@ func isConsent(e *consentv1.Event) bool {
 	return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
 }
 
-// check runs the check of a list that has been reserved.
+// check runs a list check that the caller has already reserved.
 func (c *Console) check(ctx context.Context, l *listCheck) {
 	result, err := c.decide(ctx, l)
 	if ctx.Err() != nil {
@@ -208,7 +208,7 @@ func (c *Console) check(ctx context.Context, l *listCheck) {
 
 // decide checks each row of an uploaded list. No other goroutine modifies the list while it runs.
 func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, error) {
-	// The answered choices stay in the form, so that their answers can be corrected.
+	// Keep answered prompts in the form, so that the user can correct them.
 	var choices []lists.Choice
 	for _, choice := range check.choices {
 		if check.isAnswered(choice) {
@@ -326,7 +326,7 @@ func newListResult(list *lists.Reader) *listResult {
 	return result
 }
 
-// decideRows adds each row with its answer to the result, and notes the progress in the check.
+// decideRows adds each row and its decision to the result, and updates the check's progress.
 func (c *Console) decideRows(
 	ctx context.Context, check *listCheck, list *lists.Reader, result *listResult,
 ) error {

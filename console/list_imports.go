@@ -30,7 +30,7 @@ type importsData struct {
 type listedImport struct {
 	*consentv1.ListedImport
 	At, Undone string
-	Name       string // the list's name; empty if this console doesn't know it
+	Name       string // the list's name, if known to this console
 }
 
 // showImports shows a page of imports, or a single import with a preview of its undo.

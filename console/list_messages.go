@@ -11,7 +11,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// addedColumns are the headers of the answer columns, by language. The last column contains the
+// addedColumns are the headers of the decision columns, by language. The last column contains the
 // reason code.
 var addedColumns = [2][4]string{
 	{"allowed", "why", "what you can do", "reason"},
@@ -111,7 +111,7 @@ func rowProblem(reason string) phrase {
 	return cmp.Or(rowProblems[reason], phrase{"The row is damaged", "Die Zeile ist beschädigt"})
 }
 
-// missingIn returns the option that can make a row with this error usable, or "".
+// missingIn returns the option whose absence caused the row error err, or "".
 func missingIn(err error) lists.Option {
 	if why, found := errors.AsType[*lists.RowError](err); found {
 		return why.Missing()
@@ -119,7 +119,7 @@ func missingIn(err error) lists.Option {
 	return ""
 }
 
-// reasonOfRow returns the key of rowProblems for a row that can't be used.
+// reasonOfRow returns the rowProblems key for a rejected row's error.
 func reasonOfRow(err error) string {
 	why, found := errors.AsType[*lists.RowError](err)
 	if !found {

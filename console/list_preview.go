@@ -24,10 +24,10 @@ type recordData struct {
 	Changes          []listChange
 	Blocked          []string // the ids that a bought list blocks; "" for linked ids
 	OverridesOptOuts bool     // somebody who had opted out becomes allowed
-	IsUnclear        bool     // some answers couldn't be read
+	IsUnclear        bool     // some decisions couldn't be read
 }
 
-// listChange is the number of people whose answer for a permission an import changes.
+// listChange counts the people whose decision for a permission would change after an import.
 type listChange struct {
 	Permission                string // the permission's title
 	Allowed, OptedOut, Denied int    // as in importer.Change
@@ -38,11 +38,11 @@ type listChange struct {
 type deniedChannel struct {
 	Way       string // such as "by phone"
 	People    int
-	IsUnknown bool // the policy has no permission for it
+	IsUnknown bool // the policy has no permission for this channel
 }
 
-// previewList shows what importing a checked list would change. It first compares everyone's
-// answers in a background task.
+// previewList shows what importing a checked list would change. It first computes the changed
+// decisions in a background task.
 func previewList(r *request, now listCheck, check *listCheck) error {
 	part := path.Base(r.URL.Path)
 	changes := now.changes[part]
@@ -52,7 +52,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 	case now.result == nil, now.result.IsUnclear:
 		return r.redirect(now.path)
 	case now.holds(part):
-		// The user has gone back after the import.
+		// The user navigated back to the preview after the import.
 		return r.render(http.StatusOK, "list-record-done", r.describeCheck(&now))
 	case changes == nil && now.files != nil:
 		return r.beginComparison(&now, check, part)
@@ -72,7 +72,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 	return r.render(http.StatusOK, "list-record", data)
 }
 
-// deniedChannels describes the opt-outs of other channels, given the people for each channel.
+// deniedChannels describes the opt-outs from channels other than the list's own.
 func deniedChannels(words *people.Renderer, byChannel map[string]peopleSet) (ways []deniedChannel) {
 	policy := words.Policy()
 	for _, channel := range slices.Sorted(maps.Keys(byChannel)) {
@@ -86,7 +86,7 @@ func deniedChannels(words *people.Renderer, byChannel map[string]peopleSet) (way
 	return ways
 }
 
-// setChanges sets the changed answers, in the order of the policy.
+// setChanges fills in the changed decisions, in policy order.
 func (data *recordData) setChanges(words *people.Renderer, changes *importer.Changes) {
 	data.IsUnclear = changes.Incomplete
 	data.Blocked = changes.Blocked
@@ -164,7 +164,7 @@ func (c *Console) compareList(
 		if u.optionsOf(row.List).IsBought() {
 			for _, event := range row.Events {
 				bought.add(event.GetSubject())
-				bought.add("") // stands for linked ids
+				bought.add("") // the empty id represents linked ids
 			}
 		}
 

@@ -17,7 +17,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listForm is the form that asks for the information needed to use more rows.
+// listForm is the form that prompts for missing information about a list's rows.
 type listForm struct {
 	Path  string
 	Held  bool // the list is still in memory
@@ -54,7 +54,8 @@ func (c listChoice) IsDate() bool {
 	return len(c.Questions) == 1 && c.Questions[0].Value == lists.AnyDate
 }
 
-// mayDeny reports whether a value may be an opt-out, and so requires an individual answer.
+// mayDeny reports whether a cell value may be an opt-out, in which case the user must classify it
+// individually.
 func mayDeny(c lists.Choice) bool {
 	return proposesOptOut(c) || c.Questions[0].IsNo()
 }
@@ -103,13 +104,14 @@ func (q *listQuestions) add(choice lists.Choice, answers map[string]string) {
 	}
 }
 
-// AreJoined reports whether Others share a single answer.
+// AreJoined reports whether a single form control classifies all values in Others.
 func (t *columnTexts) AreJoined() bool { return len(t.Others) > 3 }
 
 // First returns up to maxShownTexts of Others.
 func (t *columnTexts) First() []listChoice { return t.Others[:min(len(t.Others), maxShownTexts)] }
 
-// join sets the shared answer for Others, if they have one.
+// join presets the form control that classifies all values in Others at once. It does nothing
+// unless AreJoined is true.
 func (t *columnTexts) join() {
 	if !t.AreJoined() {
 		return
@@ -124,7 +126,7 @@ func (t *columnTexts) join() {
 		t.Given = nothing
 	}
 
-	// A value shows its own answer only if that differs from the shared answer.
+	// Preselect a value's own classification only if it differs from the shared one.
 	for i := range t.Others {
 		t.Others[i].IsOther = true
 		if t.Others[i].Given == t.Given {
@@ -133,7 +135,7 @@ func (t *columnTexts) join() {
 	}
 }
 
-// Open reports whether an answer is missing that could make more rows usable.
+// Open reports whether the form has an unanswered prompt that could make more rows usable.
 func (f listForm) Open() bool {
 	return slices.ContainsFunc(f.Lists, func(q listQuestions) bool { return q.IsOpen })
 }
@@ -283,8 +285,8 @@ func (c *listCheck) isLikeFirst(list string) bool {
 	})
 }
 
-// asksTheSame reports whether the answer to a choice also answers another choice. Titles may differ
-// in their numbers, as "Fair 2024" and "Fair 2025".
+// asksTheSame reports whether two choices are equivalent, so that the user's answer applies to
+// both. Numbers in their titles may differ, as in "Fair 2024" and "Fair 2025".
 func asksTheSame(answered, other *lists.Choice) bool {
 	isSameKind := answered.Column == other.Column && answered.ReadAs == other.ReadAs &&
 		answered.HasRemarks == other.HasRemarks
@@ -306,7 +308,7 @@ func asksTheSame(answered, other *lists.Choice) bool {
 	return !slices.ContainsFunc(other.Questions, isNew)
 }
 
-// answerList checks a list again, with the answers of a form.
+// answerList rechecks a list using the submitted form.
 func answerList(r *request, _ listCheck, c *listCheck) error {
 	if err := r.ParseForm(); err != nil {
 		return errListCut
@@ -330,7 +332,8 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 	return r.redirect(c.path + "/running")
 }
 
-// answeredUpload returns the upload of a reserved check, with the options and answers of a form.
+// answeredUpload returns c's upload with the submitted options and answers applied. The caller has
+// reserved c.
 func (r *request) answeredUpload(c *listCheck) (upload, error) {
 	changed := c.upload
 	changed.options.Lists = map[string]lists.Options{}

@@ -34,7 +34,7 @@ type recordedList struct {
 	at       time.Time
 	number   uint64 // import number; 0 if the import can't be undone
 	summary  importer.Summary
-	err      error       // why it ended early
+	err      error       // the error that stopped the operation
 	isUndone atomic.Bool // an undo of this import has started
 
 	undone client.UndoneImport // undo only: the result
@@ -73,8 +73,8 @@ func recordList(r *request, now listCheck, c *listCheck) error {
 	return r.begin(c, into, func() { r.console.importList(ctx, c, &now.upload, into) })
 }
 
-// importList imports an upload, and notes the progress in its check. The outcome needs no lock,
-// because nobody reads it before the import has ended.
+// importList imports an upload, and updates the check's progress. The outcome needs no lock,
+// because it isn't read until the import has finished.
 func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, into *recordedList) {
 	list, err := u.open(ctx, into.part)
 	if err != nil {
@@ -144,7 +144,7 @@ type importData struct {
 	IsUndone                   bool
 }
 
-// recordedLists describes the imports of a check.
+// recordedLists describes the imports that were started from c.
 func (r *request) recordedLists(c *listCheck) (all []importData) {
 	for i, one := range c.recorded {
 		all = append(all, importData{
@@ -161,7 +161,7 @@ func (r *request) recordedLists(c *listCheck) (all []importData) {
 type outcomeData struct {
 	importData
 	List, Name string // List is the path of the check's result, if there is one
-	Detail     string // why it ended early
+	Detail     string // why the operation stopped early
 	IsDenied   bool
 	Undone     uint64 // number of ids reverted
 	Later      []importer.LaterRow

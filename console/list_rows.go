@@ -16,27 +16,27 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// listRows stores a checked list's rows and answers in compressed form, so that downloads can be
+// listRows stores a checked list's rows and decisions in compressed form, so that downloads can be
 // rendered in any language.
 type listRows struct {
 	output   *lists.Output
 	areMixed bool // the rows come from several files or sheets
 	isASCII  bool
-	allowed  int // the number of rows in the download of the allowed rows
+	allowed  int // number of rows in the allowed-rows download
 	text     bytes.Buffer
 	packed   *gzip.Writer // nil after close
 	encoding *gob.Encoder
 }
 
-// listRow is a row with its answer.
+// listRow is a row and its consent decision.
 type listRow struct {
 	Cells       []string
 	List        string // with areMixed, the name of the row's file or sheet
 	IsAllowed   bool
 	IsDuplicate bool
-	Reason      consentv1.Reason // 0 for a row that can't be used
+	Reason      consentv1.Reason // 0 for a rejected row
 	Remedy      consentv1.Remedy
-	Rejected    string // why the row can't be used, as a code
+	Rejected    string // reason code if the row was rejected
 	IsOpen      bool   // answering a question on the list's page may make the row usable
 }
 
@@ -82,7 +82,7 @@ func (l *listRows) close() error {
 	return err
 }
 
-// write writes the allowed rows, or all rows with their answers in words.
+// write writes either the allowed rows, or all rows with their localized decisions.
 func (l *listRows) write(w io.Writer, all bool, words *people.Renderer, language int) error {
 	var added []string
 	if all {
@@ -128,7 +128,7 @@ func (l *listRows) write(w io.Writer, all bool, words *people.Renderer, language
 	}
 }
 
-// answer returns the cells of addedColumns.
+// answer returns the row's values for addedColumns.
 func (r *listRow) answer(words *people.Renderer, language int) []string {
 	allowed := phrase{"no", "nein"}
 	todo := remedyOf(r.IsAllowed, r.Remedy)
@@ -163,7 +163,7 @@ func reasonWords(words *people.Renderer, reason consentv1.Reason) string {
 	return words.Answer(people.Answer{Usual: answer, Widest: answer}).Why
 }
 
-// downloadList sends the allowed rows, or all rows with their answers.
+// downloadList sends either the allowed rows, or all rows with their decisions.
 func downloadList(r *request, c listCheck, _ *listCheck) error {
 	all := r.PathValue("file") == "all"
 	isKnownFile := all || r.PathValue("file") == "allowed"

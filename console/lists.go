@@ -28,7 +28,8 @@ const (
 	keepResult = 30 * time.Minute
 )
 
-// listChecks are all sessions' checks, oldest first. The mutex guards the fields of each check too.
+// listChecks holds the list checks of all sessions, oldest first. Its mutex also guards each
+// check's fields.
 type listChecks struct {
 	mutex sync.Mutex
 	all   []*listCheck
@@ -53,7 +54,7 @@ type listCheck struct {
 	rows    int            // rows processed so far
 	done    float64        // progress, from 0 to 1
 	result  *listResult    // result of the last run that wasn't canceled
-	err     error          // error of that run
+	err     error          // error from the last run that wasn't canceled
 
 	recorded []*recordedList              // imports of this list, oldest first
 	changes  map[string]*importer.Changes // import previews by part; cleared by an import
@@ -68,7 +69,7 @@ type upload struct {
 	lists        []string           // list names, in form order
 	notice       uint32             // suggested notice version for a multi-file upload
 	similarGoods bool
-	given        map[string]string // the answers to choices, by field
+	given        map[string]string // the user's answers, keyed by form field
 	// columns maps a list to its candidate id columns, if the id column is ambiguous.
 	columns map[string][]string
 }
@@ -199,7 +200,7 @@ func (l *listChecks) release(c *listCheck, result *listResult, err error) {
 func (l *listChecks) leave(c *listCheck) {
 	switch {
 	case c.stop != nil && c.task == "":
-		c.stop() // release removes it
+		c.stop() // release will remove the check
 	case c.stop != nil:
 	case len(c.recorded) == 0:
 		l.remove(c)
@@ -302,7 +303,7 @@ func (r *request) showLists(status int, wrong string) error {
 	return r.render(status, "lists", data)
 }
 
-// newListCheck returns a check of the session that has no list yet.
+// newListCheck returns an empty check owned by the current session.
 func (r *request) newListCheck() *listCheck {
 	id := uuid.NewString()
 	path := "/lists/" + r.session.seal("list "+id)
@@ -330,7 +331,7 @@ func uploadList(r *request) error {
 	return r.redirect(c.path + "/running")
 }
 
-// receiveList reads the form with a list, and returns the upload with its options.
+// receiveList parses the upload form, and returns the files and their options.
 func (r *request) receiveList() (upload, error) {
 	form, files, err := readUpload(r.Request, maxUpload)
 	if err != nil {

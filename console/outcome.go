@@ -19,8 +19,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// outcome is the result of one write. A session keeps it by request id, so that a form that is sent
-// twice writes once and gets the same page.
+// outcome is the result of one write. The session caches outcomes by request id, so that
+// resubmitting a form shows the same page without writing again.
 type outcome struct {
 	person
 	*action
@@ -31,12 +31,13 @@ type outcome struct {
 	// Events are the form's events. An opt-out that takes effect now has no timestamp until it is
 	// written.
 	Events []*consentv1.Event
-	// attempt is closed at the end of the current attempt to write. It is nil if there is none.
+	// attempt is closed when the current write attempt finishes. It is nil if no attempt is in
+	// flight.
 	attempt chan struct{}
 	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
 	sent    time.Time
 	isRetry bool  // an attempt has failed
-	inDoubt bool  // an attempt may have written
+	inDoubt bool  // an attempt may have been committed
 	err     error // error of the last attempt
 	// Reply is nil before the write has succeeded.
 	Reply *consentv1.WriteEventsResponse
@@ -193,7 +194,8 @@ func (o *outcome) write(
 	})
 }
 
-// mayBeRecorded reports whether an attempt is running, or may have written without a response.
+// mayBeRecorded reports whether a write attempt is in flight, or may have been committed without a
+// response.
 func (o *outcome) mayBeRecorded() bool {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -288,7 +290,7 @@ func (o *outcome) isRecorded() bool {
 	return o.Reply != nil
 }
 
-// showOutcome shows what a form has recorded, as long as the session lasts.
+// showOutcome shows the events that a form recorded. The page is available until the session ends.
 func showOutcome(r *request) error {
 	o := r.outcome(r.PathValue("request"))
 	if o == nil {

@@ -32,7 +32,7 @@ type formData struct {
 	IsSuppressed bool            // the person is on the suppression list
 	Channels     []channel       // choices in the bounce form
 	Receipt      *people.Receipt // erasure preview; nil without the read role
-	Changes      []changes       // answers that an erasure would change
+	Changes      []changes       // decisions that an erasure would change
 	IsUnclear    bool            // Changes is unavailable
 	IsUnknown    bool            // the person to erase has no record
 	RequestID    string
@@ -51,7 +51,7 @@ type fieldData struct {
 // Field returns the template data for a form section.
 func (d formData) Field(name string, f frame) fieldData { return fieldData{d, name, f} }
 
-// Has reports whether a field was sent with a value.
+// Has reports whether the form was submitted with field set to value.
 func (d formData) Has(field, value string) bool { return slices.Contains(d.Sent[field], value) }
 
 // Marks returns the HTML attributes that highlight and focus a field, if it is the invalid one.
@@ -62,7 +62,7 @@ func (d formData) Marks(field string) template.HTMLAttr {
 	return ` aria-invalid="true" autofocus`
 }
 
-// IsOpen reports whether there is something to choose in the form.
+// IsOpen reports whether the form has any options to choose from.
 func (d formData) IsOpen() bool {
 	needsChoice := slices.Contains(d.Fields, "entry") || slices.Contains(d.Fields, "wanted")
 	return !needsChoice || len(d.Events)+len(d.Wishes) > 0
@@ -123,7 +123,7 @@ func (r *request) loadField(data *formData, field string) (err error) {
 	return err
 }
 
-// newestNotice returns the highest current version of a notice in a policy, or 0.
+// newestNotice returns the highest current notice version in policy, or 0.
 func newestNotice(policy *consent.Policy) (version uint32) {
 	if policy == nil {
 		return 0
@@ -170,7 +170,7 @@ func (r *request) renderErasure(status int, data formData) error {
 	return r.render(status, "person-erase", data)
 }
 
-// correctable returns the events of the person that can be corrected, newest first.
+// correctable returns the person's correctable events, newest first.
 func (r *request) correctable(words *people.Renderer) (entries []eventData, err error) {
 	events, _, err := r.tenant().Events(r.Context(), r.who.ID, current(), false)
 	for _, e := range slices.Backward(events) {
@@ -293,12 +293,12 @@ type previewData struct {
 	Missing   []missing
 	NewID     string // id that the person will be linked with
 	IsUnknown bool   // the person has no record, so the form asks for confirmation
-	// IsUnclear is set if the answers are unavailable. An opt-out can still be recorded.
+	// IsUnclear is set if the decisions are unavailable. An opt-out can still be recorded.
 	IsUnclear bool
 	Mistake   string
 }
 
-// changes are the answers that a write changes for an id of a person.
+// changes lists the decisions that a write changes for one of a person's ids.
 type changes struct {
 	ID      string // empty for linked ids, which are stored only as pseudonyms
 	IDs     int    // number of ids with these changes; above 1 only for linked ids
@@ -307,7 +307,7 @@ type changes struct {
 
 type change struct{ Before, After people.AnswerText }
 
-// preview shows what the events of a form will change, by a dry run.
+// preview performs a dry run of the form's events, and shows the resulting changes.
 func (r *request) preview(status int, events []*consentv1.Event, mistake string) error {
 	events = datedDenials(events, r.firstSent())
 	reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
@@ -352,15 +352,14 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 	return r.render(status, "preview", data)
 }
 
-// isBlocking reports whether an event takes permissions away: it is a blocking event, or has a
-// guardian's refusal.
+// isBlocking reports whether event is a blocking event or records a guardian's refusal.
 func isBlocking(event *consentv1.Event) bool {
 	facts := event.GetAttributes()
 	isRefusal := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()
 	return people.EventOf(event).IsDenial() || isRefusal
 }
 
-// stamped returns the events of a write with the times that the server has given them.
+// stamped returns events with their server-assigned timestamps.
 func stamped(events []*consentv1.Event, reply *consentv1.WriteEventsResponse) []*consentv1.Event {
 	events = slices.Clone(events)
 	for i, e := range events {
@@ -383,7 +382,7 @@ func describeWrite(
 	return texts, linked
 }
 
-// describeChanges returns the changed answers for each of a person's ids. Unnamed linked ids with
+// describeChanges returns the changed decisions for each of a person's ids. Unnamed linked ids with
 // identical changes are grouped. A new reason for the same decision doesn't count as a change.
 func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (list []changes) {
 	for _, s := range compared.GetSubjects() {

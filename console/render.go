@@ -92,12 +92,12 @@ func serveAsset(w http.ResponseWriter, r *http.Request) {
 // page is a request handler. A returned error is rendered as an error page.
 type page func(*request) error
 
-// request is a request with its session and language.
+// request wraps an HTTP request with its session and UI language.
 type request struct {
 	*http.Request
 	console  *Console
 	w        http.ResponseWriter
-	session  *session // nil before somebody signs in
+	session  *session // nil before sign-in
 	who      person   // set on pages about a person
 	typed    string   // the search input, if it differs from the id
 	wrong    string   // the invalid form field
@@ -132,7 +132,7 @@ func (r *request) cookie(name string) string {
 	return ""
 }
 
-// tag returns the tag of the language, such as "en".
+// tag returns the request's language tag, such as "en".
 func (r *request) tag() string { return languages[r.language].String() }
 
 // frame is the template data for the layout shared by all pages.
@@ -174,8 +174,8 @@ func (r *request) render(status int, name string, data any) error {
 	if err := templates[r.language].ExecuteTemplate(&text, name, f); err != nil {
 		return fmt.Errorf("page %s: %w", name, err)
 	}
-	// Drain the body, because browsers show no response until they have sent it, even for a
-	// rejected upload.
+	// Drain the request body, even for a rejected upload. Browsers don't show the response until
+	// they have sent the whole request.
 	io.Copy(io.Discard, r.Body) //nolint:errcheck // the browser may have disconnected
 	r.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	r.w.WriteHeader(status)
@@ -183,7 +183,7 @@ func (r *request) render(status int, name string, data any) error {
 	return nil
 }
 
-// download sends a file once it is complete.
+// download buffers a file in full, and then sends it.
 func (r *request) download(name, kind string, write func(io.Writer) error) error {
 	var text bytes.Buffer
 	if err := write(&text); err != nil {

@@ -67,7 +67,8 @@ func (r *request) consentFromForm() (*consentv1.Event, error) {
 }
 
 // findRevocations adds a revocation to the form for each reason that would deny even a confirmed
-// consent. An answer has only one reason, so it repeats the dry run until no new reason appears.
+// consent. A decision reports only one reason, so the dry run is repeated until no new reason
+// appears.
 func (r *request) findRevocations(given *consentv1.Event) error {
 	confirmed := &consentv1.Event{
 		Subject: given.GetSubject(), Kind: consentv1.EventKind_EVENT_KIND_CONFIRMED,
@@ -124,7 +125,7 @@ func (r *request) withRevocations(given *consentv1.Event) (events []*consentv1.E
 	return append(events, given)
 }
 
-// denied returns the answers that are still denials after a consent or its confirmation.
+// denied returns the decisions that remain denials after a consent or its confirmation.
 func denied(reply *consentv1.WriteEventsResponse, e *consentv1.Event) []*consentv1.ComparedAnswer {
 	for _, s := range reply.GetComparison().GetSubjects() {
 		if s.GetSubject() == e.GetSubject() {

@@ -20,7 +20,7 @@ const (
 	sessionLength = 12 * time.Hour
 )
 
-// session is one browser that has opened the link or signed in. It exists in memory only.
+// session is an in-memory browser session, created by opening the console's link or by signing in.
 type session struct {
 	client *client.Client
 	isOwn  bool     // the client is closed with the session
@@ -28,7 +28,7 @@ type session struct {
 	roles  []string // caller roles; nil if unknown
 	*work
 	began time.Time
-	idle  *time.Timer     // expires the session, and later discards its work
+	idle  *time.Timer     // expires the session, and later discards its saved state
 	ended context.Context // done once the session has ended
 	end   context.CancelFunc
 
@@ -87,7 +87,7 @@ func (s *sessions) find(id string, isClick bool) *session {
 }
 
 // replace ends the browser's previous session. If the caller is definitely the same, the new
-// session inherits its work.
+// session inherits its saved state.
 func (s *sessions) replace(earlier, by string) {
 	before := s.forget(earlier)
 	s.mutex.Lock()
@@ -104,7 +104,7 @@ func (s *sessions) replace(earlier, by string) {
 	}
 }
 
-// lapse expires a session, and keeps its work for another sessionLength.
+// lapse expires a session, and retains its saved state for another sessionLength.
 func (s *sessions) lapse(id string) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
@@ -116,7 +116,7 @@ func (s *sessions) lapse(id string) {
 	}
 }
 
-// lapsedBy returns the expired session with an id, or nil.
+// lapsedBy returns the expired session with the given id, or nil.
 func (s *sessions) lapsedBy(id string) *session {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
@@ -153,8 +153,8 @@ func (s *session) close() {
 	s.countImport(0)
 }
 
-// countImport counts an import that begins (1) or has ended (-1). The client is closed once the
-// session and all imports have ended.
+// countImport adds change (1 or -1) to the number of running imports. The client is closed once the
+// session has ended and all imports have finished.
 func (s *session) countImport(change int) {
 	s.importsMutex.Lock()
 	defer s.importsMutex.Unlock()
@@ -168,7 +168,7 @@ func (s *work) seal(id string) string {
 	return base64.RawURLEncoding.EncodeToString(s.seals.Seal(nil, nil, []byte(id), nil))
 }
 
-// unseal returns the id that seal has encrypted.
+// unseal decrypts an id that was encrypted by seal.
 func (s *work) unseal(sealed string) (id string, ok bool) {
 	text, err := base64.RawURLEncoding.DecodeString(sealed)
 	if err != nil {
@@ -239,7 +239,7 @@ type tries struct {
 	count map[string]int
 }
 
-// begin reports whether an address may try another token.
+// begin reports whether another sign-in attempt from address is allowed.
 func (t *tries) begin(address string) bool {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()

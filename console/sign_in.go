@@ -85,7 +85,7 @@ func (r *request) setCookie(name, value string) {
 	http.SetCookie(r.w, &cookie)
 }
 
-// beginSession opens a session in place of an earlier one.
+// beginSession opens a session, replacing the browser's previous one.
 func (r *request) beginSession(c *client.Client, isOwn bool, caller *consentv1.GetCallerResponse) {
 	id := r.console.sessions.begin(c, isOwn, caller)
 	r.console.sessions.replace(r.cookie(r.sessionCookie()), id)
@@ -102,7 +102,7 @@ func openLink(r *request) error {
 	given, secret := r.URL.Query().Get("secret"), r.console.secret.Load()
 	if r.console.o.Client == nil || subtle.ConstantTimeCompare([]byte(given), []byte(*secret)) != 1 ||
 		!r.console.secret.CompareAndSwap(secret, new(rand.Text())) {
-		if r.session != nil { // this browser has opened it before
+		if r.session != nil { // this browser already has a session
 			return r.redirect("/")
 		}
 		return r.render(http.StatusForbidden, "closed", signInData{})
@@ -193,7 +193,7 @@ var ErrNoCallers = errors.New("authentication is disabled on the server, so any 
 	"would be accepted: start it with --callers")
 
 // CheckCallers returns ErrNoCallers if the server accepts a random token. Any other error means
-// that the server didn't answer.
+// that the server didn't respond.
 func (c *Console) CheckCallers(ctx context.Context) error {
 	if c.hasCallers.Load() {
 		return nil

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxUploadFields limits everything in an upload that isn't the content of a file, in bytes.
+	// maxUploadFields is the size limit in bytes for an upload, excluding file contents.
 	maxUploadFields = 1 << 20
 	// uploadGrowth is the buffer's growth factor for an upload of unknown length. A large factor
 	// keeps the discarded buffers small: they total a fifteenth of the limit.
@@ -24,8 +24,8 @@ var errTooManyFiles = &mistakeError{
 	"Das Formular hat zu viele Dateien: bitte in eine ZIP-Datei packen",
 }
 
-// readUpload reads the fields and files of a form into memory. The files may have limit bytes in
-// total. ParseMultipartForm would write them to a disk.
+// readUpload reads a multipart form into memory, allowing up to limit bytes of file content. It
+// avoids ParseMultipartForm, which would spill the files to disk.
 func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, error) {
 	parts, err := r.MultipartReader()
 	if err != nil {
@@ -96,7 +96,7 @@ func newUploadBuffer(length int64, limit int) *uploadBuffer {
 	return &uploadBuffer{data: make([]byte, 0, size+1), limit: limit}
 }
 
-// addFile reads a file to its end. It returns errListTooLarge or errListCut.
+// addFile reads a whole file into the buffer. On failure, it returns errListTooLarge or errListCut.
 func (b *uploadBuffer) addFile(name string, from io.Reader) error {
 	start := len(b.data)
 	for {

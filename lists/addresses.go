@@ -44,7 +44,7 @@ func findAddresses(cell string) []string {
 	return found
 }
 
-// addressCandidates returns the parts of a cell that may be meant as addresses.
+// addressCandidates returns the substrings of cell that may be email addresses.
 func addressCandidates(cell string) []string {
 	isSeparator := func(r rune) bool {
 		return unicode.IsSpace(r) || strings.ContainsRune(`,;<>()[]"“”„«»|\`, r)

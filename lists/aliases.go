@@ -28,7 +28,7 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 		b.copyDenials(row, address, isGeneral)
 	}
 
-	// The phone numbers are read only if an opt-out of the row applies to them.
+	// Parse the phone numbers only if one of the row's opt-outs applies to them.
 	deniesThisPhone := hasDenial && isPhoneChannel(l.options.channel())
 	deniesOtherPhone := slices.ContainsFunc(elsewhere, func(d channelDenial) bool {
 		return d.isPhone
@@ -47,9 +47,9 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	b.addOtherChannels(row, elsewhere, phones, addresses)
 }
 
-// readWithoutAddress reads a row whose id failed with err, and records its opt-outs under the row's
-// other ids. A phone number that only lacks a country code isn't reported as lost, because
-// Options.Country can fix it.
+// readWithoutAddress reads a row whose id failed to parse with err, and records its opt-outs under
+// the row's other ids. A phone number that only lacks a country code isn't reported as lost,
+// because Options.Country can fix it.
 func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consentState,
 	cells []string, err error) {
 	cell := l.subjects.cell(cells)
@@ -117,7 +117,7 @@ func (s *subjectReader) hidesPerson(cell string) bool {
 	return !s.isContact && !s.isPhone && s.channel != "email" && !isPhoneChannel(s.channel)
 }
 
-// phonesOf returns the phone numbers of the person, and an error if one can't be read.
+// phonesOf returns the row's phone numbers, and an error if any of them can't be parsed.
 func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 	for _, c := range l.phones {
 		cell := c.cell(cells)
@@ -217,7 +217,7 @@ func (s *subjectReader) readAlias(cells []string) ([]string, error) {
 	return slices.Compact([]string{found[0], restored}), nil
 }
 
-// readAliasPhone returns the phone number in a cell as it is written, and in the E.164 form.
+// readAliasPhone returns the phone number in cell, both verbatim and in E.164 format.
 func (s *subjectReader) readAliasPhone(cell string) ([]string, error) {
 	if isNull(cell) {
 		return nil, nil

@@ -115,8 +115,8 @@ func ParseEvent(text []byte, o Options) (*consentv1.Event, error) {
 	return event, o.applyDefaults(event)
 }
 
-// parseEvent returns the event in a JSON object. It accepts what consentd prints: times with a
-// space, and hashes as hexadecimal digits.
+// parseEvent parses an event from a JSON object. It also accepts consentd's output format:
+// timestamps with a space separator, and hex-encoded hashes.
 func parseEvent(text []byte) (*consentv1.Event, error) {
 	event := &consentv1.Event{}
 	err := strictjson.Unmarshal(text, event)
@@ -128,7 +128,7 @@ func parseEvent(text []byte) (*consentv1.Event, error) {
 		}
 	}
 	if hash := event.GetEvidence().GetNoticeHash(); len(hash) == hex.EncodedLen(32)*3/4 {
-		// The hex digits were decoded as base64.
+		// The JSON parser decoded the hex digits as base64. Re-encode them to recover the digits.
 		digits := base64.StdEncoding.EncodeToString(hash)
 		if read, err := hex.DecodeString(digits); err == nil {
 			event.Evidence.NoticeHash = read
@@ -243,7 +243,8 @@ func mayEnd(event *consentv1.Event, denied *consentv1.Scope) bool {
 	})
 }
 
-// restrictingFacts returns a without the attributes that grant permissions, or nil if none remain.
+// restrictingFacts strips the attributes that grant permissions, and returns the rest, or nil if
+// none remain.
 func restrictingFacts(a *consentv1.Attributes) *consentv1.Attributes {
 	if a == nil {
 		return nil

@@ -25,7 +25,7 @@ const (
 	factField                // a fact about the person, stored as an attribute
 )
 
-// field is a target of the column mapping for CSV.
+// field is a named field that a CSV column can be mapped to.
 type field struct {
 	name  string
 	group fieldGroup
@@ -80,12 +80,12 @@ var boolWords = sync.OnceValue(func() map[string]bool {
 	return values
 })
 
-// lookupBool returns the boolean value of a cell, and false if it has none. Programs that use
-// floating-point numbers write 0 and 1 as 0.0 and 1.0, and spreadsheets as 0E+00.
+// lookupBool parses cell as a boolean, and reports whether it succeeded. It accepts floating-point
+// forms of 0 and 1, such as 1.0 and a spreadsheet's 0E+00.
 func lookupBool(cell string) (value, ok bool) {
 	cell = strings.TrimRight(strings.ToLower(strings.TrimSpace(cell)), ".!")
 	if strings.Contains(cell, "\xef") {
-		cell = norm.NFKC.String(cell) // full-width letters
+		cell = norm.NFKC.String(cell) // normalize full-width letters
 	}
 
 	beginsWithBit := len(cell) > 1 && strings.ContainsRune("01", rune(cell[0]))
@@ -144,7 +144,7 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 	return setFlag(e, name, cell)
 }
 
-// setNoticeHash reads a SHA-256 in hexadecimal digits or in base64.
+// setNoticeHash parses a hex- or base64-encoded SHA-256 hash into evidence.
 func setNoticeHash(evidence *consentv1.Evidence, cell string) error {
 	for _, decode := range []func(string) ([]byte, error){
 		hex.DecodeString, base64.StdEncoding.DecodeString,

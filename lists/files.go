@@ -32,7 +32,7 @@ type file struct {
 	open    func() (io.ReadCloser, error)
 	stream  *bufio.Reader // standard input, which can be read only once; nil for files
 
-	book  *xlsx.Workbook // the workbook of a sheet; nil for text
+	book  *xlsx.Workbook // the containing workbook; nil for text files
 	sheet *xlsx.Sheet
 	marks []int // the formatting marks that are appended as extra columns
 
@@ -57,8 +57,8 @@ type file struct {
 	layout     layout
 	consent    *consentColumns // the layout's consent columns, or nil
 	known      []Choice        // the columns with a known meaning
-	about      string          // the key of its answers, if other lists have the same columns
-	mayAsk     bool            // a row may have an open question
+	about      string          // answers key, if other lists have the same columns
+	mayAsk     bool            // some rows may require user input
 
 	schema *Schema
 }
@@ -130,7 +130,8 @@ func (f *file) denialTitle() (text string, meaning status) {
 			continue
 		}
 
-		// The most restrictive title wins. A partial title can only raise a question.
+		// The most restrictive title wins. A title that may cover only some rows is left for the
+		// user to classify.
 		found := statusOfTitle(candidate.text)
 		if candidate.isPartial {
 			found = min(found, statusUnknown)
@@ -162,7 +163,7 @@ func isPlainName(sheet string) bool {
 		slices.ContainsFunc(plainNames, isSheet)
 }
 
-// extensions are the file extensions of lists, which select files in folders and ZIPs.
+// extensions maps each format to the file extensions that are read from directories and ZIPs.
 var extensions = map[Format][]string{
 	Auto:      {".csv", ".tsv", ".txt", ".xlsx", ".xlsm", ".ndjson", ".jsonl", ".json"},
 	Mailchimp: {".csv", ".xlsx", ".xlsm"},
@@ -174,11 +175,11 @@ var extensions = map[Format][]string{
 var unsupportedExtensions = map[string]string{
 	".xls": "save workbooks as .xlsx or CSV", ".xlsb": "save workbooks as .xlsx or CSV",
 	".ods": "save spreadsheets as .xlsx or CSV", ".numbers": "save spreadsheets as .xlsx or CSV",
-	".iwa": "save spreadsheets as .xlsx or CSV", // within .numbers
+	".iwa": "save spreadsheets as .xlsx or CSV", // found inside .numbers archives
 	".zip": "pass nested ZIP files separately", ".gz": "decompress gzip files first",
 }
 
-// fileSet holds the files of a reader, and its open ZIPs.
+// fileSet holds a Reader's input files and open ZIP archives.
 type fileSet struct {
 	options *Options
 	files   []*file
@@ -218,7 +219,7 @@ func (s *fileSet) addMemoryFile(ctx context.Context, f MemoryFile) error {
 	return nil
 }
 
-// contextReader is a reader that fails once its context has ended.
+// contextReader is a reader that fails once its context is done.
 type contextReader struct {
 	io.ReadCloser
 	ctx context.Context
@@ -332,7 +333,7 @@ func (s *fileSet) addFolder(folder string) error {
 	return err
 }
 
-// zipSignature is the start of all ZIPs that aren't empty.
+// zipSignature is the magic number of a non-empty ZIP archive.
 const zipSignature = "PK\x03\x04"
 
 // addFile adds a file, or the lists in it if it has a ZIP signature.

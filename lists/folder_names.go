@@ -97,7 +97,7 @@ func (f *file) completeCells(cells []string) []string {
 }
 
 // folderTitles returns the file's parent directories as titles, except partitions. They are
-// interpreted like file names, but an ambiguous opt-out only raises a question.
+// interpreted like file names, but an ambiguous opt-out is left for the user to classify.
 func (f *file) folderTitles() []title {
 	var titles []title
 	for folder := range strings.SplitSeq(f.folder, "/") {
@@ -229,7 +229,7 @@ func statesOptOut(partition string, o *Options) bool {
 		folder: partition + "/", options: &options,
 		open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(list)), nil },
 	}
-	if sample.inspect() != nil { // nothing in the list is about consent
+	if sample.inspect() != nil { // the sample contains no consent data
 		return false
 	}
 

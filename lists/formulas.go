@@ -62,10 +62,10 @@ func escapeData(cell string) string {
 var inertCell = regexp.MustCompile(
 	`^(?:[-+@][\pL\pN _.,:?'@-]*|\+[A-Za-z0-9+/]{15,}={0,2})$`)
 
-// EscapeID returns the cell for an id in a CSV report. An id that a spreadsheet would compute gets
-// a leading apostrophe, and so does an id that looks escaped already. A [Reader] removes the
-// apostrophe from a table that has the columns "decision" and "reason". Numbers, phone numbers and
-// ids such as -Ab7c_2xQ stay unchanged.
+// EscapeID escapes an id for a CSV report. It prepends an apostrophe if a spreadsheet would
+// evaluate the id as a formula, or if the id already looks escaped. A [Reader] removes the
+// apostrophe if the table has "decision" and "reason" columns. Numbers, phone numbers and ids such
+// as -Ab7c_2xQ are returned unchanged.
 func EscapeID(id string) string {
 	if id == "" || isAlphanumeric(id[0]) {
 		return id
@@ -90,13 +90,12 @@ func unescapeID(cell string) (id string, looksEscaped bool) {
 	return cell, false
 }
 
-// isReport reports whether a table is the output of audit or segment, so that its ids are escaped.
+// isReport reports whether a table was written by the audit or segment command, which escape ids.
 func isReport(header []string) bool {
 	return slices.Contains(header, "decision") && slices.Contains(header, "reason")
 }
 
-// unescapeIDs returns the cells of a report's row with the original ids. It doesn't change its
-// argument.
+// unescapeIDs returns cells with the id columns unescaped. It doesn't modify its argument.
 func unescapeIDs(cells []string, ids []subjectReader) []string {
 	for i := range ids {
 		if id, isEscaped := unescapeID(cells[ids[i].column]); isEscaped {
@@ -108,8 +107,8 @@ func unescapeIDs(cells []string, ids []subjectReader) []string {
 }
 
 // addUnescapedIDs adds the unescaped form of each id that looks escaped. The cell '-7a may be a
-// literal id, or -7a escaped by another tool. So an opt-out under either form applies, and the
-// row's opt-outs are recorded under both.
+// literal id, or -7a escaped by another tool, so an opt-out under either form applies. The row's
+// opt-outs are recorded under both forms.
 func (r *Row) addUnescapedIDs() {
 	for _, further := range r.AlsoKnownAs {
 		if id, looksEscaped := unescapeID(further); looksEscaped {

@@ -21,7 +21,8 @@ type idGuess struct {
 	rivals []rival
 }
 
-// rival is another column, or a part of the guessed cell, that may hold the person's id.
+// rival is an alternative to the guessed id column: another column, or a field within the guessed
+// column's cells.
 type rival struct {
 	column column
 	// isFields is set if the ids may be fields of the guessed cell, as in 412::F::25.
@@ -33,16 +34,16 @@ type rival struct {
 	needsEvidence bool
 	// skipsNumbers is set if the column's numbers are amounts, which match records only by chance.
 	skipsNumbers bool
-	// isPlausible is set if the user should be warned about this rival when the guessed ids have no
-	// records.
+	// isPlausible is set if the user should be warned about this candidate column when the guessed
+	// ids have no records.
 	isPlausible bool
 }
 
 // sampledRows is the number of rows inspected to decide whether a column can hold ids.
 const sampledRows = 1000
 
-// findGuess returns the file's id column and its rivals. There are no rivals if the column is
-// certain.
+// findGuess returns the file's id column and, unless that column is certain, the alternative
+// candidates.
 func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 	subjects := mainSubjectReader(f.layout)
 	if subjects == nil {
@@ -140,7 +141,8 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 	return rivals
 }
 
-// mayIdentifyPeople reports whether a rival's name and values suggest that it holds person ids.
+// mayIdentifyPeople reports whether a candidate column's name and values suggest that it holds
+// person ids.
 func (f *file) mayIdentifyPeople(r rival, sample []textfile.Record) bool {
 	name := f.header[r.column]
 	if isPersonalID(name) || ownedID.MatchString(normalizeName(name)) {
@@ -202,8 +204,8 @@ func (f *file) otherReading(chosen column) rival {
 	return other
 }
 
-// fieldsRival returns a rival if the id cell may consist of several fields, joined by a delimiter
-// that wasn't specified or detected.
+// fieldsRival returns an alternative candidate if the id cell may consist of several fields, joined
+// by a delimiter that wasn't specified or detected.
 func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (rival, bool) {
 	r := rival{column: subjects.column, isFields: true}
 	mayBeUnsplit := subjects.isAlone || (f.noHeader && f.options.Column != "")
@@ -254,8 +256,8 @@ func (r rival) ids(cell, country string) []string {
 	})
 }
 
-// fractionBytes is the length from which a number with a dot counts as an id, such as
-// 1234567890.1699999999, rather than a decimal fraction.
+// fractionBytes is the minimum length at which a dotted number, such as 1234567890.1699999999, is
+// treated as an id rather than a decimal fraction.
 const fractionBytes = 12
 
 // separatesFields reports whether c is a possible delimiter, rather than part of an id or address.

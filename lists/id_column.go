@@ -115,7 +115,7 @@ type idAnswer struct {
 	isByRecord bool // the reason differs from an unknown person's
 }
 
-// check returns the answer for each id, or nil without Records.Check.
+// check returns the check result for each id, or nil if Records.Check is unsupported.
 func (l *recordLookup) check(ctx context.Context, ids []string) ([]idAnswer, error) {
 	if l.cannotCheck {
 		return nil, nil
@@ -157,7 +157,7 @@ type columnSurvey struct {
 	hasOptOuts   bool     // the list contains opt-outs
 }
 
-// rivalEvidence holds the lookup results for a rival.
+// rivalEvidence holds the lookup results for an alternative id column.
 type rivalEvidence struct {
 	rival
 	ids      []string // queued for lookup
@@ -313,7 +313,7 @@ func (s *columnSurvey) lookUpRival(
 	return nil
 }
 
-// matters reports whether a rival can still cause the guess to be rejected.
+// matters reports whether candidate r can still cause the guessed column to be rejected.
 func (s *columnSurvey) matters(r *rivalEvidence) bool { return r.isPeer || s.known == 0 }
 
 // isSettled reports whether further rows can't change the verdict.
@@ -332,13 +332,13 @@ func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 	case r.contradicts:
 		return true
 	case !s.use.IsLasting:
-		// Each row gets the same answer, whichever column is right.
+		// Both columns yield the same decision for every row.
 		return false
 	case r.hasRecords && s.known == 0:
 		return true
 	case canWarn && r.isPlausible && !r.hasRecords && !s.guess.isBare:
-		// No record contradicts the guess, so a warning is enough. A bare "id" is excluded, because
-		// it is often a row number.
+		// No record contradicts the guessed column, so a warning is enough. This doesn't apply to a
+		// column named just "id", which often holds row numbers.
 		return false
 	}
 

@@ -36,7 +36,7 @@ func outlineEvent(text []byte) eventOutline {
 			return eventOutline{keys: outline.keys}
 		}
 		if key == "kind" {
-			// An unknown name gives 0.
+			// Ignore the error: an unknown name leaves kind as 0.
 			kind, _ := parseEnum(scalarText(value), "EVENT_KIND_", consentv1.EventKind_value)
 			outline.kind = consentv1.EventKind(kind)
 		}

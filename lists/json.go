@@ -86,7 +86,7 @@ func (e *eventRows) startLookup(id string) *heldSubject {
 	return subject
 }
 
-// eventRows returns the events of the file.
+// eventRows returns an iterator over the file's events.
 func (f *file) eventRows(in io.Reader) (*eventRows, error) {
 	lines, err := f.lines(in)
 	if err != nil {
@@ -252,7 +252,7 @@ const maxObjectKeys = 1000
 func (o *Options) isAudience() bool { return o.SubjectsOnly || o.DenialsOnly }
 
 // inspectObjects reads JSON objects as a table: each object is a row, and its keys are columns.
-// Keys within an object get the outer key as a prefix.
+// Nested keys are prefixed with their parent key.
 func (f *file) inspectObjects() error {
 	f.header = nil
 	err := f.read(func(in io.Reader) error {
@@ -261,7 +261,7 @@ func (f *file) inspectObjects() error {
 			return err
 		}
 
-		// The reader collects the keys in its header.
+		// Reading the objects accumulates their keys in objects.header.
 		err = each(objects.Next, func(textfile.Record) bool {
 			return len(objects.header) <= maxObjectKeys
 		})

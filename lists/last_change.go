@@ -11,7 +11,7 @@ type lastChange struct {
 	// first and last are the earliest and latest times, if there are several such columns. Consents
 	// use first, and opt-outs use last.
 	first, last interval
-	err         error // from parsing a cell
+	err         error // cell parse error, if any
 }
 
 var (
@@ -115,7 +115,7 @@ func (c *consentColumns) optOutTimeByChange(r *consentState) interval {
 		return interval{}
 	}
 
-	// If the row has a later timestamp, its last-modified column is stale and can't be used.
+	// If the row contains a later timestamp, its last-modified time is stale, so ignore it.
 	for _, other := range []interval{
 		r.agreed, r.mappedGrant, r.confirmed, r.created, r.statusSince, r.deniedAt,
 	} {

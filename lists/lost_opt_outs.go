@@ -20,7 +20,7 @@ func (f *file) hidesOptOut(r *Row) bool {
 	case why.reason == reasonUnreadableRow:
 		return !f.excludesOptOuts() // the row's content is unknown
 	case errors.Is(err, errNoStatus): // the contact may have unsubscribed
-	case r.Err != nil && r.MissedPhone != nil: // the number is the only id
+	case r.Err != nil && r.MissedPhone != nil: // the unparsed phone number is the row's only id
 	default:
 		return false
 	}

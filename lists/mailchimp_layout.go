@@ -26,9 +26,9 @@ type mailchimpExport struct {
 var errNoStatus = rowError(reasonNoTime,
 	"unknown contact status: UNSUB_TIME and CLEAN_TIME are both empty")
 
-// newMailchimpExport finds the kind of export by its columns UNSUB_TIME and CLEAN_TIME. Exports of
-// non-subscribed contacts have the same columns as those of subscribers; only the file name
-// distinguishes them.
+// newMailchimpExport detects the export type from the UNSUB_TIME and CLEAN_TIME columns. Exports of
+// subscribed and non-subscribed contacts have the same columns, and differ only in their file
+// names.
 func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExport, error) {
 	found := map[string]column{}
 	for _, name := range []string{"OPTIN_TIME", "CONFIRM_TIME", "CONFIRM_IP", "LAST_CHANGED",

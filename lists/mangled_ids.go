@@ -49,7 +49,7 @@ const (
 	problemTruncated = "is truncated: export the list as CSV"
 )
 
-// checkID returns an error if a cell without an e-mail address in it can't be used as an id.
+// checkID validates an id cell that contains no email address.
 func (s *subjectReader) checkID(cell string) error {
 	if problem := s.problemOf(strings.TrimSpace(cell)); problem != "" {
 		return damagedID(cell, problem)

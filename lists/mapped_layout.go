@@ -8,14 +8,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// mappedLayout reads CSV by the caller's mapping.
+// mappedLayout reads CSV using the caller's column mapping.
 type mappedLayout struct {
 	options         *Options
 	subjects        subjectReader
 	fields          []mappedField
 	consent         *consentColumns     // the columns that aren't mapped
 	defaultsToGrant bool                // a row without any event is a consent
-	allRows         consentv1.EventKind // 0 if there is none
+	allRows         consentv1.EventKind // default event kind for all rows, or 0
 	// grantsAtChange is set if granted_at is mapped to the last-modified column, which is filled
 	// even for people who didn't consent.
 	grantsAtChange bool
@@ -126,7 +126,7 @@ func (l *mappedLayout) read(row *Row, cells []string) {
 	row.LostOptOut = l.subjects.hidesPerson(l.subjects.cell(cells)) && l.hasOptOut(cells)
 }
 
-// readEvents sets the events of a row whose id was read.
+// readEvents populates row's events after its id has been parsed.
 func (l *mappedLayout) readEvents(row *Row, b *eventBuilder, cells []string) {
 	b.fillRow(row, l.options, l.addEvents(b, cells))
 	b.addOtherChannels(row, b.elsewhere, nil, nil)
@@ -208,7 +208,7 @@ func (l *mappedLayout) addMapped(b *eventBuilder, state *consentState, cells []s
 	return l.addFacts(b, &row)
 }
 
-// defaultGrantTime returns the time of a consent without a mapped time.
+// defaultGrantTime returns the consent time to use if no mapped column supplies one.
 func (l *mappedLayout) defaultGrantTime(state *consentState) (interval, error) {
 	// A last-modified time alone doesn't imply consent. The row or the caller must state it.
 	if l.options.At.IsZero() && state.status != statusSubscribed {
@@ -224,7 +224,7 @@ func (l *mappedLayout) defaultGrantTime(state *consentState) (interval, error) {
 
 // mappedRow holds the mapped values that must be combined before they become events.
 type mappedRow struct {
-	details             *consentv1.Event // holds the evidence, the terms and the facts
+	details             *consentv1.Event // evidence, terms and attributes
 	granted, factsSince interval
 	hasFacts            bool
 	errs                [factField + 1]error // the first error of each group of fields
@@ -247,7 +247,7 @@ func (l *mappedLayout) readFields(b *eventBuilder, cells []string) mappedRow {
 	return row
 }
 
-// readField reads a cell that isn't empty into an event, or into the row.
+// readField parses a non-empty cell, and either adds an event or stores the value in the row.
 func (l *mappedLayout) readField(b *eventBuilder, row *mappedRow, f mappedField,
 	cell string) (err error) {
 	switch {

@@ -71,7 +71,7 @@ func (s *fileSet) entry(name string) *file {
 	return &file{name: base, folder: s.above + folder, options: s.options}
 }
 
-// isList reports whether an entry of a folder or ZIP is read.
+// isList reports whether a directory or ZIP entry should be read as a list.
 func (s *fileSet) isList(name string) bool {
 	if path.Ext(name) != "" {
 		return s.hasListExtension(name)

@@ -68,15 +68,17 @@ func ParseDateOrder(name string) (DateOrder, error) {
 type Options struct {
 	// Format is required.
 	Format Format
-	// Permission is the permission that the list's consents are for, such as "newsletter/email".
-	// Mailchimp requires one with a channel. CSV requires one unless only facts about people are
-	// mapped. NDJSON ignores it, because events name their permissions.
+	// Permission is the permission that the list's consents apply to, such as "newsletter/email".
+	// Mailchimp requires a permission with a channel. CSV requires a permission unless only
+	// attributes are mapped. NDJSON ignores this field, because events specify their own
+	// permissions.
 	Permission string
 	// Policy, if set, supplies the channels that opt-outs in the list can refer to.
 	Policy *consent.Policy
 	// NoticeVersion is the default notice version of consents. 0 means unknown.
 	NoticeVersion uint32
-	// At is the default time of rows without a time. If it is zero, such rows can't be used.
+	// At is the default time for rows without a timestamp. If it is zero, such rows are rejected,
+	// except for their blocking events.
 	At time.Time
 	// AtLatest is the end of the day if At is a date without a time. It is the default time for
 	// blocking events. Zero means At.
@@ -87,8 +89,8 @@ type Options struct {
 	// DateOrder is the order of numeric dates such as 05/06/2019. DateOrderUnknown selects the
 	// order that fits all dates of a column.
 	DateOrder DateOrder
-	// Country is the ISO 3166-1 code, such as DE, for phone numbers without a country prefix. If it
-	// is empty, such numbers can't be used.
+	// Country is the ISO 3166-1 code, such as DE, for phone numbers without a calling code. If it
+	// is empty, such numbers are rejected.
 	Country string
 	// AllRows is the event kind to record for each row of a plain id list: GRANTED, WITHDRAWN,
 	// OBJECTED, UNDELIVERABLE or SUPPRESSED. If it is zero, Auto rejects such lists. If several
@@ -101,8 +103,8 @@ type Options struct {
 	// Statuses map words of a status column or a remark to a meaning: subscribed, confirmed,
 	// pending, unsubscribed, bounced, complained or none.
 	Statuses map[string]string
-	// ColumnMeanings map names of columns to consent, denial or nothing, for columns whose names
-	// don't show their meaning.
+	// ColumnMeanings maps column names to "consent", "denial" or "nothing". Use it for columns
+	// whose meaning can't be inferred from their names.
 	ColumnMeanings map[string]string
 	// Answers, if set, holds the user's answers to earlier questions.
 	Answers *Answers
@@ -126,10 +128,10 @@ type Options struct {
 	IgnoreBought bool
 	// Columns map the fields of CSV (see Fields) to column names.
 	Columns map[string]string
-	// Column is the column with the ids: its name, or else its position, such as "1". If it is
-	// empty, the column is guessed: see Reader.ConfirmColumn.
+	// Column selects the id column by name, or else by position, such as "1". If it is empty, the
+	// column is guessed: see Reader.ConfirmColumn.
 	Column string
-	// FurtherColumns are the columns with aliases of a row's person, for Row.AlsoKnownAs.
+	// FurtherColumns lists the alias columns, which populate Row.AlsoKnownAs.
 	FurtherColumns []string
 	// Delimiter separates the cells of CSV. 0 means that it is detected for each file: comma,
 	// semicolon or tab.
@@ -178,7 +180,7 @@ func (o Options) IsBought() bool { return o.Method == consentv1.Method_METHOD_BO
 
 func (o *Options) now() time.Time { return cmp.Or(o.Now, time.Now()) }
 
-// defaultTime returns the time of rows without a time.
+// defaultTime returns the default time for rows without a timestamp.
 func (o *Options) defaultTime() interval {
 	length := max(0, o.AtLatest.Sub(o.At)) + time.Millisecond
 	return interval{start: o.At.UTC(), length: length, undated: true}
@@ -268,7 +270,7 @@ func (o *Options) checkValues() error {
 	return nil
 }
 
-// checkOtherFormat rejects the options that don't suit a format other than CSV.
+// checkOtherFormat validates the options for formats other than CSV.
 func (o *Options) checkOtherFormat() error {
 	if len(o.Columns) > 0 {
 		return fmt.Errorf("a field mapping requires format %s, not %s", CSV, o.Format)

@@ -71,7 +71,7 @@ var errNoColumns = errors.New("can't write the list as a table: it has no column
 // IsDataTable returns the result of [Reader.IsDataTable] for the list.
 func (o *Output) IsDataTable() bool { return o.isData }
 
-// Extension returns the extension of the file's name: ".xlsx" or ".csv".
+// Extension returns the output file extension: ".xlsx" or ".csv".
 func (o *Output) Extension() string {
 	if o.isWorkbook {
 		return ".xlsx"
@@ -79,7 +79,7 @@ func (o *Output) Extension() string {
 	return ".csv"
 }
 
-// Cells returns the cells of a row that are written back, or nil if it couldn't be split.
+// Cells returns the cells to write for row, or nil if the row couldn't be split into columns.
 func (o *Output) Cells(row Row) []string {
 	if row.Fields == nil {
 		return nil

@@ -45,7 +45,7 @@ func parseTypedAddresses(text, country string) (ids []string, err error) {
 		meant := findAddresses(repaired)
 		switch {
 		case repaired == text || len(meant) == 0 || slices.Equal(meant, found):
-			// The repair has found nothing new.
+			// Typo correction found no additional addresses.
 		case isSure && !slices.ContainsFunc(meant, hasUnknownEnding):
 			text, found = repaired, meant
 		case len(found) == 0:
@@ -82,7 +82,8 @@ func appendNumberBeside(addresses []string, text, country string) ([]string, err
 	return addresses, nil
 }
 
-// parseTypedNumber is ParseSubject for a text without addresses: a phone number, an id, or both.
+// parseTypedNumber handles text without email addresses, which may be a phone number, an id, or
+// both.
 func parseTypedNumber(text, country string) (ids []string, err error) {
 	dialled := cmp.Or(dialledNumber.FindString(text), numberInText.FindString(text))
 	dialled = strings.TrimLeft(dialled, notDialled)

@@ -89,7 +89,7 @@ func ParseTime(text string, zone *time.Location) (TimeRange, error) {
 	return TimeRange(read.Range(cmp.Or(zone, time.UTC))), nil
 }
 
-// timeColumn reads the times of a column.
+// timeColumn parses the timestamps in a column.
 type timeColumn struct {
 	*dates.Column
 	zone *time.Location // default time zone; nil means unknown
@@ -122,7 +122,7 @@ func (c *timeColumn) read(cell string) (interval, error) {
 	return interval{start: at.Earliest.UTC(), length: length}, nil
 }
 
-// timeError adds the quoted text to an error of package dates.
+// timeError annotates an error from package dates with the quoted input.
 func timeError(text string, err error) error {
 	var missing Option
 	reason := reasonUnreadableTime

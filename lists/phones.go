@@ -14,7 +14,7 @@ import (
 	"github.com/consentd/consentd/internal/dates"
 )
 
-// The errors for phone numbers don't quote the cell, because a phone number is an id.
+// Phone number errors omit the cell's value, because it identifies a person.
 var (
 	errNoPhone = rowError(reasonUnusableSubject, "no valid phone number")
 	errRounded = rowError(reasonUnusableSubject, "a spreadsheet has rounded the phone number "+
@@ -34,8 +34,8 @@ var (
 // country, as an ISO 3166-1 code, applies to numbers without an international prefix. It is empty
 // if unknown.
 //
-// Exports often drop the leading +. So as a last resort, 11 or more digits are accepted if they
-// form a valid international mobile number. Few national numbers do.
+// Exports often drop the leading +, so as a last resort, 11 or more digits are accepted if they
+// form a valid international mobile number. National numbers rarely match by accident.
 func parsePhone(cell, country string) (string, error) {
 	text, err := cleanPhone(cell)
 	if err != nil {
@@ -153,7 +153,7 @@ func readPhones(parts []string, country string) (found []string, err error) {
 	return found, err
 }
 
-// appendNumber appends a number unless it is empty, or already among the numbers.
+// appendNumber appends number to numbers, unless it is empty or a duplicate.
 func appendNumber(numbers []string, number string) []string {
 	if number == "" || slices.Contains(numbers, number) {
 		return numbers

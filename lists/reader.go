@@ -25,8 +25,8 @@ type Row struct {
 	// AlsoKnownAs holds the aliases from Options.FurtherColumns. If an id looks formula-escaped,
 	// such as '-7a, it also holds the unescaped form.
 	AlsoKnownAs []string
-	// OtherIDs are the person's other addresses and phone numbers, which also get the row's
-	// opt-outs.
+	// OtherIDs are the person's other addresses and phone numbers. The row's opt-outs are copied to
+	// them.
 	OtherIDs []string
 	// Duplicate is set if an earlier valid row had the same id. Email addresses are compared
 	// case-insensitively.
@@ -39,8 +39,7 @@ type Row struct {
 	// Fields are the row's cells, one for each column of Reader.Header. It is nil for NDJSON, and
 	// if the row couldn't be split.
 	Fields []string
-	// Err is the reason why the row can't be used, and wraps a *RowError. It is nil for usable
-	// rows.
+	// Err is the reason why the row was rejected, or nil. It wraps a *RowError.
 	Err error
 	// LeftOut is the reason why everything except the row's opt-outs was dropped from Events, or
 	// nil. It wraps a *RowError.
@@ -84,7 +83,7 @@ type Reader struct {
 
 // rowSource reads the rows of one file.
 type rowSource interface {
-	// next overwrites a row with the next row. It returns io.EOF after the last.
+	// next reads the next row into row. It returns io.EOF at the end of the file.
 	next(row *Row) error
 }
 
@@ -100,8 +99,8 @@ func Open(paths []string, o Options) (*Reader, error) {
 	return open(sources, o)
 }
 
-// OpenFiles is like Open for files in memory. Nothing is written to a disk, and gzip is refused.
-// Reading ends with the context's error once the context ends.
+// OpenFiles is like Open for in-memory files. It never writes to disk, and rejects gzipped files.
+// Once ctx is done, reads fail with the context's error.
 func OpenFiles(ctx context.Context, files []MemoryFile, o Options) (*Reader, error) {
 	sources := make([]source, len(files))
 	for i, f := range files {
@@ -216,8 +215,8 @@ func (r *Reader) limitAllRows() error {
 	return nil
 }
 
-// mergeHeader adds a file's new columns to the common header, and returns the index of each of its
-// columns there. If a file has a name twice, the common header has it twice too.
+// mergeHeader adds a file's new columns to the common header, and returns each column's index in
+// that header. Duplicate names within a file remain separate columns.
 func (r *Reader) mergeHeader(header []string) []int {
 	keyOf := func(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
 	free := map[string][]int{}
@@ -241,7 +240,7 @@ func (r *Reader) mergeHeader(header []string) []int {
 // It is nil for NDJSON.
 func (r *Reader) Header() []string { return slices.Clone(r.header) }
 
-// Duplicates returns how many usable rows so far had the id of an earlier row.
+// Duplicates returns the number of valid rows read so far that repeat an earlier row's id.
 func (r *Reader) Duplicates() uint64 { return r.duplicates }
 
 // Progress returns the number of bytes read so far, and the size of all lists. The total is 0 if it
@@ -256,9 +255,8 @@ func (r *Reader) Progress() (done, total int64) {
 	return r.read, total
 }
 
-// Next returns the next row, and io.EOF after the last. Any other error ends the reading: a file
-// became unreadable, or changed since it was opened. Problems with a single row are reported in the
-// row.
+// Next returns the next row, or io.EOF if there are no more. Any other error is fatal: a file
+// became unreadable, or changed since it was opened. Per-row errors are reported in the Row.
 func (r *Reader) Next() (Row, error) {
 	for r.current < len(r.files) {
 		f := r.files[r.current]
@@ -396,7 +394,7 @@ func (r *Reader) Close() error {
 type RowError struct {
 	reason, message string
 	missing         Option
-	open            []openCell // the open questions of the row
+	open            []openCell // cells that the user must classify
 	columns         []string   // candidate id columns
 	cause           error      // nil if there is none
 }
@@ -404,7 +402,7 @@ type RowError struct {
 // Option is the name of a field of Options.
 type Option string
 
-// The options that can make a row usable.
+// Options that can resolve a row error.
 const (
 	OptionAnswers    Option = "Answers" // a value is unrecognized: see Reader.Questions
 	OptionAllRows    Option = "AllRows"

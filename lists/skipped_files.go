@@ -182,8 +182,8 @@ func (f *file) isOptOutNameList() bool {
 // opposed to report columns such as "Reason" and "Month".
 var namesPeople = regexp.MustCompile(`nam|^p?r?e?nom$|nombre|nome$|imie|navn|^(kund|mitgl|customer|member)`)
 
-// label returns the name of a file in messages, with its folder. Sheets of a workbook with several
-// lists include the sheet's name.
+// label returns the file's display name, including its directory. If a workbook contains several
+// lists, the sheet name is included too.
 func (f *file) label(files int) string {
 	if f.sheet == nil || files == 1 {
 		return f.folder + f.name
@@ -207,7 +207,7 @@ func numbered(name string, earlier int) string {
 	return name
 }
 
-// FileError is returned by Open for a file that can't be used.
+// FileError is returned by Open for an unreadable or invalid file.
 type FileError struct {
 	File    string
 	List    string   // see Schema.List
@@ -340,8 +340,8 @@ func (s *fileSet) skip(f *file) {
 	}
 }
 
-// findNotes searches the skipped files for possible opt-outs, and adds them to the first list's
-// questions.
+// findNotes searches the skipped files for possible opt-outs, and flags them for review under the
+// first list.
 func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	list := r.files[0]
 	for _, f := range r.unread {
@@ -362,8 +362,8 @@ func (r *Reader) findNotes(found map[questionKey]*waitingRows) error {
 	return nil
 }
 
-// mayBeOptOutNote reports whether a line of a skipped file has a word for an opt-out, a negative
-// sentence, or an address outside a hidden sheet.
+// mayBeOptOutNote reports whether a line in a skipped file contains an opt-out keyword, a negative
+// sentence, or an address. Addresses in hidden sheets don't count.
 func (f *file) mayBeOptOutNote(text string) bool {
 	p := words().parse(text)
 	isNegativeSentence := len(p.words)+p.unknown > 1 && p.has(endedWord|notWord|noWord|limitWord)
@@ -383,7 +383,7 @@ func (r *Reader) Notes() []Question {
 	})
 }
 
-// eachLine calls a function for each line of a text or row of a sheet, until it returns false.
+// eachLine calls visit for each text line or sheet row, until visit returns false.
 func (f *file) eachLine(visit func(textfile.Line) bool) error {
 	if f.sheet == nil {
 		return f.readLines(func(lines *textfile.Lines) error { return each(lines.Next, visit) })
@@ -413,7 +413,7 @@ func looksLikePrefixedPhone(cell string) bool {
 	return err != nil || !strings.Contains(cell, ".")
 }
 
-// activityColumns are the columns of a report of opens and clicks, normalized by normalizeName.
+// activityColumns lists the normalized column names of open and click reports.
 var activityColumns = []string{
 	"opens", "opened", "openedat", "totalopens", "uniqueopens", "lastopened", "clicks", "clicked",
 	"clickedat", "totalclicks", "uniqueclicks", "clickedurl", "url", "linkurl", "öffnungen",

@@ -15,7 +15,7 @@ const (
 	statusMissing status = iota
 	statusSubscribed
 	statusConfirmed // subscribed, with a confirmed address
-	statusPending   // asked but not confirmed
+	statusPending   // awaiting confirmation
 	statusNone      // never asked, or not about consent
 	statusUnknown   // a word without a known meaning
 	statusUnsubscribed
@@ -117,7 +117,7 @@ type remark struct {
 }
 
 // remark interprets the phrase as a note. It is an opt-out only if all words are known and
-// consistent with one. Any other phrase raises a question.
+// consistent with an opt-out. Any other phrase is flagged for review.
 func (p *phrase) remark(channel string) remark {
 	const about = reachWords | wishWord | allowWord | subscribedWord
 	possible, _ := p.concerns(channel)
@@ -125,7 +125,7 @@ func (p *phrase) remark(channel string) remark {
 	switch {
 	case p.unknown > 0, !possible, p.has(limitWord | pastWord),
 		p.has(yesWord) && p.has(noWord) && named&(named-1) != 0, // "calls: no, mail: yes"
-		p.has(otherWord) && !p.isOnly(objectedWord):             // except the "Robinson" register
+		p.has(otherWord) && !p.isOnly(objectedWord):             // exempt "Robinson" (opt-out list)
 	case p.has(denialWords) && !p.has(notWord):
 		return remark{denial: p.denial()}
 	case p.has(endedWord) && !p.has(notWord), p.has(notWord|noWord) && p.has(about) &&
@@ -160,7 +160,7 @@ func statusOfTitle(title string) status {
 		return statusUnknown // in "newsletter_no", "no" may mean Norway
 	case p.has(subscribedWord) && !p.has(notWord), !p.has(denials),
 		p.unknown > 0 && p.has(offWord) && !p.has(denialWords):
-		return statusMissing // "subscribed and unsubscribed"
+		return statusMissing // e.g. "subscribed and unsubscribed"
 	case p.has(denialWords) && !p.has(notWord):
 		return max(p.denial(), p.widest())
 	case p.unknown > 0, p.has(otherWord), p.has(offWord) && len(p.words) > 1,
@@ -232,7 +232,7 @@ func looksLikeTime(cell string) bool {
 	return len(cell) >= fewest && isDigit(cell[0]) && strings.Trim(cell, "0123456789-/.: TZ+") == ""
 }
 
-// withoutAddresses returns a text without its e-mail addresses and links.
+// withoutAddresses strips email addresses and links from text.
 func withoutAddresses(text string) string {
 	if !strings.ContainsAny(text, "@/") {
 		return text

@@ -17,7 +17,7 @@ var errSeveralSubjects = rowError(reasonSeveralSubjects,
 
 var errNoAddress = rowError(reasonUnusableSubject, "no valid email address")
 
-// subjectReader reads the ids of rows.
+// subjectReader parses the ids in a column.
 type subjectReader struct {
 	column
 	channel string
@@ -139,8 +139,8 @@ func isOpaqueID(cell string, found []string) bool {
 	return true
 }
 
-// joinSplitAddress returns the address that results if the space in a cell is a typing error: the
-// address in "anna vogt@example.org" may be annavogt@example.org.
+// joinSplitAddress reconstructs an address that may have been split by a stray space. For example,
+// "anna vogt@example.org" may mean annavogt@example.org.
 func joinSplitAddress(cell string) []string {
 	parts := strings.Fields(cell)
 	if len(parts) != 2 {
@@ -175,8 +175,8 @@ func isPlainAddress(text string) bool {
 	return true
 }
 
-// isAddressByte marks the bytes of a plain address, without the @. A table is faster than
-// comparisons, whose outcome is hard to predict in a mix of letters and digits.
+// isAddressByte is a lookup table of the bytes allowed in a plain address, excluding @. It is
+// faster than range checks, which cause branch mispredictions on mixed letters and digits.
 var isAddressByte = alphanumericsAnd("._%+-")
 
 // alphanumericsAnd returns a lookup table for ASCII letters, digits and the given extra bytes.
@@ -319,7 +319,7 @@ func (s *inferredSchema) solePhoneColumn(header []string) column {
 	return noColumn
 }
 
-// phoneColumns returns the columns with phone numbers of the person.
+// phoneColumns returns the columns that contain the person's phone numbers.
 func (s *inferredSchema) phoneColumns(header []string) (found []column) {
 	for i := range s.profile.columns {
 		if s.profile.columns[i].holdsPhones() && !namesOtherPerson(header[i]) {
@@ -360,7 +360,7 @@ func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column,
 	}
 }
 
-// mayHoldSubjects reports whether a column is a candidate of uniqueColumn.
+// mayHoldSubjects reports whether uniqueColumn should consider column i.
 func (s *inferredSchema) mayHoldSubjects(i int, name string, role columnRole) bool {
 	c := &s.profile.columns[i]
 	switch {
@@ -390,7 +390,7 @@ type SubjectGroups struct {
 	subjects map[string]*subjectGroup
 }
 
-// subjectGroup holds the events of one person from all of its rows.
+// subjectGroup holds one person's events from all rows.
 type subjectGroup struct {
 	first  uint64 // the person's first row number; 0 once that row's events are added
 	events []*consentv1.Event
@@ -490,16 +490,15 @@ func (r *Row) groupError() error {
 		r.Line, r.File, err)
 }
 
-// eventsOf returns the row's events of one person.
+// eventsOf returns the row's events for subject.
 func (r *Row) eventsOf(subject string) []*consentv1.Event {
 	return slices.DeleteFunc(slices.Clone(r.Events), func(event *consentv1.Event) bool {
 		return normalizeSubject(event.GetSubject()) != subject
 	})
 }
 
-// Events returns the events of the row's person from all rows, in the order of the rows. It returns
-// an error if this row or another row of the person can't be used, because that row may contain a
-// withdrawal.
+// Events returns the person's events from all rows, in row order. It returns an error if any of the
+// person's rows is invalid, because that row may contain a withdrawal.
 func (g *SubjectGroups) Events(row Row) ([]*consentv1.Event, error) {
 	g.addFirst(row)
 	if err := row.undecided(); err != nil {
@@ -516,7 +515,7 @@ func (g *SubjectGroups) Events(row Row) ([]*consentv1.Event, error) {
 	return group.events, group.err
 }
 
-// eachRow calls a function for each row, and rewinds the reader.
+// eachRow calls visit for each row, and then rewinds the reader.
 func (r *Reader) eachRow(visit func(Row)) error {
 	if again, err := r.Rewind(); err != nil || !again {
 		return cmp.Or(err, errors.New("standard input can be read only once"))

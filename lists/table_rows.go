@@ -22,7 +22,7 @@ type tableRows struct {
 	optOutColumns []column // opt-out columns that may list other people's addresses
 
 	subjects *subjectReader  // the layout's id reader; nil during profiling
-	escaped  []subjectReader // the id columns of a report
+	escaped  []subjectReader // formula-escaped id columns
 
 	hasEnded bool // the row count footer was read
 }
@@ -244,7 +244,7 @@ func (t *tableRows) readDenials(row *Row, why error) {
 	row.keepDenials(why)
 }
 
-// keepDenials removes everything but the opt-outs from a row that isn't reliable.
+// keepDenials discards all of an unreliable row's events except its opt-outs.
 func (r *Row) keepDenials(why error) {
 	events := onlyDenials(r.Events)
 	r.Events, r.Err, r.LeftOut = events, nil, why

@@ -9,14 +9,14 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// foldName returns the letters and digits of a name or word, in lower case and without accents. ä
-// and ae are equal. Words in other alphabets keep their letters.
+// foldName reduces name to lowercase letters and digits, without accents. "ä" and "ae" fold to the
+// same string. Non-Latin letters are preserved.
 func foldName(name string) string {
 	l := newLetters().fold(name)
 	if slices.Contains(l.text, otherLetter) {
 		return normalizeName(name)
 	}
-	return umlauts.Replace(string(l.text)) // also across words
+	return umlauts.Replace(string(l.text)) // also fold "ae" etc. across word boundaries
 }
 
 var umlauts = strings.NewReplacer("ae", "a", "oe", "o", "ue", "u")
@@ -83,7 +83,7 @@ func (l letters) changesKind(next byte) bool {
 	return len(l.text) > 0 && isDigit(l.text[len(l.text)-1]) != isDigit(next)
 }
 
-// isCapital is unicode.IsUpper with a shortcut for ASCII.
+// isCapital is unicode.IsUpper with an ASCII fast path.
 func isCapital(c rune) bool {
 	if c < 0x80 {
 		return c >= 'A' && c <= 'Z'
@@ -173,7 +173,7 @@ type wordNode struct {
 	next          [26]uint16
 	means         meaning // 0 if no word ends here
 	borders       uint32  // bit set of the positions at which the word may be split
-	hasEnding     bool    // the word may have any ending
+	hasEnding     bool    // the word matches with any suffix
 	leadsToOptOut bool    // this subtree contains an opt-out keyword
 }
 
@@ -192,7 +192,7 @@ var words = sync.OnceValue(func() *wordTrie {
 	return t
 })
 
-// add adds a word as it is written in the vocabulary.
+// add inserts a vocabulary entry into the trie.
 func (t *wordTrie) add(word string, means meaning) {
 	word, hasEnding := strings.CutSuffix(word, "*")
 	l := newLetters().fold(word)

@@ -53,7 +53,7 @@ func (o *Options) topic() topic {
 	return topicUnknown
 }
 
-// namesMessages reports whether a name has a word for a channel, and no unknown word.
+// namesMessages reports whether name contains a channel keyword and no unknown words.
 func namesMessages(name phrase) bool { return name.has(channelWords) && name.unknown == 0 }
 
 // usesDataOnly reports whether the settings of a purpose without channels describe profiling or
@@ -72,12 +72,12 @@ func usesDataOnly(p *consent.Permission) bool {
 	return isOnline || p.ProfilingForMarketing
 }
 
-// relevance says whether a column is about the permission.
+// relevance indicates whether a column applies to the permission.
 type relevance uint8
 
 const (
 	relevant   relevance = iota
-	doubtful             // its values raise questions
+	doubtful             // the user must classify the column's values
 	irrelevant           // the column is ignored
 )
 
@@ -218,7 +218,7 @@ func sharesChannel(a, b phrase) bool {
 	return false
 }
 
-// namesOtherPurpose reports whether the name of a column contains another purpose of the policy.
+// namesOtherPurpose reports whether a column name mentions a policy purpose other than the list's.
 func (o *Options) namesOtherPurpose(name string) bool {
 	own, _ := consent.SplitPermission(o.Permission)
 	return slices.ContainsFunc(o.permissions(), func(p consent.Permission) bool {
@@ -273,8 +273,8 @@ func (c *consentColumns) isHarmless(column *consentColumn, cell string) bool {
 	return column.isDeclared || (inactive.MatchString(cell) && !strings.Contains(cell, " "))
 }
 
-// deniesDoubtfulOptOut reports whether a cell is false in an opt-out column of doubtful relevance.
-// Such a cell has no effect either way.
+// deniesDoubtfulOptOut reports whether cell holds "no" in an opt-out column that may not apply to
+// the permission. Such a cell has no effect either way.
 func (c *consentColumn) deniesDoubtfulOptOut(cell string) bool {
 	if c.relevance != doubtful || !c.words.has(denialWords) || c.words.has(notWord|statusWord) {
 		return false

@@ -16,9 +16,10 @@ import (
 // unexported.
 type unclearSource = unclear.Source
 
-// findUnclear returns the first table that blocks the import, or nil. Open questions don't block a
-// mailing list, whose clear opt-outs are recorded anyway. They do block any other table, because an
-// answer may show that an apparent opt-out is unrelated to the permission.
+// findUnclear returns the first table that blocks the import, or nil. Unclassified values don't
+// block a mailing list, whose clear opt-outs are recorded anyway. They do block any other table,
+// because the user's classification may show that an apparent opt-out is unrelated to the
+// permission.
 func (r *Reader) findUnclear() *unclear.Table {
 	if r.mixed != nil {
 		return r.mixed
@@ -59,7 +60,7 @@ func (r *Reader) findMixed() *unclear.Table {
 	return nil
 }
 
-// describeTable sets the description that is reported if the table turns out to be unclear.
+// describeTable builds the table description that is shown if ambiguity blocks the import.
 func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject column) {
 	o := c.options
 	if s.topic == topicChannel || o.SubjectsOnly {

@@ -2,7 +2,7 @@ package lists
 
 import _ "embed"
 
-// meaning is a set of meanings of a word.
+// meaning is a bit set of a word's possible meanings.
 type meaning uint64
 
 // Word meanings. meaningNames maps the names in words.txt to them.
@@ -14,7 +14,7 @@ const (
 	endedWord // something ended, possibly the subscription
 	offWord   // an endedWord that is clear only in isolation
 	notWord
-	limitWord // contact is limited to the other words: "only invoices"
+	limitWord // restricts contact, as in "only invoices"
 	pastWord
 
 	subscribedWord

@@ -40,7 +40,7 @@ type Writer struct {
 // idColumns are the columns of a list that hold ids, as indexes in the common header.
 type idColumns struct {
 	indexes    []int
-	areEscaped bool // the list is a report
+	areEscaped bool // the ids are already formula-escaped
 }
 
 func idColumnsOf(r *Reader) map[string]idColumns {
@@ -119,9 +119,9 @@ func (w *Writer) start(out io.Writer, r *Reader, needsMark bool, header []string
 	return w, err
 }
 
-// Write writes a row with the values of the additional columns. Values that a spreadsheet would
-// execute as formulas get a leading apostrophe. The list's own cells are escaped only by writers
-// from NewDefusedWriter and NewCopyWriter.
+// Write writes row with the extra column values. Extra values that a spreadsheet would evaluate are
+// escaped with an apostrophe. The list's own cells are escaped only by writers from
+// NewDefusedWriter and NewCopyWriter.
 func (w *Writer) Write(row Row, extra ...string) error {
 	if row.Fields == nil {
 		return ErrUnsplit
@@ -177,7 +177,7 @@ func (w *Writer) ownCells(row *Row) []string {
 		case w.isReport:
 			cells[at] = EscapeID(cell)
 		case cell == row.Subject || slices.Contains(row.AlsoKnownAs, cell):
-			// Only a cell that is exactly an id is exempt. An address with other text stays
+			// Skip escaping only if the cell contains just the id. An address with other text stays
 			// escaped.
 			cells[at] = cell
 		}
@@ -225,10 +225,10 @@ func (w *Writer) needsQuotes(cell string) bool {
 	return strings.Contains(cell, w.delimiter)
 }
 
-// NewCopyWriter returns a writer that copies rows of the list with its columns, delimiter and
-// encoding. Files in several encodings are written as UTF-8. Ids and numbers don't change. Other
-// cells that a spreadsheet would execute as formulas get a leading apostrophe. In a data table (see
-// [Reader.IsDataTable]), harmless text such as -inf doesn't.
+// NewCopyWriter returns a writer that copies rows, preserving the list's columns, delimiter and
+// encoding. If the input encodings differ, it writes UTF-8. Cells that a spreadsheet would evaluate
+// are escaped with an apostrophe, except for ids and numbers. In a data table (see
+// [Reader.IsDataTable]), harmless text such as -inf is also left unescaped.
 func NewCopyWriter(w io.Writer, r *Reader) (*Writer, error) {
 	_, wantsJSON := w.(textfile.JSONLinesFile)
 	if wantsJSON && !slices.ContainsFunc(r.files, func(f *file) bool { return !f.isObjects }) {

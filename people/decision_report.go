@@ -19,7 +19,7 @@ import (
 // proof of consent for a supervisory authority (Art. 5(2), 7(1) GDPR).
 type DecisionReport struct {
 	Subject, Permission string
-	At                  time.Time // the time that the report is about
+	At                  time.Time // the report's as-of time
 	IsNow               bool
 
 	Allowed bool
@@ -33,10 +33,10 @@ type DecisionReport struct {
 	Unknown bool
 	Unclear bool // see PastDecision
 
-	// Elsewhere is a linked id's answer, if it is more permissive than this id's.
+	// Elsewhere is the decision for a linked id, if it is more permissive than this id's.
 	Elsewhere *Answer
 
-	// Then is the answer that a check returned at the time, if it differs because events were
+	// Then is the decision that a check returned at the time, if it differs because events were
 	// recorded or retracted later.
 	Then *consentv1.Answer
 	// Policy is the policy version that was applied, without its document, or nil if there is none.
@@ -47,11 +47,11 @@ type DecisionReport struct {
 	// Events lists the events for the permission, oldest first, excluding uses.
 	Events []*consentv1.RecordedEvent
 
-	policy    *consent.Policy            // the rules of that version
+	policy    *consent.Policy            // parsed form of Policy
 	newest    *consent.Policy            // supplies the letter's sender and the notice texts
 	lastSale  *consent.Date              // as of At; may be derived from another attribute's date
 	elsewhere []*consentv1.RecordedEvent // see replayer
-	mayDiffer bool                       // the server is too old to answer for linked ids
+	mayDiffer bool                       // the server is too old to report decisions for linked ids
 
 	guardianRefused bool // see hasGuardianRefusal
 
@@ -62,7 +62,7 @@ type DecisionReport struct {
 	history       []*consentv1.RecordedEvent
 }
 
-// DecisionReport returns the report on a permission at a time. The zero time is now.
+// DecisionReport returns the report for a permission as of the given time. The zero time means now.
 func (t *Tenant) DecisionReport(
 	ctx context.Context, id, permission string, at time.Time,
 ) (*DecisionReport, error) {

@@ -20,7 +20,7 @@ import (
 // Receipt describes what an erasure removed and retained for one id.
 type Receipt struct {
 	Subject string `json:"subject"`
-	// Erased has the number of removed events by kind, such as GRANTED.
+	// Erased counts the removed events by kind, such as GRANTED.
 	Erased map[string]int `json:"erased"`
 	Kept   []Kept         `json:"kept"`
 	// LinkedIDs is the number of linked ids that weren't part of this erasure. Their data remains
@@ -40,7 +40,7 @@ type Kept struct {
 	Until *time.Time `json:"until"`
 }
 
-// The reasons for which an erasure keeps events.
+// Reasons for retaining events after an erasure.
 var (
 	keptDenials = Kept{
 		Reason: `every opt-out, so that nobody contacts the person again`,
@@ -59,8 +59,8 @@ var (
 	}
 )
 
-// Erase writes erasures, and returns a receipt for each. With ValidateOnly, the receipts are
-// predictions. A caller without read access gets no receipts.
+// Erase writes erasure events, and returns a receipt for each. With ValidateOnly, the receipts are
+// predictions. No receipts are returned if the caller lacks read access.
 func (t *Tenant) Erase(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, []Receipt, error) {
@@ -135,7 +135,8 @@ func (r *Receipt) countEvents(before, after []*consentv1.RecordedEvent, p *conse
 		r.keep(e, p)
 	}
 
-	// Drop the kinds that lost no events. The new erasure event has a negative count.
+	// Drop the kinds with no erased events. This includes the new erasure event, whose count is
+	// negative.
 	maps.DeleteFunc(r.Erased, func(_ string, n int) bool { return n <= 0 })
 }
 

@@ -18,7 +18,7 @@ type Letter struct {
 	Addressee string         // multi-line name and postal address; may be empty
 }
 
-// write writes a template, with the data that body returns as .Body.
+// write executes a template, passing the result of body as .Body.
 func (l Letter) write(
 	to io.Writer, name string, p *consent.Policy, at time.Time, body func(*Renderer) any,
 ) error {
@@ -103,7 +103,7 @@ var dataQuestions = []struct {
 	},
 }
 
-// dataTexts returns the policy's answers to dataQuestions.
+// dataTexts returns the policy's text for each disclosure in dataQuestions.
 func (w *Renderer) dataTexts() (list []pageTexts) {
 	for _, question := range dataQuestions {
 		lines := w.linesByPurpose(func(p *consent.Permission) string {

@@ -21,7 +21,7 @@ type Renderer struct {
 	tag      string
 	zone     *time.Location
 	policy   *consent.Policy // nil if it can't be read
-	forStaff bool            // the text is about the person, instead of to the person
+	forStaff bool            // address staff rather than the person
 	titles   *lazyTitles
 }
 
@@ -34,8 +34,8 @@ type AnswerText struct {
 	Only       string // what Partly is limited to, such as "Only for similar goods"
 	Unclear    bool   // see PastDecision
 	Why        string
-	Hindsight  *AnswerText // the answer in hindsight, if a past answer differs
-	Elsewhere  *AnswerText // a linked id's answer, if it allows more
+	Hindsight  *AnswerText // the reevaluated decision, if it differs
+	Elsewhere  *AnswerText // a linked id's decision, if more permissive
 }
 
 // EventText is a rendered event.
@@ -193,7 +193,7 @@ func (t *Tenant) Answers(
 	return answers, version, nil
 }
 
-// noAnswer returns the error of an explanation without an answer.
+// noAnswer returns the error for an explanation that contains no decision.
 func noAnswer(x *consentv1.Explanation) error {
 	for _, detail := range x.GetStatus().GetDetails() {
 		var info errdetails.ErrorInfo

@@ -16,14 +16,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// PastDecision is the decision for a past time, evaluated in hindsight: it includes events that
+// PastDecision is a point-in-time decision, reevaluated with current data: it includes events that
 // were recorded late, and excludes retracted events.
 type PastDecision struct {
 	Permission string
-	// Allowed is also set if it was allowed only to a business, or for similar goods.
+	// Allowed includes uses that were allowed only for business recipients or similar goods.
 	Allowed bool
 	Reason  consent.Reason
-	At      time.Time // the time that the decision is about
+	At      time.Time // the decision's as-of time
 	// Since is the time of the deciding consent or opt-out, or zero if there is none.
 	Since time.Time
 	// ByLaterRules is set if no policy existed yet, so the newest was applied.
@@ -34,7 +34,8 @@ type PastDecision struct {
 
 	guardianRefused bool // see hasGuardianRefusal
 
-	// next is when time alone may change the decision, or 0 for never.
+	// next is the earliest time at which the decision may change without new events, or 0 for
+	// never.
 	next        consent.Time
 	explanation consent.Explanation
 	record      consent.Record
@@ -52,7 +53,7 @@ type replayer struct {
 	// other ids. The events, uses and linked slices are all sorted by time.
 	events []consent.Event
 	uses   []consent.Event
-	// erased is the time of the last erasure. No answer up to that time is known.
+	// erased is the time of the last erasure. Decisions up to that time can't be reconstructed.
 	erased consent.Time
 
 	names    *consent.Names
@@ -66,7 +67,8 @@ type replayer struct {
 	linked    []consent.Event
 }
 
-// newReplayer returns the replayer of an id. denials are the opt-outs of the person's other ids.
+// newReplayer returns a replayer for one id. denials holds the opt-outs recorded under the person's
+// other ids.
 func (t *Tenant) newReplayer(
 	ctx context.Context, subject *Subject, denials []*consentv1.Event,
 ) (*replayer, error) {
@@ -144,7 +146,7 @@ func (r *replayer) bind(ctx context.Context, t *Tenant, times ...consent.Time) e
 	return nil
 }
 
-// cachedPolicy returns the rules of a version, and asks the server only the first time.
+// cachedPolicy returns a parsed policy version, fetching it from the server on a cache miss.
 func (t *Tenant) cachedPolicy(
 	ctx context.Context, version *consentv1.Policy,
 ) (*consent.Policy, error) {
@@ -161,8 +163,8 @@ func (t *Tenant) cachedPolicy(
 	return policy, nil
 }
 
-// decideWithAge is like decide, but reports the age as the reason for any denial that an adult
-// wouldn't get. A check would report why the first legal basis failed instead.
+// decideWithAge is like decide, but reports age as the denial reason if an adult would have been
+// allowed. A regular check instead reports why the first legal basis failed.
 func (r *replayer) decideWithAge(
 	permission string, at consent.Time, q consent.Question,
 ) *PastDecision {
@@ -176,7 +178,7 @@ func (r *replayer) decideWithAge(
 	}
 	decision.guardianRefused = hasGuardianRefusal(historyAt(r.events, at), permission)
 
-	// Enough years to make any person an adult.
+	// Moving a birth date back by this many years makes anyone an adult.
 	const adult = 19
 	if !isAgeReason(decision.Reason) && r.older(adult, false).decide(permission, at, q).Allowed {
 		decision.Reason = consent.ReasonMinorProtected
@@ -214,13 +216,13 @@ func (r *replayer) isLinkedRefusal(event consent.Event) bool {
 	})
 }
 
-// isRefusal reports whether an event has a guardian's refusal.
+// isRefusal reports whether e records a guardian's refusal.
 func isRefusal(e consent.Event) bool {
 	return e.Attributes.GuardianAuthorised != nil && !*e.Attributes.GuardianAuthorised
 }
 
-// hasGuardianRefusal reports whether a guardian's last answer about a permission is a refusal. The
-// events are sorted by time.
+// hasGuardianRefusal reports whether a guardian's latest decision on the permission is a refusal.
+// events must be sorted by time.
 //
 // Checks report the same reason for a guardian's refusal as for a child's unauthorized consent.
 // Letters must distinguish the two, because a refusal also applies to a person who is old enough to
@@ -234,7 +236,8 @@ func hasGuardianRefusal(events []consent.Event, permission string) bool {
 	return false
 }
 
-// markGuardianRefusals flags the current answers of f.Subjects[i] that a guardian has refused.
+// markGuardianRefusals flags the entries in f.Subjects[i].Answers whose permission a guardian has
+// refused.
 func (f *File) markGuardianRefusals(i int) {
 	subject := &f.Subjects[i]
 
@@ -387,7 +390,7 @@ func before(events []consent.Event, at consent.Time) int {
 	return n
 }
 
-// decidedAt returns the time of the consent or the opt-out behind a reason, or 0.
+// decidedAt returns the time of the consent or opt-out that led to reason, or 0.
 func decidedAt(reason consent.Reason, p *consent.Permission, r consent.Record) consent.Time {
 	switch reason {
 	case consent.ReasonErased:
@@ -496,16 +499,16 @@ func (r *replayer) reuse(last decidedUse, permission string, at consent.Time) *P
 	case rules == nil || last.decision == nil:
 		return nil
 	case last.events != before(r.events, at):
-		// An event lies between the two uses.
+		// Another event occurred between the two uses.
 		return nil
 	case last.version != version.GetVersion() || last.decision.ByLaterRules != isLater:
 		// A new policy has come into force.
 		return nil
 	case last.decision.next != 0 && at >= last.decision.next:
-		// Time alone may have changed the answer, as when a consent expires.
+		// The decision may have changed over time, for example because a consent expired.
 		return nil
 	case last.decision.Reason == consent.ReasonDormant || rules.Once:
-		// The last use itself may have renewed the consent, or used it up.
+		// The previous use may have renewed or consumed the consent.
 		return nil
 	}
 
@@ -532,8 +535,8 @@ func (t *Tenant) decideUse(
 	question := &consentv1.ExplainRequest{Permissions: []string{permission}}
 	answers, err := t.answersAt(ctx, replay, at, question)
 	if err != nil {
-		// Keep the local decision. The server can't reconstruct past answers after an erasure, or
-		// for a very long history.
+		// Keep the local decision. The server can't reconstruct historical decisions after an
+		// erasure, or for a very long history.
 		return decision, ctx.Err()
 	}
 
@@ -549,9 +552,9 @@ func (t *Tenant) decideUse(
 	return decision, nil
 }
 
-// AnswersInHindsight returns the answers for a past time, and the policy version used. For a time
-// before the first policy, it applies the newest policy in hindsight. It returns no answers if
-// events from that time have been removed.
+// AnswersInHindsight returns the decisions as of an earlier time, and the policy version used. If
+// that time precedes the first policy, it applies the newest policy retroactively. It returns no
+// decisions if events from that time have been removed.
 func (t *Tenant) AnswersInHindsight(
 	ctx context.Context, f *File, at time.Time,
 ) (answers []Answer, version int64, err error) {
@@ -577,9 +580,9 @@ func (t *Tenant) AnswersInHindsight(
 	return answers, policy.GetVersion(), err
 }
 
-// answersAt asks the server for the answers for the replayer's id at a past time. It fills in the
-// subject, time and consistency of question. It returns consent.ErrPastUnknown if the server can't
-// reconstruct the answers.
+// answersAt queries the server for the id's decisions as of an earlier time. It fills in the
+// request's subject, time and consistency. It returns consent.ErrPastUnknown if the server can't
+// reconstruct the decisions.
 func (t *Tenant) answersAt(
 	ctx context.Context, replay *replayer, at consent.Time, question *consentv1.ExplainRequest,
 ) ([]Answer, error) {
@@ -606,8 +609,8 @@ func (t *Tenant) answersAt(
 
 	for i := range answers {
 		if isLater {
-			// No policy existed at that time, so only the hindsight answer is meaningful. Older
-			// servers return only that answer anyway.
+			// No policy existed at that time, so only the reevaluated decision is meaningful. Older
+			// servers return only that decision anyway.
 			answers[i] = answers[i].today()
 			answers[i].ByLaterRules = true
 		}

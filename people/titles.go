@@ -12,16 +12,15 @@ import (
 // that a letter never shows conflicting answers under the same title.
 type titles struct {
 	w *Renderer
-	// purposes has the title of each purpose of the policy. Several may have the same title.
+	// purposes maps each policy purpose to its title, which need not be unique.
 	purposes map[string]string
-	// permissions has the distinct title of each permission of the policy.
+	// permissions maps each policy permission to its unique title.
 	permissions map[string]string
 	// taken is the set of titles in use, normalized by visible.
 	taken map[string]bool
 }
 
-// lazyTitles computes the titles of a renderer at their first use, because many renderers name no
-// permission.
+// lazyTitles computes a renderer's titles on first use, because many renderers never need them.
 type lazyTitles struct {
 	once   sync.Once
 	titles *titles
@@ -75,7 +74,7 @@ func newTitles(w *Renderer) *titles {
 	return t
 }
 
-// of returns the title of a permission or a purpose, which the policy may no longer have.
+// of returns the title for a permission or purpose, even if it has been removed from the policy.
 func (t *titles) of(name string) string {
 	if title, found := t.permissions[name]; found {
 		return title
@@ -125,7 +124,7 @@ func (t *titles) plain(name string, kind consent.Kind) string {
 	return strings.TrimSpace(title + " " + way)
 }
 
-// purpose returns the title of a purpose, or else its name as words.
+// purpose returns a purpose's title, falling back to a readable form of its name.
 func (t *titles) purpose(name string) string {
 	if title, found := t.purposes[name]; found {
 		return title

@@ -9,7 +9,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Similar returns the recorded addresses that differ by one typo from an address without a record.
+// Similar returns the known addresses that are one typo away from the given unknown address.
 //
 // consentd stores only pseudonyms, so Similar runs a check for each candidate. Reading their
 // records instead would add thousands of entries to the audit log. It misses a person whose answers
@@ -42,7 +42,8 @@ func (t *Tenant) Similar(ctx context.Context, address string) (similar []string,
 			return nil, err
 		}
 
-		// The address itself has no record, so its answers are the baseline for an unknown person.
+		// The address itself has no record, so its check results are the baseline for an unknown
+		// person.
 		stranger := reply.GetItems()[0].GetResults()
 		for i, item := range reply.GetItems()[1:] {
 			isUnknown := slices.EqualFunc(item.GetResults(), stranger, hasSameReason)
@@ -87,7 +88,7 @@ func typosAt(text string, i int) (meant []string) {
 	}
 	head, tail := text[:i], text[i:]
 
-	// A letter is missing.
+	// Try inserting each letter.
 	for _, letter := range letters {
 		meant = append(meant, head+string(letter)+tail)
 	}
@@ -95,7 +96,7 @@ func typosAt(text string, i int) (meant []string) {
 		return meant
 	}
 
-	// The letter is wrong, is one too many, or is swapped with the next letter.
+	// Try replacing the letter, deleting it, and swapping it with the next one.
 	for _, letter := range letters {
 		meant = append(meant, head+string(letter)+tail[1:])
 	}

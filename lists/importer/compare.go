@@ -20,10 +20,10 @@ import (
 // maxComparedEvents is the batch size of Compare.
 const maxComparedEvents = 500
 
-// Changes are the answers that an import would change.
+// Changes summarizes the decisions that an import would change.
 type Changes struct {
 	Permissions []Change `json:"permissions"` // sorted by name
-	// Incomplete is set if some answers aren't known, so there may be more changes.
+	// Incomplete is set if some decisions are unknown, so there may be more changes.
 	Incomplete bool `json:"incomplete"`
 	// Blocked lists the ids that would lose a permission, sorted. "" represents linked ids that
 	// aren't in the list.
@@ -73,10 +73,10 @@ type comparison struct {
 	incomplete bool
 }
 
-// changedPeople are the people whose answer for one permission changes.
+// changedPeople tracks the people whose decision for one permission changes.
 type changedPeople struct {
 	allowed, optedOut, denied idSet
-	lacksOptOuts              bool // a server didn't say who had opted out
+	lacksOptOuts              bool // a response omitted the opt-out status
 }
 
 func (c *comparison) run(ctx context.Context, list *lists.Reader, visit func(*lists.Row)) error {

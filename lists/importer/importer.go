@@ -88,7 +88,7 @@ type Summary struct {
 	// IsRestored is set if a backup was restored during the import. Consents imported before the
 	// restore are then missing.
 	IsRestored bool
-	// Done and Total are the progress of the reader, as lists.Reader.Progress returns it.
+	// Done and Total report read progress. See lists.Reader.Progress.
 	Done, Total int64
 }
 
@@ -104,14 +104,14 @@ type UncoveredName struct {
 	IsDenied bool `json:"-"` // used by a blocking event
 }
 
-// Row is a row with its result.
+// Row is a list row and its import result.
 type Row struct {
 	lists.Row
 	Effects []consentv1.Effect // one per event
 	Refused *statuspb.Status   // why the server refused the row, or nil
 }
 
-// Reason returns why the row can't be used, as a code in upper snake case, or "" if it can.
+// Reason returns the row's rejection code in upper snake case, or "" if the row was accepted.
 func (r *Row) Reason() string {
 	switch unusable, ok := errors.AsType[*lists.RowError](r.Err); {
 	case ok:
@@ -142,7 +142,7 @@ type run struct {
 
 	mutex     sync.Mutex // guards the fields below; another goroutine reads the rows
 	summary   *Summary
-	uncounted []lists.Row // rows in list order, from the first without a result
+	uncounted []lists.Row // rows waiting to be counted, in list order
 	epoch     uint64      // from the last response
 }
 
@@ -257,7 +257,7 @@ func (r *run) countUnsendable() {
 	}
 }
 
-// count adds a row whose outcome is known to the summary, and visits it.
+// count adds a completed row to the summary, and passes it to the visit callback.
 func (r *run) count(row *Row) {
 	s := r.summary
 	s.Rows++

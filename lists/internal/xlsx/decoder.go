@@ -55,7 +55,7 @@ func (d *sheetDecoder) cut(to []byte, end string) ([]byte, error) {
 func (d *sheetDecoder) next() (tag, error) {
 	d.text = d.text[:0]
 	if d.isEmpty {
-		// An element such as <c/> is returned twice: as its start, and now as its end.
+		// Synthesize the end tag of a self-closing element such as <c/>.
 		d.isEmpty = false
 		d.last.isEnd = true
 		return d.last, nil
@@ -139,7 +139,7 @@ func (d *sheetDecoder) readCDATA(markup []byte) (err error) {
 	return nil
 }
 
-// parseTag sets the name and the kind of the last tag from its markup.
+// parseTag parses markup into the current tag's name and kind.
 func (d *sheetDecoder) parseTag(markup []byte) {
 	markup, d.isEmpty = bytes.CutSuffix(markup, []byte("/"))
 	markup, d.last.isEnd = bytes.CutPrefix(markup, []byte("/"))

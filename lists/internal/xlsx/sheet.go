@@ -18,12 +18,12 @@ import (
 // maxColumns is the maximum number of columns in a sheet.
 const maxColumns = 16384
 
-// Sheet is a table of a workbook.
+// Sheet is a worksheet in a workbook.
 type Sheet struct {
 	Name     string
 	Hidden   bool
 	Part     *zip.File
-	Comments map[int]string // the comments on the cells of each row
+	Comments map[int]string // cell comments by row
 
 	book        *Workbook
 	merged      map[int][]mergedCell // keyed by first row
@@ -161,12 +161,12 @@ type Row struct {
 	Line  int
 	Cells []string
 	Marks [len(MarkNames)]string
-	Err   error // why the cells can't be used; Cells is then nil
+	Err   error // why the row is invalid; Cells is then nil
 
 	colors []string // distinct cell colors
 }
 
-// The indexes of a row's marks.
+// Indexes into a row's marks, which are its comments and formatting.
 const (
 	comments  = iota
 	struckOut // strikethrough in any cell
@@ -246,7 +246,7 @@ func (r *Rows) advanceLine(number string) error {
 	return nil
 }
 
-// fill gives a row the values of merged cells that began above it.
+// fill copies the values of vertically merged cells into row.
 func (r *Rows) fill(row *Row) {
 	if r.merged == nil || row.Err != nil || row.Line == r.header {
 		return
@@ -292,7 +292,7 @@ func (r *Rows) readCells() (Row, error) {
 			return row, err
 		}
 
-		// An unusable row is still read to its end, so that the next row can be read.
+		// Consume an invalid row completely, so that the next row can be read.
 		size += len(text)
 		if size > textfile.RowBytes {
 			err = textfile.ErrRowTooLong
@@ -330,7 +330,7 @@ func (r *Rows) addMarks(row *Row, style numberFormat) {
 	}
 }
 
-// setCell sets a cell, and adds the empty cells before it.
+// setCell sets a cell, padding the row with empty cells as needed.
 func (r *Row) setCell(column int, text string) {
 	for len(r.Cells) <= column {
 		r.Cells = append(r.Cells, "")

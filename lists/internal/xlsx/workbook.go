@@ -151,7 +151,7 @@ func damagedError(err error) error {
 		err)
 }
 
-// readSheets finds the sheets, in their order.
+// readSheets loads the list of sheets, in workbook order.
 func (w *Workbook) readSheets(part string, related []relationship) error {
 	var book struct {
 		Properties struct {
@@ -295,7 +295,8 @@ type fontStyle struct {
 	} `xml:"color"`
 }
 
-// applyTo sets the font's marks. The usual text and link colors don't count as marks.
+// applyTo copies the font's strikethrough and color to format. It ignores the usual text and link
+// colors.
 func (f fontStyle) applyTo(format *numberFormat) {
 	format.struckOut = f.Strike != nil && isSet(f.Strike.Value)
 	format.color = colorName(f.Color.RGB)
