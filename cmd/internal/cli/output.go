@@ -394,7 +394,7 @@ func PrintCounts(w io.Writer, counts map[string]int) {
 // ReportHashes warns about columns that contain hashes instead of addresses or phone numbers.
 func (c *Context) ReportHashes(columns []string) {
 	for _, name := range columns {
-		c.Messagef("consentd: the column %q has hashes. They don't match plain addresses or "+
+		c.Messagef("consentd: column %q contains hashes. They don't match plain addresses or "+
 			"phone numbers, so opt-outs are missed unless you record people by the same hashes. "+
 			"Use the unhashed list", name)
 	}

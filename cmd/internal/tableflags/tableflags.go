@@ -123,7 +123,7 @@ func (w guessWarner) WarnGuess(file, column string, others []string) {
 	for i, name := range others {
 		quoted[i] = strconv.Quote(name)
 	}
-	w.cli.Messagef("consentd: warning: %s: guessed that the ids are in column %q, but %s could "+
-		"hold them too. Set --column to the column with the ids that your application checks",
+	w.cli.Messagef("consentd: warning: %s: assuming the ids are in column %q, but %s may "+
+		"also contain ids. Set --column to the id column that your application checks",
 		cli.OneLine(file), column, strings.Join(quoted, " or "))
 }

@@ -154,11 +154,11 @@ func (f *callerFlags) rotate(name string) error {
 	}
 
 	if old := out.Hashes[1:]; len(old) > 0 {
-		f.Messagef("consentd: %s has a new token, %s. The old one stays valid (%s): once the "+
-			"application has the new one, run 'consentd caller rotate %s --revoke-old'", name,
-			tokenNames(out.Hashes[:1]), tokenNames(old), name)
+		f.Messagef("consentd: created token %s for %s. Previous tokens (%s) remain valid. After "+
+			"updating the application, run 'consentd caller rotate %s --revoke-old'",
+			tokenNames(out.Hashes[:1]), name, tokenNames(old), name)
 	} else {
-		f.Messagef("consentd: %s has its first token, %s", name, tokenNames(out.Hashes))
+		f.Messagef("consentd: created token %s for %s", tokenNames(out.Hashes), name)
 	}
 	return f.printToken(out, token)
 }
@@ -247,7 +247,7 @@ func (f *callerFlags) add(name string) error {
 	}
 
 	if created {
-		f.Messagef("consentd: created %s: start every server with --callers and this file", f.file)
+		f.Messagef("consentd: created %s: pass it to every server with --callers", f.file)
 	}
 	if f.entry.Certificate != "" {
 		f.Messagef("consentd: added %s, which authenticates with its certificate", name)

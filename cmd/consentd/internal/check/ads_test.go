@@ -41,15 +41,15 @@ func TestCheckNamesIgnoredSignals(t *testing.T) {
 		{"refused device", "recommendations/web " + rejects, nil, ""},
 		{
 			"GPC", "newsletter/phone --gpc", []string{"gpc"},
-			"newsletter/phone ignores --gpc: the policy lacks gpc: objection\n",
+			"newsletter/phone ignores --gpc: the policy doesn't set gpc: objection\n",
 		},
 		{
 			"consent without tcf", "recommendations/web " + accepts, []string{"tc_string"},
-			"recommendations/web ignores --tc-string: the policy lacks tcf\n",
+			"recommendations/web ignores --tc-string: the policy doesn't set tcf\n",
 		},
 		{
 			"two signals", "newsletter/phone --gpc " + rejects, []string{"tc_string", "gpc"},
-			"ignores --tc-string, --gpc: the policy lacks tcf and gpc: objection\n",
+			"ignores --tc-string, --gpc: the policy doesn't set tcf and gpc: objection\n",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -290,7 +290,7 @@ func lacksEvent(d decisionOutput) bool {
 func (out *Output) reportIgnored(c *cli.Context) {
 	for _, d := range out.Decisions {
 		if ignored := wire.SignalSetOf(d.IgnoredSignals...); ignored != 0 {
-			c.Messagef("consentd: %s ignores %s: the policy lacks %s", d.Permission,
+			c.Messagef("consentd: %s ignores %s: the policy doesn't set %s", d.Permission,
 				cli.SignalFlagNames(ignored), ignoredsignals.MissingKey(ignored))
 		}
 	}

@@ -31,8 +31,8 @@ func (u *unusableRows) add(file string, line int, err error) {
 // reportRest prints the number of unreported rows, and how to see them.
 func (u *unusableRows) reportRest() {
 	if rest := u.count - maxNamedRows; rest > 0 {
-		u.to.Messagef("consentd: %s can't be used: 'consentd segment --out FILE.csv' writes the "+
-			"reason for each", cli.CountOf(rest, "more row"))
+		u.to.Messagef("consentd: skipped %s with errors. For details, run "+
+			"'consentd segment --out FILE.csv'", cli.CountOf(rest, "more row"))
 	}
 }
 

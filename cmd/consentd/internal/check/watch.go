@@ -222,8 +222,8 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 		return err
 	}
 	if columns := list.UnusedIDColumns(); len(columns) > 0 {
-		l.cli.Messagef("consentd: opt-outs under the ids in %s are ignored: link the ids of each "+
-			"person with 'consentd record link'", strings.Join(columns, ", "))
+		l.cli.Messagef("consentd: ignoring possible aliases in %s. To apply their opt-outs, "+
+			"link them with 'consentd record link'", strings.Join(columns, ", "))
 	}
 
 	var subjects []string

@@ -39,7 +39,7 @@ policies. In rare cases, losing a consent turns a DENY into an ALLOW; the output
 affected. Revisions from before the restore are rejected.`,
 		Example: `  consentd cluster restore consentd-2026-01-10.backup
   consentd cluster restore consentd-2026-01-10.backup --replace`,
-		Args: cli.ExactArgs(1, "expected one file, or -"),
+		Args: cli.ExactArgs(1, "expected one backup file, or - for standard input"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if first.DropDenials && !first.Replace {
 				return cli.UsageErrorf("--drop-denials requires --replace")
@@ -102,8 +102,8 @@ func restore(
 	progress.Clear()
 	if err != nil {
 		if isInterrupted := ctx.Err() != nil; isInterrupted {
-			c.Messagef("consentd: restore canceled. Nothing was changed unless the final " +
-				"step had begun, in which case the replica logs \"restored a backup\"")
+			c.Messagef("consentd: restore interrupted. If it had reached the final step, it may " +
+				"still complete: check the replica's log for \"restored a backup\"")
 		}
 		return err
 	}

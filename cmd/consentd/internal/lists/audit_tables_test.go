@@ -102,7 +102,7 @@ func TestFirstImportWarnsAboutGuess(t *testing.T) {
 	addr := startForTables(t)
 	const command = "import - --permission reco --all-rows objected"
 	const table = "customer_id,email\n411,a@example.com\n"
-	const warning = `in column "email", but "customer_id" could hold them too. Set --column`
+	const warning = `in column "email", but "customer_id" may also contain ids. Set --column`
 
 	first := pipeTable(t, addr, table, command)
 	if first.Code != cli.ExitDone || !strings.Contains(first.Stderr, warning) {

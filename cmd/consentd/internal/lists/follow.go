@@ -371,9 +371,9 @@ func (f *follower) reportWaiting(err error) {
 
 	f.waitReason = text
 	if f.dropped > 0 {
-		f.cli.Messagef("consentd: waiting (dropping lines): %s", text)
+		f.cli.Messagef("consentd: waiting to retry (backlog overflowed, lines dropped): %s", text)
 	} else {
-		f.cli.Messagef("consentd: waiting (no events lost): %s", text)
+		f.cli.Messagef("consentd: waiting to retry (no events lost): %s", text)
 	}
 }
 

@@ -269,7 +269,7 @@ func TestFollowThroughOutage(t *testing.T) {
 	f.send(t, eventLine("2", "WITHDRAWN", time.Second))
 	testwait.For(t, "a message about the outage", func() bool {
 		return strings.Contains(f.stderr.String(),
-			"waiting (no events lost): lost the connection to "+addr)
+			"retry (no events lost): lost the connection to "+addr)
 	})
 	clitest.Plain.ReplicaAt(t, addr, data)
 	f.want(t, "2")
@@ -336,7 +336,7 @@ func TestFollowUncoveredDenial(t *testing.T) {
 	f := startFollow(t, addr, "--tenant", tenant)
 	f.send(t, yes)
 	testwait.For(t, "a message about the policy", func() bool {
-		return strings.Contains(f.stderr.String(), "waiting (no events lost): unknown tenant")
+		return strings.Contains(f.stderr.String(), "retry (no events lost): unknown tenant")
 	})
 	f.send(t, no)
 	ends(f, `line 2 (position 2): no policy covers the tenant "`+tenant+`"`,
@@ -344,7 +344,7 @@ func TestFollowUncoveredDenial(t *testing.T) {
 	f = startFollow(t, addr, "--tenant", tenant)
 	f.send(t, yes)
 	testwait.For(t, "a message about the policy of a tenant with a denial", func() bool {
-		return strings.Contains(f.stderr.String(), "waiting (no events lost): unknown tenant")
+		return strings.Contains(f.stderr.String(), "retry (no events lost): unknown tenant")
 	})
 	clitest.Must(t, addr, "policy", "apply", clitest.ShopPolicy, "--tenant", tenant)
 	f.want(t, "1")

@@ -261,14 +261,14 @@ var missingFlags = map[lists.Option]string{
 	lists.OptionCountry: "--country DE, or the code of the phone numbers' country",
 	lists.OptionDateOrder: "--date-order dmy if 05/06/2024 is 5 June, or --date-order mdy " +
 		"if it is 6 May",
-	lists.OptionPermission: "--permission newsletter/email. For a database table, use " +
-		"'consentd import-table' instead",
+	lists.OptionPermission: "--permission NAME, such as newsletter/email. To import a database " +
+		"table, use 'consentd import-table'",
 }
 
 // withMissingFlag extends an error with the flag that would fix it.
 func withMissingFlag(err error) error {
 	if why, is := errors.AsType[*lists.RowError](err); is && missingFlags[why.Missing()] != "" {
-		return fmt.Errorf("%w: repeat the command with %s", err, missingFlags[why.Missing()])
+		return fmt.Errorf("%w: rerun with %s", err, missingFlags[why.Missing()])
 	}
 	return err
 }

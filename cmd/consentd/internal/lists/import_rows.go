@@ -150,10 +150,10 @@ func (i *importRun) reportFailure() {
 	out := &i.out
 	if out.Rows > 0 && !i.flags.dryRun {
 		i.cli.Messagef("consentd: %d rows were processed (%d written) before the import "+
-			"failed: run it again. Nothing is recorded twice", out.Rows, out.Written)
+			"failed: it is safe to run the command again", out.Rows, out.Written)
 	}
 	if out.Number != 0 {
-		i.cli.Messagef("consentd: to undo what was written, run the command again with "+
+		i.cli.Messagef("consentd: to undo the partial import, run the command again with "+
 			"--undo %d", out.Number)
 	}
 }

@@ -322,7 +322,7 @@ func TestInvalidLists(t *testing.T) {
 			"a file that isn't there", append([]string{"import", "nowhere.csv"}, mapped...),
 			"nowhere.csv",
 		},
-		{"a list for nothing", []string{"import", list}, "--permission newsletter/email"},
+		{"a list for nothing", []string{"import", list}, "--permission NAME"},
 		{"an empty file", append([]string{"import", empty}, mapped...), "empty"},
 		{
 			"a column that isn't there",

@@ -181,7 +181,7 @@ func putPolicy(
 func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicyResponse) {
 	switch {
 	case out.Changed && out.Opened == nil:
-		c.Messagef("warning: failed to count the people who become allowed: the server is too " +
+		c.Messagef("warning: failed to count changes from DENY to ALLOW: the server is too " +
 			"old, or --timeout is too short")
 	case out.Changed && out.Opened.Number > 0:
 		text := out.Opened.Opening()

@@ -268,7 +268,7 @@ func purgeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) e
 
 	out := removalOutput{Tenant: tenant, Subjects: purge.Subjects, Purged: true}
 	return c.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "purged tenant %s with %s\n", tenant, ids)
+		fmt.Fprintf(w, "purged tenant %s (%s)\n", tenant, ids)
 	})
 }
 

@@ -267,12 +267,12 @@ func (out *vendorsOutput) table(w io.Writer) {
 		counts["changed"], counts["removed"], source)
 	switch {
 	case out.DryRun:
-		fmt.Fprintf(w, "the policy would have %s. Nothing was written\n", vendors)
+		fmt.Fprintf(w, "%s in total (dry run, nothing was written)\n", vendors)
 	case out.File == "-":
-		fmt.Fprintf(w, "the policy has %s\n", vendors)
+		fmt.Fprintf(w, "%s in total\n", vendors)
 	default:
-		fmt.Fprintf(w, "the policy has %s. To use it, run: consentd policy apply %s\n", vendors,
-			out.File)
+		fmt.Fprintf(w, "%s in total. To apply the changes, run: consentd policy apply %s\n",
+			vendors, out.File)
 	}
 }
 

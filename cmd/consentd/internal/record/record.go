@@ -142,9 +142,9 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 				return err
 			}
 			if event.GetSaleDayAssumed() {
-				c.Messagef("consentd: assuming the sale was today. To set the date, record " +
-					"last_sale=DATE. No date is assumed if the id has an earlier sale or was " +
-					"erased, or if a replica is older than 0.5.0")
+				c.Messagef("consentd: last_sale defaults to today (unless a sale is already " +
+					"recorded, the id was erased, or a replica is older than 0.5.0). Use " +
+					"last_sale=DATE to set it")
 			}
 			return writeAll(cmd.Context(), c, flags, event)
 		}),

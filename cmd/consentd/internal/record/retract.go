@@ -301,8 +301,8 @@ func reportLinked(c *cli.Context, w *recordWrite) {
 	case !isLinked:
 	case kind == consentv1.EventKind_EVENT_KIND_LINKED &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_APPLIED):
-		c.Messagef("consentd: one of these ids was already linked with others, so all of them "+
-			"now share their opt-outs. If several people use that id, %suse a separate id for "+
+		c.Messagef("consentd: one of these ids has existing links, so opt-outs are now shared "+
+			"across all linked ids. If several people use that id, %suse a separate id for "+
 			"each person in checks",
 			takeBack)
 	case kind == consentv1.EventKind_EVENT_KIND_ERASED && keepsData:

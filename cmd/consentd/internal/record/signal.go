@@ -279,10 +279,11 @@ func reportStillDenied(
 			"date but no time of day. If the person consented after opting out, run the command "+
 			"again with --at set to the time of the consent", joinNames(agreed))
 	default:
-		c.Messagef("consentd: an opt-out still applies to %s. Either the opt-out is newer than "+
-			"--at, or this consent string was first recorded before it, or it came from Global "+
-			"Privacy Control or \"do not sell\". To override it, record a new consent with "+
-			"'consentd record grant'", joinNames(agreed))
+		c.Messagef("consentd: an opt-out still applies to %s. To override it, record a new "+
+			"consent with 'consentd record grant'. Possible causes:\n"+
+			"  - the opt-out is newer than --at\n"+
+			"  - this consent string was already recorded before the opt-out\n"+
+			"  - the opt-out came from Global Privacy Control or \"do not sell\"", joinNames(agreed))
 	}
 	if len(silent) > 0 {
 		c.Messagef("consentd: an earlier opt-out still applies to %s, for which the consent "+

@@ -120,7 +120,7 @@ func printRecord(w io.Writer, reply *consentv1.GetRecordResponse) {
 		}
 	}
 	if names := record.GetAuthorisedPermissions(); len(names) > 0 {
-		fmt.Fprintf(w, "guardian authorized consents to:\t%s\n", strings.Join(names, ", "))
+		fmt.Fprintf(w, "guardian-authorized permissions:\t%s\n", strings.Join(names, ", "))
 	}
 	fmt.Fprintf(w, "revision:\t%s\n", record.GetRevision())
 	if pseudonym := reply.GetPseudonym(); pseudonym != "" { // older servers send none

@@ -150,8 +150,8 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 		c.Messagef("consentd: no record found for %s: check the id", id)
 	}
 	if f.format != exportJSON && file.LacksTexts() {
-		c.Messagef("consentd: the export has blanks to fill in, because the policy is missing " +
-			"recipients, storage_period or origin")
+		c.Messagef("consentd: the export is incomplete, because the policy is missing " +
+			"recipients, storage_period or origin: fill in the blanks manually")
 	}
 	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
 		c.Messagef("consentd: the export shows that the data was used after an opt-out (%s)",
