@@ -1,5 +1,5 @@
-// Consentd-sidecar is the command 'consentd sidecar' as a program of its own. It is smaller, because
-// it contains no replica and no other command.
+// Consentd-sidecar is a standalone binary for 'consentd sidecar'. It is smaller than consentd,
+// because it omits the replica and all other commands.
 package main
 
 import (

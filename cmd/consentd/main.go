@@ -1,8 +1,8 @@
-// Consentd is a consent service and its command line.
+// Consentd is a consent server and its command-line client.
 //
-// serve runs a replica, and sidecar a near cache. Every other command is a gRPC client without any
-// legal rule of its own. Data goes to standard output and messages to standard error, so that both
-// can be redirected. DESIGN.md describes the architecture.
+// The serve command runs a replica, and the sidecar command runs a near cache. The other commands
+// are gRPC clients and implement no legal rules. Data is written to standard output and messages to
+// standard error, so they can be redirected separately. See DESIGN.md for the architecture.
 package main
 
 import (

@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/suggest"
 )
 
-// NewGroup returns a command that only has subcommands. Its RunE returns an error, because cobra
-// would print the help and succeed, whatever the arguments are.
+// NewGroup returns a parent command with no action of its own. Its RunE returns an error, because
+// by default cobra prints help and exits 0 for any arguments.
 func NewGroup(use, short string, commands ...*cobra.Command) *cobra.Command {
 	group := &cobra.Command{Use: use, Short: short, Args: cobra.ArbitraryArgs}
 	group.AddCommand(commands...)

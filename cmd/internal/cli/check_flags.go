@@ -87,12 +87,13 @@ func (q *CheckFlags) SubjectType() consentv1.SubjectType {
 	return consentv1.SubjectType_SUBJECT_TYPE_UNSPECIFIED
 }
 
-// AtLeast requires data at least as new as a revision.
+// AtLeast returns a consistency level that requires the given revision or later.
 func AtLeast(revision string) *consentv1.Consistency {
 	return &consentv1.Consistency{Requirement: &consentv1.Consistency_AtLeast{AtLeast: revision}}
 }
 
-// FullyConsistent requires data with every write acknowledged before the call.
+// FullyConsistent returns a consistency level that reflects all writes acknowledged before the
+// call.
 func FullyConsistent() *consentv1.Consistency {
 	return &consentv1.Consistency{
 		Requirement: &consentv1.Consistency_FullyConsistent{FullyConsistent: true},
@@ -104,7 +105,7 @@ type SignalFlags struct {
 	tcString, gpp string
 	gppSID        []int32 // applicable GPP section ids
 	gpc           bool
-	vendors       []uint32 // ids of the Global Vendor List
+	vendors       []uint32 // Global Vendor List ids
 }
 
 // Add adds the signal flags and --vendor.
@@ -115,7 +116,7 @@ func (f *SignalFlags) Add(cmd *cobra.Command) {
 			"policy's own vendor is denied; repeatable")
 }
 
-// AddVendorFlag adds the flag --vendor, for ids of the Global Vendor List.
+// AddVendorFlag adds --vendor, which takes Global Vendor List ids.
 func AddVendorFlag(cmd *cobra.Command, ids *[]uint32, usage string) {
 	cmd.Flags().Func("vendor", usage, func(text string) error {
 		for id := range strings.SplitSeq(text, ",") {
@@ -146,7 +147,7 @@ func (f *SignalFlags) AddChoices(cmd *cobra.Command) {
 		"`TEXT` of an IAB GPP string, which can carry US opt-outs (CCPA), or - for standard input")
 	flags.Func("gpp-sid", "applicable `SECTIONS` of the GPP string, such as 2,7 (default: all)",
 		func(text string) error {
-			// URLs separate the ids with commas, and apps with underscores.
+			// Section ids are comma-separated in URLs, and underscore-separated in apps.
 			ids := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(",_ ", r) })
 			if len(ids) == 0 {
 				return errors.New("no sections: omit the flag if all apply")
@@ -162,7 +163,8 @@ func (f *SignalFlags) AddChoices(cmd *cobra.Command) {
 		})
 }
 
-// Signals returns the signals of the flags, or nil for none. It reads standard input for "-".
+// Signals returns the signals set by the flags, or nil if there are none. A value of "-" is read
+// from standard input.
 func (f *SignalFlags) Signals(c *Context, cmd *cobra.Command) (*consentv1.Signals, error) {
 	if f.tcString == "-" && f.gpp == "-" {
 		return nil, UsageErrorf("only one of --tc-string and --gpp can be read from standard input")
@@ -196,7 +198,7 @@ func readConsentString(c *Context, cmd *cobra.Command, flag string, value *strin
 	}
 
 	if *value == "-" {
-		// Editors and PowerShell write a byte order mark, which names the encoding.
+		// Detect the encoding from the byte order mark that some editors and PowerShell write.
 		decoded := transform.NewReader(c.Stdin, unicode.BOMOverride(transform.Nop))
 		input, err := io.ReadAll(io.LimitReader(decoded, maxSignalBytes+1))
 		if err != nil {

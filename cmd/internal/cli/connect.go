@@ -55,7 +55,7 @@ func (c *Context) Connect(ctx context.Context) (*Connection, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
-	// The first attempt reaches only servers that are ready.
+	// Try the ready servers first.
 	if len(servers) > 1 {
 		ready, stop := context.WithTimeout(ctx, min(c.Timeout/2, readyTimeout))
 		defer stop()
@@ -200,7 +200,7 @@ func (c *Context) CallWithin(
 	return f(ctx, server)
 }
 
-// ClientCredentials authenticate a command and its server to each other.
+// ClientCredentials configures authentication between the CLI and the server.
 type ClientCredentials struct {
 	files client.TLSFiles
 	Token string // path of the token file
@@ -255,13 +255,13 @@ func RefuseClientFlags(cmd *cobra.Command, remedies map[string]string) (err erro
 	return err
 }
 
-// ExtraCall returns a context for optional calls. The server doesn't report such a call if the
-// caller lacks the role for it.
+// ExtraCall marks calls made with the returned context as optional, so that the server doesn't
+// report them as authorization failures.
 func ExtraCall(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "consentd-extra", "1")
 }
 
-// IsDenied reports whether the caller's roles or tenants don't cover a call.
+// IsDenied reports whether err is an authorization error.
 func IsDenied(err error) bool { return status.Code(err) == codes.PermissionDenied }
 
 // tlsFailures maps substrings of handshake errors to a cause and a remedy.
@@ -295,7 +295,8 @@ const (
 // rejects a certificate after the client has finished its handshake, so the alert may be lost.
 var closedConnections = []string{"broken pipe", "connection reset", "error reading server preface"}
 
-// unreachableText returns the message for a failed connection. Most often, no server was started.
+// unreachableText returns the message for a failed connection. The usual cause is that no server is
+// running.
 func (c *Context) unreachableText(message string) string {
 	has := func(part string) bool { return strings.Contains(message, part) }
 	from := func(at int) string { return strings.TrimRight(message[max(at, 0):], `"`) }

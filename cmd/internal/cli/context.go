@@ -123,14 +123,13 @@ func Run(ctx context.Context, newRoot func(*Context) *cobra.Command, args []stri
 	return code
 }
 
-// Main runs the command line of the process. SIGTERM, Ctrl-C and a closed terminal cancel the
-// context for a graceful shutdown. After that, SIGTERM and Ctrl-C have their default effect, so a
-// second one ends the process at once.
+// Main runs the CLI with the process's arguments. SIGTERM, Ctrl-C or a closed terminal cancels the
+// context for a graceful shutdown. A second SIGTERM or Ctrl-C terminates the process immediately.
 //
-// Any other SIGHUP has no effect: files are read again when they change.
+// SIGHUP is otherwise ignored, because files are reloaded automatically when they change.
 //
-// A panic ends the process with SIGABRT. Go's default exit code 2 equals ExitUsage, after which
-// supervisors don't restart a server.
+// A panic aborts the process with SIGABRT. Go's default exit code, 2, would be mistaken for
+// ExitUsage, and supervisors wouldn't restart the server.
 func Main(newRoot func(*Context) *cobra.Command, v Version) int {
 	debug.SetTraceback("crash")
 	preventCoreDump()
@@ -176,7 +175,7 @@ func cancelWhenTerminalCloses(cancel context.CancelFunc) {
 	}()
 }
 
-// grpcErrors passes the errors that grpc-go logs on to slog.
+// grpcErrors forwards grpc-go's error logs to slog.
 type grpcErrors struct{}
 
 // Write implements io.Writer for lines such as "2026/12/22 16:34:15 ERROR: [core] message".
@@ -267,7 +266,8 @@ func NewVersion(version, commit string) Version {
 // pseudoVersion matches the timestamp and commit prefix at the end of a module pseudo-version.
 var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})(?:\+|$)`)
 
-// recordedCommit returns the commit of a checkout, or its first 12 digits from an untagged version.
+// recordedCommit returns the commit from the build info: the VCS revision, or the 12-digit prefix
+// in a pseudo-version.
 func recordedCommit(info *debug.BuildInfo) string {
 	for _, setting := range info.Settings {
 		if setting.Key == "vcs.revision" {
@@ -285,8 +285,7 @@ func recordedCommit(info *debug.BuildInfo) string {
 // GOGC=100, it would collect tens of times per second, at a cost of a tenth of its CPU time.
 const MinHeapGrowth = 64 << 20
 
-// runtimeMinHeap is the heap size at which the runtime starts the first collection at GOGC=100,
-// however little is live. It scales with GOGC.
+// runtimeMinHeap is the Go runtime's minimum heap target at GOGC=100. It scales with GOGC.
 const runtimeMinHeap = 4 << 20
 
 // SetMinHeap sets GOGC such that the heap grows by at least minGrowth bytes between two
@@ -311,7 +310,7 @@ func SetMinHeap(minGrowth uint64) (undo func()) {
 			debug.SetGCPercent(want)
 			percent = want
 		}
-		// The cleanup of an unreachable object runs after the next collection.
+		// Run adapt again after the next GC cycle, by attaching it to an unreachable object.
 		runtime.AddCleanup(new([16]byte), adapt, struct{}{})
 	}
 	adapt(struct{}{})

@@ -2,5 +2,5 @@
 
 package cli
 
-// preventCoreDump does nothing where crashes of Go programs leave no core dumps.
+// preventCoreDump is a no-op on platforms where Go programs don't dump core.
 func preventCoreDump() {}

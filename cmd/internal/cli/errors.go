@@ -18,14 +18,14 @@ const (
 	ExitDone   = 0 // success; for check: every answer is ALLOW
 	ExitFailed = 1 // failure; for check: an answer is missing
 	ExitUsage  = 2 // invalid arguments; nothing was done
-	ExitDenied = 3 // check: complete, and some answer is DENY
+	ExitDenied = 3 // check: no errors, and at least one DENY
 
 	// ExitUncovered means that the write succeeded, but a blocking event (with --strict, any event)
 	// uses a name that the policy doesn't define.
 	ExitUncovered = 4
 
 	ExitThreshold   = 99  // bench: a threshold isn't met, or a metric regressed
-	ExitInterrupted = 130 // bench: interrupted; the report covers the time until then
+	ExitInterrupted = 130 // bench: interrupted, with a partial report
 )
 
 // ExitError ends the command with an exit code. If Err is nil, no message is printed.
@@ -104,8 +104,8 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 	return StatusText(s.Proto()) + details, reason == "INVALID_ARGUMENT"
 }
 
-// StatusText returns the message, its reason and a hint in one line. The server's own message is
-// general, so the hint names the command that helps.
+// StatusText formats a status's message, reason and hint on one line. Server messages aren't
+// CLI-specific, so the hint suggests a command to run.
 func StatusText(s *statuspb.Status) string {
 	reason := ReasonOf(s)
 	text := fmt.Sprintf("%s (%s)", shortField(s.GetMessage()), reason)
@@ -124,7 +124,7 @@ func StatusText(s *statuspb.Status) string {
 	return text
 }
 
-// eventField matches the path of an event's field in a request.
+// eventField matches an event field path in a request.
 var eventField = regexp.MustCompile(`^events(\[\d+\])?\.((attributes|terms|evidence|scope)\.)?`)
 
 // shortField shortens the field name at the start of a message to the command line's name:
@@ -153,7 +153,7 @@ func StatusDetails(s *status.Status) (reason, lines string) {
 	return reason, text.String()
 }
 
-// ReasonOf returns the reason of an error, or the name of its code.
+// ReasonOf returns the status's error reason, falling back to the gRPC code name.
 func ReasonOf(s *statuspb.Status) string {
 	if reason, _ := StatusDetails(status.FromProto(s)); reason != "" {
 		return reason

@@ -49,7 +49,7 @@ func EventScope(event *consentv1.Event) string {
 	return ScopeText(event.GetScope())
 }
 
-// EventDetails returns the other fields of an event in the format of record's arguments.
+// EventDetails formats an event's remaining fields as arguments to 'consentd record'.
 func EventDetails(recorded *consentv1.RecordedEvent) string {
 	event := recorded.GetEvent()
 	var details Object

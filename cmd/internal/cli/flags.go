@@ -39,7 +39,7 @@ var byteUnits = []struct {
 	bytes int64
 }{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
-// String uses the largest unit that gives a whole number.
+// String formats b in the largest unit that divides it evenly.
 func (b *ByteSize) String() string {
 	for _, unit := range byteUnits {
 		if n := int64(*b); n > 0 && n%unit.bytes == 0 {
@@ -68,24 +68,24 @@ func (b *ByteSize) Set(text string) error {
 	)
 }
 
-// Type names the value in the help.
+// Type implements pflag.Value.
 func (b *ByteSize) Type() string { return "size" }
 
 // Tenant returns the selected tenant, or DefaultTenant.
 func (c *Context) Tenant() string { return cmp.Or(c.TenantSetting, DefaultTenant) }
 
-// NamedTenant returns the tenant for requests. It is empty if no setting names one: servers then
-// use the default tenant, or refuse the request with --require-tenant.
+// NamedTenant returns the tenant to send in requests, or "" if none is configured. Servers then use
+// the default tenant, or reject the request if they run with --require-tenant.
 func (c *Context) NamedTenant() string { return c.TenantSetting }
 
-// Method is a flag for the way in which a consent was obtained.
+// Method is a flag value that specifies how a consent was obtained.
 type Method consentv1.Method
 
 // FlagOnly annotates a flag that must not be set by the environment or a config file, even if a
 // setting has the same name.
 const FlagOnly = "consentd_flag_only"
 
-// Set accepts a name in upper or lower case.
+// Set parses a method name, ignoring case.
 func (m *Method) Set(name string) error {
 	parsed, err := ParseEnum[consentv1.Method](name)
 	*m = Method(parsed)

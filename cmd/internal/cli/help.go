@@ -38,7 +38,7 @@ var (
 	}}
 )
 
-// FlagGroups are the groups of flags, by command. The help shows all other flags first.
+// FlagGroups maps each command to its flag groups. Ungrouped flags are listed first in the help.
 var FlagGroups = map[string][]FlagGroup{
 	"check": {
 		{"Consent string flags", []string{"gpc", "gpp", "gpp-sid", "tc-string", "vendor"}},
@@ -88,7 +88,7 @@ var FlagGroups = map[string][]FlagGroup{
 	},
 }
 
-// sentenceEnd matches the end of a sentence with the start of the next one.
+// sentenceEnd matches a sentence boundary.
 var sentenceEnd = regexp.MustCompile(`[.?]\s+[A-Z]`)
 
 // setHelp lays out each command's help: first sentence, examples, description, and grouped flags.
@@ -119,7 +119,7 @@ func groupedFlagUsages(cmd *cobra.Command) string {
 	path := strings.Fields(cmd.CommandPath())
 	groups := FlagGroups[strings.TrimPrefix(path[min(1, len(path)-1)], "consentd-")]
 
-	// The first set has the flags without a group.
+	// sets[0] holds the ungrouped flags.
 	sets := make([]pflag.FlagSet, len(groups)+1)
 	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		i := slices.IndexFunc(groups, func(g FlagGroup) bool {

@@ -51,7 +51,7 @@ func (f *Format) Set(value string) error {
 	return fmt.Errorf("choose %s, %s, %s or %s", FormatTable, formatJSON, FormatYAML, FormatNDJSON)
 }
 
-// Type names the value in the help.
+// Type implements pflag.Value.
 func (*Format) Type() string { return "format" }
 
 // Print writes data in the requested format. The table function separates columns by tabs.
@@ -151,8 +151,8 @@ func restyle(node *yamlv3.Node) {
 	}
 }
 
-// NameOf returns the name of an enum value without the enum's prefix: REASON_NO_CONSENT becomes
-// NO_CONSENT. It returns the number of an unknown value.
+// NameOf returns an enum value's name without its prefix: REASON_NO_CONSENT becomes NO_CONSENT.
+// Unknown values are formatted as numbers.
 func NameOf(value protoreflect.Enum) string { return enumName(value.Descriptor(), value.Number()) }
 
 // NamesOf returns NameOf for each value.
@@ -188,7 +188,7 @@ func EnumNames(enum protoreflect.EnumDescriptor) []string {
 	return names
 }
 
-// ParseEnum accepts a name in upper or lower case, with hyphens or underscores.
+// ParseEnum parses an enum name, ignoring case and accepting hyphens for underscores.
 func ParseEnum[E interface {
 	~int32
 	protoreflect.Enum
@@ -215,7 +215,7 @@ func OutputTime(t *timestamppb.Timestamp) *string {
 // TimeText formats a time as RFC 3339 in UTC with milliseconds.
 func TimeText(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z07:00") }
 
-// DurationText formats a duration like Go, for example 1.75s.
+// DurationText formats d in time.Duration notation, such as 1.75s.
 func DurationText(d *durationpb.Duration) string { return d.AsDuration().String() }
 
 // AnswerMessage converts an SDK answer to its protobuf message.
@@ -274,7 +274,7 @@ func OrDash(text string) string {
 	return text
 }
 
-// ValueOrDash formats a value for a table, and an unknown one as a dash.
+// ValueOrDash formats value as a table cell, or returns "-" if it is nil.
 func ValueOrDash[T any](value *T) string {
 	if value == nil {
 		return "-"

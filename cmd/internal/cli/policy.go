@@ -16,7 +16,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Policy returns a version of the tenant's policy, 0 for the newest.
+// Policy returns the given version of the tenant's policy. Version 0 means the latest.
 func (c *Context) Policy(ctx context.Context, version int64) (policy *consentv1.Policy, err error) {
 	err = c.Call(ctx, func(ctx context.Context, server *Connection) error {
 		reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
@@ -28,7 +28,7 @@ func (c *Context) Policy(ctx context.Context, version int64) (policy *consentv1.
 	return policy, err
 }
 
-// Permissions returns the permissions of a version of the tenant's policy, 0 for the newest.
+// Permissions returns the permissions in the given policy version. Version 0 means the latest.
 func (c *Context) Permissions(ctx context.Context, version int64) ([]string, error) {
 	policy, err := c.Policy(ctx, version)
 	return policy.GetPermissions(), err
@@ -63,7 +63,7 @@ func (c *Context) DescribePermissionError(ctx context.Context, err error, named 
 	return err
 }
 
-// Without returns the names that others doesn't contain.
+// Without returns the elements of names that aren't in others.
 func Without(names, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return slices.Contains(others, name)
@@ -90,7 +90,8 @@ func (c *Context) ReadPolicy(path string) ([]byte, error) {
 // MaxPolicyBytes is the size limit of a policy document.
 const MaxPolicyBytes = 1 << 20
 
-// CheckPolicy parses a policy. Unlike the server's error, its error has file names and lines.
+// CheckPolicy parses a policy locally. Unlike server errors, its errors include the file name and
+// line numbers.
 func CheckPolicy(path string, document []byte) (*consent.Policy, error) {
 	policy, err := consent.ParsePolicy(document)
 	invalid, found := errors.AsType[*consent.PolicyError](err)

@@ -122,7 +122,7 @@ func readSettings(path string, known []string) (map[string]any, error) {
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
-		// No setting is nested. The error names the first nested key, such as tls.cert.
+		// Settings are flat. Report a nested key by its full path, such as tls.cert.
 		if nested, _ := settings[key].(map[string]any); len(nested) > 0 {
 			key += "." + slices.Min(slices.Collect(maps.Keys(nested)))
 		}
@@ -185,7 +185,8 @@ func SettingNames(root *cobra.Command) []string {
 
 func settingName(flag string) string { return strings.ReplaceAll(flag, "-", "_") }
 
-// setFlag sets a flag to a value from the environment, where commas separate lists, or from a file.
+// setFlag sets flag from an environment or config file value. Lists in the environment are
+// comma-separated.
 func setFlag(flag *pflag.Flag, value any) error {
 	switch value := value.(type) {
 	case nil:
@@ -221,9 +222,9 @@ func setFlag(flag *pflag.Flag, value any) error {
 	}
 }
 
-// Kubernetes sets variables for each service in the namespace of a container. For a service named
-// consentd or consentd-peers, they have the prefix of settings. Unlike a setting, CONSENTD_PORT
-// then has a URL scheme.
+// Kubernetes injects environment variables for each Service in the namespace. For a Service named
+// consentd or consentd-peers, they collide with the CONSENTD_ prefix. An injected CONSENTD_PORT can
+// be recognized by its URL scheme.
 var (
 	serviceVariable = regexp.MustCompile(
 		`^CONSENTD_([A-Z0-9_]+_)?(SERVICE_(HOST|PORT(_[A-Z0-9_]+)?)|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$`,

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// pageTimeout limits the retries for a page of erasures, for example during an election.
+	// pageTimeout limits how long erasing one page is retried, for example during an election.
 	pageTimeout = time.Minute
 	// countTimeout is the timeout for counting one page. It is long, because older servers count
 	// the whole tenant in a single page.
@@ -21,13 +21,13 @@ const (
 
 // TenantData accumulates the counts from RemoveTenant's pages.
 type TenantData struct {
-	Subjects      uint64 // the counted ids, or the erased ids
+	Subjects      uint64 // number of ids counted or erased
 	Events        uint64
 	Denials       uint64    // blocking events, which are kept
 	Evidence      uint64    // events that are kept for a limited time
 	EvidenceUntil time.Time // when the last evidence is removed; zero for none
 
-	// IsPartial means that some of the tenant's events aren't in the sums.
+	// IsPartial is set if the event counts are incomplete.
 	IsPartial bool
 }
 
@@ -41,7 +41,8 @@ func (d *TenantData) add(page *consentv1.RemoveTenantResponse) {
 	}
 }
 
-// CountTenant counts a tenant's data page by page, or only its first page.
+// CountTenant counts a tenant's data page by page. If onlyFirstPage is set, it stops after one
+// page.
 func (c *Context) CountTenant(
 	ctx context.Context, tenant string, onlyFirstPage bool,
 ) (data TenantData, err error) {
@@ -82,8 +83,8 @@ func (c *Context) countPage(
 		&consentv1.RemoveTenantRequest{Tenant: tenant, ValidateOnly: true, PageToken: token})
 }
 
-// EraseTenant erases all subjects of a tenant page by page. After an error, it returns the sums of
-// the pages so far.
+// EraseTenant erases all of a tenant's subjects page by page. On error, it returns the totals so
+// far.
 func (c *Context) EraseTenant(ctx context.Context, tenant string) (data TenantData, err error) {
 	progress := c.NewProgress()
 	defer progress.Clear()
@@ -96,7 +97,7 @@ func (c *Context) EraseTenant(ctx context.Context, tenant string) (data TenantDa
 				return err
 			}
 
-			// An older server doesn't count the events of the ids that it erases.
+			// Older servers don't return event counts for erased ids.
 			data.IsPartial = data.IsPartial || (page.GetSubjects() > 0 && page.GetEvents() == 0)
 			data.add(page)
 			r.PageToken = page.GetNextPageToken()

@@ -13,8 +13,8 @@ type Purge struct {
 	tenant, token string
 }
 
-// PreparePurge counts a tenant's ids, and changes nothing. It fails if the caller may not purge, or
-// a replica is too old.
+// PreparePurge counts a tenant's ids without deleting anything. It fails if the caller isn't
+// authorized to purge, or a replica is too old.
 func (c *Context) PreparePurge(ctx context.Context, tenant string) (Purge, error) {
 	request := &consentv1.PurgeTenantRequest{Tenant: tenant, ValidateOnly: true}
 	var reply *consentv1.PurgeTenantResponse

@@ -33,7 +33,7 @@ func (p *Progress) Wait(text string) {
 	}
 }
 
-// Show updates the line, without percentage and remaining time if the total is unknown.
+// Show updates the progress line. It omits the percentage and ETA if total is unknown.
 func (p *Progress) Show(rows uint64, done, total int64) {
 	p.Renew(done, total, func() string { return fmt.Sprintf("%d rows", rows) })
 }

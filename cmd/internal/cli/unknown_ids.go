@@ -14,18 +14,19 @@ import (
 // SampleSize is the maximum number of ids in an IDSample.
 const SampleSize = 1000
 
-// SampleUse describes the ids of a sample, and the consequence of a wrong id format.
+// SampleUse holds the wording for a ReportUnknownIDs warning: what the sampled ids are, and the
+// consequence of a wrong id format.
 type SampleUse struct{ noun, consequence string }
 
-// The uses of a sample, for ReportUnknownIDs.
+// Predefined SampleUse values.
 var (
-	// OptOutsMissed is for a sample of all ids in a list that is checked.
+	// OptOutsMissed is used when checking a list.
 	OptOutsMissed = SampleUse{"id", "their opt-outs are missed"}
-	// OptOutsHaveNoEffect is for a sample of the ids whose opt-outs are imported.
+	// OptOutsHaveNoEffect is used when importing opt-outs.
 	OptOutsHaveNoEffect = SampleUse{"opted-out id", "these opt-outs have no effect"}
 )
 
-// IDSample is a random sample of the ids of a list, by reservoir sampling. The zero value is empty.
+// IDSample is a reservoir sample of a list's ids. The zero value is an empty sample.
 type IDSample struct {
 	ids  []string
 	seen int
@@ -35,7 +36,7 @@ type IDSample struct {
 func (s *IDSample) Add(id string) {
 	s.seen++
 	if len(s.ids) < SampleSize {
-		s.ids = append(s.ids, strings.Clone(id)) // it may be part of a large buffer
+		s.ids = append(s.ids, strings.Clone(id)) // avoid pinning a large buffer
 		return
 	}
 	if at := rand.IntN(s.seen); at < SampleSize { //nolint:gosec // not security-sensitive

@@ -7,7 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// isNull reports whether a cell is a missing value, as databases and dataframes write it.
+// isNull reports whether cell is a null marker from a database or dataframe export.
 func isNull(cell string) bool {
 	switch cell {
 	case "", "NULL", "null", `\N`, "NaN", "nan", "NaT", "<NA>", "NA", "None":

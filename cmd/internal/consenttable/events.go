@@ -10,11 +10,11 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// Evidence is the proof of all consents in a table.
+// Evidence is the proof shared by all consents in a table.
 type Evidence struct {
 	Method        consentv1.Method
 	Source        string
-	Proof         string // for rows that have none in Layout.ProofColumn
+	Proof         string // default if Layout.ProofColumn is unset or its cell is empty
 	NoticeVersion uint32
 }
 
@@ -33,10 +33,10 @@ func (e *Evidence) missingFlags() string {
 	return "add " + strings.Join(flags, " ")
 }
 
-// maxScope is the API's limit for the permissions of one event.
+// maxScope is the API limit on permissions per event.
 const maxScope = 64
 
-// importRow returns the events of a choice, which has opt-outs (No) or consents (Yes).
+// importRow converts c to opt-out events if answer is No, or to consent events if it is Yes.
 func (t *Table) importRow(c *choice, answer Answer) *consentv1.ImportRow {
 	row := &consentv1.ImportRow{Row: c.number}
 	for permissions := range slices.Chunk(c.permissions, maxScope) {
@@ -60,7 +60,7 @@ func (t *Table) withdrawal(c *choice, permissions []int) *consentv1.Event {
 	}
 }
 
-// appendConsent appends the event of a consent, and its confirmation if there is one.
+// appendConsent appends a consent event and its confirmation, if any.
 func (t *Table) appendConsent(
 	events []*consentv1.Event, c *choice, permissions []int,
 ) []*consentv1.Event {
@@ -90,7 +90,7 @@ func (t *Table) appendConsent(
 	})
 }
 
-// referenceOf returns the reference of a consent's proof.
+// referenceOf returns a consent's proof reference.
 //
 // Consents with the same reference count as one submission, and expire with the earliest. The
 // table-wide reference is therefore suffixed with each dated consent's time. Otherwise, Anna's

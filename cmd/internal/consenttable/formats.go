@@ -15,8 +15,8 @@ import (
 // column is a column that the layout names.
 type column struct {
 	name, flag string
-	// isSeen is set once a file has had the column. JSON Lines have no header, and BigQuery omits
-	// the keys of nulls, so a misspelled name shows only after the last row.
+	// isSeen is set once the column appears in any file. JSON Lines files have no header, and
+	// BigQuery omits null fields, so a misspelled name can be detected only after the last row.
 	isSeen bool
 }
 
@@ -27,7 +27,7 @@ type cellReader interface {
 	next(cells []string) (line int, err error)
 }
 
-// newCellReader returns a reader for the format of a file. It returns io.EOF for an empty file.
+// newCellReader detects a file's format and returns a reader for it, or io.EOF if it is empty.
 func newCellReader(lines *textfile.Lines, columns []column) (cellReader, error) {
 	start, err := lines.Start()
 	if err != nil {
@@ -47,7 +47,7 @@ func newCellReader(lines *textfile.Lines, columns []column) (cellReader, error) 
 	return newCSVReader(lines, delimiterOf(strings.TrimSpace(firstLine), columns), columns)
 }
 
-// delimiterOf returns the delimiter under which a header has the most of the named columns.
+// delimiterOf returns the delimiter that yields the most matches between header and columns.
 func delimiterOf(header string, columns []column) string {
 	best, bestFound, bestWidth := ",", 0, 0
 	for _, delimiter := range []string{",", "\t", ";", "|"} {
@@ -67,8 +67,8 @@ func delimiterOf(header string, columns []column) string {
 	return best
 }
 
-// isNamed reports whether a header cell or a key is the name of a column. Databases disagree about
-// the case of names.
+// isNamed reports whether a header cell or JSON key matches a column name. It ignores case, which
+// varies between databases.
 func isNamed(text, name string) bool { return strings.EqualFold(strings.TrimSpace(text), name) }
 
 func positionsOf(name string, header []string) (positions []int) {

@@ -16,7 +16,7 @@ import (
 // stdinPath is the path that stands for standard input.
 const stdinPath = "-"
 
-// nameOf returns the name of a path in messages.
+// nameOf returns the display name for path.
 func nameOf(path string) string {
 	if path == stdinPath {
 		return "standard input"
@@ -80,11 +80,11 @@ func copyContent(to io.Writer, path string, stdin io.Reader) error {
 	return err
 }
 
-// decode returns the lines of a file, which may be gzipped. The text is UTF-8, unless it starts
-// with the byte order mark of UTF-16, which PowerShell writes.
+// decode returns a line reader for file, which may be gzipped. It assumes UTF-8 unless the file
+// starts with a UTF-16 byte order mark, as PowerShell output does.
 func decode(file io.Reader) (*textfile.Lines, error) {
 	text := bufio.NewReaderSize(file, textfile.SampleBytes)
-	signature, _ := text.Peek(len(textfile.GzipSignature)) // the next Peek repeats an error
+	signature, _ := text.Peek(len(textfile.GzipSignature)) // errors surface in the next Peek
 	if string(signature) == textfile.GzipSignature {
 		unzipped, err := textfile.NewGzipReader(text)
 		if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Layout says what the columns of a table mean. Each field is set by the flag of the same name. An
-// empty column name means that the table has no such column.
+// Layout describes a table's columns. Each field is set by the flag of the same name. An empty
+// column name means that the table has no such column.
 type Layout struct {
 	ID      string
 	Answers []AnswerColumn
@@ -21,15 +21,16 @@ type Layout struct {
 	Values map[string]Answer
 
 	Purpose string
-	// Purposes maps values of the purpose column to permissions. A value that is mapped to none is
-	// skipped. Any other value has to be the name of a permission.
+	// Purposes maps purpose column values to permissions. Values mapped to an empty list are
+	// skipped. Unmapped values must be permission names.
 	Purposes map[string][]string
-	// Permission is the permission of all rows, in a table without a purpose column.
+	// Permission applies to all rows if the table has no purpose column.
 	Permission string
 
-	// UpdatedAt is the last change of a row, and ChosenAt the time of its answers.
+	// UpdatedAt is the column for a row's modification time. ChosenAt is the column for the time
+	// the person consented or opted out.
 	UpdatedAt, ChosenAt string
-	// GrantedAt and RevokedAt take the place of an answer column and its time.
+	// GrantedAt and RevokedAt are timestamp columns, used instead of an answer column and its time.
 	GrantedAt, RevokedAt string
 	// At is the default modification time for rows without a time.
 	At   Interval
@@ -40,7 +41,7 @@ type Layout struct {
 	Confirmed   bool // all consents are confirmed by a double opt-in
 }
 
-// AnswerColumn is a column with yes or no.
+// AnswerColumn is a column of yes/no values.
 type AnswerColumn struct {
 	Name string
 	// Permission is empty if Layout.Purpose or Layout.Permission applies. Without these, it
@@ -89,8 +90,8 @@ func (l *Layout) Validate() error {
 	return nil
 }
 
-// unknownPermission returns an error if a flag names a permission that the policy lacks. The
-// remedy says how to write the flag, given a permission.
+// unknownPermission returns an error if the policy doesn't define the named permission. remedy
+// formats the corrected flag for a suggested permission.
 func unknownPermission(policy *consent.Policy, name string, remedy func(string) string) error {
 	if policy.Permission(name) != nil {
 		return nil
@@ -126,7 +127,7 @@ func (l *Layout) CheckPermissions(policy *consent.Policy) error {
 	return errors.Join(errs...)
 }
 
-// permissionOf returns the permission of an answer column, or "" if the purpose column decides.
+// permissionOf returns an answer column's permission, or "" if it comes from the purpose column.
 func (l *Layout) permissionOf(column AnswerColumn) string {
 	switch {
 	case l.Purpose != "":
@@ -147,8 +148,8 @@ func permissionNames(policy *consent.Policy) []string {
 	return names
 }
 
-// suggestPermission returns the permission that a name probably means, or a placeholder. It is only
-// for error messages.
+// suggestPermission returns the closest matching permission, or a placeholder, for use in error
+// messages.
 func suggestPermission(policy *consent.Policy, name string) string {
 	for i := range policy.Permissions {
 		if p := &policy.Permissions[i]; strings.EqualFold(p.Purpose, name) {

@@ -29,7 +29,8 @@ func (p *problem) Error() string {
 
 const (
 	maxListedProblems = 30
-	// maxInvalidRows ends the validation of a large file early, if a flag is wrong for all rows.
+	// maxInvalidRows stops validation early when a wrong flag invalidates every row of a large
+	// file.
 	maxInvalidRows = 10_000
 )
 
@@ -74,7 +75,8 @@ func (ps *problems) Error() string {
 	return text.String()
 }
 
-// isShowable reports whether a message may contain a cell. A wrong column may hold personal data.
+// isShowable reports whether cell is safe to include in a message. A wrongly selected column may
+// hold personal data.
 func isShowable(cell string) bool {
 	const longest = 64
 	return len(cell) <= longest && !strings.Contains(cell, "@")
@@ -99,7 +101,7 @@ func quoteAll(cells []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// flagValue returns a cell with a suffix as one word of a command line, or a placeholder.
+// flagValue formats cell+suffix as a shell argument, or returns a placeholder.
 func flagValue(cell, suffix string) string {
 	isTypable := utf8.ValidString(cell) && !strings.ContainsFunc(cell, unicode.IsControl)
 	if !isShowable(cell) || !isTypable {

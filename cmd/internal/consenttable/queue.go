@@ -19,7 +19,7 @@ type choice struct {
 	id          string
 	permissions []int // indexes of the policy's permissions
 	at          time.Time
-	// isUndated is set for a consent if at is only an upper bound for its time.
+	// isUndated is set if the consent's time is unknown, and at is only an upper bound.
 	isUndated bool
 	proof     string // value of the proof column; consents only
 }
@@ -36,7 +36,7 @@ type queue struct {
 	length  int // the number of choices
 }
 
-// spoolWriteBytes is the size of the writes to the spool.
+// spoolWriteBytes is the spool's write buffer size.
 const spoolWriteBytes = 64 << 10
 
 func (q *queue) add(c *choice) error {

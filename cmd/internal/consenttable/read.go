@@ -93,7 +93,7 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 	}
 	rows, err := newCellReader(lines, r.parser.columns)
 	if err != nil {
-		return ignoreEOF(err) // an export may have empty parts
+		return ignoreEOF(err) // a sharded export may contain empty files
 	}
 
 	var parsed row
@@ -156,7 +156,7 @@ func (r *reader) addRow(parsed *row, file, line int) error {
 	return errors.Join(r.addChoice(&parsed.withdrawn, No), r.addChoice(&parsed.granted, Yes))
 }
 
-// sampleKinds is a set of the kinds of events that a server may treat differently.
+// sampleKinds is a set of event kinds that the server may handle differently.
 type sampleKinds uint8
 
 const (
@@ -189,7 +189,7 @@ func (r *reader) addChoice(c *choice, answer Answer) error {
 	return t.queueOf(answer).add(c)
 }
 
-// checkColumns returns an error if no file had one of the columns.
+// checkColumns returns an error if a column didn't appear in any file.
 func checkColumns(columns []column, rows int) error {
 	for _, c := range columns {
 		switch {

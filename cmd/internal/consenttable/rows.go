@@ -15,11 +15,11 @@ type row struct {
 	id        string
 	isSkipped bool // excluded by --skip; the other cells aren't parsed
 
-	granted, withdrawn choice // without permissions if the row has none
+	granted, withdrawn choice // permissions is empty if the row has no such choice
 	unanswered         []int
 }
 
-// idColumn is the index of the id among the columns. Columns that a layout lacks have noColumn.
+// idColumn is the index of the id column. noColumn marks a column that isn't in the layout.
 const idColumn, noColumn = 0, -1
 
 // rowParser parses the cells of the layout's columns.
@@ -29,7 +29,7 @@ type rowParser struct {
 	times  timeParser
 
 	columns []column
-	// The indexes of the columns.
+	// Column indexes.
 	purpose, time, grantedAt, revokedAt, proof int
 	answers                                    []answerCell
 
@@ -43,7 +43,7 @@ type answerCell struct {
 	permissions []int
 }
 
-// newRowParser returns the parser of a layout whose permissions are all in the policy.
+// newRowParser returns a parser for l. The policy must define all of l's permissions.
 func newRowParser(l *Layout, policy *consent.Policy) *rowParser {
 	p := &rowParser{
 		layout: l, policy: policy, purposes: map[string][]int{},
@@ -89,7 +89,7 @@ func (p *rowParser) lookUp(names ...string) (permissions []int) {
 	return permissions
 }
 
-// addAll appends the permissions that a list doesn't have yet.
+// addAll appends permissions to list, skipping duplicates.
 func addAll(list []int, permissions ...int) []int {
 	for _, permission := range permissions {
 		if !slices.Contains(list, permission) {
@@ -99,7 +99,7 @@ func addAll(list []int, permissions ...int) []int {
 	return list
 }
 
-// cellAt returns a cell without its padding, or "" for noColumn.
+// cellAt returns the trimmed cell at index, or "" for noColumn.
 func cellAt(cells []string, index int) string {
 	if index == noColumn {
 		return ""
@@ -210,7 +210,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 	return nil
 }
 
-// parseTimestamps reads the times of a consent and of its withdrawal. The later one decides.
+// parseTimestamps parses the consent and withdrawal timestamps. The later one wins.
 func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []int) *problem {
 	granted, found := p.times.parse(cellAt(cells, p.grantedAt))
 	if found != nil {
@@ -235,7 +235,7 @@ func (p *rowParser) parseTimestamps(r *row, cells []string, ofRow []int) *proble
 	return nil
 }
 
-// maxProofBytes is the API's limit for the reference of a proof.
+// maxProofBytes is the API limit on the size of a proof reference.
 const maxProofBytes = 512
 
 // parseProof reads the proof of a consent.

@@ -12,7 +12,7 @@ import (
 // Table is a valid table that is ready to be imported.
 type Table struct {
 	Contents
-	// Samples has a row for each permission and kind of event, for a dry run on the server.
+	// Samples holds one row per permission and event kind, for a server-side dry run.
 	Samples []*consentv1.ImportRow
 	// HasUndated is set if any consent's time is only an upper bound, from --updated-at or --at.
 	HasUndated bool
@@ -31,7 +31,7 @@ type Contents struct {
 	Permissions []Counts `json:"permissions"` // permissions in the table, in policy order
 }
 
-// Counts are the numbers of rows with each answer to a permission.
+// Counts holds a permission's row counts by answer.
 type Counts struct {
 	Permission string `json:"permission"`
 	Consents   int    `json:"consents"`
@@ -54,8 +54,8 @@ func (t *Table) queueOf(answer Answer) *queue {
 // Len returns the number of rows that Events yields.
 func (t *Table) Len(answer Answer) int { return t.queueOf(answer).length }
 
-// Events yields the rows with opt-outs (No) or with consents (Yes), for client.Import. A row of the
-// table that has both is yielded for each, with the same number.
+// Events yields the opt-out rows (No) or the consent rows (Yes) for client.Import. A table row that
+// contains both appears in both sequences, with the same row number.
 func (t *Table) Events(answer Answer) iter.Seq2[*consentv1.ImportRow, error] {
 	return func(yield func(*consentv1.ImportRow, error) bool) {
 		for c, err := range t.queueOf(answer).all() {

@@ -7,15 +7,15 @@ import (
 	"github.com/consentd/consentd/internal/dates"
 )
 
-// Interval is the range of instants that a written time may mean, such as a whole day for a date.
-// A consent gets the earliest instant and an opt-out the latest, so the opt-out wins if they
-// overlap. The zero value is a missing time.
+// Interval is the range of instants that a timestamp may denote, such as a whole day for a date.
+// Consents use the earliest instant and opt-outs the latest, so the opt-out wins if they overlap.
+// The zero value means no time.
 type Interval struct{ Earliest, Latest time.Time }
 
 func (i Interval) isZero() bool { return i.Earliest.IsZero() }
 
-// timeParser reads ISO 8601 and Unix times. Other formats would need a guess, such as the order of
-// day and month.
+// timeParser parses ISO 8601 and Unix timestamps. Other formats are ambiguous, for example in the
+// order of day and month.
 type timeParser struct {
 	dates *dates.Column
 	zone  *time.Location
@@ -113,7 +113,7 @@ func (s *digitScanner) skip(prefix string) (found bool) {
 	return found
 }
 
-// number reads a prefix and a number with a fixed number of digits.
+// number consumes prefix, followed by a fixed-width integer.
 func (s *digitScanner) number(prefix string, digits, most int) (n int) {
 	if !s.skip(prefix) || len(s.rest) < digits {
 		s.failed = true

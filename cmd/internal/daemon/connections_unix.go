@@ -65,8 +65,8 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// hasDescriptorBelow reports whether a connection, which may be nil, has a descriptor below a
-// limit. The system assigns the lowest free descriptor, so all lower ones are in use.
+// hasDescriptorBelow reports whether conn's file descriptor is below limit. conn may be nil. The
+// kernel assigns the lowest free descriptor, so all lower ones are in use.
 func hasDescriptorBelow(conn net.Conn, limit uint64) (isBelow bool) {
 	socket, ok := conn.(syscall.Conn)
 	if !ok {

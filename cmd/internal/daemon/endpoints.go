@@ -142,7 +142,7 @@ func (f *EndpointConfig) Validate() error {
 	return f.tracing.validate()
 }
 
-// Endpoints are a server's public parts: API listeners, metrics, probes and ready file.
+// Endpoints manages a server's API listeners, metrics, probes and ready file.
 type Endpoints struct {
 	config      *EndpointConfig
 	Log         *slog.Logger
@@ -179,7 +179,7 @@ func NewEndpoints(c *cli.Context, config *EndpointConfig) Endpoints {
 	}
 }
 
-// Listen opens all addresses. Call Close at the end, also after an error.
+// Listen opens all listeners. The caller must call Close, even if Listen fails.
 func (f *Endpoints) Listen(ctx context.Context) (err error) {
 	for _, addr := range f.config.Listen {
 		listener, err := f.listenOn(ctx, "listen", addr)
@@ -197,7 +197,7 @@ func (f *Endpoints) Listen(ctx context.Context) (err error) {
 	return err
 }
 
-// listenOn opens the address of a flag.
+// listenOn listens on the address given by a flag.
 func (f *Endpoints) listenOn(ctx context.Context, flag, addr string) (net.Listener, error) {
 	listener, err := server.Listen(
 		ctx, addr, server.ListenOptions{AllowNonLoopback: f.config.mayListenOnNetwork()},
@@ -236,8 +236,9 @@ func (f *Endpoints) Close() {
 	}
 }
 
-// ServeOps serves metrics and probes long before the process is ready, so that a supervisor can
-// tell a slow start from a dead process. It authenticates callers if other machines reach it.
+// ServeOps serves metrics and probes. It starts before the process is ready, so that a supervisor
+// can tell a slow start from a dead process. It authenticates callers if the listener is reachable
+// from other hosts.
 func (f *Endpoints) ServeOps(ready func() error) *http.Server {
 	o := server.OpsOptions{
 		Gatherer: f.Metrics, Ready: ready, Profiling: f.config.pprof, LogLevel: f.logLevel,
@@ -276,7 +277,7 @@ func (f *Endpoints) AnnounceReady() error {
 	return nil
 }
 
-// DelayStop makes /readyz fail, and returns a context that ends after --shutdown-delay.
+// DelayStop makes /readyz fail, and returns a context that expires after --shutdown-delay.
 func (f *Endpoints) DelayStop() (context.Context, context.CancelFunc) {
 	f.Stopping.Store(true)
 	f.Log.Info("shutting down, still accepting calls", "delay", f.config.ShutdownDelay)
@@ -309,7 +310,7 @@ func AddrOf(listener net.Listener) string {
 	return listener.Addr().String()
 }
 
-// ReadyOutput is the ready file's content: the addresses as --addr takes them, with actual ports.
+// ReadyOutput is the ready file's content: the bound addresses, in --addr format.
 type ReadyOutput struct {
 	Listen     []string `json:"listen"`
 	OpsListen  string   `json:"ops_listen"`

@@ -36,7 +36,7 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 		share, cause := memlimit.HeapLimit(root)
 		next := min(cmp.Or(share, limit), limit)
 
-		// SetMemoryLimit stops the world, so a small difference isn't worth a call.
+		// Skip small adjustments, because SetMemoryLimit stops the world.
 		if max(next-current, current-next) <= current/32 {
 			return
 		}
@@ -52,7 +52,7 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 	}
 	adjust()
 
-	// A limit may be added, changed or removed at any time.
+	// Keep polling, because the process's limits can change at run time.
 	ctx, stop := context.WithCancel(context.Background())
 	var adjusting sync.WaitGroup
 	adjusting.Go(func() {
@@ -68,8 +68,8 @@ func LimitHeap(root fs.FS, limit int64, log *slog.Logger) (undo func()) {
 	}
 }
 
-// Memory returns the usage and the size of the process's memory limit with the least headroom, in
-// bytes. Both are 0 if no limit can be read.
+// Memory returns the usage and the limit, in bytes, for whichever memory limit has the least
+// headroom. Both are 0 if no limit can be read.
 func Memory() (used, limit int64) {
 	tightest := memlimit.Tightest(os.DirFS("/"))
 	return tightest.Used, tightest.Bytes

@@ -43,8 +43,8 @@ func describe(m Metric) *prometheus.Desc {
 	return prometheus.NewDesc("consentd_"+m.Name, m.Help, labels, nil)
 }
 
-// Export registers the metrics that a function returns. They are consistent with each other,
-// because each scrape calls it once.
+// Export registers a metrics callback. It is called once per scrape, so its values are mutually
+// consistent.
 func (f *Endpoints) Export(metrics func() []Metric) { f.Metrics.MustRegister(collectorFunc(metrics)) }
 
 type collectorFunc func() []Metric
@@ -63,7 +63,7 @@ func (c collectorFunc) Collect(metrics chan<- prometheus.Metric) {
 	}
 }
 
-// collect sends the samples of a metric: one for each label, and none if it has no value.
+// collect sends m's samples, one per label value. It sends nothing if m has no value.
 func collect(m Metric, metrics chan<- prometheus.Metric) {
 	kind := prometheus.GaugeValue
 	if strings.HasSuffix(m.Name, "_total") {

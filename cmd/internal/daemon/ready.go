@@ -58,7 +58,7 @@ func CheckReady(ctx context.Context, opsListen string) error {
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
 	}}
 
-	// A server with TLS answers a request over HTTP with 400.
+	// Try HTTP first. A TLS server responds with 400, in which case retry over HTTPS.
 	for _, scheme := range []string{"http", "https"} {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://consentd/readyz", nil)
 		reply, err := probe.Do(r)

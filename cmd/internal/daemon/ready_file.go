@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/atomicfile"
 )
 
-// maxReadyFileBytes is far above the size of any ready file.
+// maxReadyFileBytes is a generous upper bound on the size of a ready file.
 const maxReadyFileBytes = 1 << 20
 
 func (f *Endpoints) writeReadyFile(ready ReadyOutput) error {
@@ -39,7 +39,7 @@ func (f *Endpoints) writeReadyFile(ready ReadyOutput) error {
 	return nil
 }
 
-// RemoveReadyFile removes the file, during shutdown or after a killed process left it.
+// RemoveReadyFile removes the ready file, either at shutdown or to clean up after a killed process.
 func (f *Endpoints) RemoveReadyFile() error {
 	if f.config.readyFile == "" {
 		return nil

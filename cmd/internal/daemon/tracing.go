@@ -39,7 +39,7 @@ const (
 	exportLogInterval = 10 * time.Minute
 )
 
-// tracingConfig holds the flags of tracing, which is off without an endpoint.
+// tracingConfig holds the tracing flags. Tracing is disabled if no endpoint is set.
 type tracingConfig struct {
 	endpoint string
 	ratio    float64
@@ -67,7 +67,7 @@ func (t *tracingConfig) validate() error {
 		return nil
 	}
 
-	// The error doesn't repeat the URL, because it may contain a password.
+	// Omit the URL from the error, because it may contain a password.
 	if !isBareHTTPURL(t.endpoint) {
 		return cli.UsageErrorf("--trace-endpoint must be an OTLP/gRPC address without a path, " +
 			"such as http://HOST:4317, or https://HOST:4317 for TLS")
@@ -91,7 +91,7 @@ func isBareHTTPURL(text string) bool {
 		return false
 	}
 
-	// The URL has no other part, such as a user, a query or a fragment.
+	// Reject any other component, such as user info, a query or a fragment.
 	return *u == url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
 }
 
@@ -101,8 +101,8 @@ type tracing struct {
 	ratio    float64
 }
 
-// StartTracing sends traces if --trace-endpoint is set. instance is the node id, or the host of a
-// sidecar. A collector needn't be reachable.
+// StartTracing starts exporting traces if --trace-endpoint is set. instance is the node id, or a
+// sidecar's host name. It succeeds even if the collector is unreachable.
 func (f *Endpoints) StartTracing(instance string) {
 	config, log := &f.config.tracing, f.Log
 	if config.endpoint == "" {
@@ -141,7 +141,7 @@ func (f *Endpoints) StartTracing(instance string) {
 	)}
 }
 
-// serverHandler returns the handler for a server's calls, or nil.
+// serverHandler returns the server-side stats handler, or nil if tracing is disabled.
 func (t *tracing) serverHandler() stats.Handler {
 	if t == nil {
 		return nil
@@ -152,7 +152,7 @@ func (t *tracing) serverHandler() stats.Handler {
 	}
 }
 
-// DialOptions returns the options for a connection that continues the traces of the server's calls.
+// DialOptions returns dial options that propagate the trace context to outgoing calls.
 func (f *Endpoints) DialOptions() []grpc.DialOption {
 	t := f.tracing
 	if t == nil {
@@ -177,7 +177,7 @@ type loggedExporter struct {
 	limiter *logs.Limiter
 }
 
-// ExportSpans returns nil, because the library would log each error.
+// ExportSpans always returns nil, because OpenTelemetry would otherwise log every error.
 func (e *loggedExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	err := e.SpanExporter.ExportSpans(ctx, spans)
 	if err != nil && e.limiter.Allow("") {
@@ -220,7 +220,8 @@ type callTracer struct {
 	steps   trace.Tracer // creates spans for write steps; nil on the client side
 }
 
-// unsampled is the parent of calls that aren't sampled, so that replicas don't sample them either.
+// unsampled is the parent span context for unsampled calls, so that replicas don't sample them
+// either.
 var unsampled = trace.NewSpanContext(trace.SpanContextConfig{
 	TraceID: trace.TraceID{15: 1}, SpanID: trace.SpanID{7: 1},
 })
@@ -269,8 +270,8 @@ func (t *callTracer) HandleRPC(ctx context.Context, event stats.RPCStats) {
 	t.Handler.HandleRPC(ctx, event)
 }
 
-// traceparent is the W3C header with the caller's span and its decision to sample. The other
-// headers of tracing, tracestate and baggage, are ignored: they hold free text.
+// traceparent is the W3C header that carries the caller's span and sampling decision. The
+// tracestate and baggage headers are ignored, because they contain free text.
 const traceparent = "traceparent"
 
 // injector is a propagator that only writes trace headers. callTracer parses incoming headers.

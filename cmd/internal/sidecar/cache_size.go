@@ -23,7 +23,7 @@ const (
 // withGarbage returns the heap that a cache needs, including room for garbage.
 func withGarbage(size cli.ByteSize) int64 { return int64(size + size/4) }
 
-// cacheSizer chooses the size of the cache from the memory limit of the process.
+// cacheSizer derives the cache size from the process's memory limit.
 type cacheSizer struct {
 	explicit cli.ByteSize // --cache-size, or 0
 	log      *slog.Logger
@@ -37,8 +37,8 @@ func (s *cacheSizer) heapLimit() int64 {
 	return withGarbage(cmp.Or(s.explicit, defaultCacheSize)) + heapOverhead
 }
 
-// update returns the size for a memory limit, which is 0 if there is none. It logs once for each
-// limit, and warns if the cache can't fit.
+// update returns the cache size for the given memory limit (0 for unlimited). It logs when the
+// limit changes, and warns if the cache doesn't fit.
 func (s *cacheSizer) update(limit int64) (size int64) {
 	if s.size != 0 && limit == s.limit {
 		return int64(s.size)

@@ -148,7 +148,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 		slices.ContainsFunc(replicas, func(a serveraddr.Address) bool { return !a.IsLocal() })
 	services, err := s.NewServer(server.Options{
 		State: s.near, Upstream: conn, PlaintextUpstream: isPlaintext, Ready: s.near.Ready,
-		Now: time.Now, // the near cache compares this clock with those of the replicas
+		Now: time.Now, // compared with the replicas' clocks
 	})
 	if err != nil {
 		return err
@@ -170,7 +170,7 @@ func runSidecar(ctx context.Context, c *cli.Context, config *sidecarConfig) (err
 // cacheSize returns the size of the cache under the current memory limit.
 func (s *sidecar) cacheSize() int64 { return s.sizer.update(memlimit.Configured(os.DirFS("/"))) }
 
-// followMemoryLimit resizes the cache if the memory limit calls for another size.
+// followMemoryLimit resizes the cache to match the current memory limit.
 func (s *sidecar) followMemoryLimit() {
 	before := int64(s.sizer.size)
 	if size := s.cacheSize(); size != before {
@@ -178,7 +178,7 @@ func (s *sidecar) followMemoryLimit() {
 	}
 }
 
-// openCertificate loads the certificate for the replicas, if the sidecar has one.
+// openCertificate loads the client certificate for upstream connections, if configured.
 func (s *sidecar) openCertificate() error {
 	config := s.config
 	if config.cert == "" {
@@ -208,12 +208,13 @@ func (s *sidecar) metrics() []daemon.Metric {
 	return nearMetrics(s.near.Stats(), reached.Index, view)
 }
 
-// run serves until a signal or a failure of the server.
+// run serves until a signal arrives or the server fails.
 func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 	served := make(chan error, 1)
 	go func() { served <- services.Serve(s.Listeners...) }()
 
-	// An existing ready file is known to be stale only once this process holds the addresses.
+	// Remove any stale ready file. This is safe only now that this process holds the listen
+	// addresses.
 	if err := s.RemoveReadyFile(); err != nil {
 		return errors.Join(err, s.Drain(services))
 	}
@@ -226,7 +227,7 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 	resize := time.NewTicker(resizeInterval)
 	defer resize.Stop()
 
-	// After a signal, ctx is replaced by the context of --shutdown-delay.
+	// After a signal, ctx is replaced by a context that expires after --shutdown-delay.
 	cancel := func() {}
 	defer func() { cancel() }()
 
@@ -264,8 +265,8 @@ func (s *sidecar) run(ctx context.Context, services *server.Server) error {
 	}
 }
 
-// announce reports that the sidecar is ready. It warns of a staleness bound that is too low for the
-// cluster, whose own bound is known by now.
+// announce marks the sidecar as ready. It warns if --max-staleness is less than half the cluster's
+// staleness bound, which is known by this point.
 func (s *sidecar) announce(services *server.Server) error {
 	services.UpdateHealth()
 
@@ -280,7 +281,7 @@ func (s *sidecar) announce(services *server.Server) error {
 	return s.AnnounceReady()
 }
 
-// shutDown drains and stops. Applications should end before their sidecar.
+// shutDown drains requests and stops the server. Applications should exit before their sidecar.
 func (s *sidecar) shutDown(services *server.Server) error {
 	s.Log.Info("shutting down, finishing calls in progress",
 		"timeout", s.config.endpoints.DrainTimeout)

@@ -12,7 +12,7 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 )
 
-// upstreamCluster reports whether another cluster has replaced the sidecar's.
+// upstreamCluster detects when the upstream cluster has been replaced by a different one.
 type upstreamCluster struct{ conn *grpc.ClientConn }
 
 func (u upstreamCluster) metrics() []daemon.Metric { return upstreamMetrics(u.isReplaced()) }

@@ -50,8 +50,8 @@ func ValidateOnly(value string) error {
 	return nil
 }
 
-// InputFiles returns a list's paths, followed by the files read from those that are directories.
-// The output must not overwrite any of them.
+// InputFiles returns paths, followed by the files that were read from any directories in paths. The
+// output must not overwrite any of them.
 func InputFiles(list *lists.Reader, paths []string) []string {
 	isRead := map[string]bool{}
 	for _, schema := range list.Schemas() {

@@ -27,7 +27,7 @@ type Output struct {
 	Later []importer.LaterRow `json:"later"`
 }
 
-// ParseNumber returns the import number in the value of --undo, or a usage error.
+// ParseNumber parses the --undo value as an import number. It returns a usage error on failure.
 func ParseNumber(text string, dryRun bool) (uint64, error) {
 	number, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil || number == 0 {

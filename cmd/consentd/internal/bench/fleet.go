@@ -10,7 +10,8 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
-// setFleetOptions checks that the flags suit the scenario, and converts --write-rate 0.
+// setFleetOptions validates the fleet flags against the scenario, and handles an explicit
+// --write-rate 0.
 func (b *benchConfig) setFleetOptions(cmd *cobra.Command) error {
 	flags := cmd.Flags()
 	if b.Scenario != bench.ScenarioFleet {

@@ -85,7 +85,7 @@ func startLocalCluster(
 	return local, nil
 }
 
-// validate returns an error for numbers that are out of range, or too small for the scenario.
+// validate checks that the configured values are in range and sufficient for the scenario.
 func (o localConfig) validate(scenario string) error {
 	switch {
 	case scenario == scenarioLeaderKill && o.replicas < 3:
@@ -160,7 +160,7 @@ func (o *localCluster) socket(name string) string {
 	return "unix://" + filepath.Join(o.dir, name+".sock")
 }
 
-// newProcess returns a process that listens on its socket.
+// newProcess returns a process configured to listen on its own Unix socket.
 func (o *localCluster) newProcess(name string, args ...string) *localserver.Process {
 	args = append(args, "--listen", o.socket(name), "--ops-listen", "127.0.0.1:0")
 	if o.config.profiles {
@@ -199,7 +199,7 @@ func (o *localCluster) stop() {
 	}
 }
 
-// String describes the processes for reports, without the sockets, which change with each run.
+// String describes the cluster for reports. It omits socket paths, which differ between runs.
 func (o *localCluster) String() string {
 	count := func(n int, one, several string) string {
 		if n == 1 {
@@ -240,7 +240,8 @@ func (o *localCluster) KillLeader() (string, time.Duration, error) {
 // Restart starts a killed replica again.
 func (o *localCluster) Restart(name string) error {
 	p := o.replica(name)
-	p.Args = append(p.Args, "--ops-listen", p.OpsListen) // the load generator knows this address
+	// Keep the same ops address, which the load generator still uses.
+	p.Args = append(p.Args, "--ops-listen", p.OpsListen)
 	if err := p.Start(); err != nil {
 		return err
 	}
@@ -256,7 +257,7 @@ func (o *localCluster) replica(name string) *localserver.Process {
 	return nil
 }
 
-// newBenchEmptyCommand returns the command of the process that besideEmptyHandler starts.
+// newBenchEmptyCommand returns the command that besideEmptyHandler runs as a subprocess.
 func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 	return &cobra.Command{
 		Use: "empty-handler SOCKET", Hidden: true, Args: cobra.ExactArgs(1),
@@ -266,7 +267,7 @@ func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			defer cli.SetMinHeap(cli.MinHeapGrowth)() // as a replica does
+			defer cli.SetMinHeap(cli.MinHeapGrowth)() // match a replica's GC settings
 			return bench.ServeEmpty(cmd.Context(), listener)
 		}),
 	}

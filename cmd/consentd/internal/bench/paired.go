@@ -12,9 +12,9 @@ const minPairs = 5
 // interval. Each bound therefore holds with 95 % confidence. All values are in microseconds.
 type estimate struct{ value, low, high float64 }
 
-// estimateAdded returns the Hodges-Lehmann estimate of paired differences, with the confidence
-// interval of the Wilcoxon signed-rank test. Both depend on ranks, so a few turns in which the
-// machine paused hardly affect them.
+// estimateAdded returns the Hodges-Lehmann estimate of paired differences, with the Wilcoxon
+// signed-rank confidence interval. Both are rank-based, and so robust to outliers caused by machine
+// pauses.
 func estimateAdded(differences []float64) estimate {
 	if len(differences) == 0 {
 		return estimate{}

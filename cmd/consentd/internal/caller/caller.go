@@ -139,7 +139,7 @@ can rotate without downtime:
 	return cmd
 }
 
-// rotate gives a caller a new token. With --revoke-old, it removes the older tokens instead.
+// rotate issues a new token for a caller. With --revoke-old, it revokes the older tokens instead.
 func (f *callerFlags) rotate(name string) error {
 	if f.revokeOld {
 		return f.revoke(name)
@@ -283,7 +283,7 @@ func expandJobs(given []string, hasSomeTenants bool) []string {
 	return roles
 }
 
-// printToken prints a token alone, so that it can be redirected to a file.
+// printToken prints only the token, so that the output can be redirected to a file.
 func (f *callerFlags) printToken(out callerOutput, token string) error {
 	out.Token = token
 	if err := f.Print(out, func(w io.Writer) { fmt.Fprintln(w, token) }); err != nil {

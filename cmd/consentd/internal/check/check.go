@@ -34,14 +34,14 @@ type Output struct {
 	// At and Release are set only for a historical check (--at).
 	At      string `json:"at,omitempty"`
 	Release string `json:"release,omitempty"`
-	// ByNewestPolicy is set for a time before the tenant's first policy.
+	// ByNewestPolicy is set if --at predates the tenant's first policy, so the newest was used.
 	ByNewestPolicy bool             `json:"by_newest_policy,omitempty"`
 	Decisions      []decisionOutput `json:"decisions"`
 
 	age *durationpb.Duration
 	// --explain shows the deciding facts. --steps adds all events and conditions.
 	explain, steps bool
-	// --wide adds the times of each answer, and the revision.
+	// --wide adds each decision's timestamps and the revision.
 	wide bool
 }
 
@@ -171,8 +171,9 @@ arguments. To fail closed, treat every nonzero code as a denial.`,
 	return cmd
 }
 
-// isWideByDefault reports whether the table has all columns without --wide. Scripts read columns by
-// position, so they get all of them, unless that would move the column of the allowed vendors.
+// isWideByDefault reports whether --wide is implied. Piped output includes all columns, because
+// scripts read them by position. The exception is --vendor, where the extra columns would shift the
+// vendor column.
 func isWideByDefault(c *cli.Context, q *cli.CheckFlags) bool {
 	return !cli.IsTerminal(c.Stdout) && len(q.Signals.GetVendors()) == 0
 }
@@ -193,7 +194,7 @@ func check(
 	}
 
 	if q.At != nil {
-		// A caller who can't read the history gets the answers without the later events.
+		// Best effort: without read access to the history, omit the events recorded after --at.
 		history, _, err := timeflag.History(cli.ExtraCall(ctx), c, out.Subject,
 			cli.AtLeast(out.Revision), false)
 		if err == nil {
@@ -222,7 +223,7 @@ func check(
 	return out.exitStatus(c)
 }
 
-// allPermissions returns the permissions of the current policy, for a check that names none.
+// allPermissions returns all permissions in the current policy. It is used if none are specified.
 func allPermissions(ctx context.Context, c *cli.Context, subject string) ([]string, error) {
 	permissions, err := c.Permissions(cli.ExtraCall(ctx), 0)
 	if cli.IsDenied(err) {
@@ -252,7 +253,7 @@ func askServer(
 	}
 
 	return c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
-		// The server knows which permissions the policy had at a past time.
+		// For a historical check, let the server list the permissions that existed at that time.
 		if q.At != nil && len(permissions) == 0 {
 			return ask(ctx, c, server, q, nil, out)
 		}
@@ -266,7 +267,7 @@ func askServer(
 	})
 }
 
-// describeUnknownPermissions gives each unknown permission a message that lists the known ones.
+// describeUnknownPermissions adds the list of valid permissions to each unknown-permission error.
 func (out *Output) describeUnknownPermissions(ctx context.Context, c *cli.Context) {
 	for _, decision := range out.Decisions {
 		if decision.Error == nil || decision.Error.Reason != "UNKNOWN_PERMISSION" {
@@ -279,7 +280,7 @@ func (out *Output) describeUnknownPermissions(ctx context.Context, c *cli.Contex
 	}
 }
 
-// lacksEvent reports whether the server omitted the deciding event of an answer that must have one.
+// lacksEvent reports whether a deciding event is expected for d, but the server returned none.
 func lacksEvent(d decisionOutput) bool {
 	reason := consent.Reason(d.details.GetAnswer().GetReason())
 	needsEvent := reason.Events() != nil && reason != consent.ReasonNoConsent
@@ -326,7 +327,8 @@ func (out *Output) add(revision string, policy int64, age *durationpb.Duration) 
 	out.PolicyVersion, out.age = policy, age
 }
 
-// newDecision converts an answer. A missing answer is an error, and an unknown decision a denial.
+// newDecision converts an answer to its output form. A missing answer becomes an error, and an
+// unrecognized decision becomes DENY.
 func newDecision(
 	permission string, answer *consentv1.Answer, failure *statuspb.Status,
 ) decisionOutput {

@@ -17,7 +17,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// explain appends the answers for some permissions, with the steps that led to them.
+// explain appends the decisions for the given permissions, with their evaluation steps.
 func explain(
 	ctx context.Context, c *cli.Context, server *cli.Connection, q *cli.CheckFlags,
 	permissions []string, out *Output,
@@ -43,8 +43,8 @@ func explain(
 	return nil
 }
 
-// newExplainedDecision returns the output for an explanation. Without withDetails, as for --at
-// alone, it leaves out the steps and the deciding events.
+// newExplainedDecision converts an explanation to its output form. If withDetails is false (--at
+// without --explain), it omits the steps and the deciding events.
 func newExplainedDecision(explanation *consentv1.Explanation, withDetails bool) decisionOutput {
 	decision := newDecision(
 		explanation.GetPermission(), explanation.GetAnswer(), explanation.GetStatus(),
@@ -240,7 +240,7 @@ func (d *decisionOutput) idsLabel() string {
 	return "An opt-out that also applies is recorded under"
 }
 
-// reason returns the answer's explanation, its legal source, and for a denial how to change it.
+// reason returns the decision's explanation, its legal source and, for a denial, the remedy.
 func (d *decisionOutput) reason() (text, source, advice string) {
 	decided := func(reason consentv1.Reason, basis consentv1.Basis) bool {
 		return cli.NameOf(reason) == d.Reason && cli.NameOf(basis) == d.Basis
@@ -265,7 +265,7 @@ func (d *decisionOutput) reason() (text, source, advice string) {
 	return "the server returned no reason", "", ""
 }
 
-// countrySuffix returns the failed conditions about the person's country, to continue a sentence.
+// countrySuffix formats the failed country conditions as ", and ..." clauses.
 func (d *decisionOutput) countrySuffix() string {
 	var text strings.Builder
 	for _, failed := range d.details.GetFailed() {
@@ -365,8 +365,8 @@ func idOf(e *consentv1.PersonEvent) string {
 	return cmp.Or(e.GetEvent().GetSubject(), "a linked id, pseudonym "+e.GetPseudonym())
 }
 
-// decidingEvent returns the latest event behind the answer's reason, or nil. An event of another id
-// never causes an ALLOW.
+// decidingEvent returns the latest event that caused the decision, or nil. Events recorded under
+// other ids never cause an ALLOW.
 func (d *decisionOutput) decidingEvent() *consentv1.Event {
 	if d.Allowed && len(d.byOthers) > 0 {
 		return nil
@@ -379,7 +379,8 @@ func (d *decisionOutput) decidingEvent() *consentv1.Event {
 	for _, kind := range kinds {
 		for _, decided := range slices.Backward(d.details.GetDecidedBy()) {
 			event := people.EventOf(decided.GetEvent())
-			// For NO_CONSENT, only a refusal of other advertising to the address is relevant.
+			// For NO_CONSENT, skip events that cover this permission. The only relevant event is a
+			// refusal of other advertising to the same address.
 			isOther := reason == consent.ReasonNoConsent && event.Covers(d.Permission)
 			if event.Kind == kind && !isOther {
 				return decided.GetEvent()

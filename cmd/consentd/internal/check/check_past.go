@@ -108,8 +108,8 @@ func (out *Output) addLater(history []*consentv1.RecordedEvent, at time.Time) {
 	}
 }
 
-// changesHindsight reports whether an event was recorded or retracted after a time, and so changes
-// what is known about that time. The learned events are the result of people.LearnedLater.
+// changesHindsight reports whether an event that was recorded or retracted after at retroactively
+// changes the state as of at. learned is the result of people.LearnedLater.
 func changesHindsight(
 	recorded *consentv1.RecordedEvent, at time.Time, learned []*consentv1.RecordedEvent,
 ) bool {
@@ -122,7 +122,8 @@ func changesHindsight(
 		// later.
 		return retracted != nil && isAfter(retracted)
 	case retracted != nil:
-		// The event was both recorded and retracted after that time, so it affects neither answer.
+		// Recorded and retracted after at: the event affects neither the original decision nor the
+		// decision in hindsight.
 		return false
 	}
 

@@ -29,8 +29,8 @@ import (
 const (
 	// outputBufferBytes is the pipe capacity on Linux. A smaller buffer needs more system calls.
 	outputBufferBytes = 64 << 10
-	// segmentHeapGrowth is the allocation between two garbage collections. A larger heap costs more
-	// in page faults than it saves.
+	// segmentHeapGrowth is the minimum heap growth between GC cycles. A larger heap costs more in
+	// page faults than it saves in GC time.
 	segmentHeapGrowth = 16 << 20
 )
 
@@ -53,7 +53,7 @@ type segmentFlags struct {
 	options   lists.Options
 }
 
-// segmentFormat is the content of the output.
+// segmentFormat selects the output format.
 type segmentFormat uint8
 
 const (
@@ -122,7 +122,7 @@ person's ids applies.`,
 func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permission string) error {
 	defer cli.SetMinHeap(segmentHeapGrowth)()
 
-	// Jobs join the output to the input by row number, so blank rows are kept.
+	// Keep blank rows, because downstream jobs join the output to the input by row number.
 	f.options.KeepBlank = f.format() == decisionsCSV
 
 	if err := tableflags.ValidateOnly(f.only); err != nil {
@@ -194,12 +194,12 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	return s.printSummary(c, f.out)
 }
 
-// printSummary prints the counts, and says if the output file has more than the allowed ids.
+// printSummary prints the counts, and notes if the output file isn't limited to allowed ids.
 func (s *segment) printSummary(c *cli.Context, file string) error {
 	table := func(w io.Writer) {
 		fmt.Fprintf(w, "%d ids: %d allowed, %d denied, %d unusable",
 			s.out.Subjects, s.out.Allowed, s.out.Denied, s.out.Unusable)
-		if s.out.Revision != "" { // a file without ids gets no answer
+		if s.out.Revision != "" { // empty if the input had no ids
 			fmt.Fprintf(w, ", at revision %s", s.out.Revision)
 		}
 		fmt.Fprintln(w)
@@ -241,7 +241,7 @@ func (f *segmentFlags) openOutput(
 
 // finishOutput writes the buffered ids, and commits the file if there is one.
 func (s *segment) finishOutput(file *atomicfile.File) error {
-	// Flush also returns an error of an earlier write.
+	// Flush also reports earlier write errors.
 	if err := s.lines.Flush(); err != nil {
 		return err
 	}
@@ -407,7 +407,7 @@ func (s *segment) people(yield func(string, []string) bool) {
 	}
 }
 
-// subjects yields the subjects of the list, and an empty id for a row that can't be used.
+// subjects yields each row's subject, or an empty id for an invalid row.
 func (s *segment) subjects(yield func(string) bool) {
 	for {
 		row, unescaped, ok := s.nextRow()
@@ -429,7 +429,7 @@ func (s *segment) subjects(yield func(string) bool) {
 var errOtherRow = errors.New("can't check all opt-outs: the server rejected the id, or another " +
 	"row of this person is invalid")
 
-// addRow counts a row, and writes it to the output. Only a row without an error has an answer.
+// addRow counts a row and writes it to the output. reason is valid only if the row has no error.
 func (s *segment) addRow(row *segmentRow, reason consent.Reason) error {
 	s.out.Subjects++
 	if row.err != nil {
@@ -489,7 +489,7 @@ func idCell(id string) string { return csvCell(lists.EscapeID(id)) }
 // every row, which takes an eighth of the command's time.
 func csvCell(text string) string {
 	first, _ := utf8.DecodeRuneInString(text)
-	needsQuotes := unicode.IsSpace(first) || text == `\.` // PostgreSQL ends its input at \.
+	needsQuotes := unicode.IsSpace(first) || text == `\.` // PostgreSQL's end-of-data marker
 	for i := 0; i < len(text) && !needsQuotes; i++ {
 		switch text[i] {
 		case ',', '"', '\r', '\n':
@@ -513,7 +513,7 @@ func (s *segment) outcomeOf(reason consent.Reason) *outcome {
 	return o
 }
 
-// sumUp adds the counts of the reasons to the summary.
+// sumUp adds the per-reason counts to the summary.
 func (s *segment) sumUp() {
 	for reason, o := range &s.outcomes {
 		if o.rows == 0 {

@@ -54,7 +54,7 @@ denied during an interruption and after the command exits.`,
 	return cmd
 }
 
-// runWatch prints the answers for a list, and each change, until the context ends.
+// runWatch prints the initial decisions for a list, and then streams changes until ctx is done.
 func runWatch(
 	ctx context.Context, c *cli.Context, q *cli.CheckFlags, list *watchList, permission string,
 ) error {
@@ -251,7 +251,7 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 		}
 
 		if _, repeated := seen[row.Subject]; !repeated {
-			subject := strings.Clone(row.Subject) // the row may share its memory with others
+			subject := strings.Clone(row.Subject) // rows may share a buffer
 			seen[subject] = struct{}{}
 			subjects = append(subjects, subject)
 		}

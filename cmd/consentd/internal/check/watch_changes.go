@@ -90,7 +90,8 @@ func (w *watcher) begin(ctx context.Context) error {
 
 // follow prints all answers, and then changes until it returns an error.
 func (w *watcher) follow(ctx context.Context) error {
-	// The count grows with each new change stream, and when a backup is restored.
+	// streams returns a counter that increases when the change stream restarts or a backup is
+	// restored.
 	streams := func() uint64 {
 		stats := w.near.Stats()
 		return stats.Streams + stats.Resets
@@ -139,7 +140,7 @@ func (w *watcher) readChanged(ctx context.Context) error {
 		return w.readAll(ctx, view, causePolicy)
 	}
 
-	// Without buckets, any event may concern any id.
+	// If buckets are unavailable, assume that any event may affect any id.
 	hasEvents := w.position != view.Revision.Index
 	if hasEvents && !w.hasBuckets && time.Since(w.readAllAt) >= watchRereadPause*w.readAllTook {
 		return w.readAll(ctx, view, causeEvent)
@@ -179,7 +180,7 @@ func (w *watcher) takeDue(now consent.Time) []int {
 	return due
 }
 
-// lastChange returns the position of the last change that may concern a subject.
+// lastChange returns the log index of the last change that may affect the subject.
 func (w *watcher) lastChange(subject int) uint64 {
 	last := w.near.LastChange(w.buckets[subject])
 	if w.restoredBuckets == nil || !isChanged(w.list.subjects[subject]) {
@@ -193,7 +194,7 @@ func isChanged(id string) bool {
 	return changed
 }
 
-// readRestoredBuckets fetches the buckets of the original forms of mangled ids.
+// readRestoredBuckets populates w.restoredBuckets.
 func (w *watcher) readRestoredBuckets(ctx context.Context) error {
 	var subjects []int
 	var ids []string
@@ -268,7 +269,7 @@ func (w *watcher) applyChunk(chunk *client.Chunk, subjects []int, cause watchCau
 	for i := range chunk.Asked() {
 		subject := subjects[i]
 
-		// A group is due at the earliest time at which one of its answers may change.
+		// Schedule the group's recheck for the earliest time that any of its decisions may change.
 		next := &w.next[subject/watchGroupSize]
 		if chunk.NextChange != 0 && (*next == 0 || chunk.NextChange < *next) {
 			*next = chunk.NextChange

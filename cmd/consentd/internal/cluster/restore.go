@@ -20,7 +20,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// restoreChunkSize is the size of the backup data in one message.
+// restoreChunkSize is the number of backup bytes per message.
 const restoreChunkSize = 128 << 10
 
 func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
@@ -135,7 +135,8 @@ func restore(
 	})
 }
 
-// printRestored prints the policies in effect after a restore, and the people who become allowed.
+// printRestored prints the policies in effect after a restore, and the number of newly allowed
+// people.
 func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 	for _, p := range reply.GetPolicies() {
 		switch {
@@ -258,14 +259,14 @@ type restoreWatch struct {
 	movedAt       time.Time
 }
 
-// run shows the progress until the context ends. It returns an error once the progress has stopped.
+// run displays progress until ctx is done. It returns an error if the restore stalls.
 func (w *restoreWatch) run(
 	ctx context.Context, c *cli.Context, server *cli.Connection, progress *cli.Progress,
 ) error {
 	w.movedAt = time.Now()
 	printedAt := time.Now()
 	for ctxsleep.For(ctx, restorePollInterval) == nil {
-		// A failed call leaves the reply nil, which is a poll without progress.
+		// A failed poll returns a nil status, which counts as no progress.
 		asking, cancel := context.WithTimeout(ctx, 5*restorePollInterval)
 		reply, _ := server.Cluster.GetClusterStatus(asking, &consentv1.GetClusterStatusRequest{})
 		cancel()

@@ -308,8 +308,8 @@ func (out *clusterOutput) leaderText() string {
 	}
 }
 
-// printProblems prints why members aren't healthy, and the warnings. Stopped members come last,
-// because their commands may need a leader.
+// printProblems prints warnings and the reasons for unhealthy members. Stopped members come last,
+// because their recovery commands may require a leader.
 func (out *clusterOutput) printProblems(w io.Writer) {
 	for _, m := range out.Members {
 		if m.Stopped == nil && m.Because != "" {
@@ -526,8 +526,8 @@ func bestView(views []viewOutput) (*viewOutput, error) {
 	}
 }
 
-// outranks reports whether a view is more likely than another to be the majority's. A known leader
-// comes before the term, because a replica that is cut off may have a high term too.
+// outranks reports whether v is more likely than other to be the majority's view. Having a leader
+// takes precedence over the term, because a partitioned replica may also have a high term.
 func (v *viewOutput) outranks(other *viewOutput) bool {
 	if hasLeader := v.Leader != ""; hasLeader != (other.Leader != "") {
 		return hasLeader

@@ -21,7 +21,7 @@ const (
 	healthPollInterval = 250 * time.Millisecond
 	// minStatusTimeout is the minimum timeout of a status request, regardless of --wait-timeout.
 	minStatusTimeout = time.Second
-	// maxStall is the time without progress after which a wait without --wait-timeout ends.
+	// maxStall is how long to wait without progress if --wait-timeout isn't set.
 	maxStall = time.Minute
 )
 
@@ -120,7 +120,8 @@ func progressText(reason string) string {
 // of other versions send this text, so it must not change.
 var startProgress = regexp.MustCompile(`is starting, and has read or written (\d+) MiB`)
 
-// minDiskProgress is more than the disk I/O of an idle replica within maxStall.
+// minDiskProgress is the disk I/O, in bytes, that counts as progress. An idle replica stays below
+// it over maxStall.
 const minDiskProgress = 1 << 20
 
 // replicaProgress tracks whether unhealthy replicas are catching up. Only a new best value counts
@@ -160,7 +161,7 @@ func (p *replicaProgress) observe(out *clusterOutput, reason string) bool {
 	return hasAdvanced
 }
 
-// observeStarts reports whether a starting replica has read or written more than before.
+// observeStarts reports whether any starting replica's disk I/O has increased.
 func (p *replicaProgress) observeStarts(reason string) (hasAdvanced bool) {
 	// Not every message names its replica, so matches are identified by position. Positions shift
 	// when a replica finishes starting, so the number of matches is part of the key.
@@ -175,7 +176,7 @@ func (p *replicaProgress) observeStarts(reason string) (hasAdvanced bool) {
 	return hasAdvanced
 }
 
-// observeMember reports whether a member that has answered is catching up.
+// observeMember reports whether a reachable member is catching up.
 func (p *replicaProgress) observeMember(m *memberOutput) bool {
 	applied, backlog := *m.Applied, m.backlog()
 	c := p.members[m.ID]
@@ -192,8 +193,8 @@ func (p *replicaProgress) observeMember(m *memberOutput) bool {
 		c.diskIOBytes = m.diskIOBytes
 	}
 
-	// A member applies nothing while it receives and installs a snapshot. Its backlog grows
-	// meanwhile, and the catch-up begins from there.
+	// A member applies no entries while it receives and installs a snapshot, so its backlog grows.
+	// Count disk I/O as progress, and reset the backlog baseline.
 	getsSnapshot := backlog > 0 && m.diskIOBytes >= c.diskIOBytes+minDiskProgress
 	if !getsSnapshot && backlog >= c.leastBacklog {
 		return false

@@ -93,7 +93,7 @@ func connectionFlags(cmd *cobra.Command) string {
 			continue
 		}
 
-		// Paths become absolute, because the user's shell may be in another directory.
+		// Make paths absolute, because the user may run the command from another directory.
 		value := flag.Value.String()
 		if isPath := name != "addr" && name != "server-name"; isPath {
 			if full, err := filepath.Abs(value); err == nil {
@@ -105,7 +105,7 @@ func connectionFlags(cmd *cobra.Command) string {
 	return strings.Join(words, " ")
 }
 
-// runConsole serves the pages until the context ends.
+// runConsole serves the console until ctx is done.
 func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 	if err := f.validate(); err != nil {
 		return err
@@ -121,7 +121,7 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 	options.Zone = f.zone.Location
 	options.Logger = c.NewLogger(slog.LevelInfo)
 
-	// Without TLS, the console acts for one caller on this machine. With TLS, each user signs in.
+	// Without TLS, the console is local and uses a single identity. With TLS, each user signs in.
 	if f.cert == "" {
 		options.Hosts = []string{listener.Addr().String()}
 		if options.Client, err = c.Dial(ctx, ""); err != nil {
@@ -159,8 +159,8 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 	return f.servePages(ctx, c, pages, listener)
 }
 
-// validate checks that the flags for TLS are complete, and that only this machine can reach a
-// console without TLS.
+// validate checks that the TLS flags are complete, and that a console without TLS listens only on
+// loopback.
 func (f *consoleFlags) validate() error {
 	if (f.cert == "") != (f.key == "") {
 		return cli.UsageErrorf("--tls-cert and --tls-key must be set together")
@@ -187,7 +187,7 @@ func requireCallers(ctx context.Context, pages *console.Console, log *slog.Logge
 		return cli.UsageErrorf("a shared console (--tls-cert) requires authentication: %w", err)
 	}
 
-	// The console may start regardless, because nobody can sign in before a server answers.
+	// Starting without a reachable server is safe, because sign-in requires one.
 	if err != nil {
 		log.Warn("no server is reachable yet", "error", err)
 	}
@@ -223,8 +223,8 @@ func (f *consoleFlags) servePages(
 	return server.Shutdown(stopping)
 }
 
-// secure returns the listener with TLS, and the hosts in its certificate. The certificate may be
-// renewed; new names in it need a restart.
+// secure wraps the listener in TLS, and returns the certificate's host names. Renewed certificates
+// are reloaded, but new host names require a restart.
 func (f *consoleFlags) secure(
 	listener net.Listener, log *slog.Logger,
 ) (secured net.Listener, hosts []string, err error) {
@@ -242,7 +242,7 @@ func (f *consoleFlags) secure(
 	}
 	for _, name := range names {
 		hosts = append(hosts, net.JoinHostPort(name, port))
-		if port == "443" { // browsers leave it out
+		if port == "443" { // browsers omit the default port
 			hosts = append(hosts, name)
 		}
 	}
@@ -255,8 +255,8 @@ func (f *consoleFlags) secure(
 	}), hosts, nil
 }
 
-// openBrowser opens a link in the browser. The link has a secret, and all users of a machine can
-// see the arguments of its processes, so the browser gets a file that only this user can read.
+// openBrowser opens link in the browser. The link contains a secret, and process arguments are
+// visible to all local users, so it is passed in a file that only the current user can read.
 func openBrowser(ctx context.Context, link string) (remove func(), err error) {
 	dir, err := os.MkdirTemp("", "consentd-console-")
 	if err != nil {

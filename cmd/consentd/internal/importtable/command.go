@@ -162,8 +162,8 @@ func readPolicy(
 	return policy, err
 }
 
-// undoImport undoes an import. With the files and flags of that import, it also names the people
-// whose later events still apply.
+// undoImport undoes an import. Given the original files and flags, it also lists the people whose
+// later events still apply.
 func undoImport(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) error {
 	number, err := undo.ParseNumber(f.undo, f.dryRun)
 	if err != nil {
@@ -173,7 +173,7 @@ func undoImport(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) er
 		return undo.Run(cmd.Context(), c, number, unnamedRows)
 	}
 
-	// The table is read before the undo, so that a wrong file name changes nothing.
+	// Read the table first, so that a wrong file name fails before anything is undone.
 	j, err := openJob(cmd, c, f, paths)
 	if err != nil {
 		return err
@@ -186,7 +186,7 @@ func unnamedRows(numbers []uint64) ([]importer.LaterRow, error) {
 	return importer.LaterRows(nil, numbers)
 }
 
-// nameRows returns the rows of an undo with their ids and lines.
+// nameRows resolves the row numbers in an undo response to ids and line numbers.
 func (j *job) nameRows(numbers []uint64) ([]importer.LaterRow, error) {
 	places, err := j.table.Locate(numbers)
 	if err == nil && len(places) < len(numbers) {

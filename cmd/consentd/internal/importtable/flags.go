@@ -72,7 +72,8 @@ func (f *flags) add(set *pflag.FlagSet) {
 		"undo the import with this `number`, keeping events that were also recorded elsewhere")
 }
 
-// cutPair splits KEY=VALUE at its last equals sign, because only the key is the user's text.
+// cutPair splits KEY=VALUE at the last equals sign, because only the key can contain arbitrary
+// text.
 func cutPair(text string) (key, value string, found bool) {
 	at := strings.LastIndexByte(text, '=')
 	if at < 0 {

@@ -11,7 +11,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// output is the output of the command. A dry run has only the contents of the table.
+// output is the result of import-table. A dry run reports only the table's contents.
 type output struct {
 	DryRun bool `json:"dry_run"`
 	consenttable.Contents
@@ -65,7 +65,7 @@ func (out *output) table(w io.Writer) {
 
 	fmt.Fprintf(w, "rows with opt-outs:\t%s\nrows with consents:\t%s\n", out.OptOuts, out.Consents)
 	switch {
-	case out.Revision == "": // the table has no answers
+	case out.Revision == "": // no consents or opt-outs to import
 	case out.Number == 0:
 		fmt.Fprintf(w, "revision:\t%s\nimport:\tcan't be undone, because a disk is nearly full "+
 			"or a backup is being restored\n", out.Revision)
@@ -101,8 +101,8 @@ func (j *job) warn() {
 	}
 }
 
-// whyIneffective returns the reason why the policy accepts none of the table's consents to a
-// permission, or "".
+// whyIneffective explains why the table's consents to the named permission have no effect under the
+// policy. It returns "" if they may take effect.
 func (j *job) whyIneffective(name string) string {
 	permission := j.policy.Permission(name)
 

@@ -74,7 +74,7 @@ const (
 	minStreamRetry = 20 * time.Millisecond
 )
 
-// followEvents records the events of standard input until it ends.
+// followEvents records events from standard input until EOF.
 func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []string) error {
 	if len(args) != 1 || args[0] != "-" {
 		return cli.UsageErrorf("--follow requires standard input: run 'consentd import - --follow'")
@@ -83,7 +83,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 		return cli.UsageErrorf("--%s can't be combined with --follow", flag)
 	}
 
-	// A signal doesn't end the reader: the follower decides when to stop.
+	// Detach the reader from signal cancellation. The follower stops it explicitly.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(cmd.Context()))
 	defer cancel()
 	lines := make(chan streamLine, maxStreamBatch)
@@ -137,7 +137,8 @@ func flagConflictingWithFollow(cmd *cobra.Command, f *importFlags) string {
 	return unfit
 }
 
-// run records lines until the stream or the context ends, or a line may be an unreadable opt-out.
+// run records lines until EOF or cancellation. It also stops at an unreadable line that may be an
+// opt-out.
 func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 	for lines != nil || len(f.open) > 0 {
 		from := len(f.open)
@@ -252,8 +253,8 @@ func (f *follower) leaveOut(line *streamLine, reason string) {
 	f.leftOut++
 }
 
-// record writes f.open[from:], as far as the server accepts the lines. A from of 0 retries the
-// whole backlog. It returns only permanent errors.
+// record writes as much of f.open[from:] as the server accepts. If from is 0, it retries the whole
+// backlog. It returns only permanent errors.
 func (f *follower) record(ctx context.Context, from int) error {
 	var err error
 	if f.isHeld && from == 0 && len(f.open) > 0 {
@@ -404,7 +405,8 @@ func (f *follower) write(
 	unanswered := sent
 	for reply, err := range f.server.Import(ctx, importRows(sent), options) {
 		if err != nil {
-			// If all lines have their results, each refused line has its own error already.
+			// Ignore the stream error if every line has a result: rejections were already handled
+			// per line.
 			if len(unanswered) == 0 {
 				return nil
 			}
@@ -492,8 +494,8 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	pause := streamRetry
 	switch cli.ReasonOf(refused) {
 	case "FUTURE_TIME":
-		// The source's clock is ahead, or the server's is behind. The wait is reported only if the
-		// event's time is well past by this machine's clock.
+		// Clock skew: the source is ahead, or the server is behind. Retry silently, unless the
+		// local clock is already well past the event's timestamp.
 		lead := time.Until(line.event.GetOccurredAt().AsTime())
 		pause = max(lead, minStreamRetry)
 		if lead > -streamRetry {
@@ -508,7 +510,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 			pause = 0 // further rejections don't postpone the probe
 		}
 	case "IMPORT_UNDONE":
-		// The lines from now on belong to a new import.
+		// Start a new import for the remaining lines.
 		f.number = 0
 	default:
 		// A retry wouldn't help. A consent is skipped, and any other event stops the stream.
@@ -553,7 +555,7 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 	}
 }
 
-// printPositions prints the positions of the lines that are settled, up to the first that isn't.
+// printPositions prints the positions of the backlog's settled prefix.
 func (f *follower) printPositions() error {
 	settled := 0
 	var out bytes.Buffer // a single write, so that a kill can't leave a partial position

@@ -21,7 +21,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// streamLine is a line of a stream of events.
+// streamLine is one line of an event stream.
 type streamLine struct {
 	number   uint64
 	position string
@@ -33,7 +33,7 @@ type streamLine struct {
 	isUrgent bool // has an unrecorded blocking event or blocking attributes
 }
 
-// reopen marks a line with a usable event as not recorded.
+// reopen marks the line for resending if its event is valid.
 func (l *streamLine) reopen() {
 	if l.event == nil || l.err != nil {
 		return
@@ -77,7 +77,7 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 		case more && len(bytes.TrimSpace(scanner.Bytes())) > 0:
 			o.Now = time.Now().Add(maxClockLead)
 			line = parseStreamLine(scanner.Bytes(), o)
-		case more || scanner.Err() == nil: // a blank line, or the end
+		case more || scanner.Err() == nil: // blank line or EOF
 			continue
 		case errors.Is(scanner.Err(), bufio.ErrTooLong):
 			line.err = fmt.Errorf("line exceeds %d KiB", maxStreamLine>>10)
@@ -98,7 +98,7 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 
 // parseStreamLine reads an event, or an object with a position and an event.
 func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
-	text = bytes.TrimPrefix(text, []byte("\ufeff")) // the byte order mark of the first line
+	text = bytes.TrimPrefix(text, []byte("\ufeff")) // strip a byte order mark
 	var event []byte
 	line.position, event, line.err = splitStreamLine(text)
 	if line.err != nil || event == nil {

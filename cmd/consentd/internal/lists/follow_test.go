@@ -269,7 +269,7 @@ func TestFollowThroughOutage(t *testing.T) {
 	f.send(t, eventLine("2", "WITHDRAWN", time.Second))
 	testwait.For(t, "a message about the outage", func() bool {
 		return strings.Contains(f.stderr.String(),
-			"retry (no events lost): lost the connection to "+addr)
+			"waiting to retry (no events lost): lost the connection to "+addr)
 	})
 	clitest.Plain.ReplicaAt(t, addr, data)
 	f.want(t, "2")

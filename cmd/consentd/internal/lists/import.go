@@ -193,7 +193,8 @@ func importLists(ctx context.Context, c *cli.Context, f *importFlags, paths []st
 func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []string) error {
 	asks := f.options.Format == lists.Auto
 
-	// A table is inspected as a whole before the first write, unless it is a mailing list.
+	// Tables other than mailing lists are scanned in full before the first write, which requires
+	// rereadable input.
 	_, channel := consent.SplitPermission(f.options.Permission)
 	kind, _ := consent.ParseKind(channel)
 	mayBeData := kind == consent.KindNone || kind == consent.KindWeb || kind == consent.KindApp

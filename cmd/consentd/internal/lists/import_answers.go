@@ -125,7 +125,7 @@ func mixesPurposes(list *lists.Reader) bool {
 	return table != nil && table.MixesPurposes
 }
 
-// openList opens a list. On a terminal, it prompts if the command would fail in a script.
+// openList opens a list. On a terminal, it prompts for missing information instead of failing.
 func (f *listFlags) openList(
 	ctx context.Context, c *cli.Context, paths []string,
 ) (*lists.Reader, error) {
@@ -167,9 +167,9 @@ func needsPrompts(list *lists.Reader) (needed bool, err error) {
 	return needed, err
 }
 
-// requireOnlyBlockingEvents returns an error unless a list has events, and all of them are blocking
-// events. Only such a list is recorded for a tenant without a policy. A list that can be read only
-// once has no preview, and is refused.
+// requireOnlyBlockingEvents returns an error unless the list contains blocking events and no
+// others, as required for a tenant without a policy. A list that can't be rewound can't be
+// verified, and is rejected.
 func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
 	var hasEvents, mayAllow bool
 	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
@@ -233,7 +233,7 @@ func saveAnswers(c *cli.Context, f *listFlags, list *lists.Reader) {
 // maxShownRows limits the rows printed per question. The summary shows the total.
 const maxShownRows = 3
 
-// Reasons why the reader can't use a row.
+// Reasons for rejected rows.
 const (
 	unknownStatus = "UNKNOWN_STATUS"
 	leftOut       = "LEFT_OUT"    // excluded by the user's answer

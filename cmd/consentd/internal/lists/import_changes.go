@@ -12,8 +12,8 @@ import (
 	"github.com/consentd/consentd/lists/importer"
 )
 
-// compareAnswers finds the answers that the import would change. It reads the list once more, after
-// the dry run. A failure only makes the result incomplete.
+// compareAnswers finds the decisions that the import would change, in a second pass after the dry
+// run. Errors aren't fatal, but leave the result incomplete.
 func (i *importRun) compareAnswers(ctx context.Context, server *client.Client) *importer.Changes {
 	i.progress.Wait("comparing the answers")
 	defer i.progress.Clear()

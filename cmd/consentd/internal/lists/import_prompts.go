@@ -214,8 +214,8 @@ func (s *listPrompter) askForContacts(ctx context.Context, names []string) error
 	}
 }
 
-// chooseContacts makes the first chosen column the one to read now, and keeps the other columns for
-// later.
+// chooseContacts selects the first chosen column for this pass, and queues the rest for later
+// passes.
 func (s *listPrompter) chooseContacts(names []string, chosen []int) {
 	options := &s.flags.options
 	options.Column = names[chosen[0]]
@@ -297,7 +297,7 @@ func newColumnLine(choice *lists.Choice) meaningLine {
 	case choice.HasRemarks:
 		column.adoptOnlyText()
 	case choice.ReadAs == "" && column.isLong:
-		// The next screen shows the values that don't fit into this line.
+		// Values that don't fit on this line are shown in the follow-up prompt.
 		for i := range column.texts {
 			if text := &column.texts[i]; !text.isSet && choice.Proposal != "" {
 				text.meaning = choice.Proposal
@@ -410,7 +410,7 @@ func (l *meaningLine) set(word string) error {
 	return nil
 }
 
-// checkWord returns an error if the line can't have the meaning that the user typed.
+// checkWord returns an error if the typed keyword is invalid for this line.
 func (l *meaningLine) checkWord(word string) error {
 	if !l.offers(word) {
 		return fmt.Errorf("invalid meaning %q for %s", word, l.name)
@@ -455,7 +455,7 @@ func (l *meaningLine) proposeForTexts(word string) {
 	}
 }
 
-// askAboutFiles asks about the open choices of a list, one file after the other.
+// askAboutFiles prompts for the list's unresolved choices, file by file.
 func (s *listPrompter) askAboutFiles(ctx context.Context, list *lists.Reader) error {
 	for rest := list.SharedChoices(); len(rest) > 0; {
 		end := 1
@@ -667,7 +667,7 @@ func setChosenLines(lines []meaningLine, numbers, word string) error {
 		line := &lines[i]
 		switch {
 		case numbers == "rest" && !line.isSet:
-			// The line stays unset, so that another "rest" can change it.
+			// Leave the line marked as unset, so that a later "rest" command can override it.
 			err = cmp.Or(err, line.set(word))
 			line.isSet = false
 		case slices.Contains(chosen, i):
@@ -677,8 +677,8 @@ func setChosenLines(lines []meaningLine, numbers, word string) error {
 	return err
 }
 
-// askForProof asks for the time and the proof of the consents, if the list and the flags lack them.
-// It reports whether the user gave any.
+// askForProof prompts for the consent time and proof if neither the list nor the flags supply them.
+// It reports whether the user entered any value.
 func (s *listPrompter) askForProof(
 	ctx context.Context, list *lists.Reader,
 ) (given bool, err error) {
@@ -720,7 +720,7 @@ func (s *listPrompter) askForProof(
 	return given, s.flags.setTimes()
 }
 
-// proofQuestion asks for the time of the consents, or for a part of their proof.
+// proofQuestion is a prompt for the consent time or for one proof field.
 type proofQuestion struct {
 	isMissing bool
 	text      string
@@ -732,7 +732,8 @@ type proofQuestion struct {
 func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion {
 	options := &f.options
 
-	// index refers to proofFlags. gaps excludes undated consents, because their rows were rejected.
+	// index is a position in proofFlags. Undated consents are checked separately, because their
+	// rows were rejected and aren't counted in gaps.
 	isNeeded := func(index int) bool { return undated > 0 || gaps.missing[index] > 0 }
 
 	setTime := func(text string) error {

@@ -34,7 +34,7 @@ type ImportOutput struct {
 	importer.Contents
 
 	Questions questions `json:"questions,omitempty"`
-	// Changes are the answers that would change. Only a dry run has them.
+	// Changes lists the decisions that would change. It is set only for dry runs.
 	Changes *importer.Changes `json:"changes,omitempty"`
 
 	// MissedPhones is the number of rows whose opt-out lacks a readable phone number.
@@ -47,7 +47,7 @@ type ImportOutput struct {
 	firstLost  string // file:line of the first lost opt-out
 }
 
-// lostOptOuts returns an error if an opt-out may be missing from the records.
+// lostOptOuts returns an error if any opt-out may not have been recorded.
 func (out *ImportOutput) lostOptOuts() error {
 	if out.LostOptOuts == 0 {
 		return nil
@@ -57,7 +57,7 @@ func (out *ImportOutput) lostOptOuts() error {
 		cli.CountOf(out.LostOptOuts, "row"), out.firstLost)
 }
 
-// rejectOutput is a row that can't be used.
+// rejectOutput describes a rejected row.
 type rejectOutput struct {
 	File    string `json:"file"`
 	Line    int    `json:"line"`
@@ -79,11 +79,11 @@ type importRun struct {
 	ignored         int // rows with lists.Row.Ignored
 }
 
-// errRestored is returned for an import during which a backup was restored.
+// errRestored is returned if a backup was restored during the import.
 var errRestored = errors.New("a backup was restored during the import, so some consents " +
 	"are missing: import the list again. Nothing is recorded twice")
 
-// run prints the interpretation of the files, imports the rows and prints the summary.
+// run prints how the files are interpreted, imports the rows and prints the summary.
 func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	out := &i.out
 	dryRun := i.flags.dryRun
@@ -158,8 +158,7 @@ func (i *importRun) reportFailure() {
 	}
 }
 
-// exitError returns the error of an import that reached the end of the list, or nil if the user has
-// nothing left to do.
+// exitError returns an error if a completed import still requires user action.
 func (i *importRun) exitError() error {
 	out := &i.out
 
@@ -191,7 +190,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 		return err
 	}
 
-	// The server compares the answers before and after each row, and records nothing.
+	// A dry run returns the decisions before and after each row.
 	var unknown error
 	for row, err := i.list.Next(); err == nil; row, err = i.list.Next() {
 		if len(row.Events) == 0 {
@@ -225,7 +224,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 	return err
 }
 
-// losesPermission reports whether a write takes a permission away from a person with a record.
+// losesPermission reports whether a write revokes a permission for an existing subject.
 func losesPermission(person *consentv1.ComparedSubject) bool {
 	becomesDenied := func(answer *consentv1.ComparedAnswer) bool {
 		return answer.GetWidestBefore().GetAllowed() && !answer.GetWidestAfter().GetAllowed()
@@ -343,7 +342,7 @@ func (i *importRun) printUndoAdvice(w io.Writer) {
 func (i *importRun) printRecorded(w io.Writer, would string) {
 	out := &i.out
 
-	// The counts include the events of all usable rows, so they hold only if all were written.
+	// The counts cover all valid rows, so they are accurate only if every such row was written.
 	allWritten := out.Written > 0 && !out.isRestored && out.Unchanged+out.Superseded == 0
 	if counts := eventCounts(out.Events).text(); counts != "" && allWritten {
 		fmt.Fprintf(w, "%srecorded:\t%s\n", would, counts)
@@ -407,7 +406,7 @@ func (i *importRun) printShortfalls(w io.Writer) {
 }
 
 // printProofAdvice warns about consents without a proof or notice version. For an event file, it
-// warns about addresses from a sale instead.
+// warns about address_from_sale instead.
 func (i *importRun) printProofAdvice(w io.Writer) {
 	out := &i.out
 	var missingProof []string
@@ -477,7 +476,7 @@ func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
 	}
 }
 
-// addRejected reports a row that the reader can't use, or that the server has refused.
+// addRejected reports a row that the parser or the server rejected.
 func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 	reject := rejectOutput{File: row.File, Line: row.Line, Reason: row.Reason()}
 
@@ -518,7 +517,8 @@ func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 		return
 	}
 
-	// Unless the row has an open question, no action is needed, because its opt-outs are recorded.
+	// The row was only partly used, but its opt-outs are recorded. The user needs to act only if it
+	// contains an unresolved value.
 	shown := !i.failOnQuestions || summary.Partial <= maxShownRows
 	reason := rowReason(row.LeftOut)
 	if hasQuestion := reason == unknownStatus || (row.Undecided && reason != leftOut); hasQuestion {
@@ -529,13 +529,13 @@ func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 	}
 }
 
-// lacksSaleDay reports whether an event says that an address comes from a sale, but not when.
+// lacksSaleDay reports whether event sets address_from_sale without a sale date.
 func lacksSaleDay(event *consentv1.Event) bool {
 	attributes := event.GetAttributes()
 	return event.GetUndated() && attributes.GetAddressFromSale() && attributes.LastSale == nil
 }
 
-// rowReason returns the reason why the reader can't use a row.
+// rowReason returns the reason code for a row error.
 func rowReason(err error) string {
 	if unusable, ok := errors.AsType[*lists.RowError](err); ok {
 		return unusable.Reason()
@@ -543,8 +543,8 @@ func rowReason(err error) string {
 	return "UNUSABLE_ROW"
 }
 
-// addQuestion counts a row that a flag would make usable. It returns false if enough rows with the
-// same question were reported.
+// addQuestion counts a row that needs an additional flag. It returns false once the display limit
+// for that problem is reached.
 func (i *importRun) addQuestion(row lists.Row, err error) bool {
 	if !i.failOnQuestions && rowReason(err) != unknownStatus {
 		return true
@@ -552,7 +552,7 @@ func (i *importRun) addQuestion(row lists.Row, err error) bool {
 	return i.out.Questions.add(row, err, i.flags.answers) <= maxShownRows
 }
 
-// partialText returns the message for a row of which only the blocking events were used.
+// partialText returns the warning that only a row's blocking events were used.
 func partialText(row lists.Row) string {
 	return fmt.Sprintf("%s:%d: partly used (opt-out only): %s (%s)", row.File, row.Line,
 		row.LeftOut, rowReason(row.LeftOut))

@@ -13,7 +13,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// fileOutput describes the interpretation of a file.
+// fileOutput describes how a file was interpreted.
 type fileOutput struct {
 	File      string         `json:"file"`
 	Format    string         `json:"format"`
@@ -73,7 +73,7 @@ func fileOutputs(list *lists.Reader) []fileOutput {
 	return all
 }
 
-// newExampleOutput describes a row with the events for its own id.
+// newExampleOutput converts a sample row, including only the events for its primary id.
 func newExampleOutput(row *lists.Row) exampleOutput {
 	example := exampleOutput{Line: row.Line, Subject: row.Subject, Events: []exampleEvent{}}
 	for _, event := range row.Events {
@@ -95,7 +95,7 @@ func newExampleOutput(row *lists.Row) exampleOutput {
 	return example
 }
 
-// showFiles prints the interpretation of each file, and the numbers of events if counted is set.
+// showFiles prints how each file is interpreted and, if counted is set, the event counts.
 func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted bool) error {
 	if c.Format != cli.FormatTable || len(files) == 0 {
 		return nil
@@ -126,8 +126,8 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 	})
 }
 
-// previewCounts returns a line with the numbers of events in the first rows of a list. The line is
-// empty if these rows have no events, or if the list can be read only once.
+// previewCounts formats the event counts for the list's first rows. It returns "" if those rows
+// contain no events, or if the list can't be rewound.
 func previewCounts(list *lists.Reader) (string, error) {
 	events := eventCounts{}
 	otherChannels := map[string]int{}
@@ -186,7 +186,7 @@ func (l *fileOutput) table(w io.Writer) {
 	}
 }
 
-// printColumns prints a line for each meaning with its columns, and a line with the unused columns.
+// printColumns prints the columns grouped by meaning, followed by the unused columns.
 func (l *fileOutput) printColumns(w io.Writer) {
 	byMeaning := map[string][]string{}
 	for _, column := range l.Columns {
@@ -231,7 +231,7 @@ func (l *fileOutput) printTimes(w io.Writer) {
 	switch {
 	case l.Timezone != "":
 		fmt.Fprintf(w, "  time zone\t%s\n", l.Timezone)
-	case hasDatedConsents && l.LacksZone: // another zone would make a difference
+	case hasDatedConsents && l.LacksZone: // the result depends on the time zone
 		fmt.Fprint(w, "  time zone\tunknown: add --timezone, such as --timezone Europe/Berlin\n")
 	}
 }

@@ -29,10 +29,10 @@ var tableFlags = []string{
 type commandLine struct {
 	paths  []string
 	flags  []string // all flags with their values
-	shared []string // the flags that import-table has too
+	shared []string // flags that import-table also accepts
 }
 
-// newCommandLine parses the arguments again, because a flag doesn't keep the text of its value.
+// newCommandLine reparses the arguments, because parsed flags don't retain their original text.
 func newCommandLine(cmd *cobra.Command, args, paths []string) (commandLine, error) {
 	var line commandLine
 	for _, path := range paths {
@@ -65,7 +65,7 @@ func (l *commandLine) hasPlainFiles() bool {
 	})
 }
 
-// explicitCommand builds a command that imports an unclear table without guessing.
+// explicitCommand builds a suggested command that imports an ambiguous table without guessing.
 type explicitCommand struct {
 	table   *unclear.Table
 	options *lists.Options
@@ -147,9 +147,9 @@ func (c *explicitCommand) openColumns(hints ...unclear.Hint) (columns []string) 
 	return columns
 }
 
-// suspectPurposes selects an unrecognized column as the purpose column, if it may hold purposes
-// that the policy lacks. The command gets no --map or --skip for it, so the user has to decide on
-// each value.
+// suspectPurposes selects an unrecognized column as the purpose column if it may contain purposes
+// that the policy doesn't define. No --map or --skip flags are generated, so the user must handle
+// each value explicitly.
 func (c *explicitCommand) suspectPurposes() {
 	suspects := c.openColumns(unclear.Scopes)
 	if c.repeatsIDs {
@@ -222,7 +222,7 @@ func (c *explicitCommand) hasTimestamps() bool {
 	return t.RevokedAt != ""
 }
 
-// hasOneAnswer reports whether a single column has all consents and opt-outs of the permission.
+// hasOneAnswer reports whether a single column holds all consents and opt-outs for the permission.
 func (c *explicitCommand) hasOneAnswer() bool {
 	t := c.table
 	if len(t.Answers) != 1 || t.RevokedAt != "" {
@@ -362,7 +362,7 @@ func (c *explicitCommand) addPurposes() {
 	}
 }
 
-// addAnswers adds the columns with the answers and their times.
+// addAnswers adds the flags for the answer and timestamp columns.
 func (c *explicitCommand) addAnswers() {
 	t := c.table
 	if t.Purpose == "" && (c.hasTimestamps() || !c.hasOtherPermissions()) {
@@ -408,8 +408,8 @@ func (c *explicitCommand) addAnswers() {
 	}
 }
 
-// hasOtherPermissions reports whether the command can import a column for each of several
-// permissions. --value applies to all columns, so their values have to agree.
+// hasOtherPermissions reports whether the table can be imported with one column per permission.
+// --value applies to all columns, so they must use the same spellings.
 func (c *explicitCommand) hasOtherPermissions() bool {
 	t := c.table
 	isWide := t.Purpose == "" && len(t.OtherPermissions) > 0
@@ -441,7 +441,7 @@ func areBuiltIn(values map[string]unclear.Meaning) bool {
 	return true
 }
 
-// addValues defines the values of the answer column, unless import-table knows them all.
+// addValues adds --value flags for the answer column, unless all its values are built in.
 func (c *explicitCommand) addValues(values map[string]unclear.Meaning) {
 	if areBuiltIn(values) {
 		return
@@ -462,7 +462,7 @@ func (c *explicitCommand) addValues(values map[string]unclear.Meaning) {
 	}
 }
 
-// noteMissingFlags adds notes for the flags whose values only the user knows.
+// noteMissingFlags adds a note for each flag whose value the user must supply.
 func (c *explicitCommand) noteMissingFlags() {
 	t, o := c.table, c.options
 	if t.LacksZone && o.Zone == nil {

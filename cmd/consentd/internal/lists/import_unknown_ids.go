@@ -32,7 +32,7 @@ func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) e
 	var sample cli.IDSample
 	for rows := 0; rows < maxSampledRows && !sample.IsFull(); rows++ {
 		row, err := i.list.Next()
-		if err != nil { // the end, or an error that the import reports
+		if err != nil { // EOF, or an error that the import will report
 			break
 		}
 		if slices.ContainsFunc(row.Events, isOptOut) && !slices.ContainsFunc(row.Events, isConsent) {

@@ -73,12 +73,12 @@ type applyOutput struct {
 	Retention *retentionOutput `json:"retention,omitzero"` // set if the policy has forget_after
 }
 
-// retentionOutput has the fields of consentv1.RetentionEffects.
+// retentionOutput mirrors consentv1.RetentionEffects.
 type retentionOutput struct {
 	DeletedSubjects int64 `json:"deleted_subjects"`
 	KeptSubjects    int64 `json:"kept_subjects"`
 
-	// Only servers of 0.6.0 set these fields.
+	// Only 0.6.0 servers set these fields.
 	UntimedConsents int64      `json:"untimed_consents"`
 	HeldSubjects    int64      `json:"held_subjects"`
 	HeldUntil       *time.Time `json:"held_until"`
@@ -136,7 +136,7 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	}
 	out.warnOfEffects(c, reply)
 
-	// Added and removed permissions matter even if nobody has a record.
+	// Report added and removed permissions even if the tenant has no records.
 	if out.Changed {
 		after := reply.GetPolicy().GetPermissions()
 		if err := out.comparePermissions(ctx, c, after, f.dryRun); err != nil {
@@ -177,7 +177,7 @@ func putPolicy(
 	return reply, err
 }
 
-// warnOfEffects warns of the effects on people that the policy's author may not expect.
+// warnOfEffects warns about potentially unintended effects of the policy change.
 func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicyResponse) {
 	switch {
 	case out.Changed && out.Opened == nil:
@@ -236,7 +236,7 @@ func (out *applyOutput) countText(count int64, noun string) string {
 	return cli.CountOf(count, noun)
 }
 
-// printRetention prints how many ids forget_after deletes at once.
+// printRetention prints how many ids forget_after deletes immediately.
 func (out *applyOutput) printRetention(w io.Writer) {
 	r := out.Retention
 	if r == nil {
@@ -256,8 +256,8 @@ func (out *applyOutput) printRetention(w io.Writer) {
 	}
 }
 
-// comparePermissions compares the new policy's permissions with the previous version's. A dry run
-// gets the differences in its output. A real run warns of the removed permissions.
+// comparePermissions diffs the new policy's permissions against the previous version. A dry run
+// includes the differences in its output. A real run warns about removed permissions.
 func (out *applyOutput) comparePermissions(
 	ctx context.Context, c *cli.Context, after []string, dryRun bool,
 ) error {
@@ -370,7 +370,7 @@ func (out *applyOutput) table(w io.Writer) {
 	}
 }
 
-// printEstimate prints the sample, and the changed decisions as estimated from it.
+// printEstimate prints the sample size and the estimated decision changes.
 func (out *applyOutput) printEstimate(w io.Writer) {
 	e := out.Estimate
 	fmt.Fprintf(w, "estimated from a random sample of %s (%.3g %%). Changes that affect up to %s "+

@@ -239,7 +239,7 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 	})
 }
 
-// explainUnknownTenant rewords an error that says that the tenant to remove doesn't exist.
+// explainUnknownTenant rewords an unknown-tenant error for tenant remove.
 func explainUnknownTenant(err error, tenant string) error {
 	if cli.ReasonOf(status.Convert(err).Proto()) != "UNKNOWN_TENANT" {
 		return err

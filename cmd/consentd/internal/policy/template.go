@@ -76,7 +76,7 @@ use.`,
 	return cmd
 }
 
-// countryLaw is a paragraph of marketing_law.yaml.
+// countryLaw is one country's section of marketing_law.yaml.
 type countryLaw struct {
 	Code, Name string
 	Age        string // age of consent, with its YAML comment
@@ -103,7 +103,7 @@ func countryLaws() map[string]countryLaw {
 	return laws
 }
 
-// templateData is the data of policy_template.yaml.
+// templateData is the input for rendering policy_template.yaml.
 type templateData struct {
 	Countries []countryLaw
 	Default   string
@@ -155,7 +155,7 @@ func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
 	return data.render()
 }
 
-// addChannels adds a channel of each kind, with the bases that the laws of the countries allow.
+// addChannels adds one channel per kind, with the legal bases that the selected countries allow.
 func (d *templateData) addChannels() error {
 	for _, kind := range []consent.Kind{consent.KindEmail, consent.KindSMS, consent.KindPhone,
 		consent.KindPost} {

@@ -127,7 +127,7 @@ func updateVendors(c *cli.Context, f *vendorsFlags, policyPath, listPath string)
 	switch {
 	case f.dryRun:
 	case policyPath == "-":
-		// Standard output has the policy, so the changes go to standard error.
+		// Print the changes to standard error, because the policy is written to standard output.
 		if err := cli.Tabulate(c.Stderr, out.table); err != nil {
 			return err
 		}
@@ -172,8 +172,8 @@ func describeUpdateError(path string, err error) error {
 	return errors.New(text)
 }
 
-// replaceFile replaces a file atomically. The file keeps its owner and its permissions, because a
-// server's user may have to read it.
+// replaceFile atomically replaces a file. It preserves the owner and mode, because the server may
+// run as a different user.
 func replaceFile(path string, content []byte) error {
 	target, err := cli.ResolveOutput(path)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// changeOutput is a permission whose decision or reason an event changed. Subject is set only if
-// the command involves several ids.
+// changeOutput describes how an event changed a permission's decision or reason. Subject is set
+// only if the command involves several ids.
 type changeOutput struct {
 	Subject    string `json:"subject,omitempty"`
 	Permission string `json:"permission"`
@@ -47,8 +47,8 @@ type answerOutput struct {
 // flags, --business and --similar-goods (widest).
 type answer struct{ usual, widest *consentv1.Answer }
 
-// text formats the usual answer. It appends the widest answer and its flag if only the widest
-// answer is ALLOW, or if it reveals an opt-out.
+// text formats a.usual. It appends a.widest and the flag that produces it if only a.widest is
+// ALLOW, or if a.widest reveals an opt-out.
 func (a answer) text() string {
 	text := answerText(a.usual)
 	needsFlag := !isAllowed(a.usual) && isAllowed(a.widest)
@@ -64,7 +64,7 @@ func (a answer) text() string {
 	return fmt.Sprintf("%s (%s with %s)", text, answerText(a.widest), flag)
 }
 
-// mayAllow reports whether the usual or the widest answer is ALLOW.
+// mayAllow reports whether either result is ALLOW.
 func (a answer) mayAllow() bool { return isAllowed(a.usual) || isAllowed(a.widest) }
 
 func answerText(a *consentv1.Answer) string {
@@ -75,7 +75,7 @@ func isAllowed(a *consentv1.Answer) bool {
 	return a.GetDecision() == consentv1.Decision_DECISION_ALLOW
 }
 
-// fewAnswers is the size up to which the output lists all answers, including unchanged ones.
+// fewAnswers is the maximum number of decisions for which unchanged ones are listed too.
 const fewAnswers = 5
 
 // compare returns the answers that the event affects, and the changes, ordered by subject and then
@@ -110,7 +110,8 @@ func (w *recordWrite) compare(
 	for _, person := range subjects {
 		subject := person.GetSubject()
 		if subject == "" {
-			break // reportOpened counts the ids that the command doesn't name
+			// The remaining ids weren't on the command line. reportOpened counts them.
+			break
 		}
 		if len(named) == 1 {
 			subject = ""
@@ -137,7 +138,7 @@ func (w *recordWrite) compare(
 	return held, changes
 }
 
-// likelyPermissions returns the permissions that misspelled names probably meant.
+// likelyPermissions returns the closest matching permissions for misspelled names.
 func likelyPermissions(misspelled []uncoveredName, permissions []string) (likely []string) {
 	for _, name := range misspelled {
 		meant := name.likely(permissions)
@@ -150,7 +151,7 @@ func likelyPermissions(misspelled []uncoveredName, permissions []string) (likely
 	return likely
 }
 
-// names reports whether an event of the write names a permission, its purpose or its channel.
+// names reports whether any event in w refers to the permission, its purpose or its channel.
 func (w *recordWrite) names(permission string) bool {
 	purpose, channel, _ := strings.Cut(permission, "/")
 	return slices.ContainsFunc(w.events, func(event *consentv1.Event) bool {
@@ -221,7 +222,7 @@ func reportOpened(c *cli.Context, w *recordWrite) {
 	}
 }
 
-// warnBroadWithdrawal lists the permissions that --all ended and --consents-only would have kept.
+// warnBroadWithdrawal lists the permissions that --all revoked but --consents-only would have kept.
 func warnBroadWithdrawal(ctx context.Context, c *cli.Context, changes []changeOutput, dryRun bool) {
 	if !slices.ContainsFunc(changes, changeOutput.ends) {
 		return
@@ -308,7 +309,7 @@ func printAnswers(w io.Writer, held []answerOutput) {
 	}
 }
 
-// byRelevance orders the answers that the event names first. Among equals, ALLOW sorts before DENY.
+// byRelevance sorts the permissions named in the event first, and then ALLOW before DENY.
 func byRelevance(a, b answerOutput) int {
 	switch {
 	case a.isNamed == b.isNamed:

@@ -98,7 +98,7 @@ func detailHelp(v verb) string {
 	return "\nDetails, as key=value:\n" + text.String()
 }
 
-// setDetail sets the event's field that a key names.
+// setDetail sets the event field identified by a key=value argument.
 func (f *recordFlags) setDetail(event *consentv1.Event, v verb, key, value string) error {
 	all := details(v)
 	i := slices.IndexFunc(all, func(d detail) bool { return d.key == key })
@@ -134,7 +134,7 @@ func (f *recordFlags) setDetail(event *consentv1.Event, v verb, key, value strin
 	return nil
 }
 
-// parseDetail parses the value of a field. Dates have any format of lists.ParseDate.
+// parseDetail parses a field value. Dates may use any format that lists.ParseDate accepts.
 func (f *recordFlags) parseDetail(
 	field protoreflect.FieldDescriptor, value string,
 ) (protoreflect.Value, error) {

@@ -47,7 +47,8 @@ func (f *recordFlags) erasures(v verb, ids []string) ([]*consentv1.Event, error)
 		return nil, err
 	}
 
-	// Other verbs take details and permissions after the id, so a user may pass them here too.
+	// Other subcommands take details and permissions after the id. Catch any that were passed here
+	// by mistake.
 	for _, id := range ids[1:] {
 		switch key, value, isDetail := strings.Cut(id, "="); {
 		case isDetail:

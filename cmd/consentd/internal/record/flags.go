@@ -19,7 +19,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// recordFlags are the flags of the subcommands of record.
+// recordFlags holds the flags for the record subcommands.
 type recordFlags struct {
 	at            timeflag.Instant
 	noticeVersion uint32
@@ -37,7 +37,7 @@ type recordFlags struct {
 	times         timeflag.TimeParser
 }
 
-// add adds only the flags that the verb's event can carry, so that any other flag is an error.
+// add registers only the flags that apply to the verb's event kind, so that others are rejected.
 func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	flags := cmd.Flags()
 	flags.Func("at", "`time` of the event, such as 2026-01-10T09:00:00+01:00, \"2026-01-10 "+
@@ -80,7 +80,7 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	}
 }
 
-// addWrite adds the flags that every write has.
+// addWrite registers the flags common to all writes.
 func (f *recordFlags) addWrite(flags *pflag.FlagSet) {
 	flags.StringVar(&f.requestID, "request-id", "",
 		"UUIDv7 that makes the write idempotent; reuse this idempotency key when you retry")
@@ -118,7 +118,7 @@ func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
 	return event, nil
 }
 
-// newEvent returns an event with the proof, the terms and the kind of objection from the flags.
+// newEvent builds an event from the proof, terms and objection flags.
 func (f *recordFlags) newEvent(v verb, subject string) *consentv1.Event {
 	event := &consentv1.Event{Subject: subject, Kind: v.kind}
 
@@ -141,7 +141,7 @@ func (f *recordFlags) newEvent(v verb, subject string) *consentv1.Event {
 	return event
 }
 
-// setLinked completes a link with the person's other ids and its time.
+// setLinked sets a link event's linked ids and timestamp.
 func (f *recordFlags) setLinked(event *consentv1.Event, ids []string) error {
 	switch {
 	case len(ids) == 0:
@@ -154,7 +154,8 @@ func (f *recordFlags) setLinked(event *consentv1.Event, ids []string) error {
 	return cmp.Or(cli.CheckFurtherIDs(ids), f.setTime(event))
 }
 
-// addArgument adds a detail such as country=DE to an event, or permissions separated by commas.
+// addArgument applies one argument to event: either a detail, such as country=DE, or a
+// comma-separated list of permissions.
 func (f *recordFlags) addArgument(event *consentv1.Event, v verb, arg string) error {
 	if key, value, isDetail := strings.Cut(arg, "="); isDetail {
 		return f.setDetail(event, v, key, value)
@@ -230,7 +231,8 @@ func isJustNow(at time.Time) bool {
 	return at.Nanosecond() == 0 && time.Since(at) < 2*time.Second
 }
 
-// checkScope ensures that no event covers everything because an argument was forgotten.
+// checkScope validates the event's scope, so that a forgotten argument can't make it apply to all
+// permissions.
 func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 	scoped := event.GetScope() != nil
 	setsFacts := v.kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET

@@ -21,7 +21,7 @@ var helpGroups = []struct {
 	{"Corrections", []string{"retract", "invalidate"}},
 }
 
-// groupForHelp puts each subcommand of record into its section of the help.
+// groupForHelp assigns each record subcommand to its help section.
 func groupForHelp(record *cobra.Command) {
 	for _, group := range helpGroups {
 		record.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})

@@ -16,7 +16,7 @@ func reportMissingProof(c *cli.Context, w *recordWrite) {
 	event := w.events[0]
 	isSuperseded := slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_SUPERSEDED)
 	if event.GetKind() != consentv1.EventKind_EVENT_KIND_GRANTED || isSuperseded {
-		return // no proof helps a superseded consent
+		return // adding proof wouldn't revive a superseded consent
 	}
 
 	denied, reasons := w.deniedPermissions()
@@ -49,8 +49,8 @@ func reportMissingProof(c *cli.Context, w *recordWrite) {
 		strings.Join(denied, " "), strings.Join(flags, " "))
 }
 
-// deniedPermissions returns the permissions of the first event that aren't known to be allowed
-// after the write, and the reasons of those that are known to be denied.
+// deniedPermissions returns the first event's permissions whose decision after the write is DENY or
+// unknown, along with the known denial reasons.
 func (w *recordWrite) deniedPermissions() (denied []string, reasons []consentv1.Reason) {
 	after := map[string]*consentv1.Answer{}
 	if subjects := w.reply.GetComparison().GetSubjects(); len(subjects) > 0 {
@@ -68,8 +68,8 @@ func (w *recordWrite) deniedPermissions() (denied []string, reasons []consentv1.
 	return denied, reasons
 }
 
-// proofFlags returns the flags of a complete proof, with a placeholder for each missing value, and
-// the names of the missing flags.
+// proofFlags returns a complete set of proof flags, with placeholders for missing values. It also
+// returns the names of the missing flags.
 func proofFlags(proof *consentv1.Evidence, needsVersion bool) (flags, missing []string) {
 	add := func(name, value, placeholder string) {
 		if value == "" {
@@ -85,7 +85,7 @@ func proofFlags(proof *consentv1.Evidence, needsVersion bool) (flags, missing []
 	add("--method", method, "METHOD")
 	add("--source", proof.GetSource(), "SOURCE")
 
-	// The hash of the notice can replace the reference.
+	// A notice hash is accepted in place of a reference.
 	if proof.GetReference() != "" || len(proof.GetNoticeHash()) == 0 {
 		add("--proof", proof.GetReference(), "REFERENCE")
 	}

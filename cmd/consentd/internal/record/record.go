@@ -153,7 +153,7 @@ func newVerbCommand(c *cli.Context, v verb) *cobra.Command {
 	return cmd
 }
 
-// arguments returns the arguments after the subject, and their help.
+// arguments returns the usage string and help text for the arguments that follow the subject.
 func (v verb) arguments() (operands, help string) {
 	switch {
 	case v.scope == permissionsOnly && len(details(v)) == 0:

@@ -79,7 +79,7 @@ func requireSubjectAndEvent(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// retraction returns the retraction of the event that is named REVISION or REVISION/POSITION.
+// retraction builds a retraction for eventName, which is REVISION or REVISION/POSITION.
 func (f *retractFlags) retraction(eventName string) (*consentv1.Retraction, error) {
 	if strings.TrimSpace(f.reason) == "" {
 		return nil, cli.UsageErrorf(`missing --reason: describe the mistake, such as ` +
@@ -188,7 +188,7 @@ func unlinkIDs(
 	return writeAll(cmd.Context(), c, &f.recordFlags, events...)
 }
 
-// retractionAuthor returns the given author, or else the user's name on this machine.
+// retractionAuthor returns the given author, defaulting to the OS user name.
 func retractionAuthor(given string) (string, error) {
 	if given != "" {
 		return given, nil
@@ -252,7 +252,7 @@ func idsByLink(
 		isLinked := false
 		for _, link := range ownLinks {
 			if named, isShared := byLink[link.GetLink()]; isShared {
-				named[strings.ToLower(strings.TrimSpace(id))] = true // two spellings are one id
+				named[strings.ToLower(strings.TrimSpace(id))] = true // deduplicate spellings
 				isLinked = true
 			}
 		}

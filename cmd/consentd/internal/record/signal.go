@@ -157,7 +157,7 @@ func recordSignal(
 	return c.Print(out, out.table)
 }
 
-// table prints a row for each recorded answer, and nothing if there is none.
+// table prints one row per recorded choice, if any.
 func (out *signalOutput) table(w io.Writer) {
 	if len(out.Recorded) == 0 {
 		return
@@ -171,8 +171,9 @@ func (out *signalOutput) table(w io.Writer) {
 	fmt.Fprintf(w, "\nat revision %s\n", out.Revision)
 }
 
-// answersToSignal returns the answers after a write, for the recorded permissions and for settable,
-// the permissions that a consent string can allow. settable is nil if the policy can't be read.
+// answersToSignal returns the post-write decisions for the recorded and the settable permissions.
+// settable lists the permissions that a consent string can grant, and is nil if the policy can't be
+// read.
 func answersToSignal(
 	ctx context.Context, c *cli.Context, subject string, reply *consentv1.RecordSignalResponse,
 ) (held map[string]*consentv1.Answer, settable []string, err error) {
@@ -283,7 +284,8 @@ func reportStillDenied(
 			"consent with 'consentd record grant'. Possible causes:\n"+
 			"  - the opt-out is newer than --at\n"+
 			"  - this consent string was already recorded before the opt-out\n"+
-			"  - the opt-out came from Global Privacy Control or \"do not sell\"", joinNames(agreed))
+			"  - the opt-out came from Global Privacy Control or \"do not sell\"",
+			joinNames(agreed))
 	}
 	if len(silent) > 0 {
 		c.Messagef("consentd: an earlier opt-out still applies to %s, for which the consent "+

@@ -35,7 +35,7 @@ shows their opt-outs and what is allowed under each of them.`,
 	return cmd
 }
 
-// showSubject prints the record of an id, and what its linked ids allow.
+// showSubject prints an id's record, and the permissions allowed under its linked ids.
 func showSubject(
 	ctx context.Context, c *cli.Context, id string, required *consentv1.Consistency,
 ) error {

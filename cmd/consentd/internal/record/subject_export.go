@@ -20,7 +20,7 @@ import (
 	"github.com/consentd/consentd/people"
 )
 
-// The formats of an export.
+// Export formats.
 const (
 	exportHTML = "html"
 	exportJSON = "json"
@@ -99,7 +99,7 @@ of JSON per person.`,
 	return cmd
 }
 
-// check returns an error for arguments that contradict each other.
+// check rejects conflicting arguments.
 func (f *exportFlags) check(cmd *cobra.Command, args []string) error {
 	switch {
 	case !slices.Contains(people.Languages(), f.language):
@@ -236,7 +236,7 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	return nil
 }
 
-// exportRow is a row of the list, with the progress of reading it.
+// exportRow is an input row and the read progress at that row.
 type exportRow struct {
 	lists.Row
 	listErr     error // fatal read error

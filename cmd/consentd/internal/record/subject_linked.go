@@ -23,9 +23,8 @@ type linkedOutput struct {
 	OnlyWith string `json:"only_with,omitempty"`
 }
 
-// allowedLinked returns the permissions that are allowed under the other ids of a person, at a
-// revision or later. Without such a permission the list is empty, but not nil: in the JSON
-// output, a nil list stands for an unknown answer.
+// allowedLinked returns the permissions allowed under a person's linked ids, as of the given
+// revision or later. An empty result is non-nil, because null means unknown in the JSON output.
 func allowedLinked(
 	ctx context.Context, c *cli.Context, id, revision string,
 ) ([]linkedOutput, error) {
@@ -37,7 +36,7 @@ func allowedLinked(
 		return err
 	})
 
-	// Without a policy nothing is allowed, so the empty list is right.
+	// A tenant without a policy allows nothing, so return an empty list instead of an error.
 	hasNoPolicy := errors.Is(err, consent.ErrUnknownTenant) ||
 		errors.Is(err, consent.ErrUnknownVersion)
 	if err != nil && !hasNoPolicy {

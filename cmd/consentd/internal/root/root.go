@@ -23,7 +23,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/sidecar"
 )
 
-// Main runs the command line of the process, and returns its exit code.
+// Main runs the CLI with the process's arguments, and returns the exit code.
 func Main(version, commit string) int {
 	return cli.Main(NewCommand, cli.NewVersion(version, commit))
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/daemon"
 )
 
-// memoryMetrics returns the metrics of a replica's admission control for memory.
+// memoryMetrics returns the replica's memory admission control metrics.
 func memoryMetrics(s cluster.Stats) []daemon.Metric {
 	return []daemon.Metric{
 		{"memory_full", "Whether this replica is the leader and rejects all writes except " +

@@ -82,7 +82,7 @@ func (n *clientNode) Fill(
 	return n.Node.Fill(ctx, tenant, subject, atLeast)
 }
 
-// ClusterBound returns 0 as long as the bound is unknown.
+// ClusterBound returns the cluster's staleness bound, or 0 if it isn't known yet.
 func (n *clientNode) ClusterBound() time.Duration {
 	if n.check() != nil {
 		return 0
@@ -90,7 +90,8 @@ func (n *clientNode) ClusterBound() time.Duration {
 	return n.Node.ClusterBound()
 }
 
-// EverywhereWithin returns 0 as long as the time is unknown.
+// EverywhereWithin returns the maximum time for a write to apply everywhere, or 0 if it isn't known
+// yet.
 func (n *clientNode) EverywhereWithin() time.Duration {
 	if n.check() != nil {
 		return 0
@@ -155,7 +156,7 @@ func (r *replica) start(ctx context.Context, node *cluster.Node) (ready bool, er
 		if err == nil {
 			return true, nil
 		}
-		// After a signal, errors are ignored and the loop ends.
+		// Ignore errors during shutdown, since the loop is about to exit.
 		if !isTransient(err) && ctx.Err() == nil {
 			return false, err
 		}
@@ -193,7 +194,7 @@ func isTransient(err error) bool {
 	}, func(transient error) bool { return errors.Is(err, transient) })
 }
 
-// runNode waits until the node has found its cluster, and returns false after a signal.
+// runNode waits until the node has found its cluster. It returns false if interrupted by a signal.
 func (r *replica) runNode(ctx context.Context, node *cluster.Node) (running bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -213,7 +214,7 @@ func (r *replica) runNode(ctx context.Context, node *cluster.Node) (running bool
 	}
 }
 
-// applyPolicy applies the policy file of serve, if necessary.
+// applyPolicy applies the --policy file, if necessary.
 func (r *replica) applyPolicy(ctx context.Context, node *cluster.Node) error {
 	if r.policy == nil {
 		return nil
@@ -224,7 +225,7 @@ func (r *replica) applyPolicy(ctx context.Context, node *cluster.Node) error {
 	return f.applyIfDue(ctx)
 }
 
-// shutDown hands over leadership while this replica still answers, then drains.
+// shutDown transfers leadership while the replica is still serving, and then drains requests.
 func (r *replica) shutDown(node *cluster.Node, services *server.Server) error {
 	ctx, cancel := context.WithTimeout(context.Background(), handOverTimeout)
 	defer cancel()

@@ -60,7 +60,7 @@ func (p *peersConfig) add(cmd *cobra.Command) {
 			"replace every record")
 }
 
-// standalone reports whether the replica works without others.
+// standalone reports whether the replica runs without peers.
 func (p *peersConfig) standalone() bool { return p.listen == "" }
 
 func (p *peersConfig) validate() error {
@@ -132,7 +132,7 @@ func isDialable(address string) bool {
 	return err == nil && port != 0 && !isUnspecified(host)
 }
 
-// splitHostPort requires a numeric port.
+// splitHostPort is like net.SplitHostPort, but requires a numeric port.
 func splitHostPort(addr string) (host string, port uint16, err error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -28,7 +28,7 @@ type policyFile struct {
 	document []byte
 }
 
-// policyNode is the part of a replica that a policy file needs.
+// policyNode is the subset of the node's methods that policyFile uses.
 type policyNode interface {
 	View(ctx context.Context, c consent.Consistency) (consent.View, error)
 	Policy(ctx context.Context, tenant string, version int64) (consent.PolicyVersion, error)
@@ -102,7 +102,7 @@ func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, re
 		return fmt.Errorf("failed to apply policy %s: %w", f.path, err)
 	}
 
-	// The leader has applied the policy. This replica must too, before it reports itself ready.
+	// Wait for this replica to apply the new policy before it reports ready.
 	if _, err := f.node.View(ctx, consent.Consistency{AtLeast: applied.Revision}); err != nil {
 		return fmt.Errorf("policy %s hasn't reached this replica yet: %w", f.path, err)
 	}

@@ -128,8 +128,8 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 		return err // closing a failed node may hang
 	}
 
-	// The order matters: other replicas are served as long as the node works, and the ready file is
-	// removed before the node closes, because the next process may write its own after that.
+	// Order matters. Keep serving peers for as long as the node runs. Remove the ready file before
+	// closing the node, because a new process may then start and write its own.
 	err = errors.Join(err, r.peering.stop(), r.RemoveReadyFile(),
 		closeWithin(closeTimeout, node.Close), r.peering.close())
 	r.Log.Info("stopped")
@@ -163,7 +163,7 @@ func (r *replica) devClusterID() string {
 	return apierrors.DevClusterPrefix + id
 }
 
-// prepare does everything that can fail because of a user error, before it touches the data.
+// prepare runs all startup steps that can fail on user error, before any data is touched.
 func (r *replica) prepare(ctx context.Context) (err error) {
 	if r.config.dev {
 		r.policy = []byte(devPolicy)
@@ -215,10 +215,10 @@ func (r *replica) ready() error {
 // errNodeFailed wraps a fatal node error, after which the process must exit.
 var errNodeFailed = errors.New("replica failed")
 
-// run serves until a signal, or a failure of the node or the server.
+// run serves until a signal arrives, or the node or server fails.
 func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.Server) error {
-	// An existing ready file is known to be stale only now. Until this process held the data
-	// directory and the addresses, the file could have belonged to a running process.
+	// Remove any stale ready file. This is safe only now that this process holds the data directory
+	// and listen addresses: earlier, the file could have belonged to a live process.
 	if err := r.RemoveReadyFile(); err != nil {
 		return errors.Join(err, r.Drain(services))
 	}
@@ -241,7 +241,7 @@ func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.
 		return err
 	}
 
-	// Load balancers send calls until they notice that the replica is stopping.
+	// Keep serving until load balancers notice that the replica is shutting down.
 	if r.config.endpoints.ShutdownDelay > 0 {
 		ctx, cancel := r.DelayStop()
 		defer cancel()
@@ -253,7 +253,8 @@ func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.
 	return r.shutDown(node, services)
 }
 
-// waitForStop returns nil when the context ends, or the failure of the node or the server.
+// waitForStop blocks until ctx is done or the node or server fails, and returns the failure, if
+// any.
 func (r *replica) waitForStop(ctx context.Context, node *cluster.Node) error {
 	select {
 	case err := <-r.served:
@@ -371,7 +372,7 @@ const (
 	defaultBackupsKept    = 72
 )
 
-// devPolicy is the policy of serve --dev without --policy.
+// devPolicy is the default policy for serve --dev.
 const devPolicy = `# 'consentd policy template' writes a policy for your countries.
 purposes:
   newsletter:

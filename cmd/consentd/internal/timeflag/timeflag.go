@@ -66,7 +66,7 @@ type TimeParser struct {
 	notes []string
 }
 
-// AddFlag adds --timezone. Its help names the default.
+// AddFlag registers --timezone, and mentions the default zone in its usage text.
 func (r *TimeParser) AddFlag(flags *pflag.FlagSet, unset string) {
 	flags.Func("timezone",
 		"time `zone` for times that don't specify one, such as Europe/Berlin "+
@@ -76,17 +76,17 @@ func (r *TimeParser) AddFlag(flags *pflag.FlagSet, unset string) {
 // timeRounding selects an instant for an ambiguous time, such as a date or a repeated DST hour.
 type timeRounding uint8
 
-// The instants that a time can be rounded to.
+// Rounding modes.
 const (
 	EarliestTime timeRounding = iota // the earliest possible instant, for consents
 	LatestTime                       // the latest possible instant, for blocking events
-	StartTime                        // the start of a date, and the later of two instants
+	StartTime                        // midnight for a date; the later instant of a repeated hour
 )
 
 // Parse resolves a flag that is set. name is the flag or key, as shown before the value in
 // messages.
 func (r *TimeParser) Parse(name string, i Instant, rounding timeRounding) time.Time {
-	t, _ := lists.ParseTime(i.text, r.zone.Location) // Set has checked it
+	t, _ := lists.ParseTime(i.text, r.zone.Location) // validated by Set
 	at := t.Earliest
 	switch rounding {
 	case LatestTime:
@@ -123,13 +123,13 @@ func ReplacementNote(at time.Time) string {
 	return ""
 }
 
-// SetRowTimes sets the time for rows without a time, and the zone for times without a zone.
+// SetRowTimes sets the default timestamp and time zone for rows.
 func (r *TimeParser) SetRowTimes(o *lists.Options, at Instant) {
 	o.Zone, r.notes = r.zone.Location, nil
 	if at.IsZero() {
 		return
 	}
-	t, _ := lists.ParseTime(at.text, o.Zone) // Set has checked it
+	t, _ := lists.ParseTime(at.text, o.Zone) // validated by Set
 	o.At, o.AtLatest = t.Earliest, t.Latest
 	if !t.HasZone {
 		r.note("--at "+cli.Quoted(at.text), t.Earliest, false, EarliestTime)
@@ -139,7 +139,7 @@ func (r *TimeParser) SetRowTimes(o *lists.Options, at Instant) {
 	}
 }
 
-// Report prints in one line how times without a zone were read, if there were any.
+// Report prints how any times without a zone were interpreted.
 func (r *TimeParser) Report(c *cli.Context) {
 	if len(r.notes) == 0 {
 		return
@@ -152,7 +152,7 @@ func (r *TimeParser) Report(c *cli.Context) {
 		r.zone.Location, from)
 }
 
-// ZoneHint names the zone used for times without one. It is empty if there were none.
+// ZoneHint describes the assumed time zone, or returns "" if none had to be assumed.
 func (r *TimeParser) ZoneHint() string {
 	if len(r.notes) == 0 {
 		return ""
