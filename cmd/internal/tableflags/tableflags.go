@@ -50,8 +50,8 @@ func ValidateOnly(value string) error {
 	return nil
 }
 
-// InputFiles returns a list's paths, followed by the files read from those that are directories.
-// The output must not overwrite any of them.
+// InputFiles returns paths, followed by the files that were read from any directories in paths. The
+// output must not overwrite any of them.
 func InputFiles(list *lists.Reader, paths []string) []string {
 	isRead := map[string]bool{}
 	for _, schema := range list.Schemas() {
@@ -123,7 +123,7 @@ func (w guessWarner) WarnGuess(file, column string, others []string) {
 	for i, name := range others {
 		quoted[i] = strconv.Quote(name)
 	}
-	w.cli.Messagef("consentd: warning: %s: guessed that the ids are in column %q, but %s could "+
-		"hold them too. Set --column to the column with the ids that your application checks",
+	w.cli.Messagef("consentd: warning: %s: assuming the ids are in column %q, but %s may "+
+		"also contain ids. Set --column to the id column that your application checks",
 		cli.OneLine(file), column, strings.Join(quoted, " or "))
 }

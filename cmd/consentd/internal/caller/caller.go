@@ -139,7 +139,7 @@ can rotate without downtime:
 	return cmd
 }
 
-// rotate gives a caller a new token. With --revoke-old, it removes the older tokens instead.
+// rotate issues a new token for a caller. With --revoke-old, it revokes the older tokens instead.
 func (f *callerFlags) rotate(name string) error {
 	if f.revokeOld {
 		return f.revoke(name)
@@ -154,11 +154,11 @@ func (f *callerFlags) rotate(name string) error {
 	}
 
 	if old := out.Hashes[1:]; len(old) > 0 {
-		f.Messagef("consentd: %s has a new token, %s. The old one stays valid (%s): once the "+
-			"application has the new one, run 'consentd caller rotate %s --revoke-old'", name,
-			tokenNames(out.Hashes[:1]), tokenNames(old), name)
+		f.Messagef("consentd: created token %s for %s. Previous tokens (%s) remain valid. After "+
+			"updating the application, run 'consentd caller rotate %s --revoke-old'",
+			tokenNames(out.Hashes[:1]), name, tokenNames(old), name)
 	} else {
-		f.Messagef("consentd: %s has its first token, %s", name, tokenNames(out.Hashes))
+		f.Messagef("consentd: created token %s for %s", tokenNames(out.Hashes), name)
 	}
 	return f.printToken(out, token)
 }
@@ -247,7 +247,7 @@ func (f *callerFlags) add(name string) error {
 	}
 
 	if created {
-		f.Messagef("consentd: created %s: start every server with --callers and this file", f.file)
+		f.Messagef("consentd: created %s: pass it to every server with --callers", f.file)
 	}
 	if f.entry.Certificate != "" {
 		f.Messagef("consentd: added %s, which authenticates with its certificate", name)
@@ -283,7 +283,7 @@ func expandJobs(given []string, hasSomeTenants bool) []string {
 	return roles
 }
 
-// printToken prints a token alone, so that it can be redirected to a file.
+// printToken prints only the token, so that the output can be redirected to a file.
 func (f *callerFlags) printToken(out callerOutput, token string) error {
 	out.Token = token
 	if err := f.Print(out, func(w io.Writer) { fmt.Fprintln(w, token) }); err != nil {

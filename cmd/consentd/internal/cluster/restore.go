@@ -20,7 +20,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// restoreChunkSize is the size of the backup data in one message.
+// restoreChunkSize is the number of backup bytes per message.
 const restoreChunkSize = 128 << 10
 
 func newClusterRestoreCommand(c *cli.Context) *cobra.Command {
@@ -39,7 +39,7 @@ policies. In rare cases, losing a consent turns a DENY into an ALLOW; the output
 affected. Revisions from before the restore are rejected.`,
 		Example: `  consentd cluster restore consentd-2026-01-10.backup
   consentd cluster restore consentd-2026-01-10.backup --replace`,
-		Args: cli.ExactArgs(1, "expected one file, or -"),
+		Args: cli.ExactArgs(1, "expected one backup file, or - for standard input"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
 			if first.DropDenials && !first.Replace {
 				return cli.UsageErrorf("--drop-denials requires --replace")
@@ -102,8 +102,8 @@ func restore(
 	progress.Clear()
 	if err != nil {
 		if isInterrupted := ctx.Err() != nil; isInterrupted {
-			c.Messagef("consentd: restore canceled. Nothing was changed unless the final " +
-				"step had begun, in which case the replica logs \"restored a backup\"")
+			c.Messagef("consentd: restore interrupted. If it had reached the final step, it may " +
+				"still complete: check the replica's log for \"restored a backup\"")
 		}
 		return err
 	}
@@ -135,7 +135,8 @@ func restore(
 	})
 }
 
-// printRestored prints the policies in effect after a restore, and the people who become allowed.
+// printRestored prints the policies in effect after a restore, and the number of newly allowed
+// people.
 func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 	for _, p := range reply.GetPolicies() {
 		switch {
@@ -258,14 +259,14 @@ type restoreWatch struct {
 	movedAt       time.Time
 }
 
-// run shows the progress until the context ends. It returns an error once the progress has stopped.
+// run displays progress until ctx is done. It returns an error if the restore stalls.
 func (w *restoreWatch) run(
 	ctx context.Context, c *cli.Context, server *cli.Connection, progress *cli.Progress,
 ) error {
 	w.movedAt = time.Now()
 	printedAt := time.Now()
 	for ctxsleep.For(ctx, restorePollInterval) == nil {
-		// A failed call leaves the reply nil, which is a poll without progress.
+		// A failed poll returns a nil status, which counts as no progress.
 		asking, cancel := context.WithTimeout(ctx, 5*restorePollInterval)
 		reply, _ := server.Cluster.GetClusterStatus(asking, &consentv1.GetClusterStatusRequest{})
 		cancel()

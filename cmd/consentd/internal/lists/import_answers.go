@@ -125,7 +125,7 @@ func mixesPurposes(list *lists.Reader) bool {
 	return table != nil && table.MixesPurposes
 }
 
-// openList opens a list. On a terminal, it prompts if the command would fail in a script.
+// openList opens a list. On a terminal, it prompts for missing information instead of failing.
 func (f *listFlags) openList(
 	ctx context.Context, c *cli.Context, paths []string,
 ) (*lists.Reader, error) {
@@ -167,9 +167,9 @@ func needsPrompts(list *lists.Reader) (needed bool, err error) {
 	return needed, err
 }
 
-// requireOnlyBlockingEvents returns an error unless a list has events, and all of them are blocking
-// events. Only such a list is recorded for a tenant without a policy. A list that can be read only
-// once has no preview, and is refused.
+// requireOnlyBlockingEvents returns an error unless the list contains blocking events and no
+// others, as required for a tenant without a policy. A list that can't be rewound can't be
+// verified, and is rejected.
 func requireOnlyBlockingEvents(list *lists.Reader, tenant string) error {
 	var hasEvents, mayAllow bool
 	_, err := preview(list, math.MaxInt, func(row lists.Row) bool {
@@ -233,7 +233,7 @@ func saveAnswers(c *cli.Context, f *listFlags, list *lists.Reader) {
 // maxShownRows limits the rows printed per question. The summary shows the total.
 const maxShownRows = 3
 
-// Reasons why the reader can't use a row.
+// Reasons for rejected rows.
 const (
 	unknownStatus = "UNKNOWN_STATUS"
 	leftOut       = "LEFT_OUT"    // excluded by the user's answer
@@ -261,14 +261,14 @@ var missingFlags = map[lists.Option]string{
 	lists.OptionCountry: "--country DE, or the code of the phone numbers' country",
 	lists.OptionDateOrder: "--date-order dmy if 05/06/2024 is 5 June, or --date-order mdy " +
 		"if it is 6 May",
-	lists.OptionPermission: "--permission newsletter/email. For a database table, use " +
-		"'consentd import-table' instead",
+	lists.OptionPermission: "--permission NAME, such as newsletter/email. To import a database " +
+		"table, use 'consentd import-table'",
 }
 
 // withMissingFlag extends an error with the flag that would fix it.
 func withMissingFlag(err error) error {
 	if why, is := errors.AsType[*lists.RowError](err); is && missingFlags[why.Missing()] != "" {
-		return fmt.Errorf("%w: repeat the command with %s", err, missingFlags[why.Missing()])
+		return fmt.Errorf("%w: rerun with %s", err, missingFlags[why.Missing()])
 	}
 	return err
 }

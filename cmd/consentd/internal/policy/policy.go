@@ -239,7 +239,7 @@ func removeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) 
 	})
 }
 
-// explainUnknownTenant rewords an error that says that the tenant to remove doesn't exist.
+// explainUnknownTenant rewords an unknown-tenant error for tenant remove.
 func explainUnknownTenant(err error, tenant string) error {
 	if cli.ReasonOf(status.Convert(err).Proto()) != "UNKNOWN_TENANT" {
 		return err
@@ -268,7 +268,7 @@ func purgeTenant(ctx context.Context, c *cli.Context, tenant string, yes bool) e
 
 	out := removalOutput{Tenant: tenant, Subjects: purge.Subjects, Purged: true}
 	return c.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "purged tenant %s with %s\n", tenant, ids)
+		fmt.Fprintf(w, "purged tenant %s (%s)\n", tenant, ids)
 	})
 }
 

@@ -127,7 +127,7 @@ func updateVendors(c *cli.Context, f *vendorsFlags, policyPath, listPath string)
 	switch {
 	case f.dryRun:
 	case policyPath == "-":
-		// Standard output has the policy, so the changes go to standard error.
+		// Print the changes to standard error, because the policy is written to standard output.
 		if err := cli.Tabulate(c.Stderr, out.table); err != nil {
 			return err
 		}
@@ -172,8 +172,8 @@ func describeUpdateError(path string, err error) error {
 	return errors.New(text)
 }
 
-// replaceFile replaces a file atomically. The file keeps its owner and its permissions, because a
-// server's user may have to read it.
+// replaceFile atomically replaces a file. It preserves the owner and mode, because the server may
+// run as a different user.
 func replaceFile(path string, content []byte) error {
 	target, err := cli.ResolveOutput(path)
 	if err != nil {
@@ -267,12 +267,12 @@ func (out *vendorsOutput) table(w io.Writer) {
 		counts["changed"], counts["removed"], source)
 	switch {
 	case out.DryRun:
-		fmt.Fprintf(w, "the policy would have %s. Nothing was written\n", vendors)
+		fmt.Fprintf(w, "%s in total (dry run, nothing was written)\n", vendors)
 	case out.File == "-":
-		fmt.Fprintf(w, "the policy has %s\n", vendors)
+		fmt.Fprintf(w, "%s in total\n", vendors)
 	default:
-		fmt.Fprintf(w, "the policy has %s. To use it, run: consentd policy apply %s\n", vendors,
-			out.File)
+		fmt.Fprintf(w, "%s in total. To apply the changes, run: consentd policy apply %s\n",
+			vendors, out.File)
 	}
 }
 

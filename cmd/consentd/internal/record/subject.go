@@ -35,7 +35,7 @@ shows their opt-outs and what is allowed under each of them.`,
 	return cmd
 }
 
-// showSubject prints the record of an id, and what its linked ids allow.
+// showSubject prints an id's record, and the permissions allowed under its linked ids.
 func showSubject(
 	ctx context.Context, c *cli.Context, id string, required *consentv1.Consistency,
 ) error {
@@ -120,7 +120,7 @@ func printRecord(w io.Writer, reply *consentv1.GetRecordResponse) {
 		}
 	}
 	if names := record.GetAuthorisedPermissions(); len(names) > 0 {
-		fmt.Fprintf(w, "guardian authorized consents to:\t%s\n", strings.Join(names, ", "))
+		fmt.Fprintf(w, "guardian-authorized permissions:\t%s\n", strings.Join(names, ", "))
 	}
 	fmt.Fprintf(w, "revision:\t%s\n", record.GetRevision())
 	if pseudonym := reply.GetPseudonym(); pseudonym != "" { // older servers send none

@@ -20,7 +20,7 @@ import (
 	"github.com/consentd/consentd/people"
 )
 
-// The formats of an export.
+// Export formats.
 const (
 	exportHTML = "html"
 	exportJSON = "json"
@@ -99,7 +99,7 @@ of JSON per person.`,
 	return cmd
 }
 
-// check returns an error for arguments that contradict each other.
+// check rejects conflicting arguments.
 func (f *exportFlags) check(cmd *cobra.Command, args []string) error {
 	switch {
 	case !slices.Contains(people.Languages(), f.language):
@@ -150,8 +150,8 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 		c.Messagef("consentd: no record found for %s: check the id", id)
 	}
 	if f.format != exportJSON && file.LacksTexts() {
-		c.Messagef("consentd: the export has blanks to fill in, because the policy is missing " +
-			"recipients, storage_period or origin")
+		c.Messagef("consentd: the export is incomplete, because the policy is missing " +
+			"recipients, storage_period or origin: fill in the blanks manually")
 	}
 	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
 		c.Messagef("consentd: the export shows that the data was used after an opt-out (%s)",
@@ -236,7 +236,7 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	return nil
 }
 
-// exportRow is a row of the list, with the progress of reading it.
+// exportRow is an input row and the read progress at that row.
 type exportRow struct {
 	lists.Row
 	listErr     error // fatal read error
