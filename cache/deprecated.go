@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// MaxForeseen is the maximum number of subjects per Prefetch call.
+// MaxForeseen is the number of subjects that one Prefetch call covers.
 //
 // Deprecated: use MaxPrefetch.
 const MaxForeseen = MaxPrefetch

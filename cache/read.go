@@ -285,7 +285,7 @@ func (c *call) wait(ctx context.Context) (entry, error) {
 	return c.result, c.err
 }
 
-// MaxPrefetch is the maximum number of subjects per Prefetch call.
+// MaxPrefetch is the number of subjects that one Prefetch call covers. Any more are ignored.
 const MaxPrefetch = 64
 
 // Prefetch warms the CPU cache for upcoming lookups of subjects. It doesn't affect their results.

@@ -231,8 +231,9 @@ func (c *changeLog) endOfWholeEntries(first uint64, limit int) uint64 {
 // or if that position is ahead of this replica.
 //
 // Subjects are appended to buf[:0]. Changes returns consent.ErrEpoch if the position is from
-// another epoch, consent.ErrPositionGone if it predates the last restart or snapshot install,
-// consent.ErrOverrun if the changes were already dropped from the log, and ErrClosed after Close.
+// another epoch, consent.ErrPositionGone if it predates the state loaded at startup or from a
+// snapshot, consent.ErrOverrun if the changes were already dropped from the log, and ErrClosed
+// after Close.
 func (s *Store) Changes(
 	after consent.Revision, limit int, buf []consent.ChangedSubject,
 ) (consent.Changes, error) {

@@ -27,15 +27,15 @@ var (
 	// with such a stream returns it together with consent.ErrBackup. The state is unchanged.
 	ErrSnapshot = errors.New("damaged or incomplete: use another copy")
 
-	// ErrNotEmpty is returned when a restore begins without Replace and the store already has
-	// tenants.
+	// ErrNotEmpty is the result of a restore without Replace if the store isn't empty: see
+	// Store.HasOnlyDenials.
 	ErrNotEmpty = apierrors.WithText(consent.ErrBackup, "the cluster isn't empty, and nothing was "+
 		"changed: add --replace to replace its data. Consents since the backup will be lost")
 
-	// ErrRestoring is returned for commands that aren't allowed during a restore.
+	// ErrRestoring is the result of a command that isn't allowed during a restore.
 	ErrRestoring = fmt.Errorf("%w: %w", consent.ErrNotWritten, consent.ErrRestoring)
 
-	// ErrRestoreEnded is returned for a restore step if the restore is no longer pending.
+	// ErrRestoreEnded is the result of a restore step if the restore is no longer pending.
 	ErrRestoreEnded = fmt.Errorf("%w: the restore was interrupted and changed nothing: run it "+
 		"again", consent.ErrBackup)
 
@@ -51,8 +51,7 @@ var (
 	ErrPseudonymKey = errors.New("this isn't the cluster's pseudonym key: copy the key file from " +
 		"another replica")
 
-	// ErrTooManyTenants is returned when a command adds a tenant and all tenant numbers are used
-	// up.
+	// ErrTooManyTenants is the result of a command that adds a tenant when no number is left.
 	ErrTooManyTenants = errors.New("the cluster has reached the limit of 4,194,303 tenants: use " +
 		"another cluster for more")
 

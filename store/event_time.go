@@ -38,9 +38,9 @@ func (d *eventDater) date(names *consent.Names) {
 		d.correctSlowClock(names)
 	}
 
-	// Break timestamp ties for a blocking event that was sent without a timestamp. Moving it later
-	// is safe because it denies at least as much, whereas a moved consent could override an
-	// opt-out.
+	// Break timestamp ties where needed, but only for a blocking event that was sent without a
+	// timestamp. Moving it later is safe because it denies at least as much, whereas a moved
+	// consent could override an opt-out.
 	if blocksFromArrival && d.needsLaterTime() {
 		event.OccurredAt = d.subject.record.Newest() + 1
 	}
@@ -132,7 +132,7 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 		d.dateReplayOfFutureEvent()
 	}
 
-	// Only Stamped events are matched against originals under linked ids.
+	// Only an event without its own timestamp (Stamped) can replay an event under a linked id.
 	if !event.Stamped || !event.IsReplayable() || s.links == nil {
 		return false
 	}

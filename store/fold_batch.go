@@ -49,8 +49,8 @@ func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 	return positions
 }
 
-// foldOldEvents folds the backdated events and retractions of each subject that qualifies for
-// batching, and sets their effects. The effects of all other events stay zero.
+// foldOldEvents folds the old events (see isOldEvent) and retractions of each subject that has many
+// old events, and sets their effects. The effects of all other events stay zero.
 func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect) {
 	txn, events := w.txn, w.write.Events
 	bySubject := w.write.oldEvents(txn.now)

@@ -266,8 +266,8 @@ func (s *Store) KeyCheck() ([16]byte, bool) {
 	return current.keyCheck, current.hasKeyCheck
 }
 
-// NextDue returns the earliest expiry time of any retained evidence. The first entry at or after
-// that time removes the evidence. NextDue takes no lock.
+// NextDue returns when retained evidence or an incremental erasure is next due. Removal begins with
+// the first entry whose DueBy is at or after that time. NextDue takes no lock.
 func (s *Store) NextDue() consent.Time { return s.state.Load().settings.Load().nextDue }
 
 const (

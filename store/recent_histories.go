@@ -100,8 +100,8 @@ func (v *recentView) cachedDecoded(key Key) *recentHistory {
 	return nil
 }
 
-// decodedHistory returns a cached history, or nil if the caller must read the ledger. Except in
-// previews, it counts the read, and caches frequently read histories.
+// decodedHistory returns a cached history, or nil if the caller must read the ledger. When applying
+// a log entry, it counts the read, and caches frequently read histories.
 func (r *eventReader) decodedHistory(key Key) *recentHistory {
 	h := r.recent.cached(key)
 	switch {
@@ -234,7 +234,7 @@ type referenceIndex struct {
 }
 
 // referencesOf returns the reference index of a history that is too long to cache, or nil. The
-// index is built on first use, except in previews.
+// index is built when a log entry first needs it.
 func (r *eventReader) referencesOf(key Key) *referenceIndex {
 	h := r.recent.cached(key)
 	switch {

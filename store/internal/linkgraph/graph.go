@@ -327,7 +327,7 @@ type stretch struct {
 	seenIn int // the last search that has followed the stretch
 }
 
-// stretchOf returns the time range of s that contains n.
+// stretchOf returns the stretch of s that n belongs to, which is the one in which n's period ends.
 func (g *Graph) stretchOf(s *set, n *node) *stretch {
 	if s.stretches == nil {
 		for _, key := range s.keys {

@@ -158,8 +158,8 @@ func (m *Memory) Bytes() int {
 }
 
 // Each calls f for every record until f returns false. The words are valid only during the call.
-// Each shard is read as a consistent snapshot, but concurrently added subjects may be missed. f may
-// call Get and Put.
+// Each shard is read as a consistent snapshot, but concurrent puts may be missed. f may call Get
+// and Put.
 func (m *Memory) Each(f func(key Key, words []uint64) bool) {
 	scanner := m.NewScanner()
 	for number := range Shards {
