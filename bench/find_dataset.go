@@ -60,7 +60,7 @@ func (l *load) findDataset(ctx context.Context) (datasetState, error) {
 
 	switch {
 	case marker.GetDecision() == consentv1.Decision_DECISION_ALLOW:
-		// If the data set is complete, a conflict is a server bug. Let the run report it.
+		// If the data set is complete, a conflict is a wrong answer. Let the run report it.
 		return datasetComplete, nil
 	case hasConflict:
 		return datasetConflicts, nil

@@ -196,7 +196,7 @@ func (r *run) addNotes(result *Result) {
 	}
 }
 
-// noteOnGenerator returns a warning if the load generator was the bottleneck, and "" otherwise.
+// noteOnGenerator returns a warning if the load generator affected the result, and "" otherwise.
 func (r *run) noteOnGenerator(result *Result) string {
 	lag := micros(r.total.lag, 99)
 	late := float64(r.total.counters.generatorLate) / float64(result.Requests)

@@ -56,8 +56,8 @@ type Stats struct {
 	Forwarded   uint64 // commands forwarded to the leader since startup, with retries
 	StorageFull bool   // only blocking events are accepted, because the disk is nearly full
 
-	// MemoryFull is set on the leader while a member is low on memory. At most blocking events are
-	// accepted in that state.
+	// MemoryFull is set on the leader while a member's memory is nearly full. At most blocking
+	// events are accepted in that state.
 	MemoryFull bool
 	// MemoryTooSmallForRestore means that this replica's records don't fit into its memory twice.
 	MemoryTooSmallForRestore bool

@@ -84,8 +84,8 @@ func NewTLS(o TLSOptions) (*TLS, error) {
 // Close stops reloading the files and closes connections that use a client certificate.
 func (t *TLS) Close() { t.tls.Close() }
 
-// CertificateExpires returns the expiry time of the server certificate, or the zero time if there
-// is none.
+// CertificateExpires returns when the server certificate expires, or its issuer if that is in the
+// same file and expires first. It returns the zero time if there is no certificate.
 func (t *TLS) CertificateExpires() time.Time { return t.tls.CertificateExpires() }
 
 // Err returns the error from the last reload of the files, or nil.

@@ -20,8 +20,8 @@ import (
 //
 // A simpler design would write the blocking events under a new request id and let the retry write
 // everything. However, an opt-out without a timestamp would then be stamped again, and override any
-// consent given in between. The retry therefore writes only the remainder, with the first attempt's
-// timestamp.
+// consent given in between. The retry therefore writes only the remainder, dated as if the first
+// attempt had written it.
 
 // eventWriter commits a write atomically.
 type eventWriter interface {

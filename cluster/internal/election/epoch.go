@@ -10,7 +10,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 )
 
-// ErrNotLeading is returned when a non-leader receives a request that only the leader can serve.
+// ErrNotLeading is the cause of the error when a non-leader receives a request that only the leader
+// can serve.
 var ErrNotLeading = errors.New("this replica isn't the leader")
 
 // Leadership is this replica's leadership in one Raft term. It begins once the replica has applied

@@ -204,8 +204,8 @@ func (m *Mapper) copyRestrictingPart(
 // It returns the same result before and after that part is applied to record, because a retry must
 // produce the same events.
 func restrictingPart(event consent.Event, record consent.Record) (consent.Event, bool) {
-	// Only attribute events can both add and remove permissions. Other events are copied unchanged
-	// if they are blocking, and skipped otherwise.
+	// Only attribute events can both allow and restrict processing. Other events are copied
+	// unchanged if they are blocking, and skipped otherwise.
 	if event.Kind != consent.AttributesSet {
 		return event, event.IsDenial()
 	}

@@ -29,7 +29,7 @@ func (p *Pipeline) submitRemote(batch []*Pending) (wait func() ([]store.Result, 
 }
 
 // proposeRemote forwards a batch to the leader, and returns each command's result. The RPC is
-// canceled if the leader changes or all callers' deadlines have passed.
+// canceled if the leader changes or the batch's latestDeadline passes.
 func (p *Pipeline) proposeRemote(
 	epoch *election.Epoch, batch []*Pending, trace *batchTrace,
 ) ([]store.Result, error) {

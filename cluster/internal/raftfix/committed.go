@@ -33,8 +33,8 @@ type Ledger struct {
 	// Failed is called if a received snapshot was stored but couldn't be installed. It must stop
 	// the replica, which handles no more requests until a restart installs the snapshot.
 	Failed func(error)
-	// MayVote reports whether this replica may exchange votes with the given replica. If nil,
-	// voting is always allowed.
+	// MayVote reports whether this replica may vote for the given replica, or request its vote. If
+	// nil, voting is always allowed.
 	MayVote func(with raft.ServerID) bool
 }
 

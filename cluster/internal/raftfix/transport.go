@@ -112,8 +112,8 @@ func (t *Transport) Leader() (raft.ServerAddress, raft.ServerID) {
 	return r.LeaderWithID()
 }
 
-// Unresponsive reports whether an RPC to the follower has failed, or the follower hasn't
-// acknowledged any request for longer than limit.
+// Unresponsive reports whether an RPC to the follower has failed, or the follower hasn't accepted
+// any request for longer than limit.
 func (t *Transport) Unresponsive(id string, limit time.Duration) bool {
 	progress, _ := t.notifier.progressOf(raft.ServerID(id))
 	if t.backoff.isBlocked(raft.ServerID(id)) {

@@ -1,10 +1,10 @@
 // Package raftlogger adapts Raft's logging to slog, and adjusts the log levels for operators.
 //
 // Raft warns at every election and leadership transfer. The replica already logs leader changes, so
-// this package logs why an election started and demotes the rest to debug level. Raft also logs
-// several errors per second for an unreachable replica. These are limited to one line per replica
-// every 10 s, at info level until restartGrace has passed and as warnings after that. Other errors
-// keep their level, with the same rate limit.
+// this package logs why an election started and demotes the other election and transfer messages to
+// debug level. Raft also logs several errors per second for an unreachable replica. These are
+// limited to one line per replica every 10 s, at info level until restartGrace has passed and as
+// warnings after that. Other errors keep their level, with the same rate limit.
 package raftlogger
 
 import (

@@ -45,8 +45,8 @@ func (o *outages) noteFailure(peer raft.Server) slog.Level {
 	return slog.LevelWarn
 }
 
-// end marks a responding replica as recovered, possibly at a new address. It reports whether an
-// outage ended.
+// end marks a responding replica as recovered, possibly at a new address, unless Raft logged a
+// failure within recoveryDelay. It reports whether an outage ended.
 func (o *outages) end(peer raft.Server) (ended bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

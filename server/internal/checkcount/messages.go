@@ -160,7 +160,7 @@ func outcomeOf(reason string) string {
 		// This is a forward-auth reason: the visitor's id is unusable.
 		return "rejected"
 	case known.Repeat != 0:
-		// These errors are transient, including client timeouts and cancellations.
+		// A retry may succeed after these errors, which include client timeouts and cancellations.
 		return "failed"
 	default:
 		return "rejected"

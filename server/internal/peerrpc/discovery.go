@@ -25,7 +25,8 @@ type Discovery interface {
 	Enrol(ctx context.Context, enrol *peerv1.EnrolRequest) (*peerv1.EnrolResponse, error)
 }
 
-// NewDiscoveryService returns a gRPC service that validates requests and delegates to discovery.
+// NewDiscoveryService returns a gRPC service that checks that requests are well-formed and
+// delegates to discovery.
 func NewDiscoveryService(discovery Discovery) peerv1.DiscoveryServiceServer {
 	return &discoveryService{discovery: discovery}
 }

@@ -135,8 +135,8 @@ func (t *TLS) Close() {
 	t.closeConns(func(*clientCerts) error { return net.ErrClosed })
 }
 
-// CertificateExpires returns the expiry time of the server certificate, or the zero time if there
-// is none.
+// CertificateExpires returns when the server certificate expires, or its issuer if that is in the
+// same file and expires first. It returns the zero time if there is no certificate.
 func (t *TLS) CertificateExpires() time.Time {
 	if t.certs == nil {
 		return time.Time{}

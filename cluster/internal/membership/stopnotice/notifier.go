@@ -1,5 +1,6 @@
 // Package stopnotice reports a replica's fatal error to the operator and the other members, and
-// persists it across restarts.
+// persists it across restarts if the data directory failed the clone check or may hold the last
+// copy of acknowledged writes.
 //
 // A replica that stops itself notifies the other members before it exits. Otherwise only its own
 // log would have the reason, and a replica with the last copy of acknowledged writes would look
