@@ -21,8 +21,8 @@ const (
 
 // throttle limits concurrent large batches. Replicas process batches in parallel, so sending too
 // many at once makes all of them late. The limit adapts like TCP's congestion window: it doubles
-// every round trip until a response is late, is then halved, and afterwards grows by one batch per
-// round trip.
+// every round trip until a response is late. Each round with a late response halves it, and after
+// the first it grows only by one batch per round trip.
 type throttle struct {
 	mu         sync.Mutex
 	window     int // maximum number of checks in flight

@@ -328,7 +328,7 @@ func (r *importRun) readMessage() bool {
 }
 
 // accept validates that a response has one result per row, and yields it. If a row failed with a
-// retryable error, it returns that error so that the rows are resent.
+// retryable error, it returns that error instead, so that the rows are resent.
 func (r *importRun) accept(
 	rows *consentv1.ImportRows, reply *consentv1.ImportEventsResponse,
 ) error {

@@ -110,8 +110,8 @@ func (t *columnTexts) AreJoined() bool { return len(t.Others) > 3 }
 // First returns up to maxShownTexts of Others.
 func (t *columnTexts) First() []listChoice { return t.Others[:min(len(t.Others), maxShownTexts)] }
 
-// join presets the form control that classifies all values in Others at once. It does nothing
-// unless AreJoined is true.
+// join presets the form control that classifies all values in Others at once, if they have a shared
+// answer. It does nothing unless AreJoined is true.
 func (t *columnTexts) join() {
 	if !t.AreJoined() {
 		return

@@ -338,7 +338,7 @@ func (s *columnSurvey) doubts(r *rivalEvidence, canWarn bool) bool {
 		return true
 	case canWarn && r.isPlausible && !r.hasRecords && !s.guess.isBare:
 		// No record contradicts the guessed column, so a warning is enough. This doesn't apply to a
-		// column named just "id", which often holds row numbers.
+		// column with a generic name such as "id", which often holds row numbers.
 		return false
 	}
 

@@ -65,7 +65,7 @@ func MostPermissive() consent.Question {
 	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
 }
 
-// comparedPermission holds the old and new versions of a permission. Either may be nil.
+// comparedPermission holds the old and new versions of a permission. One of them may be nil.
 type comparedPermission struct {
 	name     string
 	from, to *consent.Permission

@@ -24,7 +24,7 @@ const (
 //
 // The machine's memory and ancestor cgroups are shared with other processes. Their usage is
 // subtracted from Bytes rather than added to Used, so that the reserve, a fraction of Bytes, scales
-// with this process only.
+// with the memory available to this process, not with the size of its neighbors.
 type Limit struct {
 	Source Source
 	// Bytes is how much memory the process may use.

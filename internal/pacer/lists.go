@@ -63,7 +63,7 @@ func (p *Pacer) BeginList(ctx context.Context) (Loop, error) {
 func (l *Loop) IsPaced() bool { return l.pacer != nil }
 
 // endList releases a list's slot. If other lists are queued, it yields to checks first, because
-// back-to-back lists would starve the network poller.
+// back-to-back lists would keep this CPU from polling the network.
 func (p *Pacer) endList() {
 	if p.lists.waiting.Load() > 0 {
 		p.polledAt.Store(int64(p.now()))

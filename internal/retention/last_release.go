@@ -50,7 +50,8 @@ func (t Tenant) Rejects(e *consent.Event, policy *consent.Policy, now consent.Ti
 	return false
 }
 
-// newestAbout returns the latest Trace.Newest for the permission or its purpose, or zero.
+// newestAbout returns the latest Trace.Newest for the permission or for opt-outs from its purpose,
+// or zero.
 func (t Tenant) newestAbout(permission string) (newest consent.Time) {
 	purpose, _ := consent.SplitPermission(permission)
 	for i := range t.Traces {

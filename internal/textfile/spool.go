@@ -17,7 +17,7 @@ type Spool struct {
 	restSize int64
 }
 
-// Write implements io.Writer.
+// Write appends to the spool. Its errors suggest a remedy.
 func (s *Spool) Write(p []byte) (int, error) {
 	if len(s.start) < SpoolMemoryBytes {
 		s.start = append(s.start, p...)

@@ -198,8 +198,9 @@ func (n *Cache) HeldAll(
 // Foresee prefetches the memory that Held will read for the subjects. It affects only performance.
 func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
 
-// LastChange returns the log position of the bucket's latest change or reset. CheckSegment reports
-// which bucket each subject belongs to.
+// LastChange returns the log position up to which the bucket's records may have changed: that of
+// their latest change, or of the last reset. CheckSegment reports which bucket each subject belongs
+// to.
 func (n *Cache) LastChange(bucket uint32) uint64 { return n.cache.LastChange(bucket) }
 
 // Ready returns nil while the cache is fresh, and otherwise the reason. The cache stays ready

@@ -122,7 +122,7 @@ func readSettings(path string, known []string) (map[string]any, error) {
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
-		// Settings are flat. Report a nested key by its full path, such as tls.cert.
+		// Settings are flat. Report the first nested key with its parent, such as tls.cert.
 		if nested, _ := settings[key].(map[string]any); len(nested) > 0 {
 			key += "." + slices.Min(slices.Collect(maps.Keys(nested)))
 		}

@@ -200,7 +200,7 @@ func (l *latencies) loadPage(ctx context.Context, visitor string, isFirst bool) 
 		l.check = append(l.check, p.Check)
 	}
 
-	// If the check timed out, the page must not be personalized.
+	// If the check failed or timed out, the page must not be personalized.
 	expected := l.reason
 	if p.reason() == noAnswer && expected != "" {
 		l.unanswered++

@@ -135,8 +135,7 @@ func restore(
 	})
 }
 
-// printRestored prints the policies in effect after a restore, and the number of newly allowed
-// people.
+// printRestored prints the policies in effect after a restore, and the newly allowed people.
 func printRestored(w io.Writer, reply *consentv1.RestoreResponse) {
 	for _, p := range reply.GetPolicies() {
 		switch {

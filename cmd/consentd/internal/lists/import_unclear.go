@@ -409,7 +409,7 @@ func (c *explicitCommand) addAnswers() {
 }
 
 // hasOtherPermissions reports whether the table can be imported with one column per permission.
-// --value applies to all columns, so they must use the same spellings.
+// --value applies to all columns, so the answer column must have only built-in values.
 func (c *explicitCommand) hasOtherPermissions() bool {
 	t := c.table
 	isWide := t.Purpose == "" && len(t.OtherPermissions) > 0
