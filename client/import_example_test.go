@@ -58,6 +58,6 @@ func ExampleClient_Import() {
 		}
 	}
 	// Output:
-	// line 3: no valid email address (the row has an opt-out: correct it, and import it again)
+	// line 3: the row has an opt-out, and the row holds no e-mail address: correct it, and import it again
 	// row 1 [EFFECT_APPLIED] 0
 }

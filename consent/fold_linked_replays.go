@@ -107,10 +107,10 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 	return times
 }
 
-// timeOfProof returns the shared time of a proof. One form may prove the consents of several ids,
-// which are recorded one after another. So the proof is backdated only if there was an opt-out
-// since its original. Other blocking events don't matter: invalidations and bounces affect only one
-// id, and a restriction doesn't cancel consents.
+// timeOfProof returns the timestamp that linked ids use for a proof: that of its first occurrence
+// if a matching opt-out came in between, and otherwise its own. A duplicate isn't necessarily a
+// replay, because one form may be recorded for several ids in turn. Other blocking events are
+// ignored: invalidations and bounces affect only one id, and restrictions don't cancel consents.
 func (s *statements) timeOfProof(proof *Event) Time {
 	first := s.originalOf(proof).at
 	for i := range s.events {

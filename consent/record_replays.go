@@ -143,8 +143,9 @@ func (m *denialMerger) backdateReplays(other Record) {
 	}
 }
 
-// backdatePlainReplay is the fast path for when grant i is its permission's only grant, and neither
-// record has facts. There are then no start or end dates, and any original is a grant.
+// backdatePlainReplay is the fast path for when grant i is its permission's only grant, neither
+// record has facts, and there is no matcher. There are then no start or end dates, and any original
+// is a grant.
 func (m *denialMerger) backdatePlainReplay(i int, other Record) {
 	first := m.record.originalIn(other, i, nil)
 	if first.at == 0 {

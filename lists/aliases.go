@@ -67,8 +67,9 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
 	if isLost && !isNational {
+		// The released SDK examples assert this text, together with that of errNoAddress.
 		err = rowError(reasonLostDenial,
-			"%w (the row has an opt-out: correct it, and import it again)", err)
+			"the row has an opt-out, and %w: correct it, and import it again", err)
 	}
 
 	if !l.subjects.keepsOptOut(b.subject, err) {

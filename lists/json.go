@@ -411,9 +411,9 @@ func (r *objectReader) isFlattened(name string) bool {
 	return isInside(o.Column) || slices.ContainsFunc(o.FurtherColumns, isInside)
 }
 
-// readItems reads an array into one cell as a comma-separated list. It keeps the raw JSON if the
-// array is nested, or if the result could be mistaken for an id. A nested array is an error if
-// consents are read.
+// readItems stores an array in one cell as a comma-separated list. With SubjectsOnly, it keeps a
+// non-empty array as raw JSON. With DenialsOnly, it does so for nested values and for multiple
+// values in an id column. Otherwise, nested values are an error.
 func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name string) error {
 	o := r.options
 	var items []string

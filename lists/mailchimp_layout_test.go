@@ -43,7 +43,7 @@ func TestMailchimpRows(t *testing.T) {
 			{"an hour from now", "a,A,,2026-06-01 13:00:00,ip,,,,",
 				"! 2026-06-01 13:00:00 UTC is in the future: import the row again after that time"},
 			{"now", "a,A,,2026-06-01 12:00:00,ip,,,,", "granted 2026-06-01T12:00:00 proven"},
-			{"no address", "nobody,A,,1,,,,,", "! no valid email address"},
+			{"no address", "nobody,A,,1,,,,,", "! the row holds no e-mail address"},
 			{"empty address", ",A,,1,,,,,", "! missing id"},
 			{"too few cells", "a,A,", "! " + errNoTime.Error()},
 		}},

@@ -15,7 +15,7 @@ import (
 var errSeveralSubjects = rowError(reasonSeveralSubjects,
 	"the row has several ids, but a consent belongs to one person: use one row per person")
 
-var errNoAddress = rowError(reasonUnusableSubject, "no valid email address")
+var errNoAddress = rowError(reasonUnusableSubject, "the row holds no e-mail address")
 
 // subjectReader parses the ids in a column.
 type subjectReader struct {

@@ -55,7 +55,7 @@ func (h *historyCopy) hasSameEvents(other *historyCopy) bool {
 	return true
 }
 
-// backupReader reads the restored ledger for subjects in key order.
+// backupReader looks up subjects in the restored ledger. Lookups must be in key order.
 type backupReader struct {
 	events, hashes cursor
 

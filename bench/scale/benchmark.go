@@ -19,7 +19,7 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// benchmark is a cluster with its data and its load.
+// benchmark holds the cluster under test, its data set and its workload.
 type benchmark struct {
 	options
 	people   population.Population

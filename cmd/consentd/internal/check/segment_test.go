@@ -115,9 +115,10 @@ func TestSegmentNamesUnusedIDs(t *testing.T) {
 	clitest.Must(t, addr, "record", "object", "1001", "--all")
 	args := []string{"segment", "newsletter/post", "--in", users, "--column", "email"}
 	for _, tt := range []struct{ flags, allowed, hint string }{
-		{"", "anna@example.com\n", `"customer", "mobile phone": add --also-column customer ` +
-			`--also-column "mobile phone"` + "\n"},
-		{"--also-column customer", "", `"mobile phone": add --also-column "mobile phone"` + "\n"},
+		{"", "anna@example.com\n", `"customer", "mobile phone". To check their opt-outs too, ` +
+			`add --also-column customer --also-column "mobile phone"` + "\n"},
+		{"--also-column customer", "", `in "mobile phone". To check their opt-outs too, ` +
+			`add --also-column "mobile phone"` + "\n"},
 	} {
 		got := clitest.Ask(t, addr, append(args, strings.Fields(tt.flags)...)...)
 		if got.Code != cli.ExitDone || got.Stdout != tt.allowed ||

@@ -53,7 +53,7 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	crashInto(clitest.Plain, hold, first)
 	crashInto(clitest.Plain, nil, c.Members[1:]...)
 	crashInto(clitest.Plain, hold, first)
-	wantUpgrade(t, last, consent.OldestRules, "upgrade: held by n1,")
+	wantUpgrade(t, last, consent.OldestRules, "upgrade: held by n1 (")
 
 	clitest.Must(t, last.Addr, "cluster", "finalize-upgrade")
 	crashInto(clitest.Plain, hold, last, first)

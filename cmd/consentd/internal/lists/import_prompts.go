@@ -416,8 +416,8 @@ func (l *meaningLine) checkWord(word string) error {
 		return fmt.Errorf("invalid meaning %q for %s", word, l.name)
 	}
 	if l.readAs != "" && !slices.Contains([]string{"nothing", "out", "texts", "read"}, word) {
-		return fmt.Errorf("invalid choice for %s, which was read as %s: enter 'nothing', 'out', "+
-			"or 'texts' (to define individual values)", l.name, l.readAs)
+		return fmt.Errorf("invalid choice for %s (detected as %s): enter 'nothing' to ignore it, "+
+			"'out' to exclude its rows, or 'texts' to map each value", l.name, l.readAs)
 	}
 	if l.isRest && word != "no" && word != "out" {
 		return errors.New("values that aren't shown can only be set to 'no' or 'out'")

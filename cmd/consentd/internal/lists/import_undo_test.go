@@ -119,7 +119,7 @@ func TestUndoUnknownImport(t *testing.T) {
 		code int
 		text string
 	}{
-		"12":                      {cli.ExitFailed, "older versions"},
+		"12":                      {cli.ExitFailed, "predate an upgrade"},
 		"AQAAAAAAAAAFAAAAAAAAAAc": {cli.ExitUsage, "older versions"},
 	} {
 		got := clitest.Ask(t, addr, "import", "--undo", number)
