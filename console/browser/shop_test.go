@@ -262,7 +262,7 @@ func (s *shop) officer() *tab {
 	var link []string
 	testwait.For(s.t, "the link", func() bool {
 		text, _ := os.ReadFile(log)
-		link = regexp.MustCompile(`(http://\S+) until`).FindStringSubmatch(string(text))
+		link = regexp.MustCompile(`is at (http://\S+) `).FindStringSubmatch(string(text))
 		return link != nil
 	})
 	b := newTab(s.t)
