@@ -28,7 +28,7 @@ const (
 )
 
 var (
-	errDraining   = errors.New("the stream accepts no more calls")
+	errDraining   = errors.New("the stream is no longer accepting calls")
 	errStreamFull = errors.New("the stream has too many pending checks")
 )
 

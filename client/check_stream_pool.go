@@ -33,7 +33,7 @@ const (
 )
 
 // errNoStream is returned for a call that no stream accepts. The caller uses a unary call instead.
-var errNoStream = errors.New("no stream accepts the call")
+var errNoStream = errors.New("no check stream is available")
 
 // streamPool holds the current checkStream. When it ends, drains or reaches its lifetime, the next
 // call opens another one.

@@ -49,8 +49,8 @@ var (
 
 // errOutdated is returned if the server ignored a request's aliases or signals, and may therefore
 // have missed an opt-out. First-release servers ignore both.
-var errOutdated = apierrors.WithText(consent.ErrUpgrade, "the server is too old to support the "+
-	"request's aliases, signals or time: upgrade the replicas and sidecars")
+var errOutdated = apierrors.WithText(consent.ErrUpgrade, "the server is too old to support "+
+	"aliases, privacy signals or point-in-time checks: upgrade the replicas and sidecars")
 
 // errHTTPPort is the ErrUnimplemented for an address that serves the HTTP API instead of gRPC.
 var errHTTPPort = apierrors.WithText(ErrUnimplemented, "this address has the HTTP API, not gRPC: "+

@@ -75,7 +75,7 @@ func (b dnsBuilder) follow(
 			// Ignore the error: the name is resolved again regardless.
 			_ = conn.UpdateState(endpointsAt(slices.Compact(addresses), port))
 		} else if !hasAddresses {
-			conn.ReportError(cmp.Or(err, fmt.Errorf("%s has no address", host)))
+			conn.ReportError(cmp.Or(err, fmt.Errorf("no addresses found for %s", host)))
 		}
 
 		// ResolveNow can trigger an early lookup, but not before minLookupInterval.

@@ -135,7 +135,7 @@ var (
 	errAged = errors.New("the response took too long")
 	// errLate describes an errAged that a slow replica caused, rather than the caller or a clock
 	// jump.
-	errLate = errors.New("answers take longer than the staleness bound: send smaller batches, " +
+	errLate = errors.New("responses take longer than the staleness bound: send smaller batches, " +
 		"and use CheckSegment for segments. If the caller has a max_checks_per_second, raise it")
 )
 

@@ -35,9 +35,9 @@ func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (stor
 	if err := n.commitBlockingEvents(ctx, *write); err != nil {
 		return store.Result{}, err
 	}
-	return store.Result{}, fmt.Errorf("%w. Until the upgrade is complete, forget_after requires "+
-		"an explicit time for a consent to %s. Only the blocking events of this write were "+
-		"recorded", refused, permission)
+	return store.Result{}, fmt.Errorf("%w. Until the upgrade is complete, a consent to %s needs "+
+		"an explicit time, because the policy sets forget_after. Only the blocking events of "+
+		"this write were recorded", refused, permission)
 }
 
 // needsOwnTime looks for a consent in write that the previous release would drop because it has no
@@ -118,6 +118,7 @@ func (n *Node) checkNoneDropped(
 	if !slices.Contains(preview.Effects, consent.Applied) {
 		return nil
 	}
-	return fmt.Errorf("%w. A consent in this write was rejected because forget_after can't "+
-		"accept it until the upgrade is complete. The other events were recorded", refused)
+	return fmt.Errorf("%w. A consent in this write was rejected: with forget_after in the "+
+		"policy, it can only be recorded after the upgrade. The other events were "+
+		"recorded", refused)
 }

@@ -87,7 +87,7 @@ func (l *load) verify(tb testing.TB, c *testCluster) {
 // were healthy after one.
 func isInterrupted(err error) bool {
 	return errors.Is(err, consent.ErrNoLeader) || regexp.MustCompile(
-		"may or may not have happened|try again|hasn't said whether|healthy").MatchString(err.Error())
+		"outcome unknown|try again|hasn't said whether|healthy").MatchString(err.Error())
 }
 
 // mustChange changes a member, and repeats the change if an election interrupted it.

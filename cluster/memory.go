@@ -140,7 +140,7 @@ func (w *memoryWatch) check(members []raft.Server, leads bool) {
 func (w *memoryWatch) show(level slog.Level, topic, text string) {
 	if text == "" {
 		if wasShown := w.warnings.End(topic); wasShown {
-			w.log.Info("memory warning ended", "warning", topic)
+			w.log.Info("memory warning cleared", "warning", topic)
 		}
 		return
 	}

@@ -268,7 +268,7 @@ func (n *Node) withholdOutdatedLog(ctx context.Context) error {
 
 	// Limit the scan to a second. For a longer log, a snapshot is faster than replay anyway.
 	giveUp := time.Now().Add(time.Second)
-	errFound := errors.New("the log may have an outdated entry")
+	errFound := errors.New("the Raft log may contain entries from an older version")
 	err := n.logs.Verify(1, func(entry *raft.Log) error {
 		// Only LogCommand entries contain store commands.
 		isOutdated := entry.Type == raft.LogCommand && store.IsOutdatedEntry(entry.Data)

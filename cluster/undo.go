@@ -158,7 +158,7 @@ func (n *Node) UndoImport(
 	visit func(consent.UndoneSubject),
 ) (next string, revision consent.Revision, err error) {
 	if limit < 1 {
-		return "", revision, fmt.Errorf("invalid limit %d: a page needs at least 1 subject", limit)
+		return "", revision, fmt.Errorf("invalid limit %d: must be at least 1", limit)
 	}
 	after, err := parsePageToken(page)
 	if err != nil {

@@ -53,7 +53,7 @@ var (
 		"docs/errors.md")
 	// ErrUpgrade is returned for a command that some replicas can't apply yet, because they run an
 	// older version. The wrapping error names them.
-	ErrUpgrade = errors.New("not every replica can apply this yet")
+	ErrUpgrade = errors.New("this operation isn't supported by all replicas yet")
 	// ErrUnknownImport is returned for an import that can't be undone.
 	ErrUnknownImport = errors.New("import not found: check the import number. Imports that " +
 		"predate an upgrade or a restore may not support undo")

@@ -110,7 +110,7 @@ func checkNames(
 		return fault(field, "%s applies to the whole person: omit the scope, or record a "+
 			"withdrawal or an objection instead", kind)
 	case len(names) > maxNames:
-		return fault(field, "%d names, but the limit is %d: split them across several events",
+		return fault(field, "too many names (%d, limit %d): split them across several events",
 			len(names),
 			maxNames)
 	}
@@ -181,8 +181,8 @@ func checkObjection(e *Event) error {
 		return fault("objection", "unknown objection kind %d: use a defined enum value, or omit "+
 			"it for all kinds", e.Objection)
 	case e.Objection != ObjectionUnclear && e.Kind != Objected && e.Kind != ObjectionLifted:
-		return fault("objection", "%s can't have this field: omit it, or use the kind objected "+
-			"or objection_lifted", e.Kind)
+		return fault("objection", "%s events don't support this field: omit it, or use the kind "+
+			"objected or objection_lifted", e.Kind)
 	}
 	return nil
 }
@@ -194,7 +194,7 @@ func checkGrantAt(e *Event) error {
 		// For EvidenceAdded, zero selects the latest consent. All other kinds require zero.
 		return nil
 	case e.Kind != EvidenceAdded:
-		return fault("grant_at", "%s can't have this field: omit it, or use the kind "+
+		return fault("grant_at", "%s events don't support this field: omit it, or use the kind "+
 			"evidence_added",
 			e.Kind)
 	case e.OccurredAt != 0 && e.GrantAt > e.OccurredAt:

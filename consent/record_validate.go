@@ -8,7 +8,7 @@ import (
 var errRecord = errors.New("invalid record")
 
 // ErrUnknownFormat is returned for a record or an event in a format that this version can't read.
-var ErrUnknownFormat = errors.New("another version of consentd wrote it")
+var ErrUnknownFormat = errors.New("data was written by an incompatible version of consentd")
 
 // Validate returns an error if the record is malformed or corrupt. A valid record is safe to use
 // with all methods.

@@ -126,7 +126,7 @@ func (r *request) showAttempt(o *outcome) error {
 	if o.attempt != nil {
 		// The write is still in progress.
 		return &client.WriteError{
-			RequestID: o.RequestID, Unknown: true, Err: errors.New("no answer yet"),
+			RequestID: o.RequestID, Unknown: true, Err: errors.New("write still in progress"),
 		}
 	}
 	return o.err

@@ -57,9 +57,9 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		kind == consentv1.EventKind_EVENT_KIND_UNLINKED):
 		return false
 	case isHistory && kind == consentv1.EventKind_EVENT_KIND_LINKED:
-		row.Err = rowError(reasonLostDenial, "can't import a link from a history, so opt-outs "+
-			"of linked ids may be missing: import the output of 'consentd subject export' "+
-			"instead, or record the link again")
+		row.Err = rowError(reasonLostDenial, "can't import link events from 'consentd subject "+
+			"history' output, so opt-outs of linked ids may be missing: import the output of "+
+			"'consentd subject export' instead, or record the link again")
 		row.LostOptOut = true
 		return true
 	}

@@ -41,7 +41,7 @@ func TestReadHistory(t *testing.T) {
 	for i, want := range []string{
 		"4 anna granted 2026-03-03T09:04:00.5 news/email v3 #0a0a by web_form from  in ",
 		"8 anna objected 2026-03-04T09:04:00 all to marketing",
-		"16 anna ! can't import a link from a history",
+		"16 anna ! can't import link events",
 	} {
 		got := fmt.Sprint(rows[i].Line, " ", rows[i].Subject, " ", formatRow(rows[i]))
 		hasText(t, "an event", got, want)

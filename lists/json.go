@@ -450,8 +450,8 @@ func scalarText(value json.Token) string {
 func (r *objectReader) set(row *textfile.Record, name, text string) error {
 	at, known := r.columns[name]
 	if !known && r.known > 0 { // the key wasn't in the stream's inspected prefix
-		return fmt.Errorf("key %q is missing from the first objects of the stream: save the "+
-			"list to a file, and pass that file", name)
+		return fmt.Errorf("new key %q after the columns were detected: pass the list as a file "+
+			"instead of standard input", name)
 	}
 	if !known {
 		at = len(r.header)

@@ -273,7 +273,7 @@ func (o *Options) checkValues() error {
 // checkOtherFormat validates the options for formats other than CSV.
 func (o *Options) checkOtherFormat() error {
 	if len(o.Columns) > 0 {
-		return fmt.Errorf("a field mapping requires format %s, not %s", CSV, o.Format)
+		return fmt.Errorf("field mappings require format %s, not %s", CSV, o.Format)
 	}
 	if o.Column != "" && o.Format == NDJSON {
 		return fmt.Errorf("format %s doesn't support an id column: each event has a subject",
@@ -328,7 +328,7 @@ func (o *Options) normalizeColumns() error {
 		hasFacts = hasFacts || group == factField
 	}
 	if _, both := o.Columns["customer"]; both && o.Columns["relationship"] != "" {
-		return errors.New("map customer or relationship, not both")
+		return errors.New("the fields customer and relationship can't both be mapped")
 	}
 
 	if subject := o.Columns["subject"]; subject != "" {

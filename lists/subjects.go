@@ -532,4 +532,4 @@ func (r *Reader) eachRow(visit func(Row)) error {
 
 // errMissingFirst is returned if Events hasn't been called for the person's first row.
 var errMissingFirst = errors.New(
-	"the first row of the person is missing: pass every row to Events, in the order of Next")
+	"rows are out of order: call Events for every row, in the order that Next returns them")

@@ -76,7 +76,7 @@ func (t *tableRows) read(row *Row, rec textfile.Record) {
 			return
 		}
 		row.Err = rowError(reasonLostDenial, "the row has %d extra cells, which may contain an "+
-			"opt-out: save the list to a file, and pass that file", beyond)
+			"opt-out: pass the list as a file instead of standard input", beyond)
 		return
 	}
 

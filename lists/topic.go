@@ -192,8 +192,9 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 func (s *inferredSchema) noConsentError(o *Options, header []string) error {
 	for i, name := range header {
 		if c := &s.profile.columns[i]; c.relevance == irrelevant && c.role.in(meaningfulRoles) {
-			return fmt.Errorf("%w (mailing column %s is ignored for %s unless it is "+
-				"declared as consent or denial)", errNoConsentColumns, quoteValue(name),
+			return fmt.Errorf("%w (column %s looks like a mailing subscription, so it is ignored "+
+				"for %s unless you declare it as consent or "+
+				"denial)", errNoConsentColumns, quoteValue(name),
 				o.Permission)
 		}
 	}

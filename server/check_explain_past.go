@@ -112,7 +112,8 @@ func (s *permissionService) pastTimeOf(
 	for _, q := range append([]*consentv1.ExplainRequest{r}, r.GetAlso()...) {
 		if len(q.GetSuppose()) > 0 {
 			return 0, rpcerror.Invalid("suppose",
-				"can't be combined with at: past answers use only recorded events")
+				"can't be combined with the at field: point-in-time checks use only recorded "+
+					"events")
 		}
 	}
 	return at, nil

@@ -211,7 +211,8 @@ func (s *clusterService) RemoveTenant(
 // but here a forgotten field would erase that tenant.
 func checkRemovedTenant(name string) error {
 	if name == "" {
-		return rpcerror.Invalid("tenant", "missing: set the tenant, even if it is %s",
+		return rpcerror.Invalid("tenant", "missing: this call requires an explicit tenant name, "+
+			"even for %s",
 			convert.DefaultTenant)
 	}
 	_, err := convert.TenantName(name)

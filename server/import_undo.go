@@ -70,7 +70,7 @@ func (s *recordService) UndoImport(
 	}
 	if r.GetNumber() == 0 {
 		return nil, rpcerror.Invalid("number",
-			"missing: set the number that the import returned")
+			"missing: set the import number from the import's response")
 	}
 
 	limit := s.pacer.WriteSize(undosPerCall)

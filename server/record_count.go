@@ -50,7 +50,7 @@ func (s *recordService) CountRecords(
 
 // hasRecords reports whether anything is recorded for a tenant. It stops at the first record.
 func (s *recordService) hasRecords(ctx context.Context, t *consent.Tenant) (bool, error) {
-	found := errors.New("found a record")
+	found := errors.New("scan stopped at the first record")
 	err := s.Records.EachRecord(ctx, t, func(consent.Record) error { return found })
 	if errors.Is(err, found) {
 		return true, nil

@@ -319,7 +319,7 @@ func TestUpstreamFailures(t *testing.T) {
 	}{
 		{"nobody is there", false, "NOT_READY", "NOT_WRITTEN", "no replica can be reached (",
 			"connection refused"},
-		{"the connection is cut", true, "NOT_READY", "OUTCOME_UNKNOWN", "didn't answer (", ""},
+		{"the connection is cut", true, "NOT_READY", "OUTCOME_UNKNOWN", "didn't respond (", ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -66,5 +66,6 @@ func (t *writeTenant) checkConfirmations(ctx context.Context, events []consent.S
 
 func errUnclearConfirmation(permission string) error {
 	return rpcerror.Invalid("evidence.reference", "can't tell which consent to %s this double "+
-		"opt-in confirms: set the reference of the consent form, or occurred_at", permission)
+		"opt-in confirms: set evidence.reference to the sign-up form's id, or set "+
+		"occurred_at", permission)
 }

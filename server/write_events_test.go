@@ -117,7 +117,7 @@ func TestConfirmationsFitTheChannel(t *testing.T) {
 	}{
 		{"a click for mail", consentv1.Method_METHOD_EMAIL, []string{email}, nil, ""},
 		{"a click for calls", consentv1.Method_METHOD_EMAIL, nil, []string{phone},
-			"email doesn't confirm the address of newsletter/phone: confirm it by a text message"},
+			"email isn't a valid double opt-in for newsletter/phone: confirm it by a text message"},
 		{"a click for both", consentv1.Method_METHOD_WEB_FORM, []string{email}, []string{phone},
 			""},
 		{"a text message for calls", consentv1.Method_METHOD_SMS, []string{phone}, nil, ""},

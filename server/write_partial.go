@@ -67,7 +67,7 @@ func partialWriteError(rejection, partialErr error) error {
 	isFull := errors.Is(rejection, consent.ErrStorageFull)
 	switch {
 	case partialErr == nil:
-		return fmt.Errorf("%w. %s were recorded: send everything again later", rejection, subject)
+		return fmt.Errorf("%w. %s were recorded: retry the whole write later", rejection, subject)
 	case errors.Is(partialErr, consent.ErrStorageFull):
 		return fmt.Errorf("%w. %s were not recorded: send them again", partialErr, subject)
 	case isFull && errors.Is(partialErr, consent.ErrRequestReused):

@@ -44,7 +44,7 @@ func readAgreement(from pebble.Reader) (Agreement, error) {
 
 	isValid := len(value) == 1 && Agreement(value[0]) <= Migrated
 	if !isValid {
-		return Settled, fmt.Errorf("%w: invalid agreement marker %x", ErrLedger, value)
+		return Settled, fmt.Errorf("%w: invalid replica divergence marker %x", ErrLedger, value)
 	}
 	return Agreement(value[0]), nil
 }

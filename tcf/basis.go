@@ -163,9 +163,11 @@ func (c *Consent) PublisherBasis(purpose int) Basis {
 
 // Errors for well-formed TC strings whose consents aren't valid.
 var (
-	ErrGlobal      = errors.New("tcf: the string isn't service-specific (global scope)")
-	ErrTooOld      = errors.New("tcf: the string is older than 13 months: ask for consent again")
-	ErrFuture      = errors.New("tcf: the string is dated more than a day ahead: check the clocks")
+	ErrGlobal = errors.New("tcf: the consent string isn't service-specific (global scope)")
+	ErrTooOld = errors.New("tcf: the consent string is older than 13 months: ask for " +
+		"consent again")
+	ErrFuture = errors.New("tcf: the consent string is dated more than a day ahead: check " +
+		"the clocks")
 	ErrPolicy      = errors.New("tcf: outdated TCF policy version: update the CMP")
 	ErrUndisclosed = errors.New("tcf: missing disclosed vendors segment (required since TCF 2.3)")
 )

@@ -8,13 +8,13 @@ import (
 
 // Errors for malformed consent strings.
 var (
-	ErrEmpty     = errors.New("tcf: the string is empty")
-	ErrTooLong   = errors.New("tcf: the string is longer than 8 KiB")
+	ErrEmpty     = errors.New("tcf: the consent string is empty")
+	ErrTooLong   = errors.New("tcf: the consent string is longer than 8 KiB")
 	ErrCharacter = errors.New("tcf: invalid base64url character, such as a space or a URL " +
 		"escape: send the string URL-decoded")
 	ErrVersion   = errors.New("tcf: unsupported TC string version: expected version 2 (prefix C)")
-	ErrTruncated = errors.New("tcf: the string is truncated")
-	ErrSegment   = errors.New("tcf: the string has a duplicate or unknown segment")
+	ErrTruncated = errors.New("tcf: the consent string is truncated")
+	ErrSegment   = errors.New("tcf: the consent string has a duplicate or unknown segment")
 )
 
 // Bit offsets of the core segment's fields.

@@ -182,7 +182,7 @@ func TestMoveShop(t *testing.T) {
 		s.log = kafka
 		s.move()
 		kafka.stop()
-		s.awaitFailure("the source failed")
+		s.awaitFailure("the event producer reported an error")
 	})
 	t.Run("PostgreSQL", func(t *testing.T) {
 		t.Parallel()
@@ -203,7 +203,7 @@ func TestMoveShop(t *testing.T) {
 			t.Errorf("after a restore of the database, these decisions differ: %q", found)
 		}
 		database.stop()
-		s.awaitFailure("the source failed")
+		s.awaitFailure("the event producer reported an error")
 	})
 }
 

@@ -89,7 +89,7 @@ func TestLostWritesWithoutMajority(t *testing.T) {
 	r.n1.Launch(t)
 	r.wantStop(r.n2, "lost acknowledged writes")
 	r.n3.Launch(t)
-	r.wantStop(r.n3, "remembers newer data")
+	r.wantStop(r.n3, "has seen a newer state")
 	r.waitStatus(r.n1, "force-new --data-dir "+r.n1.Data)
 
 	r.n1.Stop(t)

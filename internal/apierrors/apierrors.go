@@ -163,8 +163,8 @@ var (
 		"everywhere: allow more time")
 	ErrUnauthenticated = errors.New("unknown caller: use a token or a certificate that is in the " +
 		"server's callers file")
-	ErrPermissionDenied = errors.New("the caller has no permission for this call: check its " +
-		"roles and tenants in the server's callers file")
+	ErrPermissionDenied = errors.New("the caller isn't authorized for this call: check its roles " +
+		"and tenants in the server's callers file")
 	ErrTooLarge      = errors.New("the message is too large: split it into several calls")
 	ErrUnimplemented = errors.New("the server doesn't implement this method: check the client " +
 		"and server versions")

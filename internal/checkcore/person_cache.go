@@ -11,7 +11,7 @@ import (
 // ErrNotCached is returned by a Cache for a mangled id, such as 16.0. Its answers depend on two
 // records, but a cache tracks only one per id, so a replica must answer.
 var ErrNotCached = fmt.Errorf("ids with surrounding whitespace or in float notation aren't "+
-	"cached: ask a replica (%w)", consent.ErrNotReady)
+	"cached: send the check to a replica (%w)", consent.ErrNotReady)
 
 // Cache returns each record with a View at which that record is current. The View is at least as
 // new as any loaded earlier. If the View's tenant differs from t, the policy has changed.

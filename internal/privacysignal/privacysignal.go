@@ -188,8 +188,9 @@ func (a *Answers) readUSSection(id tcf.Section, text string) {
 
 // Errors for sections that apply, but are missing from the GPP string.
 var (
-	errMissing   = errors.New("applies, but is missing")
-	errMissingEU = errors.New("section 2 of the GPP string (EU) applies, but is missing")
+	errMissing   = errors.New("listed in gpp_sid, but missing from the GPP string")
+	errMissingEU = errors.New("section 2 (EU) is listed in gpp_sid, but missing from the GPP " +
+		"string")
 )
 
 // withoutAnswers are the sections that aren't evaluated: TCF v1, the header, and signal integrity.

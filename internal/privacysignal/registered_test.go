@@ -275,7 +275,7 @@ func TestRegisteredVendors(t *testing.T) {
 		{"reject all leaves the interests", "basic", rejected, june2026, []uint32{12, 32},
 			[]uint32{12}, "the person refused purpose 2, or wasn't asked"},
 		{"too old", "basic", all, june2026.AddDate(2, 0, 0), []uint32{12}, nil,
-			"the string is older than 13 months: ask for consent again"},
+			"the consent string is older than 13 months: ask for consent again"},
 		{"no string", "basic", wire.Signals{}, june2026, []uint32{12}, nil,
 			"no applicable consent string covers vendor 12"},
 		{"the US has no registrations", "sale", wire.Signals{GPP: testtcf.MaySell}, june2026,

@@ -124,13 +124,13 @@ func (f *Faults) rejectReferences(n *yaml.Node) {
 	at := Node{Node: n}
 	switch {
 	case n.Kind == yaml.AliasNode:
-		f.Add(at, "*%.40s is an alias: write the value itself", n.Value)
+		f.Add(at, "unsupported YAML alias *%.40s: replace it with the value", n.Value)
 		return
 	case n.Anchor != "":
-		f.Add(at, "&%.40s is an anchor: leave it out, and write the value where it is needed",
+		f.Add(at, "unsupported YAML anchor &%.40s: remove it, and repeat the value instead",
 			n.Anchor)
 	case n.Style&yaml.TaggedStyle != 0:
-		f.Add(at, "%.40s is a tag: leave it out", n.Tag)
+		f.Add(at, "unsupported YAML tag %.40s: remove it", n.Tag)
 	}
 	for _, child := range n.Content {
 		f.rejectReferences(child)

@@ -186,7 +186,7 @@ func (c Checks) Batch(atOnce int) Side {
 // allows returns the decision of a single-answer response.
 func allows(results []*consentv1.CheckResult) (bool, error) {
 	if len(results) != 1 || results[0].GetAnswer() == nil {
-		return false, fmt.Errorf("expected one answer, got %v", results)
+		return false, fmt.Errorf("expected one result, got %v", results)
 	}
 	return results[0].GetAnswer().GetAllowed(), nil
 }

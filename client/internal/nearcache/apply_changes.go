@@ -95,7 +95,7 @@ func (r *reader) apply(m *consentv1.WatchResponse) error {
 		return r.pong(m.Pong)
 	case *consentv1.WatchResponse_CaughtUp:
 		if r.hasCaughtUp() {
-			return fmt.Errorf("%w: end of the reset received twice", errSequence)
+			return fmt.Errorf("%w: duplicate CaughtUp message", errSequence)
 		}
 		close(r.caughtUp)
 		return nil

@@ -20,7 +20,7 @@ import (
 // permissions.
 
 // ErrKeyUnusable is returned when a key file is missing, unreadable, or belongs to another cluster.
-var ErrKeyUnusable = errors.New("the pseudonym key can't be used")
+var ErrKeyUnusable = errors.New("unusable pseudonym key")
 
 const keyFileHeader = `# The pseudonym key of a consentd cluster. Every replica needs it, and no record can be found again without it.
 # Keep a copy in a safe place, apart from the backups of the data. It can't be changed.

@@ -123,7 +123,7 @@ func (c *Changer) Change(ctx context.Context, request *peerv1.ChangeMembershipRe
 		}
 
 		if target == nil {
-			return fmt.Errorf("%w: the members are %s, not %q", consent.ErrUnknownMember,
+			return fmt.Errorf("%w: expected one of %s, got %q", consent.ErrUnknownMember,
 				health.JoinIDs(all.Members, ", "), id)
 		}
 		switch kind {
@@ -410,7 +410,7 @@ func (c *Changer) setLearnerPreference(ctx context.Context, id string, staysLear
 
 	command := store.MemberCommand{ID: id, StaysLearner: staysLearner}
 	if err := c.replica.SetMember(ctx, command); err != nil {
-		return nodeerr.Refuse("failed to record whether %s stays a learner (%w): try again",
+		return nodeerr.Refuse("failed to save the auto-promotion setting of %s (%w): try again",
 			id, err)
 	}
 	return nil
@@ -431,8 +431,7 @@ func (c *Changer) waitRaft(ctx context.Context, description string, wait func() 
 		return fmt.Errorf("%w (%s: %w)", consent.ErrNoLeader, description, err)
 	case nodeerr.IsAny(err, raft.ErrLeadershipLost, raft.ErrRaftShutdown), ctx.Err() != nil:
 		// The change may be in the log, and may still be committed.
-		return nodeerr.Refuse("%s may or may not have happened (%w): check 'consentd cluster "+
-			"status'",
+		return nodeerr.Refuse("%s: outcome unknown (%w): check 'consentd cluster status'",
 			description, err)
 	default:
 		return nodeerr.Refuse("%s failed (%w): try again, or check the leader's log",

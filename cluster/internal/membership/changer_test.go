@@ -351,7 +351,7 @@ func TestMembershipRefusals(t *testing.T) {
 		{"a dead learner", 1, "PROMOTE", "l1", dead, consent.ErrMembership,
 			"l1 failed to report its status (connection refused)"},
 		{"a stranger", 1, "REMOVE", "n9", nil, consent.ErrUnknownMember,
-			`the members are l1, n1, not "n9"`},
+			`expected one of l1, n1, got "n9"`},
 		{"a strange learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `not "n9"`},
 		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "invalid member"},
 		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't support the change"},

@@ -68,7 +68,7 @@ func (h *UpgradeHold) Advance(rules consent.Rules) error {
 	defer h.saving.Unlock()
 	rules = max(rules, h.Final())
 	if err := h.dir.WriteChecked(finalRulesFile, fmt.Sprintln(uint32(rules))); err != nil {
-		return fmt.Errorf("failed to save the cluster's rules: %w", err)
+		return fmt.Errorf("failed to save the cluster's rules version: %w", err)
 	}
 	h.final.Store(uint32(rules))
 	return nil

@@ -153,8 +153,8 @@ func openCerts(files TLSFiles, log *slog.Logger, now func() time.Time) (*certs.S
 	required := map[string]string{"certificate": files.Cert, "key": files.Key, "CA": files.CA}
 	for option, file := range required {
 		if file == "" {
-			return nil, fmt.Errorf("TLS between replicas has no %s: set --peer-tls-cert, "+
-				"--peer-tls-key and --peer-tls-ca", option)
+			return nil, fmt.Errorf("missing peer TLS %s: set --peer-tls-cert, --peer-tls-key and "+
+				"--peer-tls-ca", option)
 		}
 	}
 

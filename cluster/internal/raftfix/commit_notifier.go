@@ -141,7 +141,7 @@ func (c *commitNotifier) Close() error {
 	return err
 }
 
-var errAbdicated = errors.New("this replica has given up its leadership")
+var errAbdicated = errors.New("this replica has stepped down as leader")
 
 // recordRequest resizes and records an outgoing request. Raft retries it if it is lost.
 // recordRequest returns an error if the request must no longer be sent.

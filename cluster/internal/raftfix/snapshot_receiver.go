@@ -47,7 +47,7 @@ func (f *requestFilter) receiveSnapshot(request raft.RPC, snapshot *raft.Install
 	}
 	sink, err := f.createSink(snapshot)
 	if err != nil {
-		err = fmt.Errorf("creating a snapshot to receive: %w", err)
+		err = fmt.Errorf("creating the snapshot sink: %w", err)
 		f.answerAfterStream(request, raft.RPCResponse{Error: err})
 		return
 	}

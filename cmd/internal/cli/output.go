@@ -394,9 +394,9 @@ func PrintCounts(w io.Writer, counts map[string]int) {
 // ReportHashes warns about columns that contain hashes instead of addresses or phone numbers.
 func (c *Context) ReportHashes(columns []string) {
 	for _, name := range columns {
-		c.Messagef("consentd: column %q contains hashes. They don't match plain addresses or "+
-			"phone numbers, so opt-outs are missed unless you record people by the same hashes. "+
-			"Use the unhashed list", name)
+		c.Messagef("consentd: column %q contains hashes. Opt-outs recorded under plain addresses "+
+			"or phone numbers won't match. Use the unhashed list, unless your ids are the same "+
+			"hashes", name)
 	}
 }
 

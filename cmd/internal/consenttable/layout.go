@@ -66,16 +66,16 @@ func (l *Layout) Validate() error {
 		return errors.New("--granted-at and --revoked-at can't be combined with --answer, " +
 			"--value, --updated-at, --chosen-at or --at")
 	case hasTimestamps && !hasRowPermission:
-		return errors.New("missing --purpose: name the column with the purposes, or give the " +
-			"permission of all rows with --permission")
+		return errors.New("missing --purpose: specify the purpose column, or set --permission if " +
+			"all rows are for one permission")
 
 	case l.UpdatedAt != "" && l.ChosenAt != "":
 		return errors.New("--updated-at and --chosen-at can't be combined: use --chosen-at if " +
 			"the table has the time of each answer")
 	case hasAnswers && !hasTimeColumn && l.At.isZero():
 		return errors.New("missing time column: use --chosen-at for the time of the answer, or " +
-			"--updated-at for the row's last change. If there is neither, give the time of the " +
-			"export with --at")
+			"--updated-at for the row's last change. If the table has neither, set --at to the " +
+			"export time")
 
 	case l.Purpose != "" && l.Permission != "":
 		return errors.New("--purpose and --permission can't be combined: to import only some " +

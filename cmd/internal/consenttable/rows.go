@@ -203,7 +203,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 	}
 	if at.isZero() {
 		return p.in(p.time, &problem{
-			what: "missing time", remedy: "give the time of the export with --at",
+			what: "missing time", remedy: "set --at to the export time",
 		})
 	}
 	r.granted.at, r.withdrawn.at = at.Earliest, at.Latest

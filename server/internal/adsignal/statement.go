@@ -278,8 +278,8 @@ func errProvesNothing(field wire.SignalSet, cause string) error {
 
 func errNoSignal(sent *wire.Signals) error {
 	if sent.GPP != "" {
-		return rpcerror.Invalid("signals.gpp", "no section for the EU or the US applies: "+
-			"correct gpp_sid, or send the string with each check instead")
+		return rpcerror.Invalid("signals.gpp", "the GPP string has no applicable EU or US "+
+			"section: correct gpp_sid, or send the string with each check instead")
 	}
 	return rpcerror.Invalid("signals.tc_string", "no consent string or opt-out signal to record: "+
 		"set tc_string, gpp or gpc")

@@ -180,7 +180,7 @@ func (s *Service) Fill(
 		return nil, err
 	}
 	if r.GetEpoch() == 0 {
-		return nil, rpcerror.Invalid("epoch", "missing: send the epoch of the position")
+		return nil, rpcerror.Invalid("epoch", "required when a position is set")
 	}
 
 	// A sidecar check is waiting for this record, so deprioritize bulk work.

@@ -90,7 +90,7 @@ func (r *reader) receiveLoop() error {
 			err = r.queuePing(message.GetPing())
 		default:
 			err = rpcerror.Invalid("ping",
-				"missing: every message after the first must be a ping or fills")
+				"missing: every message after the first must set the ping or fills field")
 		}
 		if err != nil {
 			return err

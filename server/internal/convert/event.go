@@ -118,7 +118,7 @@ func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string,
 // people, and apply each person's opt-outs to all of them.
 func checkLinkable(field, id string) error {
 	if found := subjectid.Placeholder(id); found != "" {
-		return rpcerror.Invalid(field, "it contains %q, probably from an unset variable, and "+
+		return rpcerror.Invalid(field, "the id contains %q, probably from an unset variable, and "+
 			"would link unrelated people: send the person's id, or omit the link", found)
 	}
 	return nil
@@ -174,7 +174,7 @@ func keepConfirmed(e *consent.Event, policy *consent.Policy) error {
 		name := e.Scope.Permissions[0]
 		method := strings.TrimPrefix(consentv1.Method(e.Evidence.Method).String(), "METHOD_")
 		return rpcerror.Invalid("evidence.method",
-			"the method %s doesn't confirm the address of %s: confirm it %s, or correct the method",
+			"method %s isn't a valid double opt-in for %s: confirm it %s, or correct the method",
 			strings.ToLower(method), name, howToConfirm(policy.Permission(name).Kind))
 	}
 

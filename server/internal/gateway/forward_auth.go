@@ -93,7 +93,7 @@ func readForwardAuth(query string) (*forwardAuth, error) {
 			return nil, rpcerror.Invalid("URL", "unknown parameter: use permission, cookie, "+
 				"tenant, enforce, and path as the last one")
 		case isRepeated || slices.Contains(given, ""):
-			return nil, rpcerror.Invalid(name, "must be in the URL once, with a value")
+			return nil, rpcerror.Invalid(name, "must appear exactly once in the URL, with a value")
 		case name == "enforce" && !asked.enforce:
 			return nil, rpcerror.Invalid(name, "must be true or omitted")
 		}

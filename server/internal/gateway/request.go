@@ -174,7 +174,7 @@ func setField(request protoreflect.Message, name string, values []string) error 
 	value := parseValue(field.Kind(), values[0])
 	if isRepeated || !value.IsValid() {
 		return rpcerror.Invalid(string(field.Name()),
-			"must be in the URL once, with a value of type %s", field.Kind())
+			"must appear exactly once in the URL, with a value of type %s", field.Kind())
 	}
 
 	request.Set(field, value)

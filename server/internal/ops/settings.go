@@ -171,8 +171,8 @@ func (s *liveSettings) profiles(serve http.HandlerFunc) http.Handler {
 		s.mu.Unlock()
 
 		if !on {
-			http.Error(w, "profiles are off: turn them on with --pprof, or for an hour with PUT "+
-				"/debug/settings?pprof=true", http.StatusNotFound)
+			http.Error(w, "profiling is disabled: enable it with --pprof, or for an hour with "+
+				"PUT /debug/settings?pprof=true", http.StatusNotFound)
 			return
 		}
 		serve(w, r)

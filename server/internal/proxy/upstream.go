@@ -54,7 +54,8 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 	switch {
 	case isRefused && ownChecks[method]:
 		// The replica rejected the sidecar's credentials, not the caller's.
-		return rpcerror.WithText(consent.ErrNotReady, "the replicas refuse this sidecar ("+
+		return rpcerror.WithText(consent.ErrNotReady, "the replicas rejected this sidecar's "+
+			"credentials ("+
 			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
 			"--upstream-tls-cert")
 	case rpcerror.ReasonOf(err) != "":
@@ -76,13 +77,13 @@ func upstreamConnectionError(method string, err error, sent bool) error {
 	switch {
 	case isRead && sent:
 		return rpcerror.WithText(consent.ErrNotReady,
-			"the replica didn't answer ("+cause+"): try again")
+			"the replica didn't respond ("+cause+"): try again")
 	case isRead:
 		return rpcerror.WithText(consent.ErrNotReady,
 			"no replica can be reached ("+cause+"): try again in a moment")
 	case sent:
-		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection ended before the "+
-			"replica answered ("+cause+"), so the outcome is unknown: retry the call, with the "+
+		return rpcerror.WithText(consent.ErrOutcomeUnknown, "the connection was lost before the "+
+			"replica responded ("+cause+"), so the outcome is unknown: retry the call, with the "+
 			"same request id if it is a write")
 	default:
 		return rpcerror.WithText(consent.ErrNotWritten,

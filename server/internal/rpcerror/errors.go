@@ -20,11 +20,11 @@ import (
 var (
 	// ErrOverloaded is returned when the server is at its concurrency limit.
 	ErrOverloaded = WithText(consent.ErrOverloaded,
-		"too many calls are running: wait, then try again")
+		"too many concurrent calls: retry with backoff")
 
 	// ErrCheckTooLarge is returned for a check above its size limit.
 	ErrCheckTooLarge = WithText(apierrors.ErrTooLarge,
-		"the message is too large for a check, whose limit is 64 KiB: split it into several calls")
+		"the message is too large for a check (limit 64 KiB): split it into several calls")
 
 	// ErrNoPolicy is returned when the latest policy is requested for a tenant that has records but
 	// no policy.
@@ -32,7 +32,7 @@ var (
 
 	// ErrUnimplemented is returned for an unknown method or service.
 	ErrUnimplemented = WithText(apierrors.ErrUnimplemented,
-		"unknown method: compare the versions of client and server")
+		"unknown method: check the client and server versions")
 
 	// ErrUnlogged is returned for a read of a person's record that can't be logged.
 	ErrUnlogged = WithText(consent.ErrNotReady,

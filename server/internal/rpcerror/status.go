@@ -161,7 +161,7 @@ func libraryStatus(s *status.Status) (withReason *status.Status, ok bool) {
 
 	case codes.InvalidArgument:
 		// Of grpc-go's services, only server reflection validates requests.
-		return Status(Invalid("message_request", "not a request for server reflection")), true
+		return Status(Invalid("message_request", "invalid server reflection request")), true
 
 	case codes.ResourceExhausted:
 		// grpc-go has no separate code for a message above the size limit.

@@ -28,8 +28,9 @@ const (
 var (
 	// ErrNotLoopback is returned by Listen for a non-loopback address, unless AllowNonLoopback is
 	// set.
-	ErrNotLoopback = errors.New("other machines can reach this address, which requires callers " +
-		"and TLS: listen on 127.0.0.1, [::1] or a unix socket, or allow it explicitly")
+	ErrNotLoopback = errors.New("other machines can reach this address, so it requires " +
+		"authentication and TLS: listen on 127.0.0.1, [::1] or a unix socket, or allow it " +
+		"explicitly")
 	// ErrSocketInUse is returned by Listen if the socket already has a listener, or if the path
 	// exists and isn't a socket.
 	ErrSocketInUse = errors.New("the unix socket is in use: stop the process that listens there, " +

@@ -113,9 +113,9 @@ func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 	if founder == d.self.GetNodeId() {
 		// The others are waiting for this replica, which began the bootstrap and then lost its
 		// data. Fail, because waiting would deadlock.
-		return action{}, formingError("%s agreed to join cluster %s, which %s started to "+
-			"create before its data directory was emptied: empty their data directories too, "+
-			"and start again", joinNames(bound), bound[0].GetClusterId(), founder)
+		return action{}, formingError("%s already agreed to bootstrap cluster %s with %s, which "+
+			"has since lost its data: restart all of them with empty data "+
+			"directories", joinNames(bound), bound[0].GetClusterId(), founder)
 	}
 
 	founder = cmp.Or(founder, "another replica")

@@ -79,7 +79,7 @@ func TestNextAction(t *testing.T) {
 			[]peerInfo{peer("a", isJoining, 3, "C", "a"), peer("c", isJoining, 3, "C", "a")},
 			"wait waiting for the cluster that a is bootstrapping"},
 		{"some that wait for what it was", b, []peerInfo{peer("c", isJoining, 3, "C", "b")},
-			"before its data directory was emptied"},
+			"which has since lost its data"},
 
 		{"as founder, new ones", founder, []peerInfo{newPeer("c"), newPeer("a")}, "found a c"},
 		{"as founder, one has promised", founder,

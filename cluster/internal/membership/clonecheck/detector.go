@@ -195,7 +195,7 @@ func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error 
 		return err
 	}
 
-	why := fmt.Sprintf("%s remembers newer data of %s", witness, d.dir.NodeID())
+	why := fmt.Sprintf("%s has seen a newer state of %s", witness, d.dir.NodeID())
 	if !d.confirmed.Load() {
 		// No quorum has accepted the copy yet, so it can be replaced without a backup.
 		return fmt.Errorf("%w: %s", ErrOldCopy, why)

@@ -80,10 +80,10 @@ const positionLine = "\napplied up to entry %d of term %d, written at %d\n"
 func (n *Notifier) RefuseCopy(cause error) error {
 	var err error
 	if errors.Is(cause, membership.ErrRemoved) {
-		err = fmt.Errorf("%w. For a test server, run 'consentd cluster backup FILE "+
-			"%s', start with an empty data directory and without --join and "+
-			"--bootstrap-expect, and restore FILE. If this is the original, stop the other "+
-			"one, run 'consentd cluster remove %s', and start with an empty data directory",
+		err = fmt.Errorf("%w. To use this copy as a test server, run 'consentd cluster backup "+
+			"FILE %s', start with an empty data directory and without --join and "+
+			"--bootstrap-expect, and restore FILE. If this is the original replica, stop its "+
+			"clone, run 'consentd cluster remove %s', and start with an empty data directory",
 			cause, n.options.OfflineFlags, n.dir.NodeID())
 	} else {
 		err = n.replaceError(cause)

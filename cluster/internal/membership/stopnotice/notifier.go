@@ -184,7 +184,8 @@ func (n *Notifier) Receive(
 		return fmt.Errorf("%w: %s", consent.ErrUnknownMember, id)
 	}
 	if n.notes.IsRetired(notice) {
-		return fmt.Errorf("%w: the writes in this data directory of %s were restored or abandoned",
+		return fmt.Errorf("%w: the data directory of %s is obsolete: its missing writes were "+
+			"already restored or discarded",
 			consent.ErrUnknownMember, id)
 	}
 	n.options.Logger.Error("another replica has stopped", "replica", id, "error",

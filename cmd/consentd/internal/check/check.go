@@ -217,7 +217,7 @@ func check(
 	}
 	wantsDetails := out.wide || out.explain
 	if c.Format == cli.FormatTable && q.At == nil && wantsDetails {
-		c.Messagef("policy version %d, revision %s, data %s old", out.PolicyVersion, out.Revision,
+		c.Messagef("policy version %d, revision %s, staleness %s", out.PolicyVersion, out.Revision,
 			out.age.AsDuration().Round(time.Millisecond))
 	}
 	return out.exitStatus(c)

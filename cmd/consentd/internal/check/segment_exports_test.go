@@ -196,7 +196,7 @@ func TestCommandsNameHashes(t *testing.T) {
 		{"subject", "export", "--ids", list},
 	} {
 		got := clitest.Ask(t, addr, args...)
-		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "by the same hashes") {
+		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, "are the same hashes") {
 			t.Errorf("%s: %+v", args[0], got)
 		}
 	}

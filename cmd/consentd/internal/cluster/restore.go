@@ -118,8 +118,8 @@ func restore(
 			cli.CountOf(out.Subjects, "id"), cli.CountOf(out.Tenants, "tenant"),
 			cli.TimeCell(reply.GetBackedUpAt()), out.Revision)
 		if isKept || out.Kept > 0 {
-			fmt.Fprintf(w, "kept %s not in the backup (opt-outs and other restrictions, "+
-				"including any recorded during the restore)\n", cli.CountOf(out.Kept, "event"))
+			fmt.Fprintf(w, "kept %s not in the backup (opt-outs and other blocking events, "+
+				"including those recorded during the restore)\n", cli.CountOf(out.Kept, "event"))
 		}
 
 		const remedy = "record them again before you contact anybody, and repeat the erasures\n"

@@ -177,8 +177,8 @@ func (f *flags) parseLayout(set *pflag.FlagSet) (*consenttable.Layout, error) {
 	// Require --revoked-at explicitly. If it were forgotten, revoked consents would be imported as
 	// valid.
 	if l.GrantedAt != "" && !set.Changed("revoked-at") {
-		return nil, errors.New("missing --revoked-at: name the column with the withdrawals, or " +
-			"use --revoked-at '' if the table has none")
+		return nil, errors.New("missing --revoked-at: specify the withdrawal time column, or use " +
+			"--revoked-at '' if the table has none")
 	}
 	return &l, nil
 }

@@ -120,7 +120,7 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 }
 
 // errSourceFailed is returned when the stream's producer reports an error.
-var errSourceFailed = errors.New("the source failed")
+var errSourceFailed = errors.New("the event producer reported an error")
 
 // splitStreamLine splits an envelope into its position and event. Any other object is returned as a
 // bare event.

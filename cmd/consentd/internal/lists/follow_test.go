@@ -209,7 +209,7 @@ func TestFollowUnusableLines(t *testing.T) {
 		},
 		{
 			"a failed source", `{"error": "no database"}`, false,
-			[]string{"the source failed: no database. Restart after position a"},
+			[]string{"the event producer reported an error: no database. Restart after position a"},
 		},
 	}
 	for _, tt := range tests {

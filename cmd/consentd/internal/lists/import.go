@@ -213,7 +213,7 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 
 			if facts := f.options.UndatedFacts(); len(facts) > 0 {
 				c.Messagef("warning: missing timestamp for %s, so only the opt-outs in those "+
-					"rows are used: map facts_at, or add --at", strings.Join(facts, ", "))
+					"rows are used: add --map facts_at=COLUMN or --at", strings.Join(facts, ", "))
 			}
 			i := &importRun{
 				cli: c, flags: f, list: list, failOnQuestions: asks, progress: c.NewProgress(),

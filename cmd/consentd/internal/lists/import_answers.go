@@ -338,7 +338,7 @@ func (q questions) err() error {
 		}
 		answers[i] = fmt.Sprintf("\n  %s (%s)", one.Message, where)
 	}
-	return fmt.Errorf("%s can't be used yet. Repeat the command after these steps:%s",
+	return fmt.Errorf("%s can't be used yet. Resolve the following, and run the command again:%s",
 		cli.CountOf(rows, "row"), strings.Join(answers, ""))
 }
 

@@ -420,7 +420,7 @@ func (l *meaningLine) checkWord(word string) error {
 			"'out' to exclude its rows, or 'texts' to map each value", l.name, l.readAs)
 	}
 	if l.isRest && word != "no" && word != "out" {
-		return errors.New("values that aren't shown can only be set to 'no' or 'out'")
+		return errors.New("the remaining unlisted values can only be set to 'no' or 'out'")
 	}
 	return nil
 }

@@ -201,7 +201,8 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 			Tenant: i.cli.NamedTenant(), Events: row.Events, ValidateOnly: true, Compare: true,
 		})
 		if reply.GetComparison() == nil {
-			unknown = cmp.Or(err, errors.New("valid ids and the check or read role are required"))
+			unknown = cmp.Or(err, errors.New("the lookup requires valid ids and the check or "+
+				"read role"))
 		}
 		if err != nil && !errors.Is(err, client.ErrInvalid) {
 			break
@@ -218,7 +219,8 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 	}
 
 	if unknown != nil {
-		i.cli.Messagef("warning: failed to look up some of the blocked subscribers: %v", unknown)
+		i.cli.Messagef("warning: failed to list all existing subscribers that this import opts "+
+			"out: %v", unknown)
 	}
 	_, err := i.list.Rewind()
 	return err
@@ -352,7 +354,7 @@ func (i *importRun) printRecorded(w io.Writer, would string) {
 		fmt.Fprintf(w, "other channels:\t%s\n", otherChannelsText(out.OtherChannels))
 	}
 	if i.withoutEvent > 0 && !i.flags.options.IsBought() {
-		fmt.Fprintf(w, "no event:\t%s with neither a consent nor an opt-out\n",
+		fmt.Fprintf(w, "unanswered:\t%s with neither a consent nor an opt-out\n",
 			cli.CountOf(i.withoutEvent, "row"))
 	}
 	if out.Rejected > 0 {
@@ -378,8 +380,9 @@ func (out *ImportOutput) printUndated(w io.Writer) {
 		}
 	}
 
-	fmt.Fprintf(w, "warning: %s without a timestamp can't override an opt-out. If all were "+
-		"given on the --at date, add --new-consents\n", cli.CountOf(out.Undated, "consent"))
+	fmt.Fprintf(w, "warning: %s without a timestamp can't override an opt-out. If these consents "+
+		"were all given on the --at date, add "+
+		"--new-consents\n", cli.CountOf(out.Undated, "consent"))
 }
 
 // printShortfalls warns about rows that had less effect than the user may expect.

@@ -247,11 +247,12 @@ func (out *applyOutput) printRetention(w io.Writer) {
 	if out.DryRun {
 		verb = "would delete"
 	}
-	fmt.Fprintf(w, "forget_after %s %s immediately\n", verb, out.countText(r.DeletedSubjects, "id"))
+	fmt.Fprintf(w, "retention: forget_after %s %s "+
+		"immediately\n", verb, out.countText(r.DeletedSubjects, "id"))
 
 	if r.KeptSubjects > 0 {
-		fmt.Fprintf(w, "forget_after keeps %s whose deletion would change a decision: see "+
-			"docs/retention.md\n",
+		fmt.Fprintf(w, "retention: forget_after keeps %s whose deletion would change a decision: "+
+			"see docs/retention.md\n",
 			out.countText(r.KeptSubjects, "old id"))
 	}
 }

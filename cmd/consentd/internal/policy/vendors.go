@@ -259,7 +259,7 @@ func (out *vendorsOutput) table(w io.Writer) {
 	}
 	vendors := cli.CountOf(out.Vendors, "vendor")
 	if len(out.changes) == 0 {
-		fmt.Fprintf(w, "no changes from %s: the policy has %s\n", source, vendors)
+		fmt.Fprintf(w, "already up to date with %s (%s)\n", source, vendors)
 		return
 	}
 

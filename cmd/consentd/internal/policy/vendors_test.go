@@ -71,7 +71,7 @@ func TestPolicyVendors(t *testing.T) {
 	}
 
 	if again := clitest.Run(t, "policy", "vendors", policy, list); !strings.HasPrefix(again.Stdout,
-		"no changes") {
+		"already up to date") {
 		t.Errorf("a second run: %+v", again)
 	}
 }

@@ -152,8 +152,8 @@ func unlinkIDs(
 ) error {
 	for _, flag := range []string{"at", "notice-version", "method", "source", "proof"} {
 		if cmd.Flags().Changed(flag) {
-			return cli.UsageErrorf("--%s can't be combined with additional ids: their links are "+
-				"retracted, as if they had never existed", flag)
+			return cli.UsageErrorf("--%s isn't supported when unlinking specific ids, which "+
+				"retracts the original link events", flag)
 		}
 	}
 

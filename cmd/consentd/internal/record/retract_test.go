@@ -192,7 +192,7 @@ func TestUnlinkRefuses(t *testing.T) {
 		"anna@example.com 1002":                  "Pass a directly linked id",
 		"1001 anna@example.com":                  "includes 2 other ids",
 		"1001 anna@example.com Anna@Example.com": "includes 2 other ids",
-		"1001 1002 --at 2026-01-10":              "--at can't be combined with additional ids",
+		"1001 1002 --at 2026-01-10":              "--at isn't supported when unlinking specific ids",
 		"1001 --reason mistake":                  "require ids after SUBJECT",
 	} {
 		got := clitest.Ask(t, addr, append([]string{"record", "unlink"},

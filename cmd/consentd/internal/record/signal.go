@@ -288,8 +288,8 @@ func reportStillDenied(
 			joinNames(agreed))
 	}
 	if len(silent) > 0 {
-		c.Messagef("consentd: an earlier opt-out still applies to %s, for which the consent "+
-			"string grants no consent. If the person revoked the opt-out, run 'consentd record "+
+		c.Messagef("consentd: an earlier opt-out still applies to %s, and the consent string "+
+			"doesn't override it. If the person revoked the opt-out, run 'consentd record "+
 			"lift-objection'", joinNames(silent))
 	}
 	return agreed

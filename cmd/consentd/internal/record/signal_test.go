@@ -214,7 +214,7 @@ purposes:
 		{"yes again", allAgreed,
 			"still applies to ads/web. Consent strings have a date but no time"},
 		{"yes again", allAgreed,
-			"still applies to reports/web, for which the consent string grants no consent"},
+			"still applies to reports/web, and the consent string doesn't override it"},
 	} {
 		got := clitest.Ask(t, addr, "record", "signal", "anna", "--tc-string", tt.text)
 		if got.Code != cli.ExitDone || !strings.Contains(got.Stderr, tt.says) ||

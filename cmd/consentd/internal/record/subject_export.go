@@ -228,7 +228,8 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 
 	c.Messagef("consentd: exported %s", cli.CountOf(exported, "id"))
 	if unknown > 0 {
-		c.Messagef("consentd: no record found for %d of them: check --column and --tenant", unknown)
+		c.Messagef("consentd: no record found for %d of the exported ids: check --column and "+
+			"--tenant", unknown)
 	}
 	if failed > 0 {
 		return fmt.Errorf("%s couldn't be exported", cli.CountOf(failed, "row"))

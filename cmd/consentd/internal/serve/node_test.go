@@ -123,7 +123,7 @@ func callsWhileStarting() []startingCall {
 			&consentv1.PutPolicyRequest{Document: policy, ValidateOnly: true},
 		}},
 		{policies + "PutPolicy",
-			invalidArgument + "document: got 0 bytes: send a policy of 1 to 1048576 bytes",
+			invalidArgument + "document: invalid policy size: got 0 bytes, expected 1 to 1048576",
 			[]proto.Message{&consentv1.PutPolicyRequest{}}},
 		{policies + "GetPolicy", notReady, []proto.Message{&consentv1.GetPolicyRequest{}}},
 		{policies + "GetPolicy",
@@ -141,7 +141,7 @@ func callsWhileStarting() []startingCall {
 		{watch + "Fill", notReady, []proto.Message{
 			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Epoch: 7},
 		}},
-		{watch + "Fill", invalidArgument + "epoch: missing: send the epoch of the position",
+		{watch + "Fill", invalidArgument + "epoch: required when a position is set",
 			[]proto.Message{&consentv1.FillRequest{Tenant: "default", Subject: "anna"}}},
 		{cluster + "GetClusterStatus", waitsForOthers,
 			[]proto.Message{&consentv1.GetClusterStatusRequest{}}},

@@ -86,7 +86,7 @@ func TestBinary(t *testing.T) {
 	expect(cli.ExitDone, "check", "anna@example.com", "newsletter/email")
 	for path, want := range map[string]string{
 		"/livez": "ok", "/readyz": "ok", "/metrics": "consentd_applied_index",
-		"/debug/pprof/": "profiles are off", "/debug/settings": "log-level=INFO pprof=false",
+		"/debug/pprof/": "profiling is disabled", "/debug/settings": "log-level=INFO pprof=false",
 	} {
 		if _, body := p.Get(t, path); !strings.Contains(body, want) {
 			t.Errorf("%s: %s, want %q", path, body, want)
