@@ -1,7 +1,6 @@
 package gvl
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -16,16 +15,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const byteOrderMark = "\ufeff"
-
 var errLayout = errors.New("unsupported layout of the tcf key: write tcf and vendors as " +
 	"indented lines of key: value, with ordinary line breaks")
 
-// editor edits a valid policy line by line, to keep the diff small. Re-encoding the whole document
-// would drop blank lines and move comments.
-type editor struct {
-	lines []string // without line breaks
-}
+// editor edits a valid policy.
+type editor struct{ yamldoc.Text }
 
 // pair is a YAML key and value, with their line range.
 type pair struct {
@@ -39,33 +33,14 @@ func (p pair) isInBraces() bool { return p.value.Style&yaml.FlowStyle != 0 }
 
 // edit applies changes to tcf.vendors, and records the Global Vendor List version in a comment.
 func edit(document []byte, changes []Change, version int) ([]byte, error) {
-	text, hasMark := strings.CutPrefix(string(document), byteOrderMark)
-	newline := "\n"
-	if strings.Contains(text, "\r\n") {
-		newline = "\r\n"
-	}
-
-	e := editor{lines: splitLines(text)}
+	e := editor{yamldoc.Split(string(document))}
 	vendors, step, err := e.prepareVendors()
 	if err != nil {
 		return nil, err
 	}
-	e.replace(vendors.first+1, vendors.end, e.changedEntries(vendors, step, changes))
-	e.lines[vendors.first] = withVersion(e.lines[vendors.first], version)
-
-	text = strings.Join(e.lines, newline) + newline
-	if hasMark {
-		text = byteOrderMark + text
-	}
-	return []byte(text), nil
-}
-
-func splitLines(text string) []string {
-	return strings.Split(strings.TrimSuffix(strings.ReplaceAll(text, "\r\n", "\n"), "\n"), "\n")
-}
-
-func (e *editor) replace(first, end int, lines []string) {
-	e.lines = slices.Replace(e.lines, first, end, lines...)
+	e.Replace(vendors.first+1, vendors.end, e.changedEntries(vendors, step, changes))
+	e.Lines[vendors.first] = withVersion(e.Lines[vendors.first], version)
+	return e.Bytes(), nil
 }
 
 // prepareVendors converts tcf.vendors to a block mapping, and creates it if necessary. It also
@@ -74,13 +49,13 @@ func (e *editor) prepareVendors() (vendors pair, step int, err error) {
 	// Make one edit per iteration, because each edit invalidates the parsed line numbers.
 	const rounds = 4
 	for range rounds {
-		text := []byte(strings.Join(e.lines, "\n"))
+		text := []byte(strings.Join(e.Lines, "\n"))
 		root, fault := yamldoc.Read(text)
-		if fault != nil || yamldoc.LineOf(text, len(text)) != len(e.lines) {
+		if fault != nil || e.HasOtherBreaks() {
 			return pair{}, 0, errLayout
 		}
 
-		document := pair{value: root, end: len(e.lines)}
+		document := pair{value: root, end: len(e.Lines)}
 		if document.isInBraces() {
 			if err := e.unfoldDocument(root); err != nil {
 				return pair{}, 0, err
@@ -100,7 +75,7 @@ func (e *editor) prepareVendors() (vendors pair, step int, err error) {
 			err = e.unfold(section)
 		case !found:
 			key := spaces(section.indent()+step) + "vendors:"
-			e.lines = slices.Insert(e.lines, section.end, key)
+			e.Lines = slices.Insert(e.Lines, section.end, key)
 		case vendors.isInBraces():
 			err = e.unfold(vendors)
 		default:
@@ -124,18 +99,10 @@ func (e *editor) pairs(of pair) []pair {
 		if i+2 < len(content) {
 			p.end = content[i+2].Line - 1
 		}
-		for p.end > p.first+1 && hasNoContent(e.lines[p.end-1]) {
-			p.end--
-		}
+		p.end = e.ContentEnd(p.first, p.end)
 		pairs = append(pairs, p)
 	}
 	return pairs
-}
-
-func hasNoContent(line string) bool {
-	const endOfDocument = "..."
-	line = strings.TrimSpace(line)
-	return line == "" || line == endOfDocument || strings.HasPrefix(line, "#")
 }
 
 func (e *editor) find(in pair, key string) (pair, bool) {
@@ -150,7 +117,7 @@ func (e *editor) find(in pair, key string) (pair, bool) {
 // unfoldDocument converts the top level of a flow-style document, such as JSON, to block style.
 func (e *editor) unfoldDocument(root *yaml.Node) (err error) {
 	root.Style = 0
-	e.lines, err = encode(root, 0)
+	e.Lines, err = yamldoc.EncodeLines(root, 0)
 	return err
 }
 
@@ -167,24 +134,9 @@ func (e *editor) unfold(p pair) error {
 	}
 
 	mapping := &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{p.key, p.value}}
-	lines, err := encode(mapping, p.indent())
-	e.replace(p.first, p.end, lines)
+	lines, err := yamldoc.EncodeLines(mapping, p.indent())
+	e.Replace(p.first, p.end, lines)
 	return err
-}
-
-func encode(mapping *yaml.Node, indent int) ([]string, error) {
-	var text bytes.Buffer
-	encoder := yaml.NewEncoder(&text)
-	encoder.SetIndent(2)
-	if err := errors.Join(encoder.Encode(mapping), encoder.Close()); err != nil {
-		return nil, fmt.Errorf("%w: %w", errLayout, err)
-	}
-
-	lines := splitLines(text.String())
-	for i := range lines {
-		lines[i] = spaces(indent) + lines[i]
-	}
-	return lines, nil
 }
 
 // changedEntries returns the lines of the vendors mapping with the changes applied. Other entries
@@ -215,12 +167,12 @@ func (e *editor) changedEntries(vendors pair, step int, changes []Change) (lines
 	for _, entry := range entries {
 		id, _ := strconv.Atoi(entry.key.Value) // the policy is valid
 		addBelow(id)
-		lines = append(lines, e.lines[next:entry.first]...)
+		lines = append(lines, e.Lines[next:entry.first]...)
 		next = entry.end
 
 		switch change, isChanged := changed[id]; {
 		case !isChanged:
-			lines = append(lines, e.lines[entry.first:entry.end]...)
+			lines = append(lines, e.Lines[entry.first:entry.end]...)
 		case change.After != nil:
 			comment := cmp.Or(entry.key.LineComment, entry.value.LineComment)
 			lines = append(lines, entryLine(indent, change, comment))

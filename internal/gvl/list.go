@@ -19,6 +19,8 @@ import (
 	"github.com/consentd/consentd/tcf"
 )
 
+const byteOrderMark = "\ufeff"
+
 const (
 	maxListBytes = 64 << 20 // the 2023 list is about 0.5 MB
 	maxNameRunes = 60

@@ -1,7 +1,6 @@
 package callers
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/rand"
 	"encoding/base64"
@@ -18,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/consentd/consentd/internal/suggest"
+	"github.com/consentd/consentd/internal/yamldoc"
 )
 
 // tokenPrefix marks tokens, so that secret scanners can find a token in clear text.
@@ -67,8 +67,8 @@ var ErrLayout = errors.New("unsupported YAML layout in the callers file: edit it
 func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 	// Validate the entry by parsing it as a standalone file.
 	entry := e.node(now)
-	ownFile := encode(mapping("callers", mapping(e.Name, entry)))
-	alone, err := Parse(ownFile, now)
+	ownFile := encode(mapping("callers", mapping(e.Name, entry)), 0)
+	alone, err := Parse([]byte(strings.Join(ownFile, "\n")+"\n"), now)
 	if faults, ok := errors.AsType[*FileError](err); ok {
 		return nil, withoutLineNumbers(faults)
 	}
@@ -90,21 +90,21 @@ func Add(text []byte, e Entry, now time.Time) ([]byte, error) {
 	case len(f.keys) > 0:
 		// Insert the entry after the last caller.
 		end := f.end(len(f.keys) - 1)
-		f.splice(end, end, encode(mapping(e.Name, entry)))
+		f.splice(end, end, mapping(e.Name, entry))
 
 	case f.root == nil:
 		// The file is empty, or contains only comments, which are preserved.
-		if len(f.lines) == 1 && f.lines[0] == "" {
-			f.lines = nil
+		if len(f.Lines) == 1 && f.Lines[0] == "" {
+			f.Lines = nil
 		}
-		f.lines = append(f.lines, linesOf(ownFile)...)
+		f.Lines = append(f.Lines, ownFile...)
 
 	default:
 		// The callers are missing or in flow style, so the whole file is re-encoded.
 		callers := f.root.Content[1]
 		makeBlockMapping(callers)
 		callers.Content = append(callers.Content, scalar(e.Name), entry)
-		f.lines = linesOf(encode(f.root))
+		f.Lines = encode(f.root, 0)
 	}
 	return f.finish(e.Name, alone.callers[0])
 }
@@ -153,10 +153,10 @@ func Remove(text []byte, name string, now time.Time) ([]byte, error) {
 	}
 
 	from, to := f.start(index), f.end(index)
-	for from > 0 && isComment(f.lines[from-1]) {
+	for from > 0 && isComment(f.Lines[from-1]) {
 		from--
 	}
-	f.splice(from, to, nil)
+	f.Replace(from, to, nil)
 	return f.finish(name, nil)
 }
 
@@ -172,14 +172,14 @@ func editTokens(
 	}
 
 	from, to := f.start(index), f.end(index)
-	named, entry, err := parseOwnLines(f.lines[from:to])
+	named, entry, err := parseOwnLines(f.Lines[from:to])
 	if err != nil {
 		return nil, err
 	}
 
 	caller := *f.list.ByName(name)
 	caller.tokens = change(caller.tokens, tokenList(entry))
-	f.splice(from, to, encode(named))
+	f.splice(from, to, named)
 	return f.finish(name, &caller)
 }
 
@@ -230,20 +230,13 @@ func tokenList(entry *yaml.Node) *yaml.Node {
 
 // fileText is a callers file during an edit.
 type fileText struct {
+	yamldoc.Text
+
 	now  time.Time
 	list *List        // the callers before the edit
 	root *yaml.Node   // its only key is callers; nil for an empty file
 	keys []*yaml.Node // caller names; empty for a flow-style mapping
-
-	lines   []string
-	newline string // the file's own line ending
-	bom     bool   // the file begins with a byte order mark
 }
-
-const (
-	byteOrderMark = "\ufeff"
-	otherNewlines = "\r\u0085\u2028\u2029" // other YAML line breaks
-)
 
 // openText splits a callers file into lines, and finds the line of each caller.
 func openText(text []byte, now time.Time) (*fileText, error) {
@@ -251,22 +244,14 @@ func openText(text []byte, now time.Time) (*fileText, error) {
 		return nil, errors.New("the callers file isn't UTF-8: save it as UTF-8")
 	}
 
-	body, hasBOM := strings.CutPrefix(string(text), byteOrderMark)
-	f := &fileText{now: now, newline: "\n", bom: hasBOM}
-	if strings.Contains(body, "\r\n") {
-		f.newline = "\r\n"
-		body = strings.ReplaceAll(body, "\r\n", "\n")
-	}
-
-	// With other line endings, the line numbers of the YAML library wouldn't match f.lines.
-	if strings.ContainsAny(body, otherNewlines) {
+	f := &fileText{Text: yamldoc.Split(string(text)), now: now}
+	if f.HasOtherBreaks() {
 		return nil, ErrLayout
 	}
-	f.lines = linesOf([]byte(body))
 
 	// Parse rejects an empty file, but adding the first caller to one must work.
 	var document yaml.Node
-	err := yaml.Unmarshal([]byte(body), &document)
+	err := yaml.Unmarshal([]byte(strings.Join(f.Lines, "\n")+"\n"), &document)
 	if err == nil && len(document.Content) == 0 {
 		f.list = newList(nil, now)
 		return f, nil
@@ -288,10 +273,6 @@ func openText(text []byte, now time.Time) (*fileText, error) {
 		f.keys = append(f.keys, callers.Content[i])
 	}
 	return f, nil
-}
-
-func linesOf(text []byte) []string {
-	return strings.Split(strings.TrimSuffix(string(text), "\n"), "\n")
 }
 
 // openCaller is like openText, but also returns the index in keys of a caller, which must exist.
@@ -324,38 +305,25 @@ func (f *fileText) start(caller int) int { return f.keys[caller].Line - 1 }
 // end returns the index after the last line of a caller. Trailing comments and blank lines belong
 // to the next caller.
 func (f *fileText) end(caller int) int {
-	end := len(f.lines)
+	end := len(f.Lines)
 	if caller+1 < len(f.keys) {
 		end = f.start(caller + 1)
 	}
-
-	for isComment(f.lines[end-1]) || strings.TrimSpace(f.lines[end-1]) == "" {
-		end--
-	}
-	return end
+	return f.ContentEnd(f.start(caller), end)
 }
 
 func isComment(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "#") }
 
 // splice replaces lines [from, to), indenting the replacement like the other callers.
-func (f *fileText) splice(from, to int, replacement []byte) {
-	var lines []string
-	for line := range strings.Lines(string(replacement)) {
-		indent := strings.Repeat(" ", f.keys[0].Column-1)
-		lines = append(lines, indent+strings.TrimSuffix(line, "\n"))
-	}
-	f.lines = slices.Replace(f.lines, from, to, lines...)
+func (f *fileText) splice(from, to int, replacement *yaml.Node) {
+	f.Replace(from, to, encode(replacement, f.keys[0].Column-1))
 }
 
 // finish returns the edited file. It returns ErrLayout unless the named caller equals want and all
 // other callers are unchanged. want is nil for a removed caller.
 func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
-	text := strings.Join(f.lines, f.newline) + f.newline
-	if f.bom {
-		text = byteOrderMark + text
-	}
-
-	list, err := Parse([]byte(text), f.now)
+	text := f.Bytes()
+	list, err := Parse(text, f.now)
 	if err != nil {
 		return nil, ErrLayout
 	}
@@ -367,7 +335,7 @@ func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
 	if !reflect.DeepEqual(newList(expected, f.now).callers, list.callers) {
 		return nil, ErrLayout
 	}
-	return []byte(text), nil
+	return text, nil
 }
 
 // node returns the entry in YAML, without the caller's name.
@@ -432,10 +400,7 @@ func mapping(key string, value *yaml.Node) *yaml.Node {
 	return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{scalar(key), value}}
 }
 
-func encode(node *yaml.Node) []byte {
-	var text bytes.Buffer
-	encoder := yaml.NewEncoder(&text)
-	encoder.SetIndent(2)
-	_ = errors.Join(encoder.Encode(node), encoder.Close()) // encoding a node can't fail
-	return text.Bytes()
+func encode(node *yaml.Node, indent int) []string {
+	lines, _ := yamldoc.EncodeLines(node, indent) // encoding a node can't fail
+	return lines
 }
