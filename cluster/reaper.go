@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/store"
 )
 
@@ -33,6 +34,7 @@ type reaperLeader interface {
 type reaper struct {
 	leader reaperLeader
 	log    *slog.Logger
+	task   *logs.Task
 
 	lastPlan store.RetentionPlan // plan used by the last completed scan in this term
 	earliest time.Time           // no pass starts before this time
@@ -43,7 +45,9 @@ type reaper struct {
 
 // newReaper returns a reaper. The caller calls Check every second or so, from one goroutine.
 func newReaper(leader reaperLeader, log *slog.Logger) *reaper {
-	return &reaper{leader: leader, log: log}
+	task := logs.NewTask(log,
+		"failed to delete expired records, retrying", "deletion of expired records recovered")
+	return &reaper{leader: leader, log: log, task: task}
 }
 
 // LastPass returns when the last scan completed. It returns the zero time if this replica isn't the
@@ -78,7 +82,7 @@ func (r *reaper) Check(ctx context.Context) {
 	if err != nil {
 		r.earliest, r.due = ended.Add(minPassInterval), time.Time{}
 		if ctx.Err() == nil && r.leader.Leads() {
-			r.log.Warn("failed to delete expired records, retrying", "error", err)
+			r.task.Failed(err)
 		}
 		return
 	}
@@ -88,6 +92,7 @@ func (r *reaper) Check(ctx context.Context) {
 	r.due = began.Add(passInterval(plan))
 	r.earliest = began.Add(min(restFactor*took, maxPassInterval))
 	r.lastPass.Store(&ended)
+	r.task.Succeeded()
 	r.report(deleted, took)
 }
 

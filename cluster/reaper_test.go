@@ -128,6 +128,11 @@ func TestFailedPassIsRetried(t *testing.T) {
 		l.err = nil
 		l.runUntil(t, time.Hour)
 		l.checkPasses(t, 0, time.Minute, 2*time.Minute)
+
+		l.runUntil(t, 2*reaperDay)
+		if got := strings.Count(l.log.String(), "recovered"); got != 1 {
+			t.Errorf("logged %d recoveries, want 1:\n%s", got, &l.log)
+		}
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/logs"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 )
@@ -36,14 +37,16 @@ func (d deleter) DeleteExpired(ctx context.Context) (int, error) {
 
 // finishPurges deletes the records of purged tenants. After an error, the next call or the next
 // leader continues with the remaining records.
-func (d deleter) finishPurges(ctx context.Context) {
+func (d deleter) finishPurges(ctx context.Context, task *logs.Task) {
 	if !d.Leads() {
 		return
 	}
 
-	err := d.node.store.FinishPurges(ctx, d.committer(ctx))
-	if err != nil && ctx.Err() == nil && d.Leads() {
-		d.node.log.Warn("failed to purge a tenant, retrying", "error", err)
+	switch err := d.node.store.FinishPurges(ctx, d.committer(ctx)); {
+	case err == nil:
+		task.Succeeded()
+	case ctx.Err() == nil && d.Leads():
+		task.Failed(err)
 		_ = ctxsleep.For(ctx, maxPurgeWait) // avoids continuous scans after a persistent error
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/diskwatch"
 	"github.com/consentd/consentd/cluster/internal/membership"
 	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/logs"
 )
 
 // workerGroup runs background goroutines that share a context.
@@ -132,7 +133,8 @@ func (n *Node) startStateWorkers(workers workerGroup) {
 		func(ctx context.Context) { n.removeDue(ctx, n.store.NextDue) })
 	workers.every(refoldInterval, n.refold)
 	workers.every(reapInterval, n.reaper.Check)
-	workers.every(purgeInterval, deleter{n}.finishPurges)
+	purges := logs.NewTask(n.log, "failed to purge a tenant, retrying", "tenant purge recovered")
+	workers.every(purgeInterval, func(ctx context.Context) { deleter{n}.finishPurges(ctx, purges) })
 	workers.tryEvery(reclaimDiskInterval, "failed to compact the ledger", n.store.ReclaimDisk)
 	workers.tryEvery(cacheInterval, "failed to resize the ledger's cache", n.resizeLedgerCache)
 	workers.every(refoldInterval, n.expireAbandonedRestore)
