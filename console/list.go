@@ -157,12 +157,7 @@ func (r *request) showUnreadList(c *listCheck) error {
 	data.Unanswered = errors.As(c.err, new(*client.Error))
 
 	// If the error has no localized message, the page shows only the English detail.
-	for _, problem := range fileProblems {
-		if strings.Contains(data.Detail, problem.error) {
-			data.Problem = problem.text[r.language]
-			break
-		}
-	}
+	data.Problem = fileProblem(c.err)[r.language]
 
 	unreadable, found := errors.AsType[*lists.FileError](c.err)
 	if found && unreadable.File != c.name {

@@ -277,7 +277,7 @@ func (c *Console) openList(ctx context.Context, check *listCheck) (*lists.Reader
 // enough, because the reader rejects every row of such a list.
 func checkPurposes(list *lists.Reader) error {
 	row, err := list.Next()
-	if err == nil && row.Err != nil && strings.Contains(row.Err.Error(), otherPurposes) {
+	if err == nil && mixesPurposes(row.Err) {
 		return row.Err
 	}
 

@@ -144,82 +144,90 @@ func listTitle(name string, language int) string {
 	return file + phrase{", sheet “" + sheet + "”", ", Blatt „" + sheet + "“"}[language] + rest
 }
 
-// otherPurposes is part of the error for a table with rows for other purposes.
-const otherPurposes = unclear.OtherPurposes
+// fileProblem returns the localized message for an unreadable list. It is empty if there is none.
+func fileProblem(err error) phrase {
+	switch {
+	case mixesPurposes(err):
+		return phrase{
+			"The table has rows for other purposes. Keep only the rows for this one.",
+			"Die Tabelle hat Zeilen für andere Zwecke. Bitte nur die Zeilen für diesen behalten.",
+		}
+	case errors.As(err, new(*wrongColumnError)):
+		return phrase{
+			"No column has addresses or numbers by which people are known. Add one with them.",
+			"Keine Spalte hat Adressen oder Nummern, unter denen jemand bekannt ist. Bitte eine damit " +
+				"ergänzen.",
+		}
+	default:
+		return fileProblems[textfile.ProblemOf(err)]
+	}
+}
 
-// fileProblems maps substrings of package lists' errors to localized messages. The first match
-// wins.
-var fileProblems = []struct {
-	error string
-	text  phrase
-}{
-	{otherPurposes, phrase{
-		"The table has rows for other purposes. Keep only the rows for this one.",
-		"Die Tabelle hat Zeilen für andere Zwecke. Bitte nur die Zeilen für diesen behalten.",
-	}},
-	{"the file is empty", phrase{"The file is empty.", "Die Datei ist leer."}},
-	{".xls and password-protected", phrase{
+// mixesPurposes reports whether err rejects a table because it has rows for other purposes.
+func mixesPurposes(err error) bool {
+	table, found := errors.AsType[*unclear.Table](err)
+	return found && table.MixesPurposes
+}
+
+var fileProblems = map[textfile.Problem]phrase{
+	textfile.Empty: {"The file is empty.", "Die Datei ist leer."},
+	textfile.LegacyWorkbook: {
 		"This is an old Excel file (.xls), or one with a password. Open it in Excel, and save it as " +
 			"an Excel workbook (.xlsx) without a password.",
 		"Das ist eine alte Excel-Datei (.xls) oder eine mit Passwort. Bitte in Excel öffnen und als " +
 			"Excel-Arbeitsmappe (.xlsx) ohne Passwort speichern.",
-	}},
-	{"as .xlsx or CSV", phrase{
+	},
+	textfile.OtherSpreadsheet: {
 		"This kind of spreadsheet can't be read. Save it as an Excel workbook (.xlsx) or CSV.",
 		"Diese Art von Tabelle ist nicht lesbar. Bitte als Excel-Arbeitsmappe (.xlsx) oder CSV " +
 			"speichern.",
-	}},
-	{"PDF files aren't supported", phrase{
+	},
+	textfile.PDF: {
 		"This is a PDF, which has no columns. Export the list as CSV or Excel workbook.",
 		"Das ist ein PDF, und das hat keine Spalten. Bitte die Liste als CSV oder Excel-Mappe " +
 			"exportieren.",
-	}},
-	{"images aren't supported", phrase{
+	},
+	textfile.Image: {
 		"This is a picture. Choose the file with the list.",
 		"Das ist ein Bild. Bitte die Datei mit der Liste wählen.",
-	}},
-	{"RTF documents aren't supported", phrase{
+	},
+	textfile.RTF: {
 		"This is a text document. Save the list as CSV or Excel workbook.",
 		"Das ist ein Textdokument. Bitte die Liste als CSV oder Excel-Mappe speichern.",
-	}},
-	{"vCard", phrase{
+	},
+	textfile.VCard: {
 		"This is an address book (vCard). Export it as CSV.",
 		"Das ist ein Adressbuch (vCard). Bitte als CSV exportieren.",
-	}},
-	{"decompress the file first", phrase{
+	},
+	textfile.Compressed: {
 		"This file is packed. Unpack it first, and choose the list in it.",
 		"Diese Datei ist gepackt. Bitte erst entpacken und dann die Liste darin wählen.",
-	}},
-	{"password", phrase{
+	},
+	textfile.Encrypted: {
 		"A file in it has a password. Save it without one.",
 		"Eine Datei darin hat ein Passwort. Bitte ohne Passwort speichern.",
-	}},
-	{"ZIP without lists", phrase{
+	},
+	textfile.ZIPWithoutLists: {
 		"There is no list in this ZIP. Choose the list itself.",
 		"In diesem ZIP ist keine Liste. Bitte die Liste selbst wählen.",
-	}},
-	{"unsupported file may contain opt-outs", phrase{
+	},
+	textfile.UnreadableOptOuts: {
 		"A file beside the list may say who left, and can't be read. Save it as CSV or Excel workbook " +
 			"(.xlsx), or leave it out.",
 		"Eine Datei neben der Liste sagt womöglich, wer sich abgemeldet hat, und ist nicht lesbar. " +
 			"Bitte als CSV oder Excel-Mappe (.xlsx) speichern oder weglassen.",
-	}},
-	{"missing address column in opt-out list", phrase{
+	},
+	textfile.OptOutsWithoutIDs: {
 		"A file or sheet says who left, and has no addresses. Add a column with them.",
 		"Eine Datei oder ein Blatt sagt, wer sich abgemeldet hat, und hat keine Adressen. Bitte eine " +
 			"Spalte damit ergänzen.",
-	}},
-	{"has no addresses or numbers", phrase{
-		"No column has addresses or numbers by which people are known. Add one with them.",
-		"Keine Spalte hat Adressen oder Nummern, unter denen jemand bekannt ist. Bitte eine damit " +
-			"ergänzen.",
-	}},
-	{"rename the duplicate columns", phrase{
+	},
+	textfile.DuplicateColumn: {
 		"Several columns have the same name. Rename those that aren't meant.",
 		"Mehrere Spalten heißen gleich. Bitte die umbenennen, die nicht gemeint sind.",
-	}},
-	{"split the list", phrase{
+	},
+	textfile.TooLarge: {
 		"The list is too large. Split it into several files.",
 		"Die Liste ist zu groß. Bitte in mehrere Dateien teilen.",
-	}},
+	},
 }

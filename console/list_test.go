@@ -212,6 +212,14 @@ func TestUnreadableListsInGerman(t *testing.T) {
 	}
 }
 
+func TestFileNameDoesNotSelectTheMessage(t *testing.T) {
+	t.Parallel()
+	b := open(t, newClient(t))
+	archive := pack(t, [2]string{"a.jpg", "x"})
+	page := b.result(b.upload(http.StatusOK, "password-reset.zip", archive, toNewsletter...))
+	page.mustHave(t, "There is no list in this ZIP")
+}
+
 // TestDownloadInGerman: a list with semicolons keeps them, and spreadsheets can read its umlauts.
 func TestDownloadInGerman(t *testing.T) {
 	t.Parallel()

@@ -171,11 +171,16 @@ var extensions = map[Format][]string{
 	NDJSON:    {".ndjson", ".jsonl", ".json"},
 }
 
+const (
+	workbookHint    = "save workbooks as .xlsx or CSV"
+	spreadsheetHint = "save spreadsheets as .xlsx or CSV"
+)
+
 // unsupportedExtensions maps the extensions of unsupported list formats to a hint for the user.
 var unsupportedExtensions = map[string]string{
-	".xls": "save workbooks as .xlsx or CSV", ".xlsb": "save workbooks as .xlsx or CSV",
-	".ods": "save spreadsheets as .xlsx or CSV", ".numbers": "save spreadsheets as .xlsx or CSV",
-	".iwa": "save spreadsheets as .xlsx or CSV", // found inside .numbers archives
+	".xls": workbookHint, ".xlsb": workbookHint,
+	".ods": spreadsheetHint, ".numbers": spreadsheetHint,
+	".iwa": spreadsheetHint, // found inside .numbers archives
 	".zip": "pass nested ZIP files separately", ".gz": "decompress gzip files first",
 }
 
@@ -269,7 +274,12 @@ func (s *fileSet) addStdin() error {
 		return errors.New("standard input (-) can be specified only once")
 	}
 	s.hasStdin = true
-	return s.addStream("standard input", s.options.Stdin, true)
+
+	const name = "standard input"
+	if spooled, ok := s.options.Stdin.(textfile.Spooled); ok {
+		return s.addSpooled(name, spooled)
+	}
+	return s.addStream(name, s.options.Stdin, true)
 }
 
 // addStream adds a list that can be read only once, or the lists in it if it is a ZIP.
@@ -291,7 +301,12 @@ func (s *fileSet) addStream(name string, stream io.Reader, mayBeGzip bool) error
 		return s.addStream(name, text, false)
 	case s.options.SubjectsOnly && objectStart.Match(start):
 		// Spool the stream, because any object may introduce a new key, and so a new column.
-		return s.addSpooled(name, in)
+		spool := &textfile.Spool{}
+		s.zips = append(s.zips, spool)
+		if _, err := io.Copy(spool, in); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		return s.addSpooled(name, spool.Reader())
 	}
 
 	open := func() (io.ReadCloser, error) { return io.NopCloser(in), nil }
@@ -426,8 +441,9 @@ func (s *fileSet) checkUnpackedSize(archive *zip.Reader, packed int64) error {
 	}
 	s.unpacked += unpacked
 	if most := s.options.MaxUnpacked; most > 0 && s.unpacked > most {
-		return fmt.Errorf("uncompressed size is %d MiB (limit %d MiB): split the list",
-			s.unpacked>>20, most>>20)
+		return textfile.TooLarge.Wrap(
+			fmt.Errorf("uncompressed size is %d MiB (limit %d MiB): split the list",
+				s.unpacked>>20, most>>20))
 	}
 	//nolint:gosec // a size isn't negative
 	if unpacked > maxUncheckedBytes && unpacked > maxCompressionRatio*uint64(packed) {
@@ -471,7 +487,11 @@ func (s *fileSet) addZIP(name string, in io.ReaderAt, size int64) error {
 	placeBelow(folder, s.files[before:])
 
 	if len(s.files) == before {
-		return fmt.Errorf("%s is a ZIP without lists: %s", name, s.missingExtension())
+		problem := textfile.ZIPWithoutLists
+		if _, hint := s.unreadable(); hint == workbookHint || hint == spreadsheetHint {
+			problem = textfile.OtherSpreadsheet
+		}
+		return problem.Wrap(fmt.Errorf("%s is a ZIP without lists: %s", name, s.missingExtension()))
 	}
 	return nil
 }
@@ -488,8 +508,9 @@ func (s *fileSet) addZIPEntry(zipName string, entry *zip.File) error {
 	base := path.Base(entry.Name)
 	isEncrypted := entry.Flags&1 != 0
 	if isEncrypted || (entry.Method != zip.Store && entry.Method != zip.Deflate) {
-		return fmt.Errorf("%s: %s has a password or uses unsupported compression: extract "+
-			"the archive, and pass the directory", zipName, base)
+		return textfile.Encrypted.Wrap(
+			fmt.Errorf("%s: %s has a password or uses unsupported compression: extract "+
+				"the archive, and pass the directory", zipName, base))
 	}
 
 	if strings.HasPrefix(strings.ToLower(path.Ext(base)), ".xls") {

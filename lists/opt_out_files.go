@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/consentd/consentd/internal/textfile"
 )
 
 // This file decides which files of a folder or ZIP must not be skipped, because each of their rows
@@ -85,8 +87,9 @@ func (s *fileSet) isList(name string) bool {
 func (s *fileSet) leaveOut(name string) error {
 	hasAdvice := unsupportedExtensions[strings.ToLower(path.Ext(name))] != "" // see unreadable
 	if !hasAdvice && s.entry(name).isAmongOptOuts() {
-		return fmt.Errorf("%s: unsupported file may contain opt-outs: save it as CSV, or "+
-			"move it elsewhere", name)
+		return textfile.UnreadableOptOuts.Wrap(
+			fmt.Errorf("%s: unsupported file may contain opt-outs: save it as CSV, or "+
+				"move it elsewhere", name))
 	}
 	s.noteSkipped(name)
 	return nil

@@ -39,8 +39,9 @@ func (r *Reader) addInspected(from source) error {
 		return err
 	}
 	if old, hint := r.unreadable(); old != "" && !r.options.SubjectsOnly {
-		return fmt.Errorf("%s in %s: unsupported file may contain opt-outs: %s, or "+
-			"move it elsewhere", old, from.name, hint)
+		return textfile.UnreadableOptOuts.Wrap(
+			fmt.Errorf("%s in %s: unsupported file may contain opt-outs: %s, or "+
+				"move it elsewhere", old, from.name, hint))
 	}
 
 	group := slices.Clone(r.files[before:])
@@ -128,8 +129,9 @@ func (r *Reader) keepLists(group []*file, contents []fileContent, failures []err
 			continue
 		}
 		if hasList && content == noContacts && f.isOptOutNameList() {
-			return fmt.Errorf("missing address column in opt-out list %s: add the addresses",
-				f.label(len(group)))
+			return textfile.OptOutsWithoutIDs.Wrap(
+				fmt.Errorf("missing address column in opt-out list %s: add the addresses",
+					f.label(len(group))))
 		}
 
 		isNoList := content == activityReport || (content == noContacts && !f.hasIDColumn())

@@ -2,6 +2,7 @@ package lists
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 
@@ -27,16 +28,26 @@ func (r *Reader) recordStream(f *file) (rewind func()) {
 	}
 }
 
-// addSpooled adds a stream as a file that can be read several times.
-func (s *fileSet) addSpooled(name string, in io.Reader) error {
-	kept := &textfile.Spool{}
-	s.zips = append(s.zips, kept)
-	size, err := io.Copy(kept, in)
-	if err != nil {
+// addSpooled is like addFile, for a stream that was copied to a spool.
+func (s *fileSet) addSpooled(name string, in textfile.Spooled) error {
+	var start [len(zipSignature)]byte
+	if _, err := in.ReadAt(start[:], 0); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%s: %w", name, err)
 	}
+	if string(start[:]) == zipSignature {
+		return s.addZIP(name, in, in.Size())
+	}
 
-	open := func() (io.ReadCloser, error) { return io.NopCloser(kept.Reader()), nil }
-	s.files = append(s.files, &file{name: name, size: size, open: open})
+	content := func() io.Reader { return io.NewSectionReader(in, 0, in.Size()) }
+	f := &file{name: name, size: in.Size()}
+	f.open = func() (io.ReadCloser, error) { return io.NopCloser(content()), nil }
+	if s.isGzip(start[:]) {
+		f.size = 0
+		f.open = func() (io.ReadCloser, error) {
+			text, err := textfile.NewGzipReader(content())
+			return io.NopCloser(text), err
+		}
+	}
+	s.files = append(s.files, f)
 	return nil
 }

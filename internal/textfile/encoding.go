@@ -229,20 +229,25 @@ var signatures = []struct {
 	err   error
 }{
 	// Password-protected workbooks use the same container as pre-2007 .xls files.
-	{"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", errors.New(".xls and password-protected workbooks " +
-		"aren't supported: save as .xlsx without a password, or as CSV")},
-	{"%PDF-", errors.New("PDF files aren't supported: export the list as CSV")},
+	{"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", LegacyWorkbook.Wrap(
+		errors.New(".xls and password-protected workbooks " +
+			"aren't supported: save as .xlsx without a password, or as CSV"))},
+	{"%PDF-", PDF.Wrap(errors.New("PDF files aren't supported: export the list as CSV"))},
 	{"\xff\xd8\xff", errPicture}, {"\x89PNG", errPicture}, {"GIF8", errPicture},
-	{"\x1f\x8b", errors.New("gzip files aren't supported: decompress the file first")},
-	{"7z\xbc\xaf\x27\x1c", errors.New("7-Zip files aren't supported: decompress the file first")},
-	{"Rar!\x1a", errors.New("RAR files aren't supported: decompress the file first")},
-	{"{\\rtf", errors.New("RTF documents aren't supported: save the list as CSV")},
+	{"\x1f\x8b", Compressed.Wrap(
+		errors.New("gzip files aren't supported: decompress the file first"))},
+	{"7z\xbc\xaf\x27\x1c", Compressed.Wrap(
+		errors.New("7-Zip files aren't supported: decompress the file first"))},
+	{"Rar!\x1a", Compressed.Wrap(
+		errors.New("RAR files aren't supported: decompress the file first"))},
+	{"{\\rtf", RTF.Wrap(
+		errors.New("RTF documents aren't supported: save the list as CSV"))},
 	{"<!doctype", errMarkup}, {"<html", errMarkup}, {"<table", errMarkup}, {"<?xml", errMarkup},
 	{"<meta", errMarkup},
 }
 
-var errPicture = errors.New("images aren't supported: choose the file with the list")
+var errPicture = Image.Wrap(errors.New("images aren't supported: choose the file with the list"))
 
 // errMarkup is returned for web pages and XML, which some tools export with the extension .xls.
-var errMarkup = errors.New(
-	"HTML and XML aren't supported: open the file in a spreadsheet, and save it as .xlsx or CSV")
+var errMarkup = OtherSpreadsheet.Wrap(errors.New(
+	"HTML and XML aren't supported: open the file in a spreadsheet, and save it as .xlsx or CSV"))

@@ -2,6 +2,7 @@ package textfile
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -46,10 +47,25 @@ func spoolError(cause error) error {
 		"enough space", cause)
 }
 
-// Reader returns all bytes that were written.
-func (s *Spool) Reader() io.Reader {
-	return io.MultiReader(bytes.NewReader(s.start), io.NewSectionReader(s.rest, 0, s.restSize))
+// Size returns the number of bytes written.
+func (s *Spool) Size() int64 { return int64(len(s.start)) + s.restSize }
+
+// ReadAt implements io.ReaderAt.
+func (s *Spool) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := bytes.NewReader(s.start).ReadAt(p, offset)
+	if !errors.Is(err, io.EOF) || s.rest == nil {
+		return n, err
+	}
+
+	more, err := s.rest.ReadAt(p[n:], max(0, offset-int64(len(s.start))))
+	return n + more, err
 }
+
+// Spooled reads the content of a Spool. Unlike other streams, it can be read repeatedly.
+type Spooled struct{ *io.SectionReader }
+
+// Reader returns a reader for the bytes written so far.
+func (s *Spool) Reader() Spooled { return Spooled{io.NewSectionReader(s, 0, s.Size())} }
 
 // Close removes the temporary file.
 func (s *Spool) Close() error {

@@ -90,7 +90,7 @@ const (
 // Error names the columns that are unclear.
 func (t *Table) Error() string {
 	if t.MixesPurposes {
-		return fmt.Sprintf("%s: column %q %s", t.File, t.Purpose, OtherPurposes)
+		return fmt.Sprintf("%s: column %q holds other purposes", t.File, t.Purpose)
 	}
 
 	const maxNamed = 5
@@ -114,6 +114,3 @@ func (s Source) table() *Table { return s.find() }
 
 // Of returns the first unclear table of a reader, or nil if the reader's rows may be recorded.
 func Of(reader interface{ table() *Table }) *Table { return reader.table() }
-
-// OtherPurposes is part of the error for a table that mixes purposes. The console matches on it.
-const OtherPurposes = "holds other purposes"

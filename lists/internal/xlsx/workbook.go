@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/consentd/consentd/internal/textfile"
 )
 
 // The size limits for a workbook's shared parts, which are kept in memory. Sheets are read as a
@@ -64,7 +66,8 @@ func Open(archive *zip.Reader) (*Workbook, error) {
 	}
 	// An .xlsb file stores its cells in a binary format.
 	if !strings.HasSuffix(strings.ToLower(main), ".xml") {
-		return nil, errors.New("the workbook is in a binary format: save it as .xlsx or CSV")
+		return nil, textfile.OtherSpreadsheet.Wrap(
+			errors.New("the workbook is in a binary format: save it as .xlsx or CSV"))
 	}
 
 	if related, err = w.relationships(main); err != nil {
@@ -241,8 +244,8 @@ func (w *Workbook) comments(sheet string) (map[int]string, error) {
 	return rows, nil
 }
 
-var errNoSheets = errors.New(
-	"the file is an Office document without sheets: save the list as .xlsx or CSV")
+var errNoSheets = textfile.OtherSpreadsheet.Wrap(errors.New(
+	"the file is an Office document without sheets: save the list as .xlsx or CSV"))
 
 // readStyles reads the number format of each cell style.
 func (w *Workbook) readStyles(part string) error {

@@ -202,7 +202,7 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 	rereads := asks || (isMapped && mayBeData)
 
 	return withList(ctx, c, &f.listFlags, paths, rereads,
-		func(server *client.Client, list *lists.Reader, _ []string) error {
+		func(server *client.Client, list *lists.Reader) error {
 			use := audit.ColumnUse{Server: server, IsLasting: true}
 			if err := f.confirmColumn(ctx, c, list, use); err != nil {
 				return err
@@ -243,12 +243,12 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 			return err
 		}
 
-		spooled, remove, err := c.SpoolStdin(paths)
+		spool, err := f.spoolStdin(c, paths)
 		if err != nil {
 			return err
 		}
-		defer remove()
-		if list, err = lists.Open(spooled, f.options); err != nil {
+		defer spool.Close() //nolint:errcheck // temporary data
+		if list, err = lists.Open(paths, f.options); err != nil {
 			return withMissingFlag(err)
 		}
 		defer list.Close() //nolint:errcheck // read-only

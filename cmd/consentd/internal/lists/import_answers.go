@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/internal/unclear"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -45,7 +46,7 @@ func (f *listFlags) loadAnswers(paths []string) (err error) {
 // questions to the answers file, and their rows are skipped.
 func withList(
 	ctx context.Context, c *cli.Context, f *listFlags, paths []string, rereads bool,
-	use func(server *client.Client, list *lists.Reader, paths []string) error,
+	use func(server *client.Client, list *lists.Reader) error,
 ) error {
 	if err := f.options.Validate(); err != nil {
 		return cli.UsageErrorf("%w", err)
@@ -56,12 +57,11 @@ func withList(
 	}
 
 	if rereads {
-		spooled, remove, err := c.SpoolStdin(paths)
+		spool, err := f.spoolStdin(c, paths)
 		if err != nil {
 			return err
 		}
-		defer remove()
-		paths = spooled
+		defer spool.Close() //nolint:errcheck // temporary data
 	}
 
 	server, err := c.Connect(ctx)
@@ -91,9 +91,24 @@ func withList(
 	}
 	warnIgnoredAllRows(c, list)
 
-	err = use(server.Client, list, paths)
+	err = use(server.Client, list)
 	c.ReportHashes(list.HashedColumns())
 	return err
+}
+
+// spoolStdin buffers standard input if paths contains "-", so that the list can be reread. The
+// caller closes the result.
+func (f *listFlags) spoolStdin(c *cli.Context, paths []string) (io.Closer, error) {
+	spool := &textfile.Spool{}
+	if !slices.Contains(paths, "-") {
+		return spool, nil
+	}
+
+	if _, err := io.Copy(spool, c.Stdin); err != nil {
+		return nil, errors.Join(fmt.Errorf("standard input: %w", err), spool.Close())
+	}
+	f.options.Stdin = spool.Reader()
+	return spool, nil
 }
 
 // loadPolicy checks that the tenant's policy has the list's permission, and adds the policy to the
