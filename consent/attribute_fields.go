@@ -136,9 +136,10 @@ func (a *Attributes) limits(field attributeField, recorded *Attributes) bool {
 	}
 }
 
-// mayOmit reports whether the fold may discard a field as a replay. Events without Verbatim were
-// written by an earlier release, which stripped replayed fields on arrival. Their remaining fields
-// are treated as new, except for values that can only allow, where a missed replay would fail open.
+// mayOmit reports whether the fold may discard a field as a replay. Events without Verbatim come
+// from an earlier release, which stripped replayed fields on arrival, so their fields are treated
+// as new. Values that can only add permissions are checked anyway, because a missed replay would
+// fail open.
 func (e *Event) mayOmit(field attributeField) bool {
 	return e.Verbatim || e.Attributes.onlyAllows(field)
 }
@@ -192,15 +193,16 @@ func (f *foldState) isOldAttribute(
 		isNewSale := !replay.replayed.has(fieldLastSale) && f.hasSaleSinceErasure(event)
 		return !wasDropped || !isNewSale
 	case !overwrites:
-		// The value doesn't overwrite a different one, which is all that the cases below guard
-		// against.
+		// Apply the value, because it doesn't conflict with a recorded one. The cases below handle
+		// only conflicts.
 		return false
 	case replay.weak.has(field):
-		// The original was retracted later, so this value may set an empty field but not overwrite
-		// one.
+		// This value replays an attribute that was later retracted, so it may fill an empty field
+		// but not overwrite a value.
 		return true
 	case !event.Verbatim:
-		// An earlier release already filtered the event on arrival (see mayOmit).
+		// Apply the value. The event was written by an earlier release, which stripped replayed
+		// attributes on arrival (see mayOmit).
 		return false
 	case replay.unnamed.has(field) && f.mayBeErased(field):
 		// The source seems never to have sent the field, but an erasure may have removed that

@@ -34,8 +34,8 @@ func (p *Policy) Downgrade(document []byte, reader Rules) DowngradedPolicy {
 		return p.downgradeVendors(document, reader)
 	}
 	if p.Vendors != nil && reader < NinthRules {
-		// The reader can't compare vendor list versions, so it denies purposes that a vendor
-		// registered later.
+		// The reader doesn't support vendor list versions. Fail closed by removing the registered
+		// purposes that depend on a version.
 		document = vendorlines.WithoutVersions(document)
 	}
 	return p.downgradeKeys(document, reader)
@@ -106,8 +106,8 @@ func (p *Policy) inexpressiblePurposes(faults []Fault, reader Rules) map[string]
 			return f.Path == path || strings.HasPrefix(f.Path, path+".")
 		}
 
-		// marketing_without_consent restricts the bases other than consent. A reader that ignores
-		// it could allow too much.
+		// Deny a permission with non-consent bases if the reader doesn't support
+		// marketing_without_consent. Ignoring that key's restrictions could allow too much.
 		needsOwnLaw := permission.MarketingLaw != nil &&
 			!slices.Equal(permission.Bases, []Basis{BasisConsent})
 		lacksOwnLaw := needsOwnLaw && reader < topKeys[marketingKey]

@@ -63,8 +63,8 @@ func (d *BatchDecider) DecideWithin(r Record, now Interval) Decision {
 		d.decisions[class] = decision
 	}
 
-	// Within a class, only the expiry differs. A zero NextChange means that the consent never
-	// expires, or is denied for a reason that doesn't depend on time.
+	// Records in a class differ only in their expiry, so substitute this record's expiry. A zero
+	// NextChange stays zero: the consent never expires, or the denial doesn't depend on time.
 	if decision.NextChange != 0 {
 		decision.NextChange = consentEnd
 	}
@@ -80,9 +80,9 @@ func (d *BatchDecider) classOf(r Record) (class int, consentEnd Time, hasClass b
 
 	switch {
 	case (p.EndsWithContract || p.ConfirmByReference || p.Once) && first < end:
-		// These settings read facts that decidingFacts omits: the end of the contract, unclear
-		// confirmations, and uses under other ids. These facts only limit a consent, so they make
-		// no difference to a record without one.
+		// Decide individually, because these settings depend on facts that decidingFacts omits: the
+		// end of the contract, possibly replayed confirmations, and uses under other ids. Those
+		// facts matter only if the record has a consent.
 		return 0, 0, false
 	case p.MarketingLaw != nil && r.subjectTime(erasureRetracted) != 0:
 		// The erasure may have removed the country, in which case the per-country rules require

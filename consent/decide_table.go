@@ -18,8 +18,9 @@ type rule struct {
 	// ends is set if a denial by this rule excludes all remaining bases except existing_customer.
 	ends bool
 
-	// The rule matches if all four of the following fields match. A zero field always matches. Only
-	// the holds function runs on each decision; the other fields are precomputed into rule sets.
+	// The rule matches if states, needs, policy and holds all match. A zero field always matches.
+	// Only the holds callback runs on each decision; the other three are precomputed into rule
+	// sets.
 	states uint8  // bitmask of the matching consent states
 	needs  traits // the traits that the record must have
 	policy func(p *Permission, b Basis) bool
@@ -33,7 +34,8 @@ type rule struct {
 	advice    string // human-readable remedy
 	// describe appends case-specific details to the denial message.
 	describe func(e *evaluation, denial string) string
-	// advise replaces remedy and advice, unless it returns RemedyNone.
+	// advise computes a case-specific remedy and advice text. They override the static fields,
+	// unless the remedy is RemedyNone.
 	advise func(e *evaluation, b Basis) (Remedy, string)
 	// isOptOut is set if the person must not be asked for consent while the rule matches.
 	isOptOut bool
@@ -89,7 +91,8 @@ func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
 		has |= withStop
 	}
 
-	// Start and end dates sort before factAttributes.
+	// Start and end dates sort before factAttributes, so the record can have them only if its first
+	// fact does too.
 	if len(facts) > 0 && facts[0] < factKey(factAttributes, 0) {
 		has |= withTerms
 	}
@@ -133,7 +136,8 @@ type table struct {
 	// last state index is used for unknown states.
 	byRecord [StateInvalidated + 2][allTraits + 1]ruleSet
 
-	// The sets of rules that allow, that set rule.ends, and that set rule.isOptOut.
+	// These sets contain the ALLOW rules, the rules with rule.ends set, and the rules with
+	// rule.isOptOut set, respectively.
 	allowing, ending, optOuts ruleSet
 	// asking holds the denials whose remedy is to ask for consent, or to use another channel.
 	asking ruleSet
@@ -217,8 +221,9 @@ func (p *Permission) candidateRules() *rulesByBasis {
 	return &decisions.byBasis
 }
 
-// memory returns the bytes of all fields before Prepared. The contents of a slice or a map may
-// change while these bytes stay equal, so the policy function of a rule must not read them.
+// memory returns the raw bytes of the struct fields that precede Prepared, for detecting
+// modifications. Changes inside a slice or map go undetected, so rule.policy callbacks must not
+// read their contents.
 func (p *Permission) memory() string {
 	return unsafe.String((*byte)(unsafe.Pointer(p)), unsafe.Offsetof(p.Prepared))
 }

@@ -28,7 +28,8 @@ func (p *Permission) dormancy() Time { return Time(p.DormantAfter) + 1 }
 func (eval *evaluation) isUsedUp() bool {
 	p, consent := eval.permission, &eval.consent
 	if p.Once {
-		// A use under another id doesn't set LastUsedAt, but marks the consents as ended.
+		// Also check the consents' ended flags. A use under another id sets them instead of
+		// LastUsedAt.
 		wasUsed := consent.LastUsedAt >= consent.Since || eval.record.allEnded(p.ID)
 		if wasUsed && !eval.hasUnused() {
 			return true
@@ -54,7 +55,7 @@ func (eval *evaluation) hasUnused() bool {
 
 	notes := grantNotes(record.fact(factUndated, p.ID))
 	var unused unusedConsents
-	applying := 0 // the position of eval.consent
+	applying := 0 // position of the effective consent, eval.consent
 	for position := range end - first {
 		consent := record.grantFor(p, first+position, first)
 		note := notes.of(position)
@@ -68,7 +69,7 @@ func (eval *evaluation) hasUnused() bool {
 			unused[position] = eval.validityIfUnused(consent, position)
 		}
 
-		// The uses counted in note occurred between this consent and the next.
+		// This consent's use count covers the period from this consent to the next.
 		usedBy := eval.consent.LastUsedAt
 		if next := first + position + 1; next < end {
 			usedBy = min(usedBy, record.grant(next).at)
@@ -126,8 +127,8 @@ func (eval *evaluation) termsRule(basis Basis) ruleID {
 		anyDate |= date
 	}
 
-	// The dates never apply to an erasure-exempt permission. An erasure removes them, and would
-	// otherwise turn DENY into ALLOW.
+	// Ignore start and end dates if the permission is exempt from erasure. An erasure removes those
+	// dates, and would otherwise turn DENY into ALLOW.
 	if anyDate == 0 || !isOpenToDenials(basis) || eval.permission.isExemptFromErasure() {
 		return ruleNone
 	}
@@ -159,10 +160,10 @@ func (eval *evaluation) allowsApartFromTerms(basis Basis) bool {
 // terms returns the start and end dates of the consent at position, narrowed by the dates of later
 // consents.
 //
-// With a double opt-in, a confirmed consent is limited only by other confirmed consents. Otherwise
-// anybody could shorten it by entering the address again. Folding has applied these limits already,
-// so later consents are ignored here. An unconfirmed consent is limited by all later consents, so
-// callers that need its dates pass false.
+// If doubleOptIn is set, the stored dates are returned unchanged. Only confirmed consents may limit
+// a confirmed consent, or anybody could shorten it by reentering the address, and the fold has
+// already applied those limits. Pass false for an unconfirmed consent, which all later consents
+// limit.
 func (s *factSet) terms(position int, doubleOptIn bool) (validFrom, expiresAt Time) {
 	for i := factKind(position); i < maxGrants; i++ {
 		validFrom = max(validFrom, s.at(factValidFrom+i))
@@ -181,8 +182,9 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 		return 0, 0
 	}
 
-	// An unproven or unconfirmed consent can't lift earlier dates. Use the dates of the latest
-	// proven and confirmed consent, or else of the oldest consent, whose dates are the narrowest.
+	// An unproven or unconfirmed consent can't override the start and end dates of earlier
+	// consents. Use the dates of the latest proven and confirmed consent. If there is none, use the
+	// oldest consent, whose validity period is the narrowest.
 	first, end := eval.record.grantsOf(eval.permission.ID)
 	chosen := max(first, eval.latestProvenConsent())
 	onlyConfirmed := eval.permission.DoubleOptIn && eval.record.grant(chosen).confirmedAt != 0
@@ -191,13 +193,13 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 		return 0, 0
 	}
 
-	// The dates act as an opt-out, and are lifted like a withdrawal. A revocation lifts only dates
-	// that were set before it.
+	// A consent's start and end dates act as an opt-out, so revoking a withdrawal lifts them too.
+	// The revocation affects only dates that were set before it.
 	liftedAt := eval.lastLifted(MarkWithdrawn)
 	invalidEnd := eval.endOfInvalidConsent(liftedAt)
 
-	// The dates may come from a later consent that was invalidated. Keep them in that case, because
-	// they may be newer than the revocation.
+	// Keep the start and end dates if they may come from a later consent that was invalidated,
+	// because that consent may be newer than the revocation.
 	mayBeItsEnd := invalidEnd != 0 && invalidEnd == expiresAt
 	mayBeItsStart := invalidEnd == endOfPause(liftedAt) && validFrom != 0
 	if mayBeItsEnd || mayBeItsStart {
@@ -224,7 +226,8 @@ func (eval *evaluation) ownTerms() (validFrom, expiresAt Time) {
 // endOfInvalidConsent returns the end date retained from an invalidated consent, or endOfPause if
 // that consent hadn't started. It returns zero if no such date applies.
 func (eval *evaluation) endOfInvalidConsent(liftedAt Time) Time {
-	// A value below endOfPause is unset or revoked. Only an invalidation can remove a consent while
+	// Ignore the end date if it is unset or was revoked; in both cases it is below endOfPause. Also
+	// ignore it if there was no invalidation, because no other event removes a consent while
 	// keeping older ones (see markName).
 	endedAt := eval.facts.at(factEnded)
 	if endedAt < endOfPause(liftedAt) || eval.facts.mark(MarkInvalidated) == 0 {
@@ -252,8 +255,9 @@ func (eval *evaluation) latestProvenConsent() int {
 }
 
 // endOfPause returns the sentinel end date stored for a consent that was canceled before its start
-// date. The start date acts as an opt-out, which then lasts until the next revocation. The sentinel
-// is the earliest time not covered by the revocation at liftedAt.
+// date. A future start date acts as an opt-out, and once the consent is canceled, only a new
+// revocation lifts it. The sentinel is therefore the earliest time that the last revocation, at
+// liftedAt, doesn't cover.
 func endOfPause(liftedAt Time) Time { return max(liftedAt, MinTime) }
 
 // endOfConsent returns the end date that the person chose for the consent, or zero.

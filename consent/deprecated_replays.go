@@ -36,8 +36,9 @@ func (e Event) WithoutRepeated(before []Event, r Record, names *Names) Event {
 		isCountry := value == any(sent.Country)
 		isBirthDate := value == any(sent.BirthDate)
 
-		// Skip a different value if it was retracted. Also skip a different birth date or country
-		// if there is no source, because it may be another system's correction.
+		// Find the source's latest value for this field. A value that differs from the new one is
+		// skipped if it was retracted, or if it is a birth date or country without a source, which
+		// may be another system's correction.
 		hasAmbiguousSource := e.Evidence.Source == "" && (isBirthDate || isCountry)
 		last := slices.IndexFunc(before, func(previous Event) bool {
 			needsSameValue := hasAmbiguousSource || previous.Retraction != (Retraction{})

@@ -5,10 +5,10 @@ package consent
 // explicit time stores a keyed hash of each erased sale date. An order with any other date can't be
 // a replay.
 
-// ErasedSales returns the keys to store for FoldContext.Erased after an erasure without an explicit
-// time. attributes are the id's earlier attribute events, and previous is the time of the previous
-// erasure, or zero. If that erasure stored no keys, the set of erased sales is incomplete, and
-// ErasedSales returns nil.
+// ErasedSales returns lookup keys for the sale dates removed by an erasure that has no explicit
+// time. The caller stores them for FoldContext.Erased. attributes holds the id's earlier attribute
+// events, and previous is the time of the previous erasure, or zero. If that erasure stored no
+// keys, the set of erased sales is incomplete, and the result is nil.
 func (c *FoldContext) ErasedSales(attributes []Event, previous, erasedAt Time) (keys []Event) {
 	if previous != 0 && !c.knowsSalesBefore(previous) {
 		return nil
@@ -38,8 +38,8 @@ func (f *foldState) hasSaleSinceErasure(event *Event) bool {
 		return true
 	}
 
-	// Only an order, identified by its reference, qualifies. A sync or import may contain old sales
-	// that were never recorded.
+	// A sale date that isn't after the erasure counts as new only in an order, which is identified
+	// by its reference. A sync or import may contain old sales that were never recorded.
 	isOrder := event.Evidence.Reference != "" && !event.Undated
 	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.traceTime(saleKey(*day)) == 0
 }

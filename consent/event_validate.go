@@ -138,8 +138,8 @@ func checkEvidence(e *Event) error {
 		return fault("evidence.notice_hash", "invalid SHA-256 hash: got %d bytes, expected %d",
 			hashLength, hashBytes)
 	case evidence.Method > MethodBanner && !evidence.Method.isInvalid():
-		// The value is outside the enum. The only constants above MethodBanner are those matched by
-		// isInvalid, such as pre-ticked boxes.
+		// Reject undefined enum values. The only defined values above MethodBanner are the invalid
+		// methods, such as pre-ticked boxes.
 		return fault("evidence.method", "unknown method %d: use a defined enum value, or omit it",
 			evidence.Method)
 	}

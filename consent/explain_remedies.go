@@ -10,13 +10,14 @@ const (
 	// There is no remedy, because the person opted out or the law prohibits the use.
 	RemedyDontContact Remedy = 1
 	RemedyAttachProof Remedy = 2 // record existing proof of consent (EvidenceAdded)
-	RemedyRecordSale  Remedy = 3 // record the customer attributes, if true (AttributesSet)
+	RemedyRecordSale  Remedy = 3 // record customer attributes that apply (AttributesSet)
 	// Use an allowed channel, or wait for the person's next visit. Never use the denied channel.
 	RemedyUseAnotherChannel  Remedy = 4
 	RemedyRecordConfirmation Remedy = 5 // record a timely confirmation (Confirmed)
-	RemedyMendPolicy         Remedy = 6 // document the interest, name the statute or ground
-	// Record the missing attribute, if true: relationship, contract, guardian, birth date,
-	// business.
+	// RemedyMendPolicy means that the policy must change, for example to cite a statute.
+	RemedyMendPolicy Remedy = 6
+	// Record the missing attribute if it applies: a relationship, contract, guardian's
+	// authorization, birth date or business status.
 	RemedyRecordFacts Remedy = 7
 	RemedyWait        Remedy = 8 // wait until NextChange
 	RemedyLift        Remedy = 9 // lift a restriction or bounce that no longer applies
@@ -58,9 +59,11 @@ func (eval *evaluation) remedy(id ruleID, basis Basis) (Remedy, string) {
 
 // isOptedOut reports whether any opt-out forbids asking the person for consent.
 func (eval *evaluation) isOptedOut() bool {
-	// The loop below misses these opt-outs: a refusal or an objection in the request, an opt-out
-	// that a later consent has overridden, an opt-out of a permission that may be marketing, and an
-	// opt-out of other advertising at this address.
+	// First check the opt-outs that the loop below can't detect:
+	//   - a refusal or objection in the request;
+	//   - an opt-out that a later consent has overridden;
+	//   - a marketing opt-out, if the permission leaves direct_marketing unset;
+	//   - an opt-out of other advertising at this address.
 	signalDenial := &eval.table.rules[eval.question.Signal.denial()]
 	switch {
 	case signalDenial.remedy == RemedyDontContact,

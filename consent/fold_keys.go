@@ -148,8 +148,8 @@ func (c *FoldContext) missingOriginalTime(part *Event) Time {
 	}
 }
 
-// sharedTimeOr returns the earlier of own and the SharedTime stored under key. It returns own if
-// nothing is stored.
+// sharedTimeOr returns the SharedTime stored under key, if there is one and it precedes the event's
+// own time. Otherwise it returns the event's own time.
 func (c *FoldContext) sharedTimeOr(own Time, key lookupKey) Time {
 	lookup := c.SharedTime
 	if lookup == nil {

@@ -14,8 +14,8 @@ import "slices"
 
 // SharedTime is an event's effective time, computed from the histories of all linked ids.
 type SharedTime struct {
-	// Key is the lookup key for which FoldContext.SharedTime must return At. It must not be folded.
-	// Its OccurredAt is the event's own time.
+	// Key is the lookup key under which the caller stores At for FoldContext.SharedTime. It isn't a
+	// real event, and must not be folded. Key.OccurredAt is the event's time before backdating.
 	Key Event
 	At  Time
 }
@@ -26,7 +26,7 @@ type sharedPart int64
 const (
 	// sharedOriginal is the time to which the event as a whole is backdated.
 	sharedOriginal sharedPart = iota
-	// sharedRenewal is the latest time from which any part of a revocation applies.
+	// sharedRenewal is when any part of a resent revocation last took effect (see renewal).
 	sharedRenewal
 )
 
@@ -74,9 +74,9 @@ func (c *FoldContext) sharedTime(event *Event, part sharedPart) Time {
 	return c.sharedTimeOr(event.OccurredAt, event.sharedKey(part))
 }
 
-// SharedTimes computes the shared times of the events in own (see Event.HasSharedTime). others
-// holds the events of the linked ids, and erased is like FoldContext.Erased, but covers all the
-// ids.
+// SharedTimes computes the effective times of an id's own events, given the events of its linked
+// ids (see Event.HasSharedTime). The erased callback is like FoldContext.Erased, but covers all of
+// these ids.
 func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedTime) {
 	// Ignore previously stored shared times, which are being recomputed.
 	c := FoldContext{Erased: erased, SharedTime: func(*Event) Time { return 0 }}
@@ -92,8 +92,8 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 				times = append(times, proof.newSharedTime(sharedOriginal, s.timeOfProof(&proof)))
 			}
 		default:
-			// A revocation has two effective times: when it was first sent, and when part of it
-			// last took effect again (see renewal).
+			// Store two times for a revocation: when it was first sent, and when a resend last
+			// lifted a newer blocking event (see renewal).
 			first := replays[i].original.at
 			latest := first
 			for _, part := range replays[i].renewals {
@@ -107,9 +107,9 @@ func SharedTimes(own, others []Event, erased func(*Event) Time) (times []SharedT
 	return times
 }
 
-// timeOfProof returns the timestamp that linked ids use for a proof: that of its first occurrence
-// if a matching opt-out came in between, and otherwise its own. A duplicate isn't necessarily a
-// replay, because one form may be recorded for several ids in turn. Other blocking events are
+// timeOfProof returns a proof's effective time across linked ids. A duplicate isn't necessarily a
+// replay, because one form may be recorded for several ids in turn. So the proof is backdated to
+// its first occurrence only if a matching opt-out came in between. Other blocking events are
 // ignored: invalidations and bounces affect only one id, and restrictions don't cancel consents.
 func (s *statements) timeOfProof(proof *Event) Time {
 	first := s.originalOf(proof).at

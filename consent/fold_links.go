@@ -9,9 +9,10 @@ import "slices"
 // For example, Anna's ids are linked in January, March and June. The June link is retracted, and a
 // February unlink arrives late. The ids are still linked, as of March.
 
-// replacedLink returns the link that a retracted link had replaced, and whether it applies again.
-// The replaced link is no longer in the history, so it can't be retracted directly. It applies only
-// while the history has an earlier, identical link that isn't retracted.
+// replacedLink reconstructs the older duplicate that the link at index replaced, and reports
+// whether retracting that link reinstates it. The duplicate is no longer in the history, so it
+// can't be retracted directly. It applies only while the history has an earlier, identical link
+// that isn't retracted.
 func replacedLink(history []Event, retractedBy []int, index int) (replaced Event, applies bool) {
 	link := &history[index]
 	if link.Replaces == 0 || !isRetractedAt(retractedBy, index) {

@@ -57,10 +57,10 @@ type Removal struct {
 	HasRetraction bool
 }
 
-// Traces returns the lookup keys to store for FoldContext.Erased when the event is removed, in
-// addition to its ReplayableParts. They cover its other statements, and the undated and retracted
-// flags of all its statements. The results are only keys with the event's time, and must not be
-// folded.
+// Traces returns the extra keys that the caller must store when it removes the event, so that
+// FoldContext.Erased still detects its replays. They identify the statements that ReplayableParts
+// omits, and record which statements were undated or retracted. The returned Event values are only
+// lookup keys that carry the event's time, and must not be folded.
 //
 // Erased attributes get no keys unless they were retracted, because anyone with the cluster's key
 // could brute-force a birth date from its hash. Sale dates are the exception (see ErasedSales).
@@ -183,7 +183,7 @@ func (s *statements) findFirsts() {
 // isBetterOriginal reports whether event should replace current as a statement's original. The
 // earlier event usually wins.
 func isBetterOriginal(event, current *Event) bool {
-	// Invalid consents add no grant, so they get no preference.
+	// Only valid consents are preferred as originals, because an invalid consent adds no grant.
 	isDatedConsent := func(e *Event) bool {
 		return e.Kind == Granted && !e.IsDenial() && !e.MayBeReplay()
 	}
@@ -217,8 +217,8 @@ func (s *statements) own(index int) original {
 
 // originalOf returns the original of a possible replay. part must be a result of SplitByPermission.
 func (s *statements) originalOf(part *Event) original {
-	// Only a proof without GrantAt needs further lookups, because it could attach to a newer
-	// consent.
+	// One lookup is enough, except for a proof without GrantAt, which could wrongly attach to a
+	// newer consent.
 	first := s.firstWithKeyOf(part)
 	if part.Kind != EvidenceAdded || part.GrantAt != 0 {
 		return first
@@ -248,7 +248,8 @@ func (s *statements) firstWithKeyOf(part *Event) original {
 	inHistory := s.own(index)
 
 	// An original with an explicit time is authoritative, even if another id had the statement
-	// earlier. This excludes invalid consents, and proofs that merely reference the submission.
+	// earlier. That doesn't hold for an invalid consent, or for a proof that merely references the
+	// submission.
 	if first.Kind == part.Kind && !first.IsDenial() && !first.lacksTime() {
 		return inHistory
 	}
@@ -259,7 +260,8 @@ func (s *statements) firstWithKeyOf(part *Event) original {
 		// No earlier event with this key was removed.
 		return inHistory
 	default:
-		// A retraction of either event applies to the statement.
+		// The removed event is the original. Treat it as retracted if either it or the first
+		// occurrence in the history was retracted.
 		removed.retractedAt = max(removed.retractedAt, inHistory.retractedAt)
 		return removed
 	}
@@ -273,8 +275,9 @@ func (s *statements) removed(key lookupKey, at Time) original {
 		return first
 	}
 
-	// Flags are stored under separate keys (see Traces), and only consents have the undated flag. A
-	// later undated replay also stores it, so its time must match the original's.
+	// Look up the original's undated flag, which only consents have. It is stored under a separate
+	// key (see Traces). A later undated replay stores the same key, so the stored time must match
+	// the original's.
 	if key.kind == Granted {
 		first.isUndated = s.c.traceTime(key.undatedKey()) == at
 	}

@@ -39,7 +39,8 @@ func (e *Event) SplitByPermission() []Event {
 // ReplayableParts returns the parts of the event that later events may replay, one per permission.
 // A proof with a reference is returned as the consent that it proves.
 func (e *Event) ReplayableParts() []Event {
-	// An invalid consent is included, so that it stays invalid if it is replayed as a valid one.
+	// Include invalid consents, so that a replay that claims a valid method is still treated as
+	// invalid.
 	if e.IsReplayable() || e.Kind == Granted {
 		return e.SplitByPermission()
 	}
@@ -86,8 +87,8 @@ func (e *Event) RestatedKinds() []EventKind {
 // Restates reports whether previous, an earlier event from the same source, repeats or contradicts
 // e. If so, it determines whether e is a replay.
 //
-// The fold uses lastValue for attributes and overlaps for revocations instead. Both ignore the
-// method.
+// The fold doesn't call Restates. It uses sources.lastValue for attributes and Event.overlaps for
+// revocations, both of which ignore Evidence.Method.
 func (e *Event) Restates(previous *Event) bool {
 	sharesName := e.sharesName(previous)
 
@@ -128,9 +129,9 @@ func (s *Scope) probeNames() []string {
 // objectionsMatch reports whether a revocation and a blocking event have matching objection kinds.
 // ObjectionUnclear matches marketing and processing, but not ObjectionProfiling.
 //
-// A profiling-only revocation doesn't lift an unclear objection, which sets no profiling mark. An
-// unclear revocation does lift a profiling objection. But if it is resent after such an objection,
-// it is still treated as a replay, which fails closed.
+// A profiling-only revocation doesn't lift a general objection (ObjectionUnclear), which sets no
+// profiling mark. A general revocation does lift a profiling objection. But if it is resent after
+// such an objection, it is still treated as a replay, which fails closed.
 func objectionsMatch(a, b ObjectionKind) bool {
 	isUnclear := a == ObjectionUnclear || b == ObjectionUnclear
 	isProfiling := a == ObjectionProfiling || b == ObjectionProfiling
@@ -213,8 +214,8 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, event
 	added.limit(original.validFrom, original.expiresAt)
 
 	// Merge a replay into its original only if no blocking event followed the original. Otherwise
-	// the submission applies from this grant's time. Restrictions and profiling objections are
-	// checked in addition to deniedAt, because a later consent may override them too.
+	// the submission applies from this grant's time. Include restrictions and profiling objections,
+	// which f.deniedAt omits, because a later consent may override them too.
 	blockedAt := max(f.deniedAt(added.permission), f.record.RestrictedAt(),
 		f.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling, added.permission))
 	hasNoNewTime := event.MayBeReplay() || added.at == original.at
@@ -300,7 +301,8 @@ func (c *FoldContext) IndexOfOriginal(history []Event, event Event) int {
 		old := history[i].withoutNotes()
 		switch {
 		case mayBeReplay && old.OccurredAt <= event.OccurredAt:
-			// An event older than the stored one doesn't match, because it may be the original.
+			// Ignore the timestamps only if the stored event isn't newer. Otherwise the new event
+			// may be the original.
 			old.OccurredAt, old.Undated = event.OccurredAt, event.Undated
 		case anyTime && old.Undated:
 			// Both events are undated, so their times are irrelevant (see matchesAtAnyTime).
@@ -336,7 +338,7 @@ func (c *FoldContext) exactReplayEffect(r Record, history []Event, index int) Ef
 
 	switch {
 	case isRetractedAt(Retractions(history), index):
-		// A retracted event stays retracted.
+		// Replaying a retracted event doesn't reinstate it.
 		return Superseded
 	case isConsent && slices.ContainsFunc(original.Scope.Permissions, hasNoGrant):
 		// The original consent no longer has a grant, and replaying it doesn't restore one.

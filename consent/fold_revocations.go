@@ -22,7 +22,8 @@ type revocationReplay struct {
 	renewals []renewal
 }
 
-// renewal is a part of a replayed revocation that applies from a later time than the rest.
+// renewal is the part of a resent revocation that isn't a replay, because its source sent a
+// blocking event in between. It takes effect later than the original revocation.
 type renewal struct {
 	at        Time
 	scope     Scope
@@ -119,10 +120,11 @@ func (s *sources) originalOfRevocation(index int) original {
 	return first
 }
 
-// isSettledSince reports whether replay detection can ignore a matching revocation that was removed
-// from the history, and is dated at. This requires the oldest related event to cover the entire
-// scope. That event must be either a revocation, which supplies the original, or a blocking event
-// no older than the removed revocation, which breaks the chain of replays.
+// isSettledSince reports whether replay detection can ignore a matching revocation with timestamp
+// at that was removed from the history. It can if the oldest related event covers the entire scope,
+// and is one of the following:
+//   - a revocation, which then serves as the original;
+//   - a blocking event no older than the removed revocation, after which a resend isn't a replay.
 func (s *sources) isSettledSince(revocation *Event, related []int, at Time) bool {
 	if len(related) == 0 {
 		return false
@@ -133,9 +135,9 @@ func (s *sources) isSettledSince(revocation *Event, related []int, at Time) bool
 		(oldest.Kind == revocation.Kind || oldest.OccurredAt >= at)
 }
 
-// renewals returns the parts of a replayed revocation that aren't replays, because its source has
-// blocked them since the given time. related is the result of relatedTo. Each part applies from the
-// first revocation after its blocking event.
+// renewals returns the parts of a resent revocation that take effect again, because the same source
+// has sent a blocking event for them since the given time. Each part applies from the first
+// revocation after that blocking event. related must be the result of relatedTo.
 func (s *sources) renewals(revocation *Event, related []int, since Time) (renewals []renewal) {
 	var laterRevocations []*Event
 	for _, i := range related {

@@ -34,8 +34,9 @@ type LinkedHistory interface {
 	Erased(event *Event) Time
 }
 
-// Served returns the merged record that checks of the id read. It is like Record.LinkedWith, but
-// detects replays from the histories, so hash evictions and collisions can't affect decisions.
+// Served returns the merged record from which the id's checks are answered. It is like
+// Record.LinkedWith, but detects replays from the histories, so hash evictions and collisions can't
+// affect decisions.
 func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 	r := slices.Clone(id.Record)
 	own := newOwnSubmissions(id, t.Names)
@@ -48,7 +49,7 @@ func (id LinkedID) Served(others []LinkedID, t *Tenant) Record {
 	// Add the other ids' submission hashes last, because they may evict the id's own.
 	r = r.withSubmissionsOf(records...)
 	if len(r.submissionTimes()) < maxSubmissions {
-		return r // nothing was evicted
+		return r // below the limit, so no submission hash was evicted
 	}
 	return r.withLastSubmissionsOf(append(records, id.Record), t)
 }
@@ -66,8 +67,8 @@ func (id LinkedID) IsAffectedBy(served, before Record, other LinkedID, t *Tenant
 		return true
 	}
 
-	// A newer consent under the other id matters only if this id already has replays, or if there
-	// are uses.
+	// A newer consent under the other id matters only if this id already has replayed consents, or
+	// if the other id has recorded uses.
 	hasUses := len(before.factsOf(factLastUsed)) > 0 || len(after.factsOf(factLastUsed)) > 0
 	if len(before) > 0 && !hasUses && served.hasSameGrants(id.Record) {
 		return false
@@ -258,8 +259,8 @@ type submissionMatcher struct {
 	// hasSubmissions is false if the other id has never had an event with a submission.
 	hasSubmissions bool
 
-	// theirs holds the other id's events that share a reference with own. It is valid once isRead
-	// is set.
+	// theirs caches the other id's events whose reference also occurs under this id. It is valid
+	// once isRead is set.
 	theirs map[string][]*Event
 	isRead bool
 }
@@ -316,9 +317,9 @@ func (m *submissionMatcher) originalOf(g grant, other Record) (found otherOrigin
 		at, index := m.findOriginal(c, g, other)
 		isUndated := wasUndated(c, at, m.eventsOf(c), m.other)
 
-		// If both ids have the submission at the same time, there is nothing to backdate. The
-		// undated flag may still need copying, because the store may have backdated the replay to a
-		// removed original without it.
+		// If both ids have the submission with the same timestamp, there is nothing to backdate.
+		// Still return the original if only the other id marks it as undated: the store may have
+		// backdated the replay to a removed original without copying that flag.
 		if at == g.at && (!isUndated || m.isUndatedHere(c, at)) {
 			continue
 		}
@@ -428,8 +429,8 @@ func (m *submissionMatcher) isLastUseNamed(g grant, other Record) bool {
 	})
 }
 
-// hasUseNaming reports whether the other id has a use with c's reference, but no grant that the use
-// could have consumed.
+// hasUseNaming reports whether the other id recorded a use with the same reference as c, without
+// having a grant that the use could consume.
 func (m *submissionMatcher) hasUseNaming(c consentEvent, g grant, other Record) bool {
 	events := m.eventsOf(c)
 	isSubmitted := func(permission string) bool {

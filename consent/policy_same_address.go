@@ -10,10 +10,10 @@ import (
 // of related names whose opt-outs also apply to it. The lists are built from all of the tenant's
 // names, because an opt-out may be recorded under a name that the policy doesn't declare.
 //
-//   - SameAddress has the direct marketing over the same kind of channel: its permissions, their
-//     purposes, and the channels of that kind. An undeclared permission is treated as marketing.
-//   - Former has the undeclared permissions of the same purpose, with their channels. For a
-//     permission with a channel, these channels have to be of the same kind.
+//   - SameAddress lists the direct marketing permissions with the same channel kind, their
+//     purposes, and all channels of that kind. An undeclared permission is treated as marketing.
+//   - Former lists the undeclared permissions of the same purpose, and their channels. If the
+//     permission has a channel, only channels of the same kind are included.
 //
 // A channel that was never declared has an unknown kind. It matches every kind, so that its
 // opt-outs aren't lost.
@@ -30,7 +30,7 @@ import (
 func (p *Policy) WithNames(known, n *Names) *Policy {
 	lists := newNameLists(p, n)
 
-	// Rebuild the lists from all names. Only names that aren't in known can change them.
+	// Rebuild the lists from all names, and track whether any new name was added to a list.
 	differs := false
 	for number := 1; number <= n.Len(); number++ {
 		id := NameID(number)
@@ -53,7 +53,7 @@ type nameLists struct {
 	channelKinds map[string]uint16
 	byPurpose    map[NameID][]*Permission
 
-	// sameAddress holds a list for each channel kind that needs one.
+	// sameAddress holds the Permission.SameAddress lists, keyed by channel kind.
 	sameAddress map[Kind][]ScopeID
 	// former holds the Former list of each permission.
 	former map[NameID][]ScopeID
@@ -110,8 +110,9 @@ func (l *nameLists) addToFormer(id NameID) (added bool) {
 		l.former[current.ID] = append(l.former[current.ID], ScopeID{id, name.purpose}, channel)
 		added = true
 
-		// The permission was renamed if some version declared it, but never together with the
-		// current one. Every declared permission is paired with itself (see pairsOfPermissions).
+		// Treat the former permission as renamed if some policy version declared it, but never
+		// together with the current one. The pair {name, name} records that a permission was
+		// declared at all (see pairsOfPermissions).
 		together := l.policy.declaredTogether
 		wasDeclared := together[[2]string{name.text, name.text}]
 		if wasDeclared && !together[[2]string{name.text, current.Name}] {
@@ -251,7 +252,7 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 	for i := range updated.Permissions {
 		permission := &updated.Permissions[i]
 		if permission.needsSameAddress() {
-			// The list is keyed by channel, but not every permission on that channel needs it.
+			// Permissions on the same channel share one list.
 			permission.SameAddress = lists[permission.ChannelID]
 		}
 		permission.Former = lists[permission.ID]
@@ -267,8 +268,8 @@ func (p *Policy) WithSameAddress(lists map[NameID][]ScopeID) *Policy {
 func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID) {
 	isChannel := func(s ScopeID) bool { return s.ID == s.PurposeID }
 
-	// A former permission maps to its successors and its former channel. Skip channels, which map
-	// to SameAddress lists instead.
+	// Collect the former permissions that list this one as a successor. Their entries also include
+	// their former channel. Skip channels, whose entries in the map are SameAddress lists.
 	var renamed []ScopeID
 	for _, former := range permission.Former {
 		successors := lists[former.ID]
@@ -288,9 +289,9 @@ func (p *Policy) findRenamed(permission *Permission, lists map[NameID][]ScopeID)
 	}
 }
 
-// needsSameAddress reports whether the permission may advertise to an address without consent. A
-// permission without a channel has no address. A consent is about one permission, so opt-outs of
-// other marketing don't affect it.
+// needsSameAddress reports whether opt-outs of other marketing at the same address can affect the
+// permission. That requires a channel, and a basis that allows advertising without consent. A
+// consent is specific to its permission, so those opt-outs don't affect it.
 func (p *Permission) needsSameAddress() bool {
 	return p.isMarketing() && p.ChannelID != 0 && slices.ContainsFunc(p.Bases, advertises)
 }

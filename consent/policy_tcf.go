@@ -178,7 +178,8 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 		reasons = append(reasons, "they only apply to consent and legitimate_interest: list "+
 			"one of these bases, or remove tcf")
 	} else if unobjectable := d.unobjectableBases(); unobjectable != "" {
-		// A basis that people can't opt out of would ignore an opt-out in the consent string.
+		// Reject bases that people can't opt out of, because an opt-out in the consent string would
+		// have no effect on them.
 		reasons = append(reasons, "an opt-out in a consent string has no effect on "+unobjectable+
 			": remove that basis or the tcf key")
 	}
@@ -194,8 +195,8 @@ func (t *TCF) basisConflicts(d *draft) (reasons []string) {
 			": list legitimate_interest instead of consent, or use another TCF purpose")
 	}
 	if hasInterest && needingConsent != 0 {
-		// A check without a consent string would fall back to legitimate interest for a purpose
-		// that requires consent.
+		// Reject the basis. Otherwise a check without a consent string would fall back to
+		// legitimate interest for a purpose that requires consent.
 		reasons = append(reasons, "legitimate_interest isn't allowed for "+
 			purposesText(needingConsent)+": remove the basis, or change tcf")
 	}

@@ -22,8 +22,8 @@ func parseAbridged(document []byte, rules Rules) (p *policyParser, ok bool) {
 		return nil, false
 	}
 
-	// Older rules must reject since and flexible_since as unknown keys, which requires a full
-	// parse.
+	// Before NinthRules, the keys "since" and "flexible_since" must be rejected as unknown. Fall
+	// back to the full parser to do so.
 	for _, entries := range omitted {
 		if rules < NinthRules && slices.ContainsFunc(entries, vendorlines.HasVersions) {
 			return nil, false
@@ -62,8 +62,9 @@ func (p *policyParser) vendors(n node) {
 	})
 	p.policy.Vendors = tcf.NewRegistry(all)
 
-	// Mapping can't detect duplicates among the omitted entries. This error makes ParsePolicyBy
-	// fall back to a full parse, which reports them with line numbers.
+	// The duplicate check in p.Mapping doesn't see the entries that bypassed the YAML parser. This
+	// error makes ParsePolicyBy fall back to a full parse, which reports duplicates with line
+	// numbers.
 	if p.omittedVendors != nil && hasDuplicateVendor(all) {
 		p.Add(n, "a vendor is listed twice")
 	}

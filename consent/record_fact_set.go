@@ -44,9 +44,9 @@ func (s *factSet) search(r Record, p *Permission) {
 	for kind := range factKinds {
 		switch {
 		case kind == factUndated, kind == factSubject:
-			// readSubject sets these entries.
+			// Skip these kinds, which readSubject fills in below.
 		case kind.isMark():
-			// readFormer may have found a later mark.
+			// Keep a later mark that readFormer found under one of the permission's former names.
 			s[kind] = max(s[kind], uint64(r.Mark(MarkKind(kind), p)))
 		case kind == factAuthorised:
 			s[kind] = uint64(r.authorised(p.ID))
@@ -68,9 +68,10 @@ func (s *factSet) readSubject(r Record, p *Permission) {
 		s[MarkWithdrawn] = max(s[MarkWithdrawn], at)
 	}
 
-	// Reset these two slots, which the scan may have filled with unrelated values. The factSubject
-	// slot holds the time of a guardian's refusal that covers this permission. The refusal itself
-	// must be checked, because its time remains in the record after an authorization.
+	// Clear the factSubject and factUndated slots, which the scan may have filled with unrelated
+	// values. Then reuse the factSubject slot for the time of a guardian's refusal of this
+	// permission. Check that the refusal still applies, because its time stays in the record after
+	// an authorization.
 	s[factSubject], s[factUndated] = 0, 0
 	if s.attributes().isFalse(answerGuardian) || s.at(factAuthorised) == notAuthorised {
 		s[factSubject] = uint64(r.subjectTime(guardianRefused))
@@ -124,8 +125,8 @@ func (r Record) outlastsRevocation(p *Permission, kind MarkKind, name NameID, at
 		return true
 	}
 
-	// The opt-out may have been for a different channel, so it applies only if there is an earlier
-	// consent that it canceled.
+	// The former name wasn't simply renamed, and may have been a different channel. Apply its
+	// opt-out only if this permission has a consent that isn't newer than the opt-out.
 	first, end := r.grantsOf(p.ID)
 	return first < end && r.grant(first).at <= at
 }
@@ -165,7 +166,7 @@ func (s *factSet) isSaleErased() bool {
 func (s *factSet) needsGuardian(r Record, p *Permission, givenAt Time) bool {
 	attrs := s.attributes()
 	born := attrs.birthDate()
-	refusedAt := s.at(factSubject) // see readSubject
+	refusedAt := s.at(factSubject) // time of the guardian's refusal (see readSubject)
 	authorisedUntil := s.at(factAuthorised)
 
 	switch {

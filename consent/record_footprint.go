@@ -48,7 +48,8 @@ func (r Record) Footprint(t *Tenant, f *Footprint) (isComplete bool) {
 		}
 	}
 
-	// An undo or restore may leave only hashes, whose permissions are unknown.
+	// A footprint without any permission is incomplete. An undo or restore may leave a record with
+	// only submission hashes, which don't identify their permissions.
 	return len(f.Consents)+len(f.OptOuts) > 0
 }
 
@@ -58,13 +59,15 @@ func (f *Footprint) addFact(word uint64, names *Names) bool {
 	kind, id, value := factOf(word)
 	switch {
 	case kind == factKind(MarkWithdrawn), kind == factKind(MarkRefused):
-		// A channel-wide or global opt-out also applies to future purposes.
+		// A Footprint can't represent a channel-wide or global opt-out, which also applies to
+		// purposes added later.
 		if id == 0 || names.at(id).kind == ChannelName {
 			return false
 		}
 		f.OptOuts = append(f.OptOuts, id)
 	case kind == factLastUsed:
-		// For a channel, this fact records a confirmation click, which can't deny anything.
+		// Skip channels: their factLastUsed records a confirmation click, which never causes a
+		// denial.
 		if names.at(id).kind != ChannelName {
 			f.OptOuts = append(f.OptOuts, id)
 		}

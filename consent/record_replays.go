@@ -23,8 +23,8 @@ type otherOriginal struct {
 // findOriginal searches r for the original of a consent that arrived under another id. It returns
 // the original's time, or zero if there is none.
 //
-// The original is the submission's latest grant at or before arrived, and index is its index. If
-// there is no such grant, at is the submission's earliest known time, and index is -1.
+// The original is the submission's latest grant that isn't newer than the replay's arrival. If
+// there is no such grant, findOriginal returns the submission's earliest known time, and index -1.
 func (r Record) findOriginal(
 	permission NameID, hash referenceHash, arrived Time,
 ) (at Time, index int) {
@@ -88,9 +88,9 @@ func (r Record) originalIn(other Record, i int, matcher *submissionMatcher) othe
 	}
 	isUndated := other.wasUndated(hash, at)
 
-	// If both ids have the submission at the same time, there is nothing to backdate. The undated
-	// flag may still need copying, because the store may have backdated the replay to a removed
-	// original without it.
+	// If both ids have the submission with the same timestamp, there is nothing to backdate. Still
+	// return the original if only the other id marks it as undated: the store may have backdated
+	// the replay to a removed original without copying that flag.
 	if at == g.at && (!isUndated || r.wasUndated(hash, at)) {
 		return otherOriginal{}
 	}
@@ -182,9 +182,8 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 		}
 		backdated := m.backdate(g, found, other, fromOriginal)
 
-		// The first grant's dates can rule out other bases. So a replay that moves into first
-		// position inherits the dates of all the grants. That is unnecessary if it was already
-		// first.
+		// The oldest grant's start and end dates can rule out other bases. If backdating makes the
+		// replay the oldest grant, preserve that by narrowing it to the dates of all the grants.
 		passesReplays := limitOvertaken(replays, g, backdated.at)
 		passesRest := limitOvertaken(rest, g, backdated.at)
 		if i > 0 && passesReplays && passesRest {
@@ -207,9 +206,9 @@ func (m *denialMerger) backdateReplaysOf(id NameID, other Record) {
 	m.setGrants(id, joinEqualGrants(list))
 }
 
-// limitOvertaken applies a replay's dates to the grants that it will precede once it is backdated.
-// The replay restricted them while it was the later consent, and reordering must not lift that. It
-// reports whether the replay will precede the whole list.
+// limitOvertaken applies a replay's start and end dates to the grants that will follow it once it
+// is backdated. As the later consent, the replay restricted those grants, and reordering must
+// preserve that. It reports whether all grants in list will follow the replay.
 func limitOvertaken(list []limitedGrant, replay limitedGrant, at Time) (overtakesAll bool) {
 	overtakesAll = true
 	for i := range list {
@@ -252,16 +251,15 @@ func (m *denialMerger) backdate(
 	arrived := replay.at
 	at := found.at
 
-	// Invalidations aren't shared, but the replay of an invalid consent is invalid too. If other
-	// consents survived the invalidation, its mark is at MinTime (see invalidate). So any
-	// submission that has lost its grant may be the invalid one.
+	// The replay of an invalid consent is invalid too, even though ids don't share invalidations.
+	// If other consents survived the invalidation, the record doesn't say which one was invalid
+	// (see invalidate). So treat any original that has lost its grant as invalid.
 	invalidatedAt := other.mark(MarkInvalidated, id, purpose, channel)
 	isInvalid := at <= invalidatedAt || (invalidatedAt != 0 && len(fromOriginal) == 0)
 
-	// A revocation lifts the start and end dates of earlier consents only. To preserve the replay's
-	// dates, backdate it no further than just after the revocation, capped at its arrival time.
-	// Skip this if an opt-out cancels the original, because the later time could move the replay
-	// past that opt-out.
+	// Backdating the replay to before a revocation would let the revocation lift its start and end
+	// dates. So place it just after the revocation, but no later than its arrival. Skip this if an
+	// opt-out cancels the original, because the replay could end up after that opt-out.
 	liftedAt := m.record.lastLifted(MarkWithdrawn, ScopeID{id, purpose})
 	hasDates := replay.validFrom != 0 || replay.expiresAt != 0
 	if hasDates && liftedAt > at && m.endedAt(id) < at {
@@ -275,7 +273,8 @@ func (m *denialMerger) backdate(
 		m.set(factAuthorised, 0, uint64(max(at-1, MinTime)))
 	}
 
-	// A confirmed grant's hash is looked up by timestamp, so backdate its submission fact too.
+	// Backdate the stored submission time too. A confirmed grant doesn't store its reference hash,
+	// which is looked up by that time instead.
 	if replay.confirmedAt != 0 {
 		m.rememberSubmission(m.record.referenceHashOf(replay.grant), at)
 	}
@@ -294,8 +293,9 @@ func (m *denialMerger) backdate(
 		replay.flags &^= grantOverridesRestriction
 	}
 
-	// An undated original may predate earlier blocking events. Flag the replay, so that dropUndated
-	// applies the other ids' blocking events to it. If the flag doesn't fit, invalidate the replay.
+	// An undated original may be older than blocking events with earlier timestamps. Flag the
+	// replay as undated, so that dropUndated applies the other ids' blocking events to it. If the
+	// record has no room for the flag, invalidate the replay.
 	if found.isUndated {
 		replay.undated = m.fits(1)
 		isInvalid = isInvalid || !replay.undated || m.followsDenial(replay.grant)
@@ -346,8 +346,8 @@ func (m *denialMerger) dropInvalidReplays() {
 	})
 }
 
-// moveUses redistributes the use counts after backdating. Uses aren't backdated, so each count goes
-// to the last grant in list at or before the time of the grant that held it.
+// moveUses redistributes the use counts after grants were backdated. Uses keep their original time,
+// so each count moves to the newest grant that is no later than the count's former grant was.
 func moveUses(list, before []limitedGrant) {
 	for i := range list {
 		list[i].uses = 0

@@ -15,9 +15,9 @@ import (
 //
 //	residenceFacts 1 | fromOther 1 | position 4 | country 10
 //
-// fromOther marks a residence from another of the person's ids. position distinguishes multiple
-// residences in the same country. Intermediate lists omit both fields, and are sorted by time. An
-// id's current country is stored as an attribute instead.
+// The fromOther bit marks a residence from another of the person's ids. The position field
+// distinguishes multiple stays in the same country. Temporary lists outside the record omit both,
+// and are sorted by time. An id's own current country is stored as an attribute instead.
 const (
 	residenceFacts    NameID = 1 << 15
 	fromOther         NameID = 1 << 14
@@ -63,8 +63,9 @@ func (r Record) eachCountry(at Time, visit func(country [2]byte)) {
 	visitResidences(r.residenceWords(fromOther), at, visit)
 }
 
-// visitResidences calls visit for each country that applies at the given time, and reports whether
-// there were any. Start times aren't stored, so these are the residences with the next end time.
+// visitResidences calls visit for each country of residence at the given time, and reports whether
+// there were any. Only end times are stored, so it selects the residences that end soonest after
+// that time.
 func visitResidences(words []uint64, at Time, visit func(country [2]byte)) (found bool) {
 	// A residence that ends at MaxTime is current. It also matches at == MaxTime, which callers
 	// pass to get the current countries.

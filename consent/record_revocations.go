@@ -20,8 +20,8 @@ const (
 	// groundsHashes is the start of the hash range for overriding grounds. They have a separate
 	// range so that an erasure can remove them, and keep other revocations.
 	groundsHashes = revocationLacksTime / 4 * 3
-	// sourceHashes is the size of the two hash ranges for events without a reference, which lie on
-	// either side of groundsHashes.
+	// sourceHashes is the number of hash values for revocations without a reference. One range of
+	// this size ends at groundsHashes, and another starts there.
 	sourceHashes = 128
 	// maxRevocations is the maximum number of revocation times in a record. The oldest is evicted
 	// first.
@@ -65,8 +65,8 @@ func (f *foldState) keepRevocation(event *Event) {
 	text := cmp.Or(event.Evidence.Reference, event.Evidence.Source)
 	hash := NameID(hashOfText(text)) + NameID(event.Kind)
 
-	// The id range encodes whether the revocation had a reference. One without a reference is
-	// treated as a replay only if there is an intervening opt-out (see withBareRevocationDated).
+	// Revocations with and without a reference use separate ranges of fact ids. The latter count as
+	// replays only if there is an intervening opt-out (see withBareRevocationDated).
 	id := revocationFacts
 	switch hasReference := event.Evidence.Reference != ""; {
 	case event.Kind == GroundsRecorded && hasReference:
@@ -167,8 +167,8 @@ func (r Record) withBareRevocationDated(
 // originalOfRevocation searches r for an earlier occurrence of a revocation that arrived under
 // another id. It returns the time of that occurrence, or zero.
 func (r Record) originalOfRevocation(id NameID, arrived Time) Time {
-	// The original may or may not have an explicit time, so check both ids. Only a revocation
-	// without an explicit time can be a replay.
+	// Look up the fact both with and without the revocationLacksTime flag, because the original may
+	// have had an explicit time. Only a revocation without an explicit time can be a replay.
 	first := earlier(r.subjectTime(id), r.subjectTime(id&^revocationLacksTime))
 	if id&revocationLacksTime == 0 || first >= arrived {
 		return 0
@@ -229,7 +229,8 @@ func (r Record) hasOpenOptOut(before Time, t *Tenant) bool {
 		kind, id, at := factOf(word)
 		switch event := factEvents[kind]; {
 		case kind.isTerm(), kind == factEnded:
-			// The record doesn't store when the date was set, so assume that it could be lifted.
+			// The record doesn't store when a start or end date was set, so assume that the
+			// revocation could lift it.
 			return true
 		case Time(at) >= before:
 			// A revocation lifts only earlier opt-outs.
@@ -264,7 +265,8 @@ func (f *foldState) dropBorrowedRevocations() {
 		return
 	}
 
-	// Merges copy only ObjectionLifted marks (see borrowRevocations).
+	// Drop only ObjectionLifted marks, because merges copy no other revocations (see
+	// borrowRevocations).
 	f.dropFacts(func(kind factKind, id NameID, at Time) bool {
 		mayBeBorrowed := factEvents[kind] == ObjectionLifted && at >= first
 		return mayBeBorrowed || (kind == factSubject && id == firstBorrowed)
@@ -275,9 +277,9 @@ func (f *foldState) dropBorrowedRevocations() {
 // unsubscribes under her address, and later revokes that. Her consents stay canceled under all ids,
 // but existing-customer email is allowed again. own is this id's record before the merge.
 func (m *denialMerger) borrowRevocations(own, other Record) {
-	// Withdrawals and refusals are the first two fact kinds. Only they need their revocations
-	// copied, because sharedDenials omits lifted objections. An erasure is also merged as a
-	// withdrawal, which a copied revocation must not lift.
+	// Revocations need copying only if the other id has withdrawals or refusals (the first two fact
+	// kinds), because lifted objections aren't merged at all. Copy nothing after an erasure: it is
+	// merged as a withdrawal, which a copied revocation must not lift.
 	withdrawals := other.factsFrom(0, factKey(factKind(MarkInvalidated), 0))
 	isErased := other.ErasedAt() != 0 || other.subjectTime(otherErased) != 0
 	if len(withdrawals) == 0 || isErased {
@@ -293,8 +295,8 @@ func (m *denialMerger) borrowRevocations(own, other Record) {
 			continue
 		}
 
-		// Skip a revocation that could also lift one of this id's opt-outs, or part of an objection
-		// that this id inherits in full.
+		// Don't copy a revocation that could lift too much: one of this id's own opt-outs, or part
+		// of an objection that this id inherits in full.
 		liftedAt := Time(at)
 		if own.hasOpenOptOut(liftedAt, m.t) || other.hasOpenObjection(liftedAt, m.t) {
 			continue

@@ -43,7 +43,8 @@ func (r Record) hasValidHeader() bool {
 func (r Record) hasValidFacts() bool {
 	var previous uint64
 	for _, word := range r.facts() {
-		// Setting all value bits limits the comparison to kind and name.
+		// Keys must be strictly increasing. Setting all value bits of the previous word makes the
+		// comparison ignore the values.
 		if previous != 0 && word <= previous|uint64(MaxTime) {
 			return false
 		}
@@ -99,7 +100,8 @@ func (r Record) mayFollow(previous, next limitedGrant) bool {
 		return false
 	}
 
-	// Before FifthRules, folding applied the dates of each consent to all earlier consents.
+	// In records from before FifthRules, each validity period must lie within the next, because
+	// those rules applied a consent's dates to all earlier consents.
 	return r.FoldedBy() >= FifthRules || previous.within(next)
 }
 
@@ -123,7 +125,7 @@ func (r Record) validFact(kind factKind, id NameID, value uint64) bool {
 	case factAttributes:
 		return id == 0 && attributes(value).valid()
 	case factEvicted:
-		// An eviction always leaves other grants for the same permission.
+		// The permission must have a grant, because eviction never removes the last one.
 		return first < end && isPast
 	case factEnded:
 		// The end date may be in the future, and has no corresponding grant.

@@ -17,8 +17,8 @@ func (k EventKind) scope() scopeRule { return k.rule().scope }
 func (s *Scope) IsEmpty() bool { return len(s.Permissions)+len(s.Purposes)+len(s.Channels) == 0 }
 
 // SetScope sets the event's scope from a request, and returns an *EventError if the scope is
-// invalid for the event. A nil sent means that the request had no scope, and the event then applies
-// to all permissions.
+// invalid for the event. If sent is nil, the request had no scope, and the event applies to all
+// permissions.
 //
 // An event that may allow something needs an unambiguous scope. It is rejected if sent is empty, as
 // from a form with no boxes ticked, or if it has both names and the everything flag. In both cases,
@@ -57,7 +57,8 @@ func (e *Event) emptyScopeAllowsAll() bool {
 		// ValidateEvent rejects these kinds without a permission.
 		return false
 	case e.Kind == AttributesSet:
-		// Guardian decisions are the only scoped attribute, and a refusal can't allow anything.
+		// Only a guardian's authorization qualifies. Other attributes have no scope, and a
+		// guardian's refusal can't allow anything.
 		authorised := e.Attributes.GuardianAuthorised
 		return authorised != nil && *authorised
 	default:

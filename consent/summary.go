@@ -54,8 +54,8 @@ const (
 	submissionHasUnclearTime SummaryFlags = 1 << 1
 	submissionHasRetraction  SummaryFlags = 1 << 2 // an event with this reference was retracted
 	submissionIsConfirmed    SummaryFlags = 1 << 3
-	submissionIsNamed        SummaryFlags = 1 << 4 // a confirmation, proof or use refers to it
-	submissionIsInvalid      SummaryFlags = 1 << 5 // it was sent as an invalid consent
+	submissionIsNamed        SummaryFlags = 1 << 4 // referenced by a confirmation, proof or use
+	submissionIsInvalid      SummaryFlags = 1 << 5 // the consent was invalid
 )
 
 // Flags of an evidence entry, which tracks a consent without a reference, a revocation with a
@@ -165,7 +165,7 @@ func (e *Event) dependsOnConsents() bool {
 		// factLastUsed. A use without a reference always sets it.
 		return e.Evidence.Reference != ""
 	case AttributesSet:
-		// A guardian's authorization is the only attribute that inspects the grants (see
+		// Among attributes, only a guardian's authorization depends on the existing grants (see
 		// lateConsents).
 		return e.Attributes.isGuardianAuthorisation()
 	default:
@@ -196,7 +196,8 @@ func (f *foldState) updateSummary(
 		case key.namesSubmission():
 			entry = f.nextSubmissionEntry(event, &key, entry, isRetracted)
 		case key.namesAuthorisation():
-			// f.references excludes retracted authorizations, which are treated as never given.
+			// Don't mark a retracted authorization as seen, because it is treated as never given.
+			// f.references omits such authorizations.
 			if f.references[key.Reference] {
 				entry.Flags = evidenceIsSeen
 			}
@@ -215,8 +216,9 @@ func nextHistoryEntry(event *Event, entry SummaryEntry) SummaryEntry {
 		entry.Flags |= historyHasRetraction
 	}
 
-	// An out-of-order use can be folded after newer consents only if the history consists of these
-	// simple events (see orderOfUseMatters).
+	// Flag the history unless it contains only uses, blocking events, and consents without start or
+	// end dates. Only then can an out-of-order use be folded after newer consents (see
+	// orderOfUseMatters).
 	isPlainKind := event.Kind == Granted || event.Kind == Used || event.IsDenial()
 	if event.Terms.isLimited() || !isPlainKind {
 		entry.Flags |= historyIsNotPlain
@@ -283,7 +285,8 @@ func (e *Event) submissionFlags() SummaryFlags {
 	case e.Kind == Confirmed:
 		return submissionIsConfirmed | submissionIsNamed
 	case e.Kind != Granted:
-		// A proof or a use may come before its consent.
+		// Record only that the submission was referenced, because a proof or a use may precede its
+		// consent.
 		return submissionIsNamed
 	case e.isUndated():
 		// There is no need to also set submissionIsInvalid, because either flag forces replays to

@@ -67,7 +67,8 @@ type Changes struct {
 	To Revision // the last position included
 	// Subjects lists the subjects whose records changed. It may contain duplicates.
 	Subjects []ChangedSubject
-	// Tenants lists the tenants that are new or have a new policy, once each, as of To.
+	// Tenants holds the state, at revision To, of each tenant that was created or has a new policy.
+	// It has no duplicates.
 	Tenants []*Tenant
 }
 

@@ -28,7 +28,9 @@ type Write struct {
 	Tenant    string
 	RequestID RequestID
 	Events    []SubjectEvent
-	Compared  []string // normalized aliases to identify in a preview's records
+	// Compared lists additional normalized ids. If a preview includes their records, it reports
+	// them by id instead of only by pseudonym.
+	Compared []string
 	// Import marks events from an imported list, which aren't corrected for clock skew (see
 	// Event.CorrectClockSkew).
 	Import bool
