@@ -45,7 +45,8 @@ func (c *blockCache) resize(change, limit int) int {
 // state starts with the minimum size.
 func (s *Store) ResizeCache(spareBytes int) (size int, err error) {
 	err = s.withState(func(st *state) error {
-		// Without cgo the blocks are on the Go heap, where garbage may double their memory.
+		// Use only half the spare memory. Without cgo, blocks live on the Go heap, where GC
+		// overhead may double their footprint.
 		size = st.ledger.cache.resize(spareBytes/2, st.memory.Bytes()/recordBytesPerCacheByte)
 		return nil
 	})

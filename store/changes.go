@@ -20,9 +20,9 @@ const (
 // changeLog holds the most recent changes of a state, for subscribers that keep copies of records.
 // A restored state starts with an empty log.
 //
-// A subscriber passes the position that it has reached, and gets the changes up to a later
-// position. A position is always the end of an entry, so the subscriber's copy equals a state that
-// existed. Records are published before their changes.
+// A subscriber passes its current position, and receives the changes up to a later one. Positions
+// fall on entry boundaries, so the subscriber never sees a partially applied entry. A record is
+// published before its change appears in the log.
 //
 // # Invariants
 //
@@ -51,7 +51,7 @@ type changeLog struct {
 	pending []recordChange
 }
 
-// recordChange identifies a tenant's bucket in which the entry at index changed a record.
+// recordChange notes that a log entry changed a record in the given tenant and bucket.
 type recordChange struct {
 	index          uint64
 	tenant, bucket uint32
@@ -86,7 +86,7 @@ func (c *changeLog) record(index uint64, tenant uint32, key Key) {
 	c.pending = append(c.pending, recordChange{index, tenant, key.Bucket()})
 }
 
-// publish makes the changes of an entry visible, with its tenants and its head.
+// publish makes an entry's record changes, tenant changes and head visible to subscribers.
 func (c *changeLog) publish(head *consent.Head, tenants []tenantChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +102,7 @@ func (c *changeLog) publish(head *consent.Head, tenants []tenantChange) {
 func (c *changeLog) addToRing(entry []recordChange) {
 	size := uint64(len(c.ring))
 	if uint64(len(entry)) > size {
-		// A partial entry is useless, so the log restarts after this entry.
+		// The entry doesn't fit, and can't be served in part. Empty the ring and resume after it.
 		c.base = entry[0].index
 		c.first = c.next
 		return
@@ -110,7 +110,7 @@ func (c *changeLog) addToRing(entry []recordChange) {
 
 	if end := c.next + uint64(len(entry)); end > c.first+size {
 		c.first = end - size
-		// A subscriber that hasn't reached the entry of the last dropped change would miss it.
+		// Advance base past the overwritten changes, so that subscribers can't silently miss them.
 		lastDropped := c.at(c.first - 1)
 		c.base = max(c.base, lastDropped.index)
 	}
@@ -134,7 +134,7 @@ func (c *changeLog) addTenants(entry []tenantChange) {
 		return
 	}
 
-	// No subscriber can ask for changes up to base, so all of them are dropped.
+	// Advance base, and drop all tenant changes up to it, which subscribers can no longer request.
 	c.base = max(c.base, c.tenants[surplus-1].index)
 	kept := len(c.tenantsAfter(c.base))
 	c.tenants = slices.Delete(c.tenants, 0, len(c.tenants)-kept)
@@ -186,8 +186,8 @@ func (c *changeLog) since(
 		return consent.Changes{To: after}, nil
 	}
 
-	// The batch ends with the first entry that changes a tenant, because consent.Changes lists each
-	// tenant once, as of the batch's end. It ends earlier if it is too long.
+	// Cut the batch after the first entry that changes a tenant, because consent.Changes holds only
+	// one version of each tenant. Cut it earlier if it exceeds limit.
 	to := now.Index
 	tenants := c.tenantsAfter(after.Index)
 	if len(tenants) > 0 {
@@ -249,14 +249,14 @@ func (s *Store) WaitAfter(index uint64) (reached <-chan struct{}, cancel func())
 	return s.applied.waitAfter(index)
 }
 
-// Fill returns a copy of a subject's record for a cache, with the exact position that it belongs
-// to. The position is no older than the applied index at the time of the call. Fields that
-// decisions don't need are left out. The result is zero if an evicted record can't be read: see
+// Fill returns a copy of a subject's record for a cache, and the exact log position at which it is
+// valid. The position is no older than the applied index at the time of the call. Fields that
+// decisions don't need are omitted. The result is zero if an evicted record can't be read: see
 // Restore.
 func (s *Store) Fill(key Key) consent.FillResult {
 	st := s.state.Load()
 
-	// The position is loaded before the record, so the record has all changes up to it.
+	// Load the position before the record, so that the record is at least as new.
 	position := st.head.Load().Revision
 	var buf Buffer
 	record := consent.Record(st.memory.Get(key, &buf))
@@ -264,8 +264,8 @@ func (s *Store) Fill(key Key) consent.FillResult {
 		return consent.FillResult{}
 	}
 
-	// The record may come from an entry whose head isn't published yet. An entry replaces each
-	// record only once, so the copy is valid at that entry's index.
+	// Advance the position if the record comes from an entry whose head isn't published yet. An
+	// entry replaces each record only once, so the copy is valid at that entry's index.
 	position.Index = max(position.Index, record.Index())
 	return consent.FillResult{
 		Revision: position, Bucket: key.Bucket(), Record: record.ForDecisions(nil),

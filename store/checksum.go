@@ -26,8 +26,8 @@ type Checksum struct{ Index, Sum uint64 }
 // keptChecksums is the number of checksums that a replica keeps.
 const keptChecksums = 8
 
-// Checksums returns the newest checksums, the oldest first. A replica has none after a start or a
-// restore. The slice must not be changed.
+// Checksums returns the most recent checksums in log order. It is empty after a restart or a
+// restore. The slice must not be modified.
 func (s *Store) Checksums() []Checksum {
 	return *s.state.Load().checksums.Load()
 }
@@ -91,7 +91,7 @@ func (s *Store) recountChecksum(pace func()) bool {
 		return true
 	}
 
-	// Entries applied during the scan haven't changed the difference between the two sums.
+	// Apply the correction as a delta, to preserve updates from entries applied during the scan.
 	st.recordSum.Add(sum - runningSum)
 	st.checksums.Store(&[]Checksum{})
 	return false
@@ -156,8 +156,8 @@ func (st *state) sumRecords() (sum uint64) {
 	return sum
 }
 
-// hashWords returns a hash of a record, and 0 for no record. It uses both halves of each product,
-// so every bit of a word changes about half of the hash.
+// hashWords returns a record's hash, or 0 for an empty record. It XORs the halves of a 128-bit
+// product, so that each input bit flips about half the output bits.
 func hashWords(key Key, words []uint64) uint64 {
 	if len(words) == 0 {
 		return 0

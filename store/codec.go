@@ -70,8 +70,8 @@ func (r *fieldReader) fail(err error) {
 	r.rest = nil
 }
 
-// valueError returns ErrLedger if the reader has failed to read a ledger value, and otherwise nil.
-// item names the value in the message, before its key.
+// valueError wraps the reader's error, if any, in ErrLedger. The message identifies the value by
+// the item description and its key.
 func (r *fieldReader) valueError(item string, key []byte) error {
 	if r.err == nil {
 		return nil
@@ -117,7 +117,7 @@ func (r *fieldReader) uint64() uint64 {
 	return 0
 }
 
-// milliseconds reads a duration. A value that overflows becomes the longest duration.
+// milliseconds reads a duration, saturating on overflow.
 func (r *fieldReader) milliseconds() time.Duration {
 	const longest = math.MaxInt64 / int64(time.Millisecond)
 	return time.Duration(min(r.uint64(), uint64(longest))) * time.Millisecond

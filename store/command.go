@@ -57,7 +57,7 @@ func (c *Command) Needs(known consent.RuleSet) (consent.Rules, error) {
 	}
 }
 
-// WriteCommand atomically writes events of one tenant.
+// WriteCommand atomically writes events for a single tenant.
 type WriteCommand struct {
 	Tenant    string
 	RequestID consent.RequestID
@@ -69,8 +69,8 @@ type WriteCommand struct {
 	ImportNumber uint64
 	Rows         []uint64
 
-	// Caller is the name that the history shows as the writer of the events. The outcome doesn't
-	// depend on it. It isn't encoded under FirstRules.
+	// Caller identifies the events' writer in the history. It doesn't affect the outcome, and isn't
+	// encoded under FirstRules.
 	Caller string
 }
 
@@ -127,7 +127,7 @@ type PolicyCommand struct {
 	ETag string
 	// Caller is set only in a decoded command. WithCaller adds it to the encoding.
 	Caller string
-	// Note is described at consent.PolicyVersion.
+	// Note is stored as consent.PolicyVersion.Note.
 	Note []byte
 }
 
@@ -157,7 +157,7 @@ type MemberCommand struct {
 // may still use the old one. A second command, with a Bound of 0, marks the end of that transition.
 type BoundCommand struct {
 	Bound     time.Duration // the new bound, in whole milliseconds
-	LoweredAt uint64        // in the second command, the log index of the first
+	LoweredAt uint64        // if Bound is 0, the log index at which the bound was lowered
 }
 
 // A command is encoded as its kind and its fields in order. Integers are little-endian; lengths and
@@ -316,19 +316,19 @@ func WithCaller(text []byte, caller string, rules consent.Rules, writer string) 
 	const maxHeaders = 2 + 3*binary.MaxVarintLen32
 	wrapped := make([]byte, 0, maxHeaders+len(writer)+len(caller)+len(text))
 
-	// An existing wrapper is skipped, because the new wrapper replaces it.
+	// Strip any existing version header, which appendHeaders writes again.
 	reader := fieldReader{rest: text}
 	if text[0] == kindVersioned {
-		reader.byte()    // the kind
-		reader.uvarint() // the rules
-		reader.bytes()   // the writer's version
+		reader.byte()    // skip the kind
+		reader.uvarint() // skip the rules version
+		reader.bytes()   // skip the writer's version
 	}
 
 	wrapped = appendHeaders(wrapped, rules, writer, caller)
 	return append(wrapped, reader.rest...)
 }
 
-// appendHeaders appends the wrapper of a command, and the caller's name unless that is empty.
+// appendHeaders appends a command's version header and, if caller isn't empty, its caller header.
 func appendHeaders(dst []byte, rules consent.Rules, writer, caller string) []byte {
 	dst = binary.AppendUvarint(append(dst, kindVersioned), uint64(rules))
 	dst = appendBytes(dst, []byte(writer))
@@ -390,7 +390,8 @@ func DecodeCommand(text []byte) (Command, error) {
 	return DecodeCommandBy(text, consent.KnownRules().Newest)
 }
 
-// DecodeCommandBy is like DecodeCommand, but rejects commands with newer rules than known.
+// DecodeCommandBy is like DecodeCommand, but rejects commands whose rules are newer than the given
+// version.
 func DecodeCommandBy(text []byte, known consent.Rules) (Command, error) {
 	c, err := decodeCommand(text, known)
 	if err != nil {
@@ -480,7 +481,7 @@ func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
 	}
 	h.kind = reader.byte()
 
-	// The optional headers have a fixed order. Each is followed by the next kind.
+	// The optional headers appear in a fixed order. Reading one also reads the next kind byte.
 	if h.kind == kindNamed && h.rules >= consent.SecondRules {
 		h.readCaller(reader)
 	}
@@ -492,7 +493,7 @@ func (h *commandHeaders) read(reader *fieldReader, known consent.Rules) {
 	}
 }
 
-// readCaller reads a caller name and the next kind, which must support a caller.
+// readCaller reads a caller header, and checks that the command kind after it permits one.
 func (h *commandHeaders) readCaller(reader *fieldReader) {
 	h.caller = string(reader.bytes())
 	h.kind = reader.byte()
@@ -501,7 +502,7 @@ func (h *commandHeaders) readCaller(reader *fieldReader) {
 	}
 }
 
-// readNote reads a note, and the next kind, which must be a policy.
+// readNote reads a note header and the command kind after it, which must be kindPolicy.
 func (h *commandHeaders) readNote(reader *fieldReader) {
 	h.note = reader.bytes()
 	h.kind = reader.byte()
@@ -510,8 +511,8 @@ func (h *commandHeaders) readNote(reader *fieldReader) {
 	}
 }
 
-// readImport reads an import's number and rows, and the next kind, which must be kindImport. Import
-// number 0 is invalid.
+// readImport reads an import header, which holds a nonzero import number and the rows, and the
+// command kind after it, which must be kindImport.
 func (h *commandHeaders) readImport(reader *fieldReader) {
 	h.importNumber = reader.uvarint()
 	h.rows = reader.bytes()

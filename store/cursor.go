@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// cursor reads pairs of one type from a ledger in key order, with one iterator. It opens the
-// iterator at the first read, and doesn't see later changes until it is closed.
+// cursor reads ledger keys of one type in order, reusing a single iterator. It opens the iterator
+// on the first read, and doesn't see later writes until it is closed.
 type cursor struct {
 	from   pebble.Reader
 	prefix byte

@@ -39,9 +39,9 @@ func OpenDatabase(dir string, o *pebble.Options) (*pebble.DB, error) {
 // errMissingMarker is returned for a directory that contains data but lacks a marker file.
 var errMissingMarker = errors.New("the database is damaged")
 
-// checkMarkers returns errMissingMarker if the files of a database include tables, but not both of
-// Pebble's markers. Without the manifest's marker, Pebble would treat the database as new, and
-// continue with the content of its log but without any of its tables.
+// checkMarkers returns errMissingMarker if a database contains sstables but lacks one of Pebble's
+// two marker files. Without the manifest marker, Pebble would treat the database as new, replaying
+// its WAL but ignoring all sstables.
 func checkMarkers(dir string, names []string) error {
 	isTable := func(name string) bool { return strings.HasSuffix(name, ".sst") }
 	if !slices.ContainsFunc(names, isTable) {
@@ -89,8 +89,8 @@ func isDamagedLog(err error) bool {
 		strings.Contains(strings.ToLower(err.Error()), "wal")
 }
 
-// CheckDatabaseFormat returns ErrFormat if the database in a directory has a format that this
-// version's Pebble doesn't read. Pebble's own error looks like damage.
+// CheckDatabaseFormat returns ErrFormat if this version of Pebble doesn't support the format of the
+// database in dir. Pebble's own error would suggest corruption.
 func CheckDatabaseFormat(fs vfs.FS, dir string) error {
 	names, err := listDir(fs, dir)
 	if err != nil || len(names) == 0 {
@@ -146,7 +146,7 @@ func optionsError(dir string, names []string, o *pebble.Options, openErr error) 
 	if len(files) == 0 {
 		return nil
 	}
-	// The numbers in the names have leading zeros, so the greatest name is the newest.
+	// File numbers are zero-padded, so the name that sorts last is the newest.
 	path := o.FS.PathJoin(dir, slices.Max(files))
 
 	ours := o.Clone()

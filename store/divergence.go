@@ -23,19 +23,19 @@ const (
 	Settled Agreement = iota
 	// Deviating means that the store has processed records or commands with outdated rules.
 	Deviating
-	// Migrated means that all of the state is from a release with outdated rules.
+	// Migrated means that the entire state was written by a release with outdated rules.
 	Migrated
 )
 
 // agreementKey returns the ledger key of the Agreement value. Storing the value in the ledger makes
 // it change atomically with the state, and includes it in snapshots.
 //
-// The key has the format of an index entry for import 0, which doesn't exist. Release 0.4.0
-// predates the key but therefore handles it correctly: it accepts the key in a backup, and drops it
-// in a restore.
+// For compatibility with release 0.4.0, which predates it, the key is formatted as an index entry
+// for the nonexistent import 0. That release accepts such a key in a backup, and drops it on
+// restore.
 func agreementKey() []byte { return importedKey(0, make([]byte, eventKeyBytes)) }
 
-// readAgreement returns the agreement in a ledger. A ledger without the key is Settled.
+// readAgreement reads a ledger's Agreement marker, which defaults to Settled.
 func readAgreement(from pebble.Reader) (Agreement, error) {
 	value, err := get(from, agreementKey())
 	if err != nil || value == nil {
@@ -61,15 +61,15 @@ func writeAgreement(to pebble.Writer, agreement Agreement) error {
 // Agreement reports whether other replicas may have a different state. It takes no lock.
 func (s *Store) Agreement() Agreement { return s.state.Load().settings.Load().agreement }
 
-// SetAgreement durably sets the agreement. Use it if the caller knows which release wrote the
-// state, or that there is no other replica. It returns ErrRestoring during a restore.
+// SetAgreement durably overrides the Agreement marker. It is for callers that know which release
+// wrote the state, or that no other replica exists. It returns ErrRestoring during a restore.
 func (s *Store) SetAgreement(agreement Agreement) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 
 	return s.withState(func(st *state) error {
-		// During a restore, a restart opens the frozen copy of the ledger and would lose this
-		// write.
+		// Refuse during a restore, because a restart would open the frozen copy of the ledger and
+		// lose this write.
 		if st.pendingRestore != nil {
 			return ErrRestoring
 		}
@@ -90,7 +90,7 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 func deviate(txn *entryTxn) {
 	txn.agreement = max(txn.agreement, Deviating)
 
-	// A write during a restore is also applied to the restored state, which may then differ too.
+	// A pending restore also applies these writes, so it no longer guarantees identical states.
 	if restore := txn.state.pendingRestore; restore != nil {
 		restore.settles = false
 	}
@@ -111,7 +111,7 @@ func (s *Store) ReplacedSnapshot(epoch uint64) (*Snapshot, error) {
 		return nil, ErrRestoreEnded
 	}
 
-	// The restore closes the snapshot once it has built the new state, or has failed to.
+	// The builder may already have finished or failed, and closed the snapshot.
 	snapshot := restore.replaced.snapshot
 	if !snapshot.share() {
 		return nil, ErrRestoreEnded

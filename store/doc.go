@@ -1,6 +1,6 @@
 // Package store is the replicated state machine of consentd. It applies log entries in order, and
 // holds the state that all replicas share: events, records, policies and the outcomes of requests.
-// Equal entries in the same order produce equal state.
+// Applying the same entries in the same order produces the same state.
 //
 // The store is independent of Raft and the network. Package cluster owns the log and calls the
 // store. Package consent implements the rules: it folds events into a record, and decides from that
@@ -40,15 +40,15 @@
 // loaded or for a record that exceeds the buffer. An entry publishes its head last, so a record
 // that is read after a head is at least as new.
 //
-// The owner of the log has four duties:
+// The caller that owns the log must:
 //
 //  1. Pass the entries to Apply in order, and the index of any other entry to [Store.Advance].
-//  2. After a start, deliver the entries after [Store.Applied] again. Apply doesn't sync, so the
+//  2. After a restart, redeliver the entries after [Store.Applied]. Apply doesn't sync, so the
 //     log is the only durable copy of the newest changes. Apply skips entries that it already has.
 //  3. Call [Store.Sync] before truncating the log, and keep the entries after the returned index.
 //     A replica that needs older entries gets a [Store.Snapshot], and loads it with
 //     [Store.Restore].
-//  4. End the process after an error from Apply or [Store.Failed]. Other replicas may have applied
+//  4. Exit the process after an error from Apply or [Store.Failed]. Other replicas may have applied
 //     the entry, so this replica would answer from a state that lacks an opt-out.
 //
 // A cache loads records with [Store.Fill], and invalidates them based on [Store.Changes].
@@ -95,13 +95,13 @@
 //
 // # Retries and replays
 //
-// A retry is a request that arrives again with the same request id. It gets the outcome of the
+// A retry is a request that arrives again with the same request id. It returns the outcome of the
 // first attempt, and changes nothing.
 //
-// A replay is an event that is sent again in a new request, as by a nightly sync. Anna consents on
+// A replay is an event that is sent again in a new request, say by a nightly sync. Anna consents on
 // Monday, and opts out on Tuesday. On Wednesday the CRM sends her consent again, without a time.
 // The replay applies from the time of its original, so the opt-out still wins. If an erasure, an
-// undo or a restore removes the original, a keyed hash of its evidence stays, with its time.
+// undo or a restore removes the original, its timestamp is kept under a keyed hash of its evidence.
 //
 // # Linked ids
 //
@@ -129,26 +129,26 @@
 // [Store.Restore] installs the snapshot of another replica of the same cluster.
 //
 // A backup goes through the log instead, as a series of [RestoreCommand] steps, so that all
-// replicas switch at the same index. Blocking events are still accepted meanwhile, and reach the
+// replicas switch at the same index. Blocking events are accepted throughout, and applied to the
 // restored state too. With [RestoreCommand.KeepDenials], that state also keeps the blocking events
 // that the backup lacks. The restored state has a new epoch, which invalidates all earlier
 // revisions.
 //
 // # Invariants
 //
-//  1. One batch holds all changes of an entry and its applied index. After a crash the ledger has
+//  1. One batch holds all changes of an entry and its applied index. After a crash the ledger holds
 //     the complete state of some index, and Raft's log has the rest.
-//  2. When Apply returns, memory and ledger have the same records.
-//  3. Folding the history of an id from the beginning gives its own record.
+//  2. When Apply returns, the records in memory match those in the ledger.
+//  3. An id's own record equals the fold of its entire history.
 //  4. A command applies completely or not at all. Its result depends only on the state and the
 //     command.
 //  5. Stamps increase with every entry. An event without a timestamp sorts after the newest event
 //     of its id, so a withdrawal wins over a consent from a clock that was ahead.
-//  6. No request is executed twice. Request ids expire by the time within them, and expired ids are
+//  6. No request is executed twice. Request ids expire by their embedded time, and expired ids are
 //     rejected.
-//  7. Within an epoch, the number of a tenant or name never changes its meaning. An epoch is never
+//  7. Within an epoch, tenant numbers and name numbers are never reassigned. An epoch is never
 //     reused.
-//  8. During a restore through the log, a start opens the ledger as it was before the restore.
+//  8. A replica that restarts during a backup restore opens the ledger from before that restore.
 //  9. A ledger is closed after its last reference is released. The records of a state stay readable
 //     until no reader can reach them, but an eviction frees their pages.
 //  10. A command is folded under its rules version. If these rules are outdated, the same batch
@@ -156,14 +156,14 @@
 //  11. The decisions of a served record depend only on the histories of its current and former
 //     links. Its form hashes also depend on the order of the entries. A release that changes the
 //     result of [consent.LinkedID.Served] must add a rules version.
-//  12. The ledger has a list of links for exactly those ids whose served record says that they are
-//     linked, or share blocking events with former links.
+//  12. The ledger stores an id's links if and only if its served record is marked as linked, or as
+//     sharing blocking events with former links.
 //  13. An undo removes an event only if the event has recordings, and all of them are undone. If an
-//     event has to forget a recording, an undo keeps a blocking event, and may remove a consent.
-//  14. Summaries and cached histories change no result. Every choice that does depends only on the
+//     event exceeds the recording limit, an undo keeps a blocking event, and may remove a consent.
+//  14. Summaries and cached histories never affect a result. Results depend only on the
 //     entry and the ledger.
-//  15. A blocking event is never rejected, unless its tenant is being purged. If a tenant has no
-//     number left for a name, the event applies to everything.
+//  15. A blocking event is never rejected, unless its tenant is being purged. If its names don't
+//     fit into the tenant's name table, the event applies to everything.
 //  16. Nothing proportional to the data set runs under the apply lock, or is awaited there. While
 //     that lock is held, no opt-out is acknowledged.
 //

@@ -20,7 +20,8 @@ var (
 	// ErrLedger is returned for a ledger that is damaged, or that a later version wrote.
 	ErrLedger = errors.New("damaged ledger")
 
-	// ErrFormat accompanies ErrLedger if another version of consentd wrote the ledger or snapshot.
+	// ErrFormat is wrapped together with ErrLedger if another version of consentd wrote the ledger
+	// or snapshot.
 	ErrFormat = errors.New("written by another version of consentd: run that version")
 
 	// ErrSnapshot is returned by Restore for a truncated or corrupt snapshot. A restore command
@@ -51,7 +52,7 @@ var (
 	ErrPseudonymKey = errors.New("this isn't the cluster's pseudonym key: copy the key file from " +
 		"another replica")
 
-	// ErrTooManyTenants is the result of a command that adds a tenant when no number is left.
+	// ErrTooManyTenants is the result of adding a tenant when all tenant numbers are in use.
 	ErrTooManyTenants = errors.New("the cluster has reached the limit of 4,194,303 tenants: use " +
 		"another cluster for more")
 

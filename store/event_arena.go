@@ -35,7 +35,7 @@ func (a *eventArena) add(key, value []byte) (*storedEvent, error) {
 		a.caller = string(header.caller)
 	}
 
-	// If the array is replaced, earlier elements of stored still point into the old one.
+	// Reallocating a.events is safe: existing pointers in a.stored keep the old array alive.
 	a.events = slices.Grow(a.events, 1)[:len(a.events)+1]
 	stored.event = &a.events[len(a.events)-1]
 	stored.eventPosition = positionOf(key)

@@ -27,7 +27,7 @@ func (d *eventDater) date(names *consent.Names) {
 	event := d.event
 	blocksFromArrival := event.OccurredAt == 0 && event.IsDenial()
 
-	// A live import may have set MovedBy, which no longer applies if the timestamp is replaced.
+	// Clear MovedBy, which a live import may have set, if setTime replaces the timestamp.
 	movedTo := event.OccurredAt
 	d.setTime()
 	if event.OccurredAt != movedTo {
@@ -46,14 +46,15 @@ func (d *eventDater) date(names *consent.Names) {
 	}
 }
 
-// setTime gives the event a valid timestamp. An event without one sorts after all events that the
-// subject's group had before the entry.
+// setTime ensures that the event has a valid timestamp. A missing timestamp is set later than all
+// events recorded for the subject's group before this entry.
 func (d *eventDater) setTime() {
 	txn, s, event := d.txn, d.subject, d.event
 	now := txn.now
 
-	// If the entry carries no cluster time, now is its stamp, which is already later than all
-	// events. The cluster time may be earlier than events that were stamped by a fast clock.
+	// Assign a time after the group's newest event, because a fast clock may have stamped events
+	// ahead of the cluster time. Entries without a cluster time skip this: they use their stamp,
+	// which is already later than all events.
 	if txn.clocked && (event.OccurredAt < consent.MinTime || event.OccurredAt > now) {
 		event.OccurredAt = 0
 		now = max(now, s.before.Newest()+1)
@@ -64,9 +65,9 @@ func (d *eventDater) setTime() {
 	*event = event.Clamped(now)
 }
 
-// correctSlowClock moves an opt-out up to the time of a consent that it may actually have followed.
-// Anna consents at 12:00:05 and unsubscribes immediately, in a system whose clock says 12:00:01.
-// The consent may be under a linked id.
+// correctSlowClock advances an opt-out to the time of a consent that it may really have followed,
+// including consents under linked ids. For example, Anna consents at 12:00:05 and immediately
+// unsubscribes through a system whose clock reads 12:00:01.
 func (d *eventDater) correctSlowClock(names *consent.Names) {
 	txn, s, event := d.txn, d.subject, d.event
 	if !event.IsDenial() {
@@ -89,9 +90,9 @@ func (d *eventDater) correctSlowClock(names *consent.Names) {
 // needsLaterTime reports whether a blocking event without a timestamp must be moved after another
 // blocking event of this entry with the same time.
 //
-// That is required if the two are identical: they would share an event id, so a retraction of one
-// would cancel both. In a long history, the event is moved even if they differ, because an event
-// that sorts last can be folded without the history.
+// Identical events must be separated, because they would share an event id and one retraction would
+// cancel both. In a long history, distinct events are separated too, because an event that sorts
+// last can be folded without reading the history.
 func (d *eventDater) needsLaterTime() bool {
 	s, event := d.subject, d.event
 
@@ -117,7 +118,7 @@ func (d *eventDater) needsLaterTime() bool {
 	})
 }
 
-// dateReplay sets Stamped on an event that was sent without a timestamp. It also dates a replay
+// dateReplay sets Stamped on an event that was sent without a timestamp. It also backdates a replay
 // whose original can't be identified from the subject's own history.
 //
 // It reports whether events with the same evidence now apply from an earlier time.
@@ -125,9 +126,9 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 	event.Stamped = event.Stamped || d.sentAt == 0
 
-	// An event with an explicit timestamp may have been sent before, while that time was still in
-	// the future. This matters only for events that may grant a permission, which could override an
-	// opt-out. Releases for which recordsReplays is true didn't check this.
+	// Check whether the event was first sent while its explicit timestamp was still in the future.
+	// This matters only for events that may grant a permission, and so override an opt-out. The
+	// earliest releases didn't check: see recordsReplays.
 	if !event.Stamped && event.MayAllow() && !recordsReplays(txn.rules) {
 		d.dateReplayOfFutureEvent()
 	}
@@ -160,15 +161,15 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 func (d *eventDater) dateReplayOfFutureEvent() {
 	txn, key, s, event := d.txn, d.key, d.subject, d.event
 
-	// Use the id of the event as it was sent as a synthetic reference. The prefix is invalid UTF-8,
-	// so it can't collide with a caller's reference.
+	// Build a synthetic reference from the event's id under its original timestamp. The prefix is
+	// invalid UTF-8, so it can't collide with a caller's reference.
 	asSent := *event
 	asSent.OccurredAt = d.sentAt
 	id := asSent.ID()
 	asSent.Evidence.Reference = "\xff" + string(id[:])
 
-	// A replay gets the stored time of its original. That time is stored only if the original's
-	// timestamp was replaced, because otherwise a replay already has the same one.
+	// Give a replay the time that was stored for its original. A time needs storing only if the
+	// original's timestamp was replaced, because otherwise a replay already matches it.
 	if first := txn.erasedAt(key, s)(&asSent); first != 0 {
 		event.OccurredAt = first
 		event.Stamped = true
@@ -183,8 +184,8 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 func (d *eventDater) firstOfPerson(event *consent.Event) consent.Time {
 	txn, s := d.txn, d.subject
 
-	// Consents and confirmations are dated when the served record is merged: see
-	// consent.LinkedID.Served.
+	// Don't search histories for the originals of consents and confirmations. Their replays are
+	// backdated when the served record is merged: see consent.LinkedID.Served.
 	needsHistory := event.Kind != consent.Granted && event.Kind != consent.Confirmed
 
 	first := event.OccurredAt

@@ -52,7 +52,7 @@ func (p Pseudonymizer) hashEvidence(subject Key, e *consent.Event) Key {
 // which distinguishes it from those hashes.
 func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
 
-// isFormEvidence reports whether a key is a result of formEvidence.
+// isFormEvidence reports whether key was produced by formEvidence.
 func isFormEvidence(key Key) bool { return key[0] == 0 }
 
 // erasedAt implements consent.FoldContext.Erased: the returned function looks up the earliest time
@@ -83,7 +83,7 @@ func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []consen
 			return nil
 		}
 
-		// The keys of formEvidence sort before all keyed hashes.
+		// Scan only the formEvidence keys, which sort before the subject's other hashes.
 		firsts := map[Key]consent.Time{}
 		prefix := appendKey([]byte{prefixEvidence}, subject)
 		end := evidenceKey(subject, Key{1})
@@ -226,8 +226,8 @@ func keepSubmissionHashes(
 		if first := txn.erasedAt(subject, s)(&submission); first == 0 || first > at {
 			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, &submission), at, recorded)
 		} else {
-			// The submission replays an earlier one, possibly under a linked id. Store the
-			// original's time with the 16-bit hash too.
+			// The submission replays an earlier one, possibly under a linked id. Use the original's
+			// time for the form hash below.
 			at = first
 		}
 
@@ -249,10 +249,11 @@ func keepSubmissionHashes(
 	})
 }
 
-// evidenceTime is the earliest time of erased evidence, and when the store recorded that time.
+// evidenceTime holds the earliest timestamp of the erased events with a given evidence hash, and
+// when the store recorded it.
 type evidenceTime struct{ first, recorded consent.Time }
 
-// firstTime returns the first field of the newest element, or 0 if times is empty.
+// firstTime returns the most recently recorded evidenceTime.first, or 0 if times is empty.
 func firstTime(times []evidenceTime) consent.Time {
 	if len(times) == 0 {
 		return 0

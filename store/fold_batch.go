@@ -17,12 +17,12 @@ import (
 // same on all replicas.
 
 const (
-	// minTogether is the minimum number of late events that are folded as a batch. In-order events
-	// need no refold, unless the history can't be summarized.
+	// minTogether is the number of out-of-order events at which folding switches to a batch.
+	// In-order events don't count, because they need no refold if the history can be summarized.
 	minTogether = 3
 	// maxSeparate is the number of backdated events above which even in-order events are batched.
 	maxSeparate = 8
-	// maxShortHistory is the length up to which a history is cheap to fold for each event.
+	// maxShortHistory is the maximum length of a history that is cheap enough to refold per event.
 	maxShortHistory = 64
 )
 
@@ -77,7 +77,7 @@ func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect)
 	}
 }
 
-// isBackfill reports whether the old events of one subject are folded together.
+// isBackfill reports whether a subject's backdated events should be folded as one batch.
 func (w *eventWriter) isBackfill(positions []int) bool {
 	txn, key := w.txn, w.write.Events[positions[0]].Key
 	s := txn.subject(key)
@@ -108,8 +108,8 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 	return w.write.countLate(positions, newest) >= minTogether
 }
 
-// countLate counts the events at the given positions that aren't later than newest, or that are
-// older than a preceding event.
+// countLate counts the out-of-order events at the given positions: those dated at or before newest,
+// or before a preceding event.
 func (w *WriteCommand) countLate(positions []int, newest consent.Time) (late int) {
 	inOrderFrom := newest + 1
 	for _, i := range positions {
@@ -157,15 +157,14 @@ func (b *backfill) fold(effects []consent.Effect) {
 		effects[folds[i].position] = outcomes[i].Effect
 	}
 
-	// Dropped events may still have backdated other events.
+	// Refold if the rules changed or hashes were added: even a dropped event may backdate others.
 	b.record(s, outcomes)
 	if hadOlderRules || len(s.newHashes) > 0 {
 		s.refold(txn.plainEvents(s.history), foldCtx)
 	}
 }
 
-// record adds the events that must be stored to the entry's changes, and handles the others like
-// dropEvent.
+// record stores the events that the fold kept, and treats the dropped ones as dropEvent does.
 func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 	txn, key, folds := b.writer.txn, b.key, b.folds
 

@@ -10,8 +10,8 @@ import (
 // that sorts last is cheap, and any other may need the whole history. This file chooses the fold
 // order. Ordinals in the ledger still follow the request order.
 
-// foldEvents folds all events of the write, and returns their effects. linkExists is
-// linkResolver.exists, or nil.
+// foldEvents folds all events of the write, and returns their effects. The optional linkExists
+// marks the events that repeat an existing link.
 func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 	txn, events := w.txn, w.write.Events
 	txn.loadShort(w.write.WriteCommand)
@@ -65,10 +65,10 @@ func isSelfLink(event *consent.Event) bool {
 // maxSwitches is the number of events that putConsentsFirst sorts at once.
 const maxSwitches = 256
 
-// putConsentsFirst moves consents before the opt-outs with the same id and timestamp, as sent by a
-// preference page with several switches. Opt-outs sort last, so a consent that is folded after them
-// would be late. No consent moves past an opt-out of its own permission, so the effects don't
-// change.
+// putConsentsFirst moves consents ahead of opt-outs with the same id and timestamp, such as those
+// from one preference page. Opt-outs sort last on ties, so a consent folded after them would count
+// as out of order. The effects don't change, because no consent moves past an opt-out of the same
+// permission.
 func putConsentsFirst(folds []eventFold) {
 	for start := 0; start < len(folds); {
 		end, limit := start+1, min(len(folds), start+maxSwitches)

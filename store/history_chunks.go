@@ -18,7 +18,7 @@ type chunkReader struct {
 
 	subject  Key
 	events   []storedEvent // the current chunk
-	deciding []storedEvent // nil in the first chunk
+	deciding []storedEvent // context from decidingEvents; nil in the first chunk
 }
 
 // add appends the ledger's next event, unless it is only retained as evidence.
@@ -28,7 +28,7 @@ func (r *chunkReader) add(key, value []byte) error {
 		return err
 	}
 
-	// A chunk ends with its subject's history, or when it is full.
+	// Flush the chunk when the subject changes or the chunk is full.
 	if subject := decodeKey(key[1:]); subject != r.subject {
 		err = r.flush()
 		r.subject = subject
@@ -41,14 +41,14 @@ func (r *chunkReader) add(key, value []byte) error {
 }
 
 // endsChunkBefore reports whether the chunk is full. Events with the same timestamp stay together.
-// The chunk size grows with the number of deciding events, which are repeated with each chunk.
+// The limit grows with len(r.deciding), because that context is repeated in each chunk.
 func (r *chunkReader) endsChunkBefore(next consent.Time) bool {
 	n := len(r.events)
 	return n >= r.long+len(r.deciding) && r.events[n-1].at < next
 }
 
-// flushPart emits a chunk that isn't the last of its history. It reads the deciding events on first
-// use. A single-chunk history already contains them.
+// flushPart emits a non-final chunk of a history. On first use, it loads the context from
+// decidingEvents, which single-chunk histories don't need.
 func (r *chunkReader) flushPart() (err error) {
 	if r.deciding == nil {
 		if r.deciding, err = decidingEvents(r.from, r.subject); err != nil {
@@ -81,14 +81,14 @@ func (r *chunkReader) flush() error {
 	return r.handle(r.subject, history, before, before+n)
 }
 
-// decidingEvents returns the events of a subject that decide whether a restore or an erasure keeps
-// other events: see consent.Survivors and consent.ErasureEffects.
+// decidingEvents returns the context that a restore or an erasure needs to decide which of a
+// subject's events to keep (see consent.Survivors and consent.ErasureEffects):
 //
-//   - Attributes: a guardian's refusal keeps the authorizations, and a false answer keeps the true
-//     answer before it.
+//   - Attributes: a guardian's authorizations are kept along with a refusal, and a true value
+//     along with the false value that follows it.
 //   - Links and unlinks: a restore keeps an unlink only after a link that the backup lacks.
-//   - Retractions and what they retract: whether a restore keeps one depends on the other.
-//   - The last use of each permission: a proof is retained for a time after that use.
+//   - Retractions and their targets: whether a restore keeps one depends on the other.
+//   - The last use of each permission: a proof's retention period starts at that use.
 func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 	events := eventReader{reader: from}
 	first := subjectPrefix(nil, subject)
@@ -125,7 +125,7 @@ func decidingEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 		})
 	}
 
-	// An event may have been added twice, such as the last use of two permissions.
+	// Remove duplicates. For example, one event may be the last use of two permissions.
 	slices.SortFunc(deciding, func(a, b storedEvent) int { return a.compare(b.eventPosition) })
 	isSame := func(a, b storedEvent) bool { return a.eventPosition == b.eventPosition }
 	return slices.CompactFunc(deciding, isSame), events.err

@@ -67,7 +67,7 @@ func describeImport(from pebble.Reader, listed *consent.ListedImport, maxSubject
 	prefix := importedPrefix(listed.Number)
 	var previous Key
 	return scanPrefix(from, prefix, func(key, _ []byte) error {
-		// The rest of the key is the event's key without its type, and begins with the subject.
+		// The remainder is an event key without its type byte, so it starts with the subject.
 		rest := key[len(prefix):]
 		if listed.Subjects == 0 {
 			value, err := get(from, append([]byte{prefixEvent}, rest...))
@@ -96,8 +96,8 @@ type ImportedSubject struct {
 	Row uint64 // the subject's last row in the import
 }
 
-// ImportedSubjects returns up to limit subjects with events that an import recorded first, in key
-// order, starting after the given key. A shorter page is the last one. It returns
+// ImportedSubjects returns up to limit subjects that have events first recorded by the given
+// import, in key order, starting after the given key. A short page is the last. It returns
 // consent.ErrUnknownImport if the tenant has no such import.
 func (s *Store) ImportedSubjects(
 	tenant string, number uint64, after *Key, limit int,

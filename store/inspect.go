@@ -168,7 +168,7 @@ func (i *inspector) addEvent(key, value []byte) (err error) {
 	return nil
 }
 
-// addLinks verifies the links and the own record of a subject.
+// addLinks verifies a links value, which holds a subject's links and its own record.
 func (i *inspector) addLinks(key, value []byte) (err error) {
 	if i.last.links, err = decodeLinksValue(key, value); err != nil {
 		return err
@@ -210,7 +210,7 @@ func (i *inspector) addPolicy(key, value []byte) error {
 	return i.ledger.db.Set(key, value, pebble.NoSync)
 }
 
-// toggleLinked adds the subject of a key to i.linked, or removes it if it was added before.
+// toggleLinked XORs the key's pseudonym into i.linked.
 func (i *inspector) toggleLinked(key []byte) {
 	subject := decodeKey(key[1:])
 	i.linked[0] ^= subject[0]
@@ -225,7 +225,7 @@ func checkLength(key []byte, want int) error {
 	return nil
 }
 
-// finish verifies that everything that the records refer to is in the stream and readable.
+// finish verifies that all data referenced by the records is present and readable.
 func (i *inspector) finish() error {
 	if i.linked != (Key{}) {
 		return fmt.Errorf("%w: missing record for a linked id", ErrLedger)

@@ -13,10 +13,10 @@ import (
 // After an error, the old state is intact. The error is ErrSnapshot for an invalid stream, and
 // context.Canceled after Interrupt or a concurrent Close.
 //
-// Both states are on disk meanwhile, but only one is in memory. Once the new ledger is written and
-// verified, the old records are evicted, and readers get them from the old ledger.
+// During the call, both states are on disk, but only one is in memory. Once the new ledger is
+// written and verified, the old records are evicted, and reads are served from the old ledger.
 //
-// Entries that are applied during the call change the old state, and are replaced with it.
+// Entries applied during the call modify the old state, and are discarded with it.
 func (s *Store) Restore(stream io.Reader) error {
 	s.installing.Lock()
 	defer s.installing.Unlock()
@@ -36,7 +36,7 @@ func (s *Store) Restore(stream io.Reader) error {
 
 	s.applying.Lock()
 	defer s.applying.Unlock()
-	s.state.Load().pendingRestore.discard() // an entry may have begun a restore meanwhile
+	s.state.Load().pendingRestore.discard() // a concurrent entry may have begun a restore
 	return s.switchTo(number, restored)
 }
 
@@ -60,8 +60,8 @@ func (s *Store) beginInstall() (old *state, number uint64, err error) {
 	return old, s.dir.nextNumber(), nil
 }
 
-// buildInPlaceOf builds a state from a stream in a new directory. It evicts the records of old to
-// make room.
+// buildInPlaceOf builds a state from a stream in a new directory. It evicts the old state's records
+// to free memory.
 func (s *Store) buildInPlaceOf(old *state, dir string, stream io.Reader) (_ *state, err error) {
 	ctx := s.installCtx
 	defer func() {
@@ -130,7 +130,7 @@ func (r ledgerRecords) read(f func() error) error {
 	if r.store.closed.Load() || !r.ledger.acquire() {
 		return errLedgerClosed
 	}
-	defer r.ledger.releaseInBackground() // the caller may be a check
+	defer r.ledger.releaseInBackground() // don't make a check wait for the ledger to close
 
 	if err := f(); err != nil {
 		r.store.fail(err)

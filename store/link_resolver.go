@@ -12,14 +12,15 @@ import (
 // linkResolver updates the groups of linked ids for one write. It works in two steps: check runs
 // before the events are folded and may reject the write, and resolve runs after them.
 //
-// The resolver only sets which ids are linked. mergeLinkedRecords computes the served records from
-// that, once for all writes of an entry.
+// The resolver only determines which ids are linked. mergeLinkedRecords then computes the served
+// records, once per entry.
 type linkResolver struct {
 	txn        *entryTxn
 	events     []KeyedEvent
 	isRestored bool // see pendingWrite.isRestored
 
-	// exists marks the events that repeat an existing link, as every login does. check sets it.
+	// exists marks the events that repeat an existing link, as every login does. The check method
+	// fills it in.
 	exists []bool
 }
 
@@ -27,8 +28,8 @@ type linkResolver struct {
 // records of all members.
 const maxLinked = 100
 
-// check finds the links that exist already. It returns consent.ErrTooManyLinks if a group would
-// become too large. It changes nothing in the transaction.
+// check determines which of the write's links already exist, without modifying the transaction. It
+// returns consent.ErrTooManyLinks if a group would become too large.
 func (r *linkResolver) check() error {
 	txn, events := r.txn, r.events
 
@@ -40,7 +41,7 @@ func (r *linkResolver) check() error {
 	}
 	graph := linkGraph(txn, periods)
 
-	added := map[Key][]Key{} // the ids that the write may link each subject with
+	added := map[Key][]Key{} // potential new links, by subject
 	for key := range histories {
 		added[key] = membersOf(graph.AppendLinks(nil, key))
 	}
@@ -67,7 +68,8 @@ func (r *linkResolver) check() error {
 }
 
 // oldUnlinks returns the time of each subject's latest unlink in the write, considering only
-// unlinks whose timestamps are final. A backfill may link and unlink years' worth of tokens.
+// unlinks whose timestamps are final. Links that they end don't count toward the group size limit,
+// so that a backfill can link and unlink years' worth of tokens.
 func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 	// Outdated rules counted unlinked ids toward the group size. Keep doing so for their commands,
 	// so that a rejected write stays rejected.
@@ -82,7 +84,8 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 			continue
 		}
 
-		// A retracted unlink stays retracted when it is replayed.
+		// Skip subjects with retractions: the unlink may replay a retracted one, and so have no
+		// effect.
 		if len(r.txn.historyOf(key, r.txn.subject(key), consent.Retracted)) == 0 {
 			unlinkedAt[key] = max(unlinkedAt[key], event.OccurredAt)
 		}
@@ -90,8 +93,8 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 	return unlinkedAt
 }
 
-// linkEventsWithRetractions returns the link events of each subject for which the write has
-// retractions, followed by these retractions.
+// linkEventsWithRetractions returns, for each subject with retractions in this write, its link
+// events with those retractions appended.
 func (r *linkResolver) linkEventsWithRetractions() map[Key][]consent.Event {
 	histories := map[Key][]consent.Event{}
 	for i := range r.events {
@@ -109,7 +112,7 @@ func (r *linkResolver) linkEventsWithRetractions() map[Key][]consent.Event {
 	return histories
 }
 
-// existingLinks reports for each event whether it is a link that exists already.
+// existingLinks reports, for each event, whether it is a link that already exists.
 func (r *linkResolver) existingLinks(graph *linkgraph.Graph) []bool {
 	exists := make([]bool, len(r.events))
 
@@ -146,7 +149,7 @@ func (r *linkResolver) checkGroupSizes(added map[Key][]Key) error {
 			continue
 		}
 
-		// A breadth-first search finds the group over old and new links.
+		// Collect the group with a breadth-first search over existing and new links.
 		group := []Key{key}
 		counted[key] = true
 		isListed := map[Key]bool{} // ids whose group's member list was already visited
@@ -212,8 +215,8 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	for i := range r.events {
 		key, event := r.events[i].Key, &r.events[i].Event
 
-		// Only the resolved groups show whether a new link applies. An existing link keeps its
-		// effect.
+		// Now that the groups are resolved, set the effect of each new link. Duplicate links keep
+		// the effect that they already have.
 		if event.Kind != consent.Linked || r.exists[i] {
 			continue
 		}
@@ -225,7 +228,8 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	}
 }
 
-// subjectsOf returns the arguments of regroupFrom for the given link-changing events.
+// subjectsOf returns the subjects affected by the given link changes, and the earliest affected
+// time.
 func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from consent.Time) {
 	from = consent.MaxTime
 	for _, keyed := range changed {
@@ -243,8 +247,8 @@ func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from c
 	return subjects, from
 }
 
-// regroupFrom computes the links of subjects with changed histories, and of all ids that they are
-// or were linked with. No changed event is older than from.
+// regroupFrom recomputes the links of the changed subjects, and of all ids currently or formerly
+// linked to them. The from time is a lower bound on the changed events' timestamps.
 func regroupFrom(txn *entryTxn, changed []Key, from consent.Time) {
 	graph := linkGraph(txn, nil)
 	concerned := map[Key]bool{}

@@ -25,7 +25,7 @@ func (r *linkResolver) relinkDirectly(changed []*KeyedEvent) bool {
 	}
 }
 
-// isLinkOf reports whether two events are the two ends of a link between their ids.
+// isLinkOf reports whether a and b record the same two-id link, one under each id.
 func isLinkOf(a, b *KeyedEvent) bool {
 	ids := []Key{a.Key, b.Key}
 	slices.SortFunc(ids, compareKeys)

@@ -55,8 +55,8 @@ func (h *sharedHistory) shared(
 	return events
 }
 
-// isOfFormerOwner reports whether an event predates its id's reassignment, while the link extends
-// beyond it. own is the id's record.
+// isOfFormerOwner reports whether an event belongs to a reassigned id's former owner, while link l
+// belongs to its new owner. The reassignment time comes from the id's own record.
 func isOfFormerOwner(event *consent.Event, l link, own consent.Record) bool {
 	return event.OccurredAt <= own.ReassignedAt() && l.Until > own.ReassignedAt()
 }
@@ -75,7 +75,7 @@ type loadedHistory struct {
 	events []consent.RecordedEvent
 	erased func(*consent.Event) consent.Time // may be nil
 
-	// link is the link through which the events are shared. own is their id's unmerged record.
+	// The link through which the events are shared, and the linked id's unmerged record.
 	link link
 	own  consent.Record
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
-// A revocation or a proof may be a replay of an event under a linked id. The original's time is
-// called its shared time. consent/fold_linked_replays.go defines the rule, and this file applies it
-// and stores the results. Unlinks also depend on linked ids: see dateUnlinks.
+// A revocation or a proof may be a replay of an event recorded under a linked id. The original's
+// timestamp is called the replay's shared time. This file computes and stores shared times, as
+// defined in consent/fold_linked_replays.go. It also handles unlinks, whose effect depends on
+// linked ids too: see dateUnlinks.
 
 // sharedRevocations are the kinds of events that revoke an opt-out under all ids of a person.
 var sharedRevocations = []consent.EventKind{
@@ -36,7 +37,8 @@ func dateSharedEvents(txn *entryTxn) {
 		// A rules upgrade may change the timestamps computed for existing events.
 		changesGroup := s.hasNewRules() || s.hasNewRevocation() || changesSharedTimes(txn, s)
 
-		// Changed links affect only the id itself, not its whole group.
+		// If only the id's links changed, recompute its shared times but not the rest of the
+		// group's.
 		if !changesGroup && !s.links.relinked {
 			continue
 		}
@@ -159,7 +161,7 @@ func (d sharedDater) updateSharedTimes() (isChanged bool) {
 	ids := []Key{key}
 	var links []link
 	for _, l := range s.links.others {
-		// A link that ended before the id was reassigned belongs to the former owner.
+		// Skip the former owner's links, which ended before the id was reassigned.
 		if l.Until > s.record.ReassignedAt() {
 			ids = append(ids, l.Key)
 			links = append(links, l)
@@ -199,9 +201,10 @@ func (d sharedDater) setSharedTime(shared consent.SharedTime) bool {
 	return true
 }
 
-// dateUnlinks determines, for each unlink that may reassign an id, until when other ids were still
-// linked. Anna unlinks her customer number, objects under her phone number, and then gives that
-// number up. No other id shares the objection, so it must stay with the number.
+// dateUnlinks computes, for each unlink that may reassign an id, the last time at which the id was
+// still linked to another. For example, Anna unlinks her customer number, objects under her phone
+// number, and then gives up the phone number. No other id shares the objection, so the phone number
+// must keep it.
 func dateUnlinks(txn *entryTxn) {
 	var concerned []Key
 	for key, s := range txn.subjects {
@@ -214,8 +217,8 @@ func dateUnlinks(txn *entryTxn) {
 		d := sharedDater{txn: txn, key: key, subject: txn.subjects[key]}
 		needsRefold := false
 		for _, shared := range d.lastSharedTimes() {
-			// A restore copies the stored times without folding them into the record, so an earlier
-			// time needs a refold even if it hasn't changed.
+			// Refold if the shared time precedes the unlink, even if it is unchanged: a restore
+			// copies shared times without folding them into the record.
 			isChanged := d.setSharedTime(shared)
 			needsRefold = needsRefold || isChanged || shared.At < shared.Key.OccurredAt
 		}
@@ -233,7 +236,8 @@ func (s *pendingSubject) reassignmentsStaleFrom() consent.Time {
 		return 0
 	}
 
-	// A late invalidation reassigns an id without any change of links.
+	// Recheck all unlinks after an out-of-order invalidation, which can turn an existing unlink
+	// into a reassignment.
 	isLate := func(c eventChange) bool {
 		return c.event.event.Kind == consent.Invalidated && c.event.at <= s.before.Newest()
 	}
@@ -243,8 +247,8 @@ func (s *pendingSubject) reassignmentsStaleFrom() consent.Time {
 	return s.links.regroupedFrom
 }
 
-// lastSharedTimes returns the consent.LastSharedTime of each unlink that may reassign an id, and
-// that the entry may have affected.
+// lastSharedTimes computes consent.LastSharedTime for the unlinks that may reassign the id. It
+// skips unlinks that the entry can't have affected.
 func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
 	txn, key, s := d.txn, d.key, d.subject
 	ownEvents := sharedEvents(txn, currentLink(key))
@@ -252,7 +256,7 @@ func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
 
 	for number, period := range s.record.LinkPeriods(linkEventsOf(txn, key)) {
 		// Skip the current period, which has no unlink, and periods ended by an older release,
-		// which have no end time. Unlinks before from aren't affected by later link changes.
+		// which have no end time. Also skip unlinks that predate the entry's link changes.
 		if number == 0 || period.Until < from || len(period.Sets) == 0 {
 			continue
 		}
@@ -275,8 +279,9 @@ func (d sharedDater) mayHaveSharedTimes() bool {
 	txn, key, s := d.txn, d.key, d.subject
 	hasOptOut := func(l link) bool { return txn.subject(l.Key).record.HasOptOut() }
 
-	// The opt-out may be under any linked id. Check the previous record too, because the entry may
-	// have removed the opt-out that dated an event. Erased events leave only hashes.
+	// Look for opt-outs under every linked id. Also check the record from before the entry, which
+	// may have removed an opt-out that determined a shared time, and the hashes left by erased
+	// events.
 	return s.record.HasLiftings() || s.record.HasOptOut() || s.before.HasOptOut() ||
 		slices.ContainsFunc(s.links.others, hasOptOut) || txn.hasHashes(key, s)
 }
@@ -296,8 +301,8 @@ func lacksEventToDate(txn *entryTxn, key Key) bool {
 	return lacks
 }
 
-// eventsToDate returns the arguments of consent.SharedTimes for ids[0]. links holds its link to
-// each of the other ids. own is nil if no shared time has to be computed.
+// eventsToDate collects the input for consent.SharedTimes: the events of ids[0], and those that the
+// other ids share with it through the given links. It returns nil if there is nothing to compute.
 func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent.Event) {
 	isOwnLong := txn.isVeryLong(ids[0])
 	if !isOwnLong {
@@ -319,8 +324,9 @@ func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent
 		}
 	}
 
-	// The blocking events of a very long history aren't read, so a new revocation could be mistaken
-	// for a replay. Skip such a history, unless another id has or had a possible original.
+	// Skip a very long history unless a linked id holds a possible original or its evidence hash.
+	// Such a history's blocking events aren't read, so a new revocation could be mistaken for a
+	// replay.
 	if isOwnLong {
 		isOriginal := func(e consent.Event) bool { return mayBeOriginal(e.Kind) }
 		hasHashes := func(id Key) bool { return txn.hasHashes(id, txn.subject(id)) }
@@ -348,7 +354,7 @@ func mayBeOriginal(kind consent.EventKind) bool {
 }
 
 // mayChangeOrigins reports whether the entry's changes to this id may change a shared time in a
-// group with a very long history. Only the id's first opt-out matters: see mayHaveSharedTimes and
+// group with a very long history. Opt-outs after the id's first can't: see mayHaveSharedTimes and
 // assumedOptOuts.
 func (s *pendingSubject) mayChangeOrigins() bool {
 	hasOtherLinks := s.links != nil && s.links.relinked
@@ -365,8 +371,8 @@ func (s *pendingSubject) mayChangeOrigins() bool {
 // assumedOptOuts returns a synthetic opt-out at the time of each proof, in place of the unread
 // opt-outs of a very long history. A replayed proof therefore always gets its original time.
 func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
-	// Use a source that no caller can have (invalid UTF-8). An opt-out from a revocation's own
-	// source could prevent that revocation from being recognized as a replay.
+	// Use a source that can't match any caller's (invalid UTF-8). An opt-out with the same source
+	// as a revocation could prevent that revocation from being recognized as a replay.
 	unknown := consent.Evidence{Source: "\xff"}
 	for i := range events {
 		if events[i].Kind == consent.EvidenceAdded {
@@ -378,9 +384,9 @@ func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
 	return optOuts
 }
 
-// eventsOfOtherID returns the events of a linked id that can affect the timestamps of other ids'
-// events. Blocking events are omitted for a very long history. That fails closed, because fewer
-// revocations look new without them.
+// eventsOfOtherID returns a linked id's events that can affect timestamps in other ids' histories.
+// It omits the blocking events of a very long history. That fails closed, because more revocations
+// are then treated as replays.
 func eventsOfOtherID(txn *entryTxn, key Key) []consent.Event {
 	if txn.isVeryLong(key) {
 		return eventsInLedger(txn, key, mayBeOriginal)

@@ -89,7 +89,7 @@ func sealEntry(header []byte, commands [][]byte) []byte {
 	return binary.LittleEndian.AppendUint32(entry, crc32.Checksum(entry, castagnoli))
 }
 
-// decodedEntry is the content of an entry. In format 2, all three times are the stamp.
+// decodedEntry is a decoded log entry. In format 2, Now and DueBy equal Stamp.
 type decodedEntry struct {
 	EntryTimes
 	clocked  bool // the entry has format 3
@@ -151,7 +151,7 @@ func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedE
 		decoded.Now = readValidTime(reader)
 		decoded.DueBy = readValidTime(reader)
 	case format > plainFormat:
-		// Every later format begins with the version that wrote it.
+		// All future formats begin with the writer's version, so the error can name it.
 		reader.fail(&newerVersionError{
 			writer: string(reader.bytes()), item: fmt.Sprintf("an entry of format %d", format),
 		})
@@ -161,7 +161,7 @@ func readEntryHeader(reader *fieldReader, known consent.Rules) (decoded decodedE
 	return decoded
 }
 
-// readValidTime reads a time within the range that events may have.
+// readValidTime reads a timestamp, and fails if it is outside the valid range for events.
 func readValidTime(reader *fieldReader) consent.Time {
 	t := reader.time()
 	if reader.err == nil && (t < consent.MinTime || t > consent.MaxTime) {

@@ -18,7 +18,7 @@ type meta struct {
 	epoch       uint64
 	term        uint64        // the newest term that was started
 	stamp       consent.Time  // the stamp of the newest entry
-	horizon     uint64        // request ids of this second and earlier have expired
+	horizon     uint64        // request ids up to and including this Unix second have expired
 	bound       time.Duration // the staleness bound; 0 if not set yet
 	formerBound formerBound
 	hasKeyCheck bool // keyCheck is set
@@ -38,8 +38,8 @@ type formerBound struct {
 //	valueFormat | applied | epoch | term | stamp | horizon | bound | check value | ended epochs
 //	loweredFormat | former bound | lowered at | applied | and so on
 //
-// Numbers have eight bytes. The check value has 16 bytes, and may be missing. The first releases
-// can't read loweredFormat: see Command.Needs.
+// Integers are 8 bytes long. The optional check value is 16 bytes long. The earliest releases can't
+// read loweredFormat: see Command.Needs.
 const loweredFormat = valueFormat + 1
 
 // decodeMeta decodes the result of meta.encode, or returns ErrLedger. It returns the zero meta for
@@ -110,7 +110,7 @@ func (m *meta) encode() []byte {
 	if m.hasKeyCheck {
 		value = append(value, m.keyCheck[:]...)
 	} else if len(m.endedEpochs) > 0 {
-		value = append(value, 0) // a separator, because two epochs are as long as a check value
+		value = append(value, 0) // padding, so two epochs aren't mistaken for a check value
 	}
 	for _, epoch := range m.endedEpochs {
 		value = binary.LittleEndian.AppendUint64(value, epoch)
@@ -118,8 +118,8 @@ func (m *meta) encode() []byte {
 	return value
 }
 
-// writeMeta writes the metadata in memory to the ledger. The ledger's copy may be behind, because
-// Advance raises the applied index only in memory.
+// writeMeta writes the in-memory metadata to the ledger. The ledger's copy may be stale, because
+// Advance updates the applied index only in memory.
 func (st *state) writeMeta(durability *pebble.WriteOptions) error {
 	return st.ledger.db.Set([]byte{prefixMeta}, st.meta.encode(), durability)
 }
@@ -197,8 +197,8 @@ type settings struct {
 	agreement   Agreement
 }
 
-// publishSettings publishes the state's settings if they have changed. The learners are passed,
-// because only the settings hold them.
+// publishSettings publishes the state's settings if they have changed. The caller supplies the
+// learners, because the state has no other copy in memory.
 func (st *state) publishSettings(learners learners) {
 	next := &settings{
 		keyCheck:    st.meta.keyCheck,
@@ -221,8 +221,8 @@ func (s *settings) equal(other *settings) bool {
 // Bound returns the cluster's staleness bound, or 0 before the first term start. It takes no lock.
 func (s *Store) Bound() time.Duration { return s.Head().MaxStaleness }
 
-// withBounds adds the staleness bounds to a head. While a former bound is in force, a write may
-// take that long to reach every process.
+// withBounds adds the staleness bounds to a head. After the bound is lowered, EverywhereWithin
+// reports the former bound for as long as it is in force.
 func (m *meta) withBounds(head consent.Head) *consent.Head {
 	head.MaxStaleness = m.bound
 	head.EverywhereWithin = max(m.bound, m.formerBound.bound)
@@ -245,9 +245,10 @@ func applyBound(txn *entryTxn, c *BoundCommand) Result {
 		// No process uses the previous bound anymore.
 		m.formerBound = formerBound{}
 	case c.Bound == 0:
-		// The bound was changed again meanwhile, so the command is obsolete.
+		// The bound has since changed again, so the command is obsolete.
 	case c.Bound != m.bound:
-		// Processes may use the highest earlier bound until they receive the new one.
+		// Remember the highest earlier bound, which processes may use until they receive the new
+		// one.
 		m.formerBound = formerBound{max(m.bound, m.formerBound.bound), txn.index}
 		m.bound = c.Bound
 

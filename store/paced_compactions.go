@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/internal/pacer"
 )
 
-// The categories in which Pebble creates tables.
+// Pebble's disk write categories for sstables.
 const (
 	flushedTable   vfs.DiskWriteCategory = "pebble-memtable-flush"
 	compactedTable vfs.DiskWriteCategory = "pebble-compaction"
@@ -18,8 +18,8 @@ const (
 // sublevels, not bytes, and stalls writes at eight times this depth.
 const maxPacedSublevels = maxUncompactedBytes / memTableBytes / 8
 
-// pacedCompactions is a file system on which a ledger's compactions yield to checks. At full
-// speed, a compaction delays checks by milliseconds, for a second at a time.
+// pacedCompactions is a vfs.FS that throttles compaction writes in favor of checks. An unthrottled
+// compaction adds milliseconds to check latency for about a second.
 //
 // Withdrawals must never wait for the pacer, so the WAL and flushes aren't throttled. Neither are
 // compactions that fall behind or block a caller.
@@ -29,7 +29,7 @@ type pacedCompactions struct {
 
 	db       atomic.Pointer[pebble.DB] // nil until the database is open
 	keepsUp  atomic.Bool               // the backlog was small when the last table was created
-	awaiting atomic.Int64              // number of active hurry calls
+	awaiting atomic.Int64              // number of callers that have suspended throttling
 }
 
 // hurry lets compactions run at full speed until end is called.

@@ -40,7 +40,7 @@ type eventChange struct {
 	indexed bool // the event is already in its import's index
 }
 
-// served returns the record that checks read after the entry.
+// served returns the record that checks will see once the entry is applied.
 func (s *pendingSubject) served() consent.Record {
 	if s.links != nil {
 		return s.links.served
@@ -89,8 +89,8 @@ func (s *pendingSubject) changesLinksValue() bool {
 	return !slices.Equal(after.own, before.own) || !slices.Equal(after.others, before.others)
 }
 
-// linksAfter returns the ledger's value for a linked subject after the entry. It is zero if the
-// subject has lost its last link.
+// linksAfter returns the links value to store for the subject, or the zero value if no links
+// remain.
 func (s *pendingSubject) linksAfter() storedLinks {
 	if !s.record.HasLinks() {
 		return storedLinks{}

@@ -111,8 +111,8 @@ func (st *state) checkNotPurged(tenant *consent.Tenant) error {
 	return nil
 }
 
-// replaceTenant replaces a tenant with its purged form in all logged changes. Its policy documents
-// are deleted, so a lagging subscriber could otherwise never get past those changes.
+// replaceTenant substitutes the purged tenant in all logged tenant changes. Otherwise, a lagging
+// subscriber would get stuck on a change whose policy document was deleted.
 func (c *changeLog) replaceTenant(purged *consent.Tenant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

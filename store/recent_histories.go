@@ -23,7 +23,8 @@ import (
 const (
 	// maxRecentEvents limits the total number of cached events, at about 600 bytes each.
 	maxRecentEvents = 1 << 16
-	// readsBeforeDecoding is the number of scans of the ledger after which a history is decoded.
+	// readsBeforeDecoding is the number of ledger scans after which a history is cached in decoded
+	// form.
 	readsBeforeDecoding = 3
 )
 
@@ -31,14 +32,14 @@ const (
 type recentState uint8
 
 const (
-	// counted means that nothing is cached yet, and the reads of the history are counted.
+	// counted means that the history isn't cached yet, but its reads are being counted.
 	counted recentState = iota
 	// decoded means that all events are cached.
 	decoded
 	// indexed means that the history is too long to cache, so only its references are indexed.
 	indexed
-	// uncached means that the history is read from the ledger. It has retained evidence, or is too
-	// long and has no index yet.
+	// uncached means that the history must be read from the ledger, because it contains retained
+	// evidence, or is too long and isn't indexed yet.
 	uncached
 )
 
@@ -46,10 +47,10 @@ const (
 type recentHistory struct {
 	state recentState
 	asOf  uint64 // log index as of which the value is current
-	reads int    // number of ledger reads; accessed only by entries
+	reads int    // number of ledger reads; accessed only while applying an entry
 
 	// These fields are set if the history is decoded.
-	events    []storedEvent // in the order of the ledger
+	events    []storedEvent // in ledger order
 	links     storedLinks   // zero if the id has none
 	hasHashes bool
 
@@ -170,7 +171,7 @@ func (c recentHistories) publish(index uint64, subjects map[Key]*pendingSubject)
 	}
 }
 
-// after returns the history with the changes of an entry, or nil if it can't stay cached.
+// after returns the cached history updated with an entry's changes, or nil if it must be evicted.
 func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentHistory {
 	next := *h
 	next.asOf = index
@@ -229,7 +230,7 @@ func (h *recentHistory) after(index uint64, key Key, s *pendingSubject) *recentH
 type referenceIndex struct {
 	seed maphash.Seed
 
-	mu    sync.RWMutex // previews read while entries add
+	mu    sync.RWMutex // previews read concurrently with Apply
 	times map[uint64][]consent.Time
 }
 
@@ -270,7 +271,8 @@ func (x *referenceIndex) add(stored *storedEvent) {
 	x.times[hash] = append(x.times[hash], stored.at)
 }
 
-// timesOf returns the sorted times of the events that may have one of the references.
+// timesOf returns the sorted timestamps of events with any of the given references. Hash collisions
+// may cause false positives.
 func (x *referenceIndex) timesOf(references []string) (times []consent.Time) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()

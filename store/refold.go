@@ -8,7 +8,7 @@ import (
 
 // A release that changes the fold also supports the previous release's rules, because both run
 // during a rolling upgrade. Once all replicas support the new rules, the leader proposes commands
-// that refold all records. A record that gets a new event first is refolded with that event.
+// that refold all records. A record that is written to before its turn is refolded by that write.
 
 // RefoldCommand refolds the histories of subjects whose records have older rules: see
 // consent.Record.NeedsRefold.
@@ -66,8 +66,8 @@ func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) boo
 func refoldLong(
 	txn *entryTxn, key Key, subject *pendingSubject, foldCtx consent.FoldContext,
 ) bool {
-	// Streaming saves nothing if the history is already loaded. It is impossible with erased
-	// evidence, which changes the meaning of earlier events.
+	// Don't stream a history that is already loaded, which would save nothing, or one with hashes
+	// of erased evidence, which change how earlier events are folded.
 	if subject.loaded || txn.hasHashes(key, subject) {
 		return false
 	}

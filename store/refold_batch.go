@@ -17,7 +17,7 @@ const (
 	// One unit is the cost of one short event. BenchmarkRefold measures the resulting apply time.
 	maxRefoldWork = 3000
 
-	// bytesPerWorkUnit makes an event with many names count as several events.
+	// bytesPerWorkUnit converts event size to work, so that a large event counts as several.
 	bytesPerWorkUnit = 128
 )
 
@@ -43,7 +43,7 @@ func (s *Store) RecordsToRefold(ctx context.Context) (count int, err error) {
 	})
 
 	if err != nil {
-		st.mayNeedRefold.Store(true) // the remaining records are unknown
+		st.mayNeedRefold.Store(true) // the scan was incomplete
 	}
 	return count, err
 }
@@ -68,23 +68,23 @@ func (s *Store) NextRefold(after *Key) (command *RefoldCommand, next *Key, err e
 	return command, next, err
 }
 
-// refoldBatch collects the subjects of one RefoldCommand, and adds up their work.
+// refoldBatch collects the subjects for one RefoldCommand, and tracks their total cost.
 type refoldBatch struct {
 	subjects []Key
-	folds    int // the work of folding the subjects' histories
-	merges   int // the work of merging the served records that the subjects affect
+	folds    int // cost of folding the subjects' histories
+	merges   int // cost of merging the affected served records
 
 	// linked holds the linked subjects, and their current and former linked ids.
 	linked map[Key]*linkedWork
 
 	inOrder *subjectReader // reads the scanned subjects
-	byLink  *subjectReader // reads their linked ids
+	byLink  *subjectReader // reads linked ids, in any order
 }
 
 // linkedWork describes a linked id within a refoldBatch.
 type linkedWork struct {
 	storedLinks
-	history   int // the work of folding its history
+	history   int // cost of folding the id's history, in work units
 	isMerged  bool
 	isSubject bool
 }
@@ -211,7 +211,7 @@ func (b *refoldBatch) take(key Key, folds, merges int) bool {
 	return true
 }
 
-// describe returns the linkedWork of an id, and loads it on first use.
+// describe returns an id's linkedWork, loading it on first use.
 func (b *refoldBatch) describe(key Key, from *subjectReader) (id *linkedWork, err error) {
 	if known := b.linked[key]; known != nil {
 		return known, nil
@@ -228,10 +228,10 @@ func (b *refoldBatch) describe(key Key, from *subjectReader) (id *linkedWork, er
 	return id, nil
 }
 
-// historyWork returns the work of folding a subject's history. It stops counting above
-// maxRefoldWork.
+// historyWork returns the cost of folding a subject's history. It stops counting once the cost
+// exceeds maxRefoldWork.
 func (r *subjectReader) historyWork(subject Key) (work int, err error) {
-	work = 1 // the record
+	work = 1 // base cost per record
 	err = r.events(subject, func(_, value []byte) error {
 		work += 1 + len(value)/bytesPerWorkUnit
 		if work > maxRefoldWork {

@@ -14,7 +14,7 @@ import (
 // and merges would spend most of their time opening iterators. Prefetching doesn't affect the
 // result.
 func prefetchRefold(txn *entryTxn, subjects []Key) {
-	// Without the cache, a transaction reads every history from the ledger when it needs it.
+	// Prefetching is pointless if the transaction may not fill the cache.
 	if !txn.recent.mayFill {
 		return
 	}
@@ -148,7 +148,7 @@ func subjectsWithHashes(from pebble.Reader, subjects []Key) (map[Key]bool, error
 	for _, key := range subjects {
 		prefix = appendKey(append(prefix[:0], prefixEvidence), key)
 		if !iter.SeekGE(prefix) {
-			break // no later subject has hashes, or closing reports an error
+			break // no more hashes, or an error that closeIter reports
 		}
 		found[key] = bytes.HasPrefix(iter.Key(), prefix)
 	}

@@ -28,9 +28,9 @@ func (p *replayPruner) prune(foldCtx consent.FoldContext) {
 	}
 }
 
-// replaceRenewedOptOut removes the opt-out that the added one renews, if that was itself a renewal.
-// A browser sends Global Privacy Control with every page view, and each view must override all
-// earlier consents. The history keeps the first and last event of such a run.
+// replaceRenewedOptOut removes the previous renewal of the opt-out that the new event renews. A
+// browser sends Global Privacy Control with every page view, and each signal must override all
+// earlier consents. Only the first and last events of such a run are kept.
 func (p *replayPruner) replaceRenewedOptOut() {
 	txn, key, s, added := p.txn, p.key, p.subject, &p.added
 	renewal := added.event
@@ -54,8 +54,8 @@ func (p *replayPruner) replaceRenewedOptOut() {
 		return
 	}
 
-	// Keep the previous renewal if an event that may depend on it, such as a retraction, has
-	// occurred since the opt-out that it renewed.
+	// Keep the previous renewal if another event may depend on it. Look for such events, for
+	// example retractions, starting at the opt-out that it renewed.
 	isInterrupted := false
 	interrupts := func(kind consent.EventKind) bool {
 		isRoutine := kind == consent.Linked || kind == consent.Used || kind == consent.AttributesSet
@@ -125,8 +125,8 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 			return
 		}
 
-		// If the new link is retracted, the removed link has to apply again: see
-		// consent/fold_links.go.
+		// Record which link was replaced, so that it applies again if the new link is retracted:
+		// see consent/fold_links.go.
 		if added.event.Kind == consent.Linked {
 			added.event.Replaces = previous.at
 		}
@@ -139,8 +139,8 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 	}
 }
 
-// sinceLastUnlink returns the part of a history that may contain replays for added to replace. An
-// unlink ends a run of links. A history with a retraction is returned whole.
+// sinceLastUnlink trims history to start at the last unlink before the added event, because a link
+// replaces earlier replays only back to an unlink. A history with a retraction isn't trimmed.
 func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	var unlinkedAt consent.Time
 	for i := range history {
@@ -154,8 +154,8 @@ func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	return slices.DeleteFunc(history, func(h storedEvent) bool { return h.at < unlinkedAt })
 }
 
-// isNeededRefusal reports whether history[index] is a replayed guardian's refusal whose timestamp
-// matters. before is the index of the previous identical event.
+// isNeededRefusal reports whether history[index] is a replay of a guardian's refusal that can't be
+// pruned, because its timestamp matters. history[before] is the previous identical event.
 func (p *replayPruner) isNeededRefusal(
 	history []storedEvent, before, index int, foldCtx consent.FoldContext,
 ) bool {

@@ -12,7 +12,7 @@ const (
 	// an id's timestamp may be in the future.
 	requestWindow = 10 * 60 * 1000
 	maxRequests   = 1_000_000 // maximum number of request ids in memory
-	second        = 1000      // milliseconds; request ids expire by the second
+	second        = 1000      // in milliseconds; the granularity of request id expiry
 	purgeInterval = 60        // seconds between deletions of expired outcomes
 )
 
@@ -62,7 +62,7 @@ func (r *requestSet) add(id consent.RequestID) {
 	r.count++
 }
 
-// forget drops the ids up to the horizon.
+// forget drops the request ids whose timestamps are at or before the horizon.
 func (r *requestSet) forget(horizon uint64) {
 	for at, ids := range r.bySecond {
 		if at <= horizon {
@@ -87,7 +87,7 @@ func (r *requestSet) evictOldest(limit int, horizon uint64) uint64 {
 
 // horizonAt returns the latest Unix second whose request ids have all expired as of stamp.
 func horizonAt(stamp consent.Time) uint64 {
-	// The subtraction below would wrap around for such an early time.
+	// Avoid underflow in the subtraction below.
 	if stamp < requestWindow+second {
 		return 0
 	}
@@ -97,9 +97,9 @@ func horizonAt(stamp consent.Time) uint64 {
 // horizonLag is the number of seconds that the horizon is kept behind the cluster's clock.
 const horizonLag = 2
 
-// MayHaveForgotten reports whether a request may have been executed even though its id is unknown.
-// It compares with the newest stamp, because a fast clock may have expired ids early. If the
-// cluster's clock is slow instead, it may report true for a new request.
+// MayHaveForgotten reports whether an unknown request id may belong to a request that was executed
+// and has expired. It measures expiry against the newest stamp, because a fast clock may have
+// expired ids early. With a slow cluster clock, it may report true for a new request.
 func (s *Store) MayHaveForgotten(id consent.RequestID) bool {
 	if requestSecond(id) > horizonAt(s.Head().Stamp) {
 		return false
@@ -118,7 +118,7 @@ type outcome struct {
 
 	effects []consent.Effect // for a write: one per event
 
-	version int64 // for a policy command: its version, never zero
+	version int64 // policy version; nonzero for every policy command
 	changed bool  // the policy command created that version
 }
 
@@ -218,8 +218,8 @@ func (txn *entryTxn) recordOutcome(id consent.RequestID, o outcome) outcome {
 	return o
 }
 
-// writeOutcomes writes the outcomes of the entry to the batch, adds their ids to the set, and
-// removes expired requests from both.
+// writeOutcomes adds the entry's outcomes to the batch and their ids to the request set. It also
+// removes expired requests from the ledger and the set.
 func (txn *entryTxn) writeOutcomes() {
 	requests := txn.state.requests
 	horizonBefore := txn.state.meta.horizon
@@ -255,8 +255,8 @@ func (txn *entryTxn) writeOutcomes() {
 // have been deleted from the ledger.
 func purgedUntil(horizon uint64) uint64 { return horizon / purgeInterval * purgeInterval }
 
-// firstRequestKey returns the smallest key of a request with an id of the given second or later.
-// The first 48 bits of an id are its time in milliseconds.
+// firstRequestKey returns the lower bound for the keys of requests created at or after the given
+// Unix second. The first 48 bits of a request id are its timestamp in milliseconds.
 func firstRequestKey(at uint64) []byte {
 	milliseconds := at * second
 	return binary.BigEndian.AppendUint64([]byte{prefixRequest}, milliseconds<<16)

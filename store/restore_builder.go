@@ -51,11 +51,12 @@ type restoreBuilder struct {
 
 	// built is closed once the fields below are valid and the write backlog is small.
 	built chan struct{}
-	// state is nil after an error, and after discard. The goroutine writes to it until it ends.
+	// state is the restored state, or nil after an error or discard. The builder goroutine modifies
+	// it until it exits.
 	state  atomic.Pointer[state]
 	report RestoreReport // ReportRestore adds the newly allowed subjects
 	err    error
-	// The backup's original values, before any queued write is applied.
+	// These fields hold the backup's metadata as it was before any queued write was applied.
 	backupMeta            meta
 	backupRecordsRestores bool
 
@@ -123,8 +124,8 @@ func (b *restoreBuilder) removeSpool(queue *spool.Spool) {
 	}
 }
 
-// buildState builds the state from the pieces, and adds the events and policies of the replaced
-// state that the restore keeps. It leaves no ledger behind after an error.
+// buildState builds the restored state from the backup pieces, and carries over the replaced
+// state's surviving events and policies. On error, it removes the new ledger.
 func (b *restoreBuilder) buildState() error {
 	s := b.store
 	if b.mustBeEmpty {
@@ -143,8 +144,8 @@ func (b *restoreBuilder) buildState() error {
 	restored, err := s.build(b.ctx, s.dir.ledgerPath(b.ledgerNumber), b.pieces, reindex)
 	inspector.ledger.release()
 
-	// build reports a read error as an invalid stream. A local disk error must not reject the
-	// restore, or this replica would diverge from the others.
+	// Check for local disk errors first, which s.build would report as an invalid stream. Rejecting
+	// the restore for a local error would make this replica diverge.
 	if diskErr := b.pieces.Err(); diskErr != nil && err != nil {
 		return fmt.Errorf("buffering the backup: %w", diskErr)
 	}
@@ -181,7 +182,7 @@ func (b *restoreBuilder) verifyEmpty() error {
 
 // isReady reports whether finish would return promptly.
 func (b *restoreBuilder) isReady() bool {
-	// A failed builder never drains its backlog, but finish returns immediately.
+	// A builder that has exited with an error counts as ready, despite its backlog.
 	return isClosed(b.done) || (isClosed(b.built) && b.writes.hasSmallBacklog())
 }
 

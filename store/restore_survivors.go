@@ -17,13 +17,13 @@ import (
 // see consent.Survivors. It also keeps newer policies, because an older one may allow more. Both
 // are written to the restored state before the switch, so no check is answered without them.
 //
-// Each replica does this by itself, from its own ledger as it was when the restore began: see
-// replacedState. So all replicas read the same events, and fold them onto the same state. Sending
-// the events through the log instead would take a second pass, and a leader that dies in between
-// would leave a state without them.
+// Each replica copies this data locally, from its ledger as of the start of the restore (see
+// replacedState), so all replicas fold the same events onto the same state. Sending the events
+// through the log would take a second pass, and a leader failure between the passes would lose
+// them.
 //
-// Revocations aren't kept, even if their blocking events are, because the purpose of the restore
-// may be to undo a mistaken bulk revocation.
+// Revocations of blocking events aren't carried over, because the restore may be meant to undo a
+// mistaken bulk revocation.
 
 // survivorKeeper copies events that may cause a denial from the replaced state to the restored
 // state.
@@ -31,7 +31,7 @@ type survivorKeeper struct {
 	from     *replacedState
 	to       *state
 	store    *Store
-	index    uint64 // the index of all events in the restored state
+	index    uint64 // log index assigned to all restored events
 	rules    consent.Rules
 	ctx      context.Context
 	loop     pacer.Loop
@@ -44,12 +44,12 @@ type survivorKeeper struct {
 	keepBatch, maxCopiedBytes int
 
 	txn     *entryTxn         // the current batch of subjects
-	kept    uint64            // events that the backup lacked, without links and retractions
+	kept    uint64            // number of kept events, excluding links and retractions
 	tenants map[uint32]string // the names of the replaced state's tenants
 	hashed  []Key             // the subjects whose hashes keepEvidence has copied
 
-	// The subject that add has handled last, its record in the backup, and the ordinal of its next
-	// event.
+	// The subject most recently passed to add, its record in the backup, and its next event
+	// ordinal.
 	subject Key
 	backup  consent.Record
 	next    uint32
@@ -86,10 +86,10 @@ func (s *Store) newSurvivorKeeper(
 // denial. If keep is false, it only compares the policies.
 func (k *survivorKeeper) run(keep bool) (report RestoreReport, err error) {
 	defer func() {
-		// An unreadable evicted record would have been treated as absent.
+		// Fail if an evicted record was unreadable, because it was then treated as absent.
 		err = errors.Join(err, k.backupReader.rewind(), k.from.memory.Err())
 		if k.txn != nil {
-			_ = k.txn.batch.Close() // an error has left the batch uncommitted
+			_ = k.txn.batch.Close() // discard the uncommitted batch after an error
 		}
 	}()
 
@@ -217,8 +217,8 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 			redateReplays(txn, subject, s)
 		}
 
-		// The copied hashes may hold unlink times that were derived from links that the restore
-		// dropped, so dateUnlinks has to run again.
+		// Regroup so that dateUnlinks runs again: the copied unlink times may be based on links
+		// that the restore dropped.
 		if s.links != nil && s.record.MayBeGivenUp() {
 			regroupFrom(txn, []Key{subject}, consent.MinTime)
 		}
@@ -309,8 +309,8 @@ func hasSameFacts(replaced, restored consent.Record) bool {
 	return replaced.Newest() == restored.Newest() && replaced.EqualFacts(restored)
 }
 
-// blankUndone removes the events of undone imports from a history, because the undo may not have
-// reached it yet. They are replaced with empty events, so that indexes stay valid. It returns the
+// blankUndone replaces the events of undone imports with empty ones, which keeps slice indexes
+// valid. This is needed because the undo may not have processed this subject yet. It returns the
 // events without their metadata.
 func (k *survivorKeeper) blankUndone(history []storedEvent) []consent.Event {
 	named := retractionsIn(history)
@@ -332,8 +332,8 @@ func (k *survivorKeeper) blankUndone(history []storedEvent) []consent.Event {
 	return plain
 }
 
-// readNextOrdinal finds the ordinal for the current subject's next event. Positions have to be
-// unique within a subject, also if an undone import has left gaps.
+// readNextOrdinal sets k.next to the current subject's highest ordinal plus one. That keeps event
+// positions unique even if an undone import has left holes in the sequence.
 func (k *survivorKeeper) readNextOrdinal() {
 	k.next = 0
 	first := subjectPrefix(nil, k.subject)
@@ -343,8 +343,8 @@ func (k *survivorKeeper) readNextOrdinal() {
 	}))
 }
 
-// survivorsIn returns the events of history[first:end] that the restore has to keep. replaced is
-// the subject's record with that history, and backup its record in the backup.
+// survivorsIn returns the events in history[first:end] that must survive the restore. It takes the
+// subject's records from both the replaced state and the backup.
 func survivorsIn(
 	history []consent.Event, replaced, backup consent.Record, first, end int,
 ) []consent.Survivor {
@@ -357,8 +357,8 @@ func survivorsIn(
 	})
 }
 
-// restoredEventsDuring returns the current subject's events in the restored state, from the
-// earliest to the latest time of a chunk.
+// restoredEventsDuring returns the current subject's events in the restored state that fall within
+// the chunk's time range.
 func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.EventID]storedEvent {
 	byTime := func(a, b storedEvent) int { return cmp.Compare(a.at, b.at) }
 	first := eventKey(nil, k.subject, eventPosition{at: slices.MinFunc(chunk, byTime).at})
@@ -422,7 +422,8 @@ func (k *survivorKeeper) writeSurvivor(
 // takeTimesOf sets the transaction's times so that a kept event is written with its original
 // timestamp and recording time.
 func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent) {
-	// The event's timestamp would be replaced if it were later than txn.now.
+	// Keep txn.now at or after the event's timestamp, or the write would treat the event as
+	// future-dated and replace the timestamp.
 	k.txn.now = max(original.recordedAt, original.at, event.OccurredAt)
 	k.txn.recordedAt = cmp.Or(original.recordedAt, k.txn.now)
 }
@@ -447,8 +448,8 @@ func redateReplays(txn *entryTxn, key Key, s *pendingSubject) {
 	}
 }
 
-// withRetracted adds each retraction that is the target of a kept retraction. If the kept one is
-// retracted later, its target must apply again.
+// withRetracted also keeps retractions that were themselves canceled by a kept retraction. If B
+// retracts retraction A, and B is later retracted too, A must apply again.
 func withRetracted(kept []consent.Survivor, plain []consent.Event) []consent.Survivor {
 	isKept := map[int]bool{}
 	for _, survivor := range kept {
@@ -531,9 +532,9 @@ func (k *survivorKeeper) backupPolicy(
 	return backup, own.ETag != backup.ETag, nil
 }
 
-// keepPolicies adds a tenant's versions that follow the backup's, and returns the newest version in
-// the restored state. If the two series of versions diverge, it adds only the tenant's newest
-// version, and only if that is a later and different document.
+// keepPolicies copies the tenant's policy versions that are newer than the backup's, and returns
+// the restored state's newest version number. If the version histories diverge, it copies only the
+// current policy, and only if that was stored later than the backup's and differs from it.
 func (k *survivorKeeper) keepPolicies(
 	name string, tenant *consent.Tenant, backup *consent.PolicyVersion, diverges bool,
 ) (newest int64, err error) {
@@ -581,7 +582,8 @@ func (k *survivorKeeper) keepImports() error {
 			txn.imports[number] = replaced
 		}
 
-		// An undo takes several entries, so even an undo in the backup may be incomplete.
+		// Rerun every undo. An undo spans several entries, so even one in the backup may be
+		// incomplete.
 		if txn.isUndone(number) {
 			undone = append(undone, number)
 		}
@@ -661,8 +663,8 @@ func (k *survivorKeeper) commit() error {
 	return k.backupReader.rewind()
 }
 
-// keepEvidence copies the hashes of erased evidence, unless the backup has them with the same or an
-// earlier time.
+// keepEvidence copies the hashes of erased evidence to the restored state. It skips hashes that the
+// backup already contains with the same or an earlier timestamp.
 func (k *survivorKeeper) keepEvidence() error {
 	from := k.from.snapshot.pinned
 	err := scanPrefix(from, []byte{prefixEvidence}, func(key, value []byte) error {

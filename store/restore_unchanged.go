@@ -12,7 +12,8 @@ import (
 // per id and a hash per event to detect that, so both ledgers are instead scanned in lockstep, and
 // byte-identical histories are skipped.
 
-// maxCopiedBytes limits the copy of a history. A longer history isn't compared.
+// maxCopiedBytes is the size of the largest history that is buffered for comparison with the
+// backup.
 const maxCopiedBytes = 1 << 20
 
 // historyCopy buffers one subject's encoded events, including retained evidence.
@@ -110,9 +111,9 @@ func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error)
 		return false, err
 	}
 
-	// A record with older rules isn't skipped, because add may upgrade its format. Only records
-	// without facts can be that old here. Replicas of all releases must skip the same records, so
-	// the threshold is fixed instead of following consent.OldestRules.
+	// Don't skip records with old rules, because k.add may upgrade their format. Only records
+	// without facts can still be that old. The threshold is fixed rather than consent.OldestRules,
+	// so that all releases skip the same records.
 	replaced, restored := k.recordsOf(subject)
 	isRecent := len(restored) > 0 && restored.FoldedBy() >= consent.SeventhRules
 	if !isRecent || !hasSameFacts(replaced, restored) {

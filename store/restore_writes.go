@@ -19,7 +19,7 @@ const maxBacklogAtLastStep = 1000
 // opts out while the backup is being uploaded, the restored state still gets her opt-out. The
 // builder applies the writes entry by entry, so the result doesn't depend on its timing.
 //
-// An entry in the queue is preceded by its length, and consists of
+// Each queued entry is length-prefixed and has this format:
 //
 //	index | stamp | now | due by | clocked | for each write: its command, its outcome
 //
@@ -96,8 +96,7 @@ func (q *writeQueue) applyTo(
 	return nil
 }
 
-// writeEntryAgain applies an entry of a writeQueue to the restored state, and returns the number of
-// its events.
+// writeEntryAgain applies a writeQueue entry to the restored state, and returns its event count.
 func (s *Store) writeEntryAgain(restored *state, entry []byte) (events int, err error) {
 	in := fieldReader{rest: entry}
 	index := in.uvarint()

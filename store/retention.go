@@ -13,8 +13,8 @@ import (
 // Package retention decides which records may be deleted, and retention_pass.go finds them. This
 // file applies the commands.
 //
-// They run after the entry's other commands, and their deletions come last in its batch, so no
-// other code sees a partially deleted subject or tenant.
+// Retention commands run last in an entry, and their deletions come last in its batch, so no other
+// code sees a partially deleted subject or tenant.
 
 // retentionChanges holds an entry's deletions, and its changes to the retention state.
 type retentionChanges struct {
@@ -23,10 +23,10 @@ type retentionChanges struct {
 	isCopied bool
 
 	deleted map[Key]*deletedSubject
-	purged  []consent.Tenant // the tenants whose purge begins
+	purged  []consent.Tenant // tenants that this entry starts purging
 }
 
-// edit returns a mutable copy of the state, which is made on first use.
+// edit returns the state for modification, copying it on first use.
 func (r *retentionChanges) edit() *retention.State {
 	if !r.isCopied {
 		r.State, r.isCopied = r.Clone(), true
@@ -36,7 +36,7 @@ func (r *retentionChanges) edit() *retention.State {
 
 // apply executes one step. A step that no longer applies succeeds, and changes nothing.
 func (r *retentionChanges) apply(txn *entryTxn, c *retention.Command) Result {
-	// In a different epoch, the tenant number may refer to a different tenant.
+	// Reject a command from another epoch, whose tenant number may now refer to a different tenant.
 	if c.Epoch != txn.meta.epoch {
 		return Result{Err: errRetentionRestored}
 	}
@@ -86,8 +86,8 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 			return false
 		}
 
-		// Keep a record that changed after the scan. After a backdated opt-out, it would still look
-		// expired.
+		// Keep a record that changed after the scan. Rechecking its expiry isn't enough, because it
+		// would still look expired after a backdated opt-out.
 		if c.Scanned != 0 && subject.record.Index() > c.Scanned {
 			return false
 		}
@@ -188,7 +188,7 @@ func (r *retentionChanges) write(txn *entryTxn) {
 	}
 }
 
-// deleteTenant deletes all keys of a tenant that don't belong to a subject.
+// deleteTenant deletes a tenant with its names, policies and imports, but not its subjects.
 func deleteTenant(txn *entryTxn, tenant *consent.Tenant) {
 	for _, prefix := range []byte{prefixTenant, prefixName, prefixPolicy} {
 		txn.fail(deletePrefix(txn.batch, tenantKey(prefix, tenant.Number)))
@@ -309,7 +309,7 @@ func (s *Store) CheckPolicy(tenant string, policy *consent.Policy, document []by
 }
 
 // CheckPastKnown returns consent.ErrPastUnknown if retention may have deleted a record that an id
-// had at the given time. keys holds the id's variants. It reads the disk.
+// had at the given time. The keys are the pseudonyms of the id's variants. It reads from disk.
 func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) error {
 	return s.withState(func(st *state) error {
 		state := st.retention.Load().Tenants[t.Number]

@@ -14,7 +14,7 @@ func tenantKey(prefix byte, tenant uint32) []byte {
 	return binary.BigEndian.AppendUint32([]byte{prefix}, tenant)
 }
 
-// encodeRetention returns the value of a tenant's retention state:
+// encodeRetention encodes a tenant's retention state:
 //
 //	valueFormat | three times of the clock | first deletion | last deletion | traces
 //
@@ -57,7 +57,7 @@ func decodeRetention(key, value []byte) (retention.Tenant, error) {
 // complete.
 func purgedValue(name string) []byte { return append([]byte{valueFormat}, name...) }
 
-// readRetention returns the retention state in a ledger.
+// readRetention reads the retention state from a ledger.
 func readRetention(from pebble.Reader) (*retention.State, error) {
 	state := new(retention.State).Clone()
 	eachTenant := func(prefix byte, add func(tenant uint32, key, value []byte) error) error {

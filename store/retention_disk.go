@@ -16,7 +16,7 @@ const (
 	minCompactedDeletions = 1000
 	compactedShare        = 10
 
-	// minTombstones is the minimum per deleted subject: one for its record, one for an event.
+	// Each deleted subject leaves at least minTombstones: one for its record and one for an event.
 	minTombstones = 2
 
 	// compactionStepBytes is the approximate size of one manual compaction. It blocks the
@@ -24,14 +24,14 @@ const (
 	compactionStepBytes = 64 << 20
 )
 
-// deletionCounter counts the subjects that a replica has deleted from a state since its start.
+// deletionCounter counts the subjects deleted from a state since it was opened.
 type deletionCounter struct {
 	total atomic.Uint64
 
-	// Only ReclaimDisk uses the fields below, and holds mu meanwhile.
+	// mu guards the fields below, which only ReclaimDisk uses.
 	mu           sync.Mutex
-	atLastCall   uint64 // total at the last call of ReclaimDisk
-	uncompacted  uint64 // deletions between the last compaction and that call
+	atLastCall   uint64 // total as of the last ReclaimDisk call
+	uncompacted  uint64 // deletions since the last compaction, up to atLastCall
 	hasInherited bool   // uncompacted includes deletions from before the restart
 }
 
@@ -39,8 +39,9 @@ func (c *deletionCounter) add(subjects int) {
 	c.total.Add(uint64(subjects)) //nolint:gosec // a length
 }
 
-// ReclaimDisk compacts the ledger if many subjects were deleted, and none since the last call. Each
-// replica calls it periodically. The compaction is throttled.
+// ReclaimDisk runs a throttled compaction after a bulk deletion. It defers the compaction while
+// deletions are ongoing, that is, if any occurred since the last call. Each replica calls it
+// periodically.
 func (s *Store) ReclaimDisk(ctx context.Context) error {
 	return s.withState(func(st *state) error {
 		counter := &st.deletions
@@ -87,7 +88,8 @@ func (l *ledger) compactInSteps(ctx context.Context) error {
 	const maxSteps = 1 << 16
 	steps := min(l.db.Metrics().DiskSpaceUsage()/compactionStepBytes+1, maxSteps)
 
-	// Nearly all keys are events and records, whose pseudonyms are uniform.
+	// Split the event and record key ranges evenly. They hold nearly all keys, and pseudonyms are
+	// uniformly distributed.
 	bounds := [][]byte{{0}}
 	for _, prefix := range []byte{prefixEvent, prefixRecord} {
 		for step := uint64(1); step < steps; step++ {

@@ -47,7 +47,7 @@ type RetentionPlan struct {
 	Epoch    uint64
 	// Shortest is the shortest forget_after in milliseconds, or zero for none.
 	Shortest int64
-	// Lag is how far retention lags in milliseconds, because the cluster's clock has jumped.
+	// Lag is the delay in milliseconds that is applied to retention after a cluster clock jump.
 	Lag int64
 }
 
@@ -128,7 +128,7 @@ func (s *Store) newDeletionPass(ctx context.Context, st *state, commit Committer
 	}
 }
 
-// send commits a command, unless the pass may have missed records.
+// send commits a command, unless the pass must be aborted.
 func (p *deletionPass) send(command retention.Command) error {
 	if err := p.check(); err != nil {
 		return err
@@ -230,7 +230,7 @@ func (p *deletionPass) addShard(
 	return nil
 }
 
-// chosenSubject is the part of a deletedSubject that a pass needs.
+// chosenSubject holds the deletedSubject fields that a deletion pass uses.
 type chosenSubject struct {
 	key    Key
 	record consent.Record
@@ -238,7 +238,7 @@ type chosenSubject struct {
 	isKept bool // the history has an event that is exempt from forget_after
 }
 
-// read returns the subjects of the given records, in key order.
+// read inspects the given records' histories, and returns the deletion candidates in key order.
 func (p *deletionPass) read(records map[Key]consent.Record) (list []chosenSubject, err error) {
 	if len(records) == 0 {
 		return nil, nil
@@ -304,10 +304,12 @@ func (p *deletionPass) shouldRest(command retention.Command) bool {
 	case pacer == nil:
 		return false
 	case command.Step == retention.DeleteExpired:
-		// Retention isn't urgent, and the leader doesn't know whether followers are serving checks.
+		// Always pause: retention isn't urgent, and the leader can't tell whether followers are
+		// serving checks.
 		return true
 	default:
-		// A caller is waiting for the purge, so pause only if there are checks, as for an import.
+		// A caller is waiting for the purge. Like an import, it pauses only while checks are being
+		// served.
 		return pacer.HasChecks()
 	}
 }

@@ -13,9 +13,10 @@ import (
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
-// A restore keeps the opt-outs that the backup lacks, but retention may have deleted some of them.
-// The consents that they overrode have expired, and must stay expired. The restored state therefore
-// inherits the replaced state's retention traces, and its policies must be compatible with them.
+// A restore keeps opt-outs that are missing from the backup, but can't keep those that retention
+// has deleted. The consents that they overrode have expired, and must stay expired. The restored
+// state therefore inherits the metadata about past deletions, and its policies must be compatible
+// with that metadata.
 
 // errRetentionConflict is returned on all replicas for a restore that conflicts with retention.
 var errRetentionConflict = apierrors.WithText(consent.ErrBackup, "nothing was restored")

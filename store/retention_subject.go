@@ -12,9 +12,9 @@ import (
 	"github.com/consentd/consentd/internal/retention"
 )
 
-// maxDeletedKeys limits how many of a subject's keys of one type are deleted individually.
-// Retention keeps a subject with more, and a purge uses a range deletion. Always using ranges would
-// be simpler, but each range tombstone slows down reads until it is compacted.
+// maxDeletedKeys limits point deletions per subject and key type. Above the limit, retention skips
+// the subject, and a purge uses a range deletion. Always using ranges would be simpler, but each
+// range tombstone slows down reads until it is compacted.
 const maxDeletedKeys = MaxUntestedEvents
 
 // deletedSubject collects the ledger keys of a candidate for deletion.
@@ -22,13 +22,13 @@ type deletedSubject struct {
 	key    Key
 	record consent.Record // the served record
 
-	keys     [][]byte // the ledger's keys, including those in the indexes of imports and due times
+	keys     [][]byte // ledger keys, including import and expiry index entries
 	prefixes [][]byte // prefixes with more than maxDeletedKeys keys
 
 	// isPlain means that the record's retention footprint captures every effect of the history, so
 	// the record alone determines whether the subject may be deleted.
 	isPlain bool
-	// hasUndatedConsent means that the history has a consent from a list without dates.
+	// hasUndatedConsent is set if the history contains a consent that was imported without a date.
 	hasUndatedConsent bool
 }
 
@@ -47,8 +47,8 @@ func deletePrefix(batch *pebble.Batch, prefix []byte) error {
 	return batch.DeleteRange(prefix, prefixEnd(prefix), nil)
 }
 
-// deletionReader reads the keys of subjects, in ascending order of the subjects. It keeps its
-// iterators, because opening one takes longer than reading a short history.
+// deletionReader collects subjects' ledger keys, visiting subjects in ascending order. It reuses
+// its iterators, because opening one takes longer than reading a short history.
 type deletionReader struct {
 	events, hashes, gaps *pebble.Iterator
 	arena                eventArena
@@ -81,7 +81,7 @@ func (r *deletionReader) close() (err error) {
 	return err
 }
 
-// read returns the keys of a subject that has a record.
+// read collects the ledger keys of an existing subject.
 func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, error) {
 	s := &deletedSubject{
 		key: key, record: record, keys: [][]byte{recordKey(nil, key)}, isPlain: true,
@@ -105,9 +105,10 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 		return nil, err
 	}
 
-	// A future-dated event leaves a hash with the event's own times. That hash can be deleted: the
-	// server tolerates only minutes of clock skew, so a replay has expired too. Any other hash
-	// belongs to an event that an undo or a restore removed, and may concern any permission.
+	// Evidence hashes prevent expiry, because they may stand for events of any permission that an
+	// undo or a restore removed. The exception is a future-dated event's hash, whose times match a
+	// stored event's. The server tolerates only minutes of clock skew, so a replay of that event
+	// would have expired too.
 	hashPrefix := appendKey([]byte{prefixEvidence}, key)
 	err = s.addKeys(r.hashes, hashPrefix, func(key, value []byte) error {
 		noted, err := decodeEvidence(key, value)
@@ -122,7 +123,8 @@ func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, 
 	return s, err
 }
 
-// addKeys adds the keys with a prefix, and calls f for each of them as scan does.
+// addKeys collects the keys with the given prefix for deletion, and calls f for each. After
+// maxDeletedKeys keys, it stops and records the prefix itself.
 func (s *deletedSubject) addKeys(
 	iter *pebble.Iterator, prefix []byte, f func(key, value []byte) error,
 ) error {
@@ -141,7 +143,7 @@ func (s *deletedSubject) addKeys(
 	})
 }
 
-// addEvent adds the keys that refer to an event.
+// addEvent adds the keys of an event's index entries, and notes whether the event prevents expiry.
 func (s *deletedSubject) addEvent(key []byte, stored *storedEvent) {
 	if number := stored.importedBy(); number != 0 {
 		s.keys = append(s.keys, importedKey(number, key))
@@ -152,7 +154,8 @@ func (s *deletedSubject) addEvent(key []byte, stored *storedEvent) {
 		s.keys = append(s.keys, dueKey(stored.retainedUntil, key))
 	}
 
-	// Expiry is based on the record's newest timestamp, so the event must not be newer than that.
+	// An event newer than the record prevents deletion, because expiry is computed from the
+	// record's newest timestamp.
 	isCovered := retention.IsPlain(stored.event) && stored.at <= s.record.Newest()
 	s.isPlain = s.isPlain && isCovered && !isRetained
 	s.hasUndatedConsent = s.hasUndatedConsent || retention.IsUndatedConsent(stored.event)

@@ -103,8 +103,7 @@ func (d *storeDir) removeLeftovers(ledgers []string) error {
 	return nil
 }
 
-// setCurrent makes another ledger the current one, which the next start opens. The change is
-// durable when setCurrent returns.
+// setCurrent durably selects the ledger to open at the next startup.
 func (d *storeDir) setCurrent(number uint64) error {
 	if err := d.marker.Move(strconv.FormatUint(number, 10)); err != nil {
 		return err

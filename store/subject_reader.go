@@ -20,9 +20,9 @@ type subjectReader struct {
 type accessPattern uint8
 
 const (
-	// scattered subjects may be in any order. Lookups use bloom filters to skip LSM levels.
+	// scattered is for subjects in any order. Lookups use bloom filters to skip LSM levels.
 	scattered accessPattern = iota
-	// adjacent subjects are in strictly ascending order, and mostly neighbors in the ledger.
+	// adjacent is for subjects in strictly ascending order that are mostly neighbors in the ledger.
 	adjacent
 )
 
@@ -38,7 +38,8 @@ func newSubjectReader(from pebble.Reader, access accessPattern) (*subjectReader,
 		return nil, fmt.Errorf("%w: %w", ErrLedger, err)
 	}
 
-	// The subjects exist, so the large filters of the lowest level would rarely save a read.
+	// Skip the large L6 bloom filters. The subjects are known to exist, so filters rarely save a
+	// read.
 	options := eventOptions
 	options.UseL6Filters = false
 	eventIter, err := from.NewIter(&options)
@@ -53,7 +54,7 @@ func (r *subjectReader) close(err error) error {
 	return closeIter(r.eventIter, closeIter(r.linkIter, err))
 }
 
-// each calls f for the pairs whose keys begin with r.prefix, as scan does.
+// each is like scan, but visits the keys that start with r.prefix.
 func (r *subjectReader) each(iter *pebble.Iterator, f func(key, value []byte) error) error {
 	if r.access == scattered {
 		return visit(iter, iter.SeekPrefixGE(r.prefix), f)
@@ -90,7 +91,7 @@ func (r *subjectReader) links(subject Key) (links storedLinks, err error) {
 	return links, err
 }
 
-// events calls f for the events of a subject, as scan does.
+// events is like scan, but visits one subject's events.
 func (r *subjectReader) events(subject Key, f func(key, value []byte) error) error {
 	r.prefix = subjectPrefix(r.prefix[:0], subject)
 	return r.each(r.eventIter, f)

@@ -15,7 +15,7 @@ type summaryBuilder struct {
 	historySummary
 	key       Key
 	record    consent.Record  // the fold of the events so far
-	newest    []consent.Event // the events at the record's newest time
+	newest    []consent.Event // events with the latest timestamp folded so far
 	next      []byte          // ledger key at which reading resumes
 	retracted map[consent.EventID]bool
 }
@@ -84,13 +84,14 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 	}
 }
 
-// read adds up to limit events of the ledger to the summary, and then the entry's events. ok is
-// false if the history can't be summarized, as after an erasure. more is true if events are left.
+// read adds up to limit stored events to the summary, followed by the entry's events. It reports
+// whether the history can be summarized (it can't after an erasure, for example), and whether more
+// events remain.
 func (b *summaryBuilder) read(
 	txn *entryTxn, s *pendingSubject, foldCtx consent.FoldContext, limit int,
 ) (ok, more bool) {
 	ok = true
-	entryChanges := s.changes // markStamped appends changes of older events
+	entryChanges := s.changes // saved before markStamped appends to s.changes
 	txn.eachEvent(b.next, nil, func(stored storedEvent) error {
 		limit--
 		if limit < 0 || !ok {
@@ -139,7 +140,7 @@ func (b *summaryBuilder) add(
 	pseudonyms := txn.state.pseudonyms
 	entries := pseudonyms.entriesOf(event, b.entries)
 
-	// A retraction and its target are folded without effect.
+	// A retraction and its target cancel out, so fold both as no-ops.
 	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
 		// Retracting a link may restore the one it replaced. Detecting that needs the full history:
 		// see consent/fold_links.go.
@@ -155,7 +156,7 @@ func (b *summaryBuilder) add(
 
 	eventsAt := func(at consent.Time) []consent.Event {
 		if at == event.OccurredAt {
-			return b.newest // the ledger would also return this event, and later ones
+			return b.newest // a ledger read would include events that aren't folded yet
 		}
 		return txn.plainEvents(txn.eventsAt(b.key, changes, at))
 	}
@@ -165,8 +166,8 @@ func (b *summaryBuilder) add(
 	b.newest = append(b.newest, *event)
 	pseudonyms.putEntries(b.entries, entries)
 
-	// FoldWithSummary drops an exact replay, but this event is in the history, so the summary would
-	// lack it.
+	// Give up if FoldWithSummary dropped the event as an exact replay. The event is in the history,
+	// so the summary would be incomplete.
 	return ok && originalAt == 0
 }
 
@@ -212,7 +213,8 @@ func (s *Store) scanHistories(ctx context.Context, st *state) error {
 			st.histories.setLength(subject, historyLength{events: length})
 		}
 
-		// A write may be waiting for a summary, so building doesn't wait for the end of the scan.
+		// Build pending summaries periodically during the scan, because a write may be waiting for
+		// one.
 		loop.Pace()
 		scanned++
 		if scanned%maxLateHistory == 0 {
@@ -257,7 +259,7 @@ func (s *Store) buildSummary(ctx context.Context, st *state, key Key) error {
 // summarizedAtOnce is the number of events in one step, which takes about a millisecond.
 const summarizedAtOnce = 200
 
-// buildStep adds some events to a summary, and publishes the summary after the last event.
+// buildStep adds the next batch of events to a summary, and publishes it once it is complete.
 func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (more bool, err error) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -265,7 +267,7 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	if isFirst {
 		st.histories.building = builder
 	} else if st.histories.building != builder {
-		// An entry has taken over the builder, or changed earlier events.
+		// Stop: a log entry has taken over the build, or invalidated it by changing earlier events.
 		return false, nil
 	}
 

@@ -58,8 +58,8 @@ func tenantWithNames(txn *entryTxn, write *WriteCommand) (consent.Tenant, error)
 	return tenant, nil
 }
 
-// tenantsAfter returns all tenants after the entry, by name. Checks read the published map and its
-// tenants without a lock, so any change makes copies.
+// tenantsAfter returns all tenants by name, including the entry's changes. The map and its tenants
+// are copy-on-write, because checks read them without a lock.
 func (txn *entryTxn) tenantsAfter() map[string]*consent.Tenant {
 	hasNewEpoch := txn.state.head.Load().Revision.Epoch != txn.meta.epoch
 	if len(txn.tenants) == 0 && !hasNewEpoch {
@@ -75,13 +75,13 @@ func (txn *entryTxn) tenantsAfter() map[string]*consent.Tenant {
 		after[name] = tenant
 	}
 	for name, tenant := range txn.tenants {
-		tenant.Epoch = txn.meta.epoch // a term start may have set it after the tenant was added
+		tenant.Epoch = txn.meta.epoch // a later TermStart in this entry may have set the epoch
 		after[name] = tenant
 	}
 	return after
 }
 
-// tenantsByNumber returns the tenants after the entry.
+// tenantsByNumber returns the tenants, including the entry's changes, keyed by number.
 func (txn *entryTxn) tenantsByNumber() map[uint32]*consent.Tenant {
 	tenants := map[uint32]*consent.Tenant{}
 	for _, tenant := range txn.tenantsAfter() {
@@ -95,7 +95,7 @@ func (txn *entryTxn) writeTenants() {
 	for name, tenant := range txn.tenants {
 		storedNames := 0
 		if old, found := txn.tenantsBefore[name]; found {
-			// Names are only ever added, so the ledger has all names up to this number.
+			// The name table is append-only, so the old names are already in the ledger.
 			storedNames = old.Names.Len()
 		} else {
 			key := binary.BigEndian.AppendUint32([]byte{prefixTenant}, tenant.Number)

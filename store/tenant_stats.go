@@ -14,11 +14,11 @@ type TenantStats struct {
 	Subjects      int
 	Events        int
 	Denials       int          // blocking events, which survive an erasure
-	Evidence      int          // events that are kept as evidence for a time
+	Evidence      int          // events retained temporarily as evidence
 	EvidenceUntil consent.Time // when the last evidence is due for removal; 0 for none
 }
 
-// addEvidence counts an event that is kept as evidence until a time.
+// addEvidence counts an event that is retained as evidence until the given time.
 func (t *TenantStats) addEvidence(until consent.Time) {
 	t.Evidence++
 	t.EvidenceUntil = max(t.EvidenceUntil, until)

@@ -27,18 +27,18 @@ type entryTxn struct {
 	// minSummarized is the minimum length of a history that gets a summary, or unlimited.
 	minSummarized int
 
-	// The position and the times of the entry.
+	// The entry's log index and timestamps.
 	index   uint64
 	stamp   consent.Time
 	now     consent.Time // the cluster's clock
 	dueBy   consent.Time // retained evidence that is due by this time may be removed
-	clocked bool         // the entry has the cluster's clock; otherwise all three times are equal
+	clocked bool         // the entry carries the cluster time; if not, now and dueBy equal stamp
 	// recordedAt is the recording time assigned to new events and hashes. It equals now, except for
 	// events carried over by a restore.
 	recordedAt consent.Time
 
 	rules    consent.Rules            // the rules of the current command
-	ordinal  uint32                   // the number of the next event within the entry
+	ordinal  uint32                   // the next event's sequence number within the entry
 	retracts map[consent.EventID]bool // targets of the entry's retractions
 
 	// The state with the entry's changes so far.
@@ -111,9 +111,9 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 	txn.meta.stamp = times.Stamp
 
 	if clocked {
-		// An entry that carries the cluster time only lowers the request expiry horizon. A horizon
-		// set by a fast clock would otherwise reject all requests until that time. now is clamped
-		// to prevent an underflow.
+		// Cap the request expiry horizon based on the entry's cluster time. Otherwise, a horizon
+		// set by a fast clock would reject all requests until real time caught up. The max prevents
+		// underflow.
 		now := uint64(max(times.Now, (horizonLag+1)*second)) / second
 		txn.meta.horizon = min(txn.meta.horizon, now-horizonLag)
 	} else {
@@ -134,7 +134,7 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 	}
 
 	var words []uint64
-	if txn.isPreview { // the memory may have a newer record
+	if txn.isPreview { // read the snapshot, because the in-memory record may be newer
 		txn.keyBuf = recordKey(txn.keyBuf[:0], key)
 		value, err := get(txn.reader, txn.keyBuf)
 		if err == nil && value != nil {

@@ -57,7 +57,8 @@ func (txn *entryTxn) writeSubjects() {
 	}
 }
 
-// writeHistory writes a subject's changed events, and the traces of its removed events.
+// writeHistory writes a subject's changed events, and the evidence hashes and gap left by removed
+// events.
 func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 	for i := range s.changes {
 		txn.writeChange(key, &s.changes[i])
@@ -76,8 +77,8 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 	}
 }
 
-// eraseLater schedules an incremental erasure that starts at the event key from. Its due key has a
-// value, unlike those of retained evidence.
+// eraseLater schedules an incremental erasure starting at the given event key. A non-empty value
+// distinguishes its expiry index entry from the entries for retained evidence.
 func (txn *entryTxn) eraseLater(from []byte) {
 	due := max(txn.dueBy-60*second, consent.MinTime) // in the past, so it is due at once
 	txn.nextDue = min(txn.nextDue, due)
@@ -110,8 +111,8 @@ func (txn *entryTxn) writeChange(key Key, change *eventChange) {
 	}
 }
 
-// writeImported adds an event to its import's index, or removes it from there. The event's key has
-// to be in keyBuf.
+// writeImported adds or removes an event's entry in the import index. txn.keyBuf must hold the
+// event's key.
 func (txn *entryTxn) writeImported(c *eventChange) {
 	number := c.event.importedBy()
 	if number == 0 {
@@ -192,7 +193,8 @@ func (txn *entryTxn) publishRecords() {
 		record := subject.served()
 		txn.state.replaceRecord(key, subject.before, record)
 
-		// A record with an older index has the same facts as before, so caches may keep it.
+		// Invalidate caches only if the record carries this entry's index. Otherwise, its facts are
+		// unchanged.
 		if record.Index() == txn.index {
 			txn.state.changes.record(txn.index, record.Tenant(), key)
 		}
@@ -203,7 +205,8 @@ func (txn *entryTxn) publishRecords() {
 func (st *state) replaceRecord(key Key, before, record consent.Record) {
 	st.trackRules(record)
 
-	// A restore compares its backup with the records as they were when it began.
+	// Save the old record for the pending restore, which compares the backup with the records as of
+	// its start.
 	if st.pendingRestore != nil {
 		st.pendingRestore.replaced.keep(key, before)
 	}

@@ -106,8 +106,8 @@ func admitImported(txn *entryTxn, write *WriteCommand) (*WriteCommand, error) {
 	case !write.OnlyDenies():
 		return nil, consent.ErrImportUndone
 	default:
-		// Blocking events are never rejected. They are written outside the import, because the undo
-		// may already have processed their subjects.
+		// The import was undone, but blocking events are never rejected. Write them as ordinary
+		// events, because the undo may already have processed their subjects.
 		plain := *write
 		plain.ImportNumber = 0
 		plain.Rows = nil

@@ -33,13 +33,14 @@
 //
 // # When it fails
 //
-// The manual decides whether the product is wrong, or the promise too broad. Never narrow a promise
-// to fit a bug.
+// Consult the manual to decide whether the product is wrong or the promise (the tested property) is
+// too broad. Never narrow a promise to fit a bug.
 //
 // # Limits
 //
-// Histories with equal results aren't merged, because hidden state causes most bugs. The last step
-// of a maximum-length history is usually a preview, so promises that query the store again cover
-// one step less. The server isn't tested: a consent string is recorded as the events that the
-// server derives in the simple cases. Only the newest rules are tested.
+// The search doesn't prune histories with equal results, because most bugs come from hidden state.
+// The last step of a maximum-length history is usually only previewed, so promises that query the
+// store afterward are tested to one step less. The server isn't tested: a consent string is
+// recorded as the events that the server would derive in simple cases. Only the newest rules are
+// tested.
 package enumerate

@@ -21,15 +21,15 @@ const (
 	chunksPerRun = 64
 )
 
-// Sorter is an external merge sort of pairs. Its runs are compressed, and shrink on the disk while
-// they are merged.
+// Sorter is an external merge sort of key-value pairs. Its runs are compressed, and their disk
+// space is freed as they are merged.
 type Sorter struct {
 	fs       vfs.FS
 	dir      string
 	runBytes int
 
 	buffer  []byte // the pairs of the next run: see appendPair
-	offsets []int  // the beginning of each pair in buffer
+	offsets []int  // start of each pair in buffer
 	runs    []*spool.Spool
 }
 
@@ -48,7 +48,7 @@ func (s *Sorter) Add(key, value []byte) error {
 	return s.endRun(0)
 }
 
-// endRun sorts the buffer into a run, of which up to memoryBytes stay in memory.
+// endRun sorts the buffer and writes it out as a run, keeping up to memoryBytes in memory.
 func (s *Sorter) endRun(memoryBytes int) error {
 	slices.SortFunc(s.offsets, func(a, b int) int {
 		keyA, _ := cutField(s.buffer[a:])
@@ -92,7 +92,8 @@ func (s *Sorter) Drain(f func(key, value []byte) error) error {
 	}
 	heap.Init(&heads)
 
-	// Look ahead by one pair, because only the next key shows whether this one was replaced.
+	// The last value added for a key wins, so look ahead and skip a pair if the next has the same
+	// key.
 	var key, value []byte
 	for len(heads) > 0 {
 		key = append(key[:0], heads[0].key...)
@@ -130,7 +131,7 @@ func cutField(data []byte) (field, rest []byte) {
 	return data[size:][:length], data[size:][length:]
 }
 
-// runHead is the smallest pair of a run that isn't merged yet.
+// runHead is a merge cursor, positioned at a run's smallest remaining pair.
 type runHead struct {
 	run        *spool.Spool
 	number     int

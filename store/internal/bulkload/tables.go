@@ -1,4 +1,4 @@
-// Package bulkload fills an empty Pebble database with tables that are written in their final form.
+// Package bulkload fills an empty Pebble database by writing sstables and ingesting them.
 //
 // This is faster than committing batches, which sends each pair through the write-ahead log, a
 // memtable and a growing number of compactions. Ingested tables that don't overlap go straight to

@@ -21,11 +21,11 @@ type Table struct {
 	slots [slots]slot
 }
 
-// slot keeps lengths and growth apart, so that their order doesn't matter: a scan of the ledger may
-// report a length after the history has grown further. Both fields saturate above Max.
+// slot tracks lengths and growth separately, so that updates commute: a ledger scan may report a
+// length after the history has already grown. Both fields saturate above Max.
 type slot struct {
-	longest uint8 // the maximum of the reported lengths
-	growth  uint8 // the sum of the reported growth
+	longest uint8 // largest reported length
+	growth  uint8 // total reported growth
 }
 
 // NoteLength records an upper bound on a history's current or earlier length.

@@ -22,7 +22,7 @@ type Key = consent.Pseudonym
 // linked, and afterward only those up to Until.
 type Link struct {
 	Key   Key
-	Until consent.Time // consent.MaxTime if they are linked
+	Until consent.Time // consent.MaxTime for a current link
 }
 
 // IsCurrent reports whether the two ids are still linked.
@@ -85,18 +85,18 @@ type node struct {
 	period *consent.LinkPeriod
 	sets   []*set
 	group  *group // nil until it is resolved
-	seenIn int    // the last search that has reached the node
+	seenIn int    // visit marker: the last search to reach this node
 }
 
 // group is a connected component.
 type group struct {
 	// lastEnds lists each id with the end of its last period in the group, in key order.
 	lastEnds []Link
-	seenIn   int // the last call of groupsOf that has returned the group
+	seenIn   int // visit marker: the last groupsOf call to return this group
 }
 
-// AppendLinks appends the links of an id in Compare order. Two ids are linked until either leaves.
-// If that happened more than once, the latest time applies.
+// AppendLinks appends an id's current and former links, sorted by Compare. A link ends when either
+// id leaves the group. For ids that were linked several times, the latest end is used.
 func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
 	// Skip single-id groups, such as the one that an id is in after it was unlinked.
 	isAlone := func(found *group) bool { return len(found.lastEnds) == 1 }
@@ -121,7 +121,8 @@ func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
 		all = latestOfEach(all)
 	}
 
-	// The list is in key order already.
+	// Append current links, then former ones. The list is already in key order, so no sort is
+	// needed.
 	for _, isCurrent := range [...]bool{true, false} {
 		for _, l := range all {
 			if l.IsCurrent() == isCurrent {
@@ -132,7 +133,7 @@ func (g *Graph) AppendLinks(dst []Link, key Key) []Link {
 	return dst
 }
 
-// latestOfEach sorts links by their keys, and keeps the latest of each key.
+// latestOfEach sorts and deduplicates links by key, keeping the latest Until.
 func latestOfEach(links []Link) []Link {
 	latest := map[Key]consent.Time{}
 	for _, l := range links {
@@ -161,8 +162,8 @@ func (g *Graph) Connected(key Key) (keys []Key) {
 // IsLinked reports whether key's current period contains a link between exactly the given ids.
 func (g *Graph) IsLinked(key Key, ids []Key) bool { return g.idOf(key).periods[0].Has(ids) }
 
-// Ends returns the end of each period in which two ids were in one group. Such a period ends as
-// soon as either id leaves.
+// Ends returns the end time of each period in which two ids were in the same group. Such a period
+// ends as soon as either id leaves.
 func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 	nodes := g.idOf(key).nodes
 	for i := range nodes {
@@ -175,8 +176,9 @@ func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 	return ends
 }
 
-// LastLeaving returns when the last other id left the group of the given period of key. It returns
-// zero if the group has no other id, and consent.MaxTime if another id is still in it.
+// LastLeaving considers key's group during the given period, and returns the time at which its last
+// other member left. It returns zero if there were no other members, and consent.MaxTime if one
+// remains.
 func (g *Graph) LastLeaving(key Key, period int) (at consent.Time) {
 	for _, other := range g.groupOf(&g.idOf(key).nodes[period]).lastEnds {
 		if other.Key != key {
@@ -213,7 +215,7 @@ func (g *Graph) groupOf(start *node) *group {
 	for _, member := range g.search(start) {
 		member.group = found
 
-		// The periods of one id are usually adjacent, and merging them saves most of the sorting.
+		// Coalesce consecutive periods of the same id, which leaves far fewer entries to sort.
 		end := Link{member.id.key, member.period.Until}
 		if last := len(found.lastEnds) - 1; last >= 0 && found.lastEnds[last].Key == end.Key {
 			found.lastEnds[last].Until = max(found.lastEnds[last].Until, end.Until)
@@ -319,15 +321,15 @@ type set struct {
 	nodes [][]*node
 
 	reunions  []consent.Time
-	stretches []stretch // before the first reunion, and after each; nil until they are needed
+	stretches []stretch // the len(reunions)+1 intervals; computed lazily
 }
 
 type stretch struct {
 	nodes  []*node
-	seenIn int // the last search that has followed the stretch
+	seenIn int // visit marker: the last search to reach this stretch
 }
 
-// stretchOf returns the stretch of s that n belongs to, which is the one in which n's period ends.
+// stretchOf returns the stretch of s (an interval between reunions) in which n's period ends.
 func (g *Graph) stretchOf(s *set, n *node) *stretch {
 	if s.stretches == nil {
 		for _, key := range s.keys {
@@ -361,7 +363,7 @@ func (g *Graph) reunionsOf(s *set) (times []consent.Time) {
 		return nil
 	}
 
-	// linkedAnew counts, per timestamp, how many leading ids of s.keys were relinked at that time.
+	// Intersect the ids' relink times. A time's count grows only if all preceding ids had it too.
 	linkedAnew := map[consent.Time]int{}
 	for position, nodes := range s.nodes {
 		for _, n := range nodes {

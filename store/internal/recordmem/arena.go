@@ -33,7 +33,7 @@ type chunk [chunkWords]uint64
 // region is a range of words that is allocated from the front.
 type region struct{ at, end location }
 
-// take allocates n words, and returns false if the region has fewer.
+// take allocates n words from the region. It returns false if they don't fit.
 func (r *region) take(n uint64) (location, bool) {
 	if uint64(r.end-r.at) < n {
 		return 0, false
@@ -53,8 +53,8 @@ func (r *region) take(n uint64) (location, bool) {
 // three times the live data. Instead, a sweep evacuates a chunk's live blocks, and the whole chunk
 // is reused.
 //
-// Long dead blocks (outgrown index tables, the rest of a chunk) are runs. They are linked through
-// their second word, and records are allocated from them first.
+// Large dead blocks, such as outgrown index tables and chunk remainders, are called runs. They form
+// a free list, linked through their second word, from which records are allocated first.
 type arena struct {
 	chunks atomic.Pointer[[]*chunk]
 	used   atomic.Uint64 // words in non-empty chunks
@@ -67,9 +67,9 @@ type arena struct {
 	runRest     region   // free space in the current run
 	runs        location // the first run in the list
 	deadByChunk []uint32 // the number of dead words in each chunk
-	emptyChunks []int    // the numbers of the empty chunks, the trimmed ones first
+	emptyChunks []int    // indexes of the empty chunks, trimmed ones first
 	sweeping    int      // the chunk being swept, or -1
-	retired     []*chunk // the chunks from before a reset that close has to unmap
+	retired     []*chunk // chunks from before a reset; unmapped by close
 }
 
 func newArena() *arena {
@@ -176,7 +176,7 @@ func (a *arena) free(r region) {
 	}
 }
 
-// markDead makes r one dead block.
+// markDead marks the whole region as a single dead block.
 func (a *arena) markDead(r region) {
 	if r.at == r.end {
 		return
@@ -256,8 +256,8 @@ func chunkRegion(number int) region {
 	return region{location(number) << chunkBits, location(number+1) << chunkBits}
 }
 
-// spareChunks is the number of empty chunks that stay resident. Puts alone empty a chunk about as
-// often as they take one, and shouldn't pay for page faults each time.
+// spareChunks is the number of empty chunks that stay resident. Steady updates free and allocate
+// chunks at about the same rate, so keeping spares avoids repeated page faults.
 const spareChunks = 2
 
 // trim returns the pages of the empty chunks beyond spareChunks to the operating system. Otherwise

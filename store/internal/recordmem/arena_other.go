@@ -2,8 +2,9 @@
 
 package recordmem
 
-// mapChunk allocates a chunk on the Go heap, which doesn't scan it but counts its size. This
-// version is for systems without mmap, and for the race detector, which only sees Go's own memory.
+// mapChunk allocates a chunk on the Go heap, where it isn't scanned but counts toward the GC
+// target. This version is for systems without mmap, and for the race detector, which only sees
+// Go-managed memory.
 func mapChunk() (*chunk, error) { return new(chunk), nil }
 
 // chunksAreMapped is false, because the garbage collector frees a chunk after its last reader.

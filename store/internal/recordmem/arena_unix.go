@@ -56,8 +56,8 @@ func trim(at unsafe.Pointer, bytes int) error {
 	return unix.MunmapPtr(at, uintptr(bytes))
 }
 
-// freeChunk frees the memory of a chunk that readers may still use. It atomically replaces the
-// mapping by read-only zeros, which count neither as resident memory nor against RLIMIT_DATA.
+// freeChunk frees a chunk that readers may still access. It atomically replaces the mapping with
+// read-only zero pages, which don't count toward resident memory or RLIMIT_DATA.
 func freeChunk(c *chunk) {
 	// On failure, the chunk stays resident until unmapChunk.
 	_, _ = unix.MmapPtr(-1, 0, unsafe.Pointer(c), uintptr(chunkBytes), unix.PROT_READ,

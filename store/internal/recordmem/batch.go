@@ -90,8 +90,8 @@ func (m *Memory) probe(key Key) slot {
 	return 0
 }
 
-// readFound returns the record of a key. found is the first slot with the key's tag, and version is
-// the shard's version from before that slot was read.
+// readFound completes a lookup, given the first slot that matches key's tag and the shard version
+// loaded before that slot.
 func (m *Memory) readFound(key Key, version uint64, found slot, buf *consent.Buffer) []uint64 {
 	var words []uint64
 	if found != 0 {
@@ -103,7 +103,7 @@ func (m *Memory) readFound(key Key, version uint64, found slot, buf *consent.Buf
 		words = copyRecord(block[keyWords:], buf)
 	}
 
-	// After Evict, the record may be in the source.
+	// After Evict, a miss isn't conclusive. Fall back to Get, which reads from the Source.
 	if found == 0 && m.evicted.Load() != nil {
 		return m.Get(key, buf)
 	}

@@ -9,7 +9,7 @@ type Loader struct {
 	memory *Memory
 	shard  int    // the current shard
 	keys   []Key  // keys added to the current shard
-	slots  []slot // the slots of these keys
+	slots  []slot // parallel to keys
 	free   region // unused part of the current allocation
 }
 

@@ -17,7 +17,7 @@ import (
 type Key = consent.Pseudonym
 
 const (
-	// MaxRecordWords is the length of the longest record.
+	// MaxRecordWords is the maximum record length, in words.
 	MaxRecordWords = 1<<lengthBits - 1
 
 	// keyWords is the number of words before the record in a block.
@@ -30,45 +30,46 @@ const (
 //
 // # Why not a map
 //
-// The obvious way is a map[Key]*Record under a sync.RWMutex. It has three problems at ten million
-// subjects. The garbage collector follows ten million pointers in every cycle. RLock writes to a
-// cache line that all readers share, so readers on many cores wait for each other, and all of them
-// wait for a writer that was preempted while it held the lock. A Go map of values without pointers
-// isn't scanned, but its size still counts: at GOGC=100 the heap may grow to twice the records
-// before a collection starts, and a record that outgrows its space leaves garbage behind.
+// A map[Key]*Record under a sync.RWMutex has three problems at ten million subjects. The garbage
+// collector follows ten million pointers per cycle. RLock writes to a shared cache line, so readers
+// contend across cores. And a writer that is preempted while holding the lock blocks all readers. A
+// pointer-free map isn't scanned, but still counts toward the heap size: at GOGC=100, the heap may
+// grow to twice the size of the records, and a record that outgrows its space leaves garbage
+// behind.
 //
 // # Structure
 //
-// An arena of 4 MiB chunks, mapped outside the Go heap, holds blocks of words. A block is the key's
-// two words and the record. The index has 4,096 shards by the key's top bits. Each is an
-// open-addressing table in the same arena, with one word for a record: 16 bits of the key, 14 of
-// length, 34 of location (128 GiB). A lookup touches a slot and a block: two cache misses.
+// Records live in an arena of 4 MiB chunks, mapped outside the Go heap. Each is stored in a block,
+// after its two-word key. The index is split into 4,096 shards by the key's top bits. Each shard is
+// an open-addressing table in the same arena, with a one-word slot per record: 16 bits of the key,
+// 14 bits of length and 34 bits of location (enough for 128 GiB). A lookup costs two cache misses,
+// one for the slot and one for the block.
 //
 // # Invariants
 //
-//  1. A block or table that a shard refers to is never written. A put writes a new block, then
-//     publishes it by one store to the slot. A table changes only by such stores. A larger table
-//     is built separately, then published by one store to the shard.
+//  1. A published record block is never modified in place. A put writes a new block, then
+//     publishes it with one store to the slot. Only such stores modify a table. A larger table
+//     is built separately, then published with one store to the shard.
 //  2. Every publication is followed by an increment of the shard's version. Only after that are
 //     the replaced words released for reuse.
 //  3. Chunks stay readable while the memory is reachable. A reader checks every location and
 //     length that it read from the arena against the chunks before it uses them.
-//  4. Remove and Evict replace whole tables. So a table has no tombstones, and a probe ends at the
+//  4. Remove and Evict replace whole tables, so a table has no tombstones, and a probe ends at the
 //     first empty slot.
 //  5. Readers and writers access all words of the arena atomically.
 //  6. In a chunk that is being swept, only the lengths of dead blocks are written. The chunk
-//     becomes empty only when all of it is dead. A step of a sweep excludes puts, so every block
+//     becomes empty only when all of it is dead. Puts wait during a sweep step, so every block
 //     that it finds is published or dead.
 //
 // # Why a reader never returns a wrong record
 //
-// A reader loads the version, looks up, copies, and loads the version again. Suppose that it copied
-// a word written after the word's earlier content was released. By 2, the version was incremented
-// before that release. By 5, the reader has observed a store that came after the increment, so it
-// sees the increment. Then either the second load differs from the first, or the first load already
-// came after the increment, and so after the publication that made the block unreachable. If the
-// loads are equal, the copy is, by 1, one published record. The same holds for an absent record. If
-// the loads differ, the reader tries again.
+// A reader loads the version, finds and copies the record, and reloads the version. Suppose that it
+// copied a word that had been released and reused. By invariant 2, the version was incremented
+// before that release. By invariant 5, the reader has observed a store that followed the increment,
+// so it sees the increment too. Either the two loads differ, or the first already followed the
+// increment, when the old block was no longer reachable. Equal loads therefore imply, by invariant
+// 1, that the copy is a single published record. The same holds for a miss. If the loads differ,
+// the reader retries.
 //
 // This is a seqlock without a write-in-progress state. A publication is a single store, so a writer
 // that is preempted during a put delays no reader. A reader retries only if a put into its shard
@@ -78,17 +79,17 @@ type Memory struct {
 	evicted atomic.Pointer[eviction] // nil while all records are in the arena
 	shards  [Shards]shard
 
-	sourceErr atomic.Pointer[error] // the result of Err
+	sourceErr atomic.Pointer[error] // returned by Err
 
-	putLock sync.RWMutex // held shared by puts, exclusively by a step of a sweep
+	putLock sync.RWMutex // read-locked by puts, write-locked by each sweep step
 	unswept region       // the rest of the chunk being swept
 }
 
 // New returns an empty Memory, which is unmapped when it is garbage collected.
 func New() *Memory {
 	m := &Memory{arena: newArena()}
-	// A reader keeps the memory reachable until it has read the last word and, after that, the
-	// shard's version. Only then are the chunks unmapped.
+	// The cleanup can't unmap chunks during a read: a reader's last access is to the shard's
+	// version, which keeps m reachable.
 	runtime.AddCleanup(m, (*arena).close, m.arena)
 	return m
 }

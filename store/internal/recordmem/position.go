@@ -1,5 +1,5 @@
 package recordmem
 
-// Position returns the fraction of the shards that Each visits before the shard of a key. Keys are
-// uniform, so the records in these shards are a random sample of that fraction.
+// Position returns the fraction of shards that Each visits before reaching key's shard. Keys are
+// uniformly distributed, so those shards hold a random sample of the records.
 func Position(key Key) float64 { return float64(ShardOf(key)) / Shards }

@@ -55,7 +55,7 @@ func (m *Memory) removeFromShard(keys []Key) (dead uint64) {
 	s.count.Store(left)
 	m.replaceTable(s, next)
 
-	// The version has changed, so the blocks may be reused.
+	// It is now safe to release the blocks, because replaceTable incremented the shard's version.
 	dead = uint64(len(old))
 	for entry := range removed {
 		at, words := entry.block()
@@ -65,8 +65,8 @@ func (m *Memory) removeFromShard(keys []Key) (dead uint64) {
 	return dead
 }
 
-// insertEntry adds the slot of a published record to a table that isn't published yet. A slot lacks
-// the bits of the key that determine its position, so they come from the block.
+// insertEntry adds an existing record's slot to an unpublished table. It reads the key from the
+// record's block, because the slot doesn't store the key bits that determine its position.
 func (m *Memory) insertEntry(slots []uint64, entry slot) {
 	block := m.arena.words(entry.block())
 	atomic.StoreUint64(&slots[emptySlot(slots, Key{block[0], block[1]})], uint64(entry))

@@ -18,8 +18,8 @@ const (
 	lengthBits = 14
 	tagBits    = 64 - lengthBits - locationBits
 
-	// maxReadTries is the number of attempts that a reader makes without the shard's mutex. Each
-	// fails if a put into the shard completed meanwhile.
+	// maxReadTries is the number of lock-free read attempts before a reader takes the shard's
+	// mutex. An attempt fails if it races with a put to the same shard.
 	maxReadTries = 16
 
 	minTable         = 16 // minimum number of slots in a table
@@ -28,7 +28,7 @@ const (
 
 // shard is one partition of the index. It is padded to a cache line to avoid false sharing.
 type shard struct {
-	version atomic.Uint64 // the number of publications
+	version atomic.Uint64 // seqlock version; incremented after each published change
 	table   atomic.Uint64 // a tableRef
 	count   atomic.Uint64 // the number of records
 	mu      sync.Mutex    // held by writers, and by readers after maxReadTries attempts
@@ -46,7 +46,8 @@ func home(key Key, n int) int {
 	return int(hi)
 }
 
-// tag returns the key bits that a slot stores, which neither ShardOf nor home uses.
+// tag returns the key bits that are stored in a slot. They are independent of the bits that select
+// the shard and the home slot.
 func tag(key Key) uint64 { return key[1] % (1 << tagBits) }
 
 // slot is an entry of a table: tag, record length in words, and location of the block. A record has
@@ -134,13 +135,14 @@ func (m *Memory) find(slots []uint64, key Key) (position int, block []uint64) {
 	return position, nil
 }
 
-// blockHasKey reports whether a block is a record of key. block may be nil.
+// blockHasKey reports whether the block, which may be nil, holds key's record.
 func blockHasKey(block []uint64, key Key) bool {
 	return len(block) > keyWords &&
 		atomic.LoadUint64(&block[0]) == key[0] && atomic.LoadUint64(&block[1]) == key[1]
 }
 
-// lookup returns a copy of key's record, valid only if the shard's version didn't change meanwhile.
+// lookup returns a copy of key's record. The copy is valid only if the shard's version is unchanged
+// across the call.
 func (m *Memory) lookup(s *shard, key Key, buf *consent.Buffer) []uint64 {
 	_, block := m.find(m.slotsOf(tableRef(s.table.Load())), key)
 	if block == nil {
@@ -149,7 +151,7 @@ func (m *Memory) lookup(s *shard, key Key, buf *consent.Buffer) []uint64 {
 	return copyRecord(block[keyWords:], buf)
 }
 
-// copyRecord returns a copy of a record's words, in buf or allocated if the record is longer.
+// copyRecord copies a record into buf, or into a new slice if it doesn't fit.
 func copyRecord(record []uint64, buf *consent.Buffer) []uint64 {
 	words := buf[:]
 	if len(record) > len(words) {
@@ -228,7 +230,8 @@ func (m *Memory) newTable(number, slots int) (tableRef, []uint64) {
 	return makeTableRef(at, slots), block[tableHeaderWords:]
 }
 
-// replaceTable publishes a table that was built separately, in the same order as replace.
+// replaceTable swaps in a prebuilt table. Like replace, it publishes first, then increments the
+// version, and only then releases the old memory.
 func (m *Memory) replaceTable(s *shard, next tableRef) {
 	old := tableRef(s.table.Load())
 	s.table.Store(uint64(next))
@@ -238,7 +241,7 @@ func (m *Memory) replaceTable(s *shard, next tableRef) {
 	}
 }
 
-// emptySlot returns the first empty slot of key's probe. A table is never full.
+// emptySlot returns the first empty slot in key's probe sequence. Tables are never full.
 func emptySlot(slots []uint64, key Key) int {
 	i := home(key, len(slots))
 	for slots[i] != 0 {

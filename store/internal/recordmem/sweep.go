@@ -5,9 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// sweepWords is the number of words that a sweep walks for each word that a put writes. With one
-// dead word in eight, this frees twice as many words as the put made dead, so the sweep always
-// catches up.
+// sweepWords is the number of words swept per word written by a put. If one word in eight is dead,
+// the sweep reclaims garbage twice as fast as puts create it, so it always catches up.
 const sweepWords = 2 * slack
 
 // needsCompaction reports whether there are more dead words than the arena allows.
@@ -82,7 +81,7 @@ func (a *arena) endSweep() {
 	a.sweeping = -1
 	a.trim()
 
-	const minusChunk = ^uint64(chunkWords - 1) // adding it subtracts chunkWords
+	const minusChunk = ^uint64(chunkWords - 1) // -chunkWords in two's complement
 	a.used.Add(minusChunk)
 	a.dead.Add(minusChunk)
 }
@@ -105,8 +104,8 @@ func (m *Memory) compact(words uint64) {
 	}
 }
 
-// nextSweep ends the sweep that has reached the end of its chunk, if there is one. It starts
-// another sweep if that is needed and worthwhile, and reports whether it did.
+// nextSweep finishes the completed sweep, if any, and starts another if compaction is still
+// worthwhile. It reports whether it started one.
 func (m *Memory) nextSweep() (started bool) {
 	if m.arena.sweeping >= 0 {
 		m.arena.endSweep()
@@ -119,9 +118,9 @@ func (m *Memory) nextSweep() (started bool) {
 	return started
 }
 
-// evacuate moves the block at a location if it is live, and returns its length. The index
-// determines that: a block is a record if its key's slot refers to it, and a table if its shard
-// refers to it. All other blocks are dead and begin with their length.
+// evacuate moves the block at the given location if it is live, and returns its length. A block is
+// live if an index slot points to it (a record) or a shard does (a table). All other blocks are
+// dead, and store their length in their first word.
 func (m *Memory) evacuate(at location) uint64 {
 	remaining := uint64(m.unswept.end - at)
 	head := m.arena.words(at, min(keyWords, remaining))
@@ -135,7 +134,8 @@ func (m *Memory) evacuate(at location) uint64 {
 		return n
 	}
 
-	// Otherwise the first word is the length, and in a table the second is the shard's number.
+	// The block is a table or dead, so its first word is its length. A table's second word is its
+	// shard number.
 	length := key[0]
 	if number := head[1]; number < Shards {
 		m.moveTable(int(number), at)
@@ -147,7 +147,8 @@ func (m *Memory) evacuate(at location) uint64 {
 	return length
 }
 
-// moveRecord moves key's record and returns its block's length, or 0 if it isn't at the location.
+// moveRecord moves key's record away from the given location, and returns the block's length. It
+// returns 0 if the record isn't stored there.
 func (m *Memory) moveRecord(key Key, from location) uint64 {
 	s := &m.shards[ShardOf(key)]
 	s.mu.Lock()

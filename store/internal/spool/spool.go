@@ -27,7 +27,7 @@ type Options struct {
 	Dir string
 	// ChunkBytes is the size at which a chunk is complete. Each file holds one chunk.
 	ChunkBytes int
-	// MemoryBytes limits the complete chunks in memory.
+	// MemoryBytes limits the total size of the complete chunks held in memory.
 	MemoryBytes int
 }
 
@@ -98,7 +98,7 @@ func (s *Spool) End() {
 	s.changed.Signal()
 }
 
-// completeChunk moves the tail to a chunk.
+// completeChunk queues the tail buffer as a chunk, spilling it to disk if memory is full.
 func (s *Spool) completeChunk() {
 	if s.memoryBytes+len(s.tail) <= s.options.MemoryBytes {
 		s.memoryBytes += len(s.tail)
@@ -167,7 +167,7 @@ func (s *Spool) take() (chunk, error) {
 			return chunk{}, ErrStopped
 		case len(s.chunks) > 0:
 			oldest := s.chunks[0]
-			s.chunks[0] = chunk{} // the array must not keep the data alive
+			s.chunks[0] = chunk{} // let the data be garbage collected
 			s.chunks = s.chunks[1:]
 			s.memoryBytes -= len(oldest.data)
 			return oldest, nil

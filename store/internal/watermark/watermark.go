@@ -38,13 +38,14 @@ type class uint8
 
 const (
 	stringConsent        class = iota // a consent from a TC string
-	undatedConsent                    // a consent dated only by its import, or its TC string's day
+	undatedConsent                    // a consent with only an import time or a TC string date
 	otherConsent                      // any other consent
-	processingRevocation              // a revocation of only the objection to processing
-	otherRevocation                   // any other revoked objection, and overriding grounds
+	processingRevocation              // revokes an objection to processing, but not to marketing
+	otherRevocation                   // other revoked objections, and overriding-grounds events
 )
 
-// New returns watermarks that assume overriding events of every class up to start.
+// New returns watermarks initialized to start, as if every class of overriding event had just
+// occurred.
 func New(start consent.Time) *Watermarks {
 	return &Watermarks{start: start, latest: map[key]consent.Time{}}
 }
@@ -76,9 +77,9 @@ func classOfConsent(e *consent.Event) class {
 	}
 }
 
-// mayLimitString reports whether an undated consent has validity dates that differ from a TC
-// string's. Such dates also limit an earlier TC string consent, which Decide then treats as an
-// ordinary consent.
+// mayLimitString reports whether an undated consent has validity dates that a TC string consent
+// wouldn't have. Those dates also apply to an earlier TC string consent, so Decide would treat that
+// one as an ordinary consent.
 func mayLimitString(e *consent.Event) bool {
 	dated := consent.Event{Kind: e.Kind, OccurredAt: e.OccurredAt, Terms: e.Terms}
 	hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
