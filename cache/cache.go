@@ -47,7 +47,7 @@ type FillRequest struct {
 	AtLeast         consent.Revision // the oldest acceptable revision
 }
 
-// FillResult is a subject's record.
+// FillResult holds a subject's record, as fetched on a cache miss.
 type FillResult struct {
 	Revision consent.Revision // the record is current as of this revision
 	Bucket   uint32           // the subject's bucket, below consent.Buckets
@@ -66,11 +66,11 @@ type FillResult struct {
 //
 // # Design
 //
-// An entry carries the epoch and the position R at which its record is exact, and the subject's
-// bucket. Entries are in ristretto and in the L1 table, a small table of recent hot entries. The
-// invalidation table holds the position of the last change of each of 2^20 buckets, and the
-// position at which the change stream began. One atomic pointer leads to the current snapshot: a
-// position p of an epoch, its tenants, its invalidation table and its freshness proof.
+// An entry stores a record, the subject's bucket, and the epoch and log position R as of which the
+// record is current. Entries live in ristretto and in the L1 table, a small table of hot entries.
+// The invalidation table stores the last changed position for each of 2^20 buckets, and the change
+// stream's start position. An atomic pointer holds the current snapshot, which consists of an
+// epoch, a position p, the tenants, the invalidation table and the freshness proof.
 //
 // # Invariants
 //
@@ -87,11 +87,11 @@ type FillResult struct {
 //
 // # Why an answer is exact
 //
-// Suppose that an entry is valid, but its record changed at q, with R < q <= p. By 4 the stream
-// began at or before R, and it has no gaps, so it contained q. By 2 the invalidation table had at
-// least q for the bucket before the snapshot at p was published. By 3 the reader saw that position,
-// which is above R, so by 4 the entry isn't valid: a contradiction. So the record at p is the
-// record at R.
+// Suppose that an entry read at position R is valid in the snapshot at p, but its record changed at
+// q, with R < q <= p. By invariant 4 the stream began at or before R, and it has no gaps, so it
+// delivered q. By invariant 2 the bucket's invalidation position was at least q before the snapshot
+// was published, and by invariant 3 the reader saw it. Since q > R, the entry fails invariant 4, a
+// contradiction. The record is therefore the same at p as at R.
 //
 // A fill may come from a replica that is ahead (R > p). The reader then waits for the stream to
 // reach R, and validates again. If the replica is behind, or the record changes during the fill,
@@ -106,12 +106,12 @@ type Cache struct {
 	hasher   hasher
 
 	snapshot atomic.Pointer[snapshot]
-	// clocks is owned by the publisher, and published by the next Prove.
+	// clocks holds the clock offsets for the next Prove to publish. Only the publisher uses it.
 	clocks *consent.Clocks
 
 	l1    l1Table
 	store *evictingStore
-	// refs counts all lookups, and lets Close wait for the lookups that are reading store.
+	// refs counts all lookups, and lets Close wait for those still using the store.
 	refs         stripedRefs
 	singleflight singleflight
 

@@ -11,7 +11,7 @@ import (
 // Deprecated: use MaxPrefetch.
 const MaxForeseen = MaxPrefetch
 
-// Want identifies the record that Options.Fill returns.
+// Want is the former name of FillRequest.
 //
 // Deprecated: use FillRequest.
 type Want = FillRequest

@@ -10,9 +10,9 @@ import (
 	"github.com/dchest/siphash"
 )
 
-// entry is the record of one subject at one position. It is a single pointer to its first word,
-// which keeps the slots of ristretto's maps small. The words hold no pointers, so the garbage
-// collector doesn't scan them:
+// entry holds one subject's record as of one log position. It is represented as a single pointer to
+// an array of words, which keeps ristretto's map slots small. The array contains no pointers, so
+// the garbage collector doesn't scan it. Its layout, with field widths in bits, is:
 //
 //	word 0   tag 40 | spare words after the record 8 | words 16
 //	word 1   position 44 | bucket 20
@@ -34,7 +34,7 @@ const (
 	tagShift   = lengthBits + spareBits
 	tagMask    = 1<<64 - 1<<tagShift
 
-	_ = uint(1<<bucketBits - consent.Buckets) // compile-time check: every bucket fits
+	_ = uint(1<<bucketBits - consent.Buckets) // compile-time check that bucket numbers fit
 )
 
 // newEntry returns an entry for a fill result. The record has at most maxRecord words.

@@ -30,9 +30,9 @@ const (
 	// read buffers.
 	ristrettoFixedBytes = 512 << 10
 
-	// Ristretto estimates the frequency of keys with up to countersPerEntry counters for each
-	// entry. Their number is rounded down to a power of two. A counter takes four rows of half a
-	// byte, and 16 bits of a Bloom filter.
+	// Ristretto estimates key frequencies with up to countersPerEntry counters per entry, with the
+	// total rounded down to a power of two. Each counter uses 4 bits in each of four sketch rows,
+	// plus 16 bits in a Bloom filter.
 	countersPerEntry = 8
 	counterBytes     = 4
 
@@ -73,15 +73,15 @@ func newEvictingStore(maxBytes int64) (*evictingStore, error) {
 // because it happens only on insertion, and Go maps never shrink. resize must not run concurrently
 // with put.
 func (s *evictingStore) resize(maxBytes int64) {
-	s.Wait() // Clear would report queued entries as removed
+	s.Wait() // drain the queue, or Clear would count queued entries as removed
 	s.UpdateMaxCost(max(maxBytes-s.fixedBytes, minEntryBytes))
 	if s.RemainingCost() < 0 {
 		s.Clear()
 	}
 }
 
-// dequeued accounts for an entry, and returns its cost. Ristretto calls it once for each entry that
-// it takes from its queue.
+// dequeued adds an entry to the size counters, and returns its cost. Ristretto calls it once for
+// each entry that it takes from its queue.
 func (s *evictingStore) dequeued(e entry) (cost int64) {
 	s.queued.Add(-1)
 	s.entries.Add(1)
@@ -106,7 +106,7 @@ func (s *evictingStore) put(hash uint64, e entry) {
 	// Once the store is full, admit an uncached subject only if the doorkeeper has seen it
 	// recently.
 	if isFull := s.evicted.Load() > 0; isFull {
-		_, held := s.GetTTL(hash) // unlike Get, it doesn't count as an access
+		_, held := s.GetTTL(hash) // unlike Get, GetTTL doesn't count as an access
 		if !held && !s.doorkeeper.seen(hash) {
 			s.rejected.Add(1)
 			return

@@ -15,7 +15,7 @@ import (
 type l1Table struct {
 	slots []slot
 	shift int  // key.first >> shift is the slot index
-	eager bool // for tests: no lookup bypasses the table, and each found entry is promoted
+	eager bool // for tests: never bypass the table, and promote on every hit
 }
 
 // slot holds an entry and the hash of its key. The hash and the entry's tag identify the subject.
@@ -31,9 +31,9 @@ const (
 	maxL1Slots     = 1 << 16
 	bytesPerL1Slot = 4 << 10 // one slot per this many bytes of Options.MaxBytes
 
-	// l1SlotBytes is the memory of one slot: the slot itself, and an average share of entries that
-	// ristretto has already evicted. Entries above maxL1Entry bytes aren't promoted, so the table
-	// exceeds this estimate by a twentieth of the cache at most.
+	// l1SlotBytes estimates the memory per slot, including entries that the table keeps alive after
+	// ristretto has evicted them. Entries larger than maxL1Entry bytes aren't promoted, which
+	// limits the overshoot to 5% of the cache size.
 	l1SlotBytes = 16 + 64
 	maxL1Entry  = 256
 )
@@ -81,8 +81,8 @@ func (t *l1Table) isFree(k key) bool {
 // doesn't coincide with the sampling.
 func scatter(n uint64) uint64 { return n * 0x9E3779B97F4A7C15 }
 
-// slotBusy marks a slot whose entry is being replaced. One key in 2^64 has this hash too, and is
-// identified by its tag alone.
+// slotBusy is the hash value that marks a slot whose entry is being replaced. A real key has this
+// hash with probability 2^-64, and is then matched by its tag alone.
 const slotBusy = 1
 
 // get returns the entry for k, or the zero entry. It reads the slot's hash before and after loading

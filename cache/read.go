@@ -58,7 +58,8 @@ func (c *Cache) lookup(tenant *consent.Tenant, k key) (*snapshot, entry) {
 	snap := c.snapshot.Load()
 	c.syncPoints.at("snapshot loaded")
 
-	// Tenant and name numbers are valid only within their epoch.
+	// Treat a tenant from another epoch as a miss, because the numbers that encode tenants and
+	// names are valid only within an epoch.
 	if snap.revision().Epoch == tenant.Epoch {
 		if !c.l1.bypasses(n) {
 			hot := c.l1.get(k)
@@ -124,7 +125,7 @@ func (c *Cache) fetch(
 
 		var err error
 		if snap.isAhead(filled, k) {
-			// The record comes from a replica that is ahead of the change stream.
+			// The record is newer than the cache, so wait for the change stream to catch up.
 			err = c.waitNext(ctx, snap)
 		} else {
 			// The record hasn't been fetched yet, or was invalidated during the fill.
@@ -135,7 +136,7 @@ func (c *Cache) fetch(
 
 		switch {
 		case err != nil && ctx.Err() != nil:
-			// The cause is more specific than the error of a canceled fill.
+			// Return the context's cause, which is more specific than the canceled fill's error.
 			return nil, entry{}, context.Cause(ctx)
 		case err != nil:
 			return nil, entry{}, err
@@ -181,7 +182,8 @@ func (c *Cache) Add(request FillRequest, result FillResult) error {
 		return err
 	}
 
-	// A tenant's number is valid only within an epoch.
+	// Reject a result from another epoch: cache keys include the tenant number, which is valid only
+	// within an epoch.
 	tenant := c.snapshot.Load().view.Tenants[request.Tenant]
 	if tenant == nil || tenant.Epoch != result.Revision.Epoch {
 		return consent.ErrNotReady
@@ -264,14 +266,14 @@ func (s *singleflight) finish(k key, c *call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// A call from another epoch may have replaced c.
+	// Delete the map entry only if a call from another epoch hasn't replaced it.
 	if s.calls[k] == c {
 		delete(s.calls, k)
 	}
 	close(c.done)
 }
 
-// wait returns the result of a call that another caller runs.
+// wait waits for a fill started by another goroutine, and returns its result.
 func (c *call) wait(ctx context.Context) (entry, error) {
 	select {
 	case <-c.done:
@@ -318,8 +320,8 @@ func (c *Cache) Prefetch(t *consent.Tenant, subjects []string) {
 		}
 	}
 
-	// Prefetch the invalidation positions. Entries are added only after the first Reset, so the
-	// table has all buckets.
+	// Prefetch the invalidation positions. The lookup is in range, because entries exist only after
+	// the first Reset has allocated the table.
 	invalidations := c.snapshot.Load().invalidations
 	for i := range subjects {
 		if e := entries[i]; e.first != nil {

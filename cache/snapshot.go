@@ -12,7 +12,7 @@ import (
 // snapshot is the replicated state that the change stream has reached, and its freshness proof. It
 // is immutable, except that the positions in its invalidation table keep growing.
 type snapshot struct {
-	view          consent.View // always has a Head; FreshAsOf is zero before the first proof
+	view          consent.View // Head is never nil; FreshAsOf is zero until the first proof
 	invalidations *invalidations
 	next          chan struct{} // closed when there is a newer snapshot
 }
@@ -56,9 +56,9 @@ func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
 	c.publish(&snapshot{view: view, invalidations: newInvalidations(at, c.buckets)})
 }
 
-// Advance applies all changes up to position: the buckets of the changed subjects, each below
-// consent.Buckets, and the tenants that are new or have a new policy. It ignores a position that
-// was already reached.
+// Advance applies all changes up to position. buckets lists the changed subjects' buckets, each
+// less than consent.Buckets. tenants lists the tenants that are new or have a new policy. Advance
+// does nothing if the cache has already reached position.
 func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Tenant) {
 	previous := c.snapshot.Load()
 	if position <= previous.revision().Index {
@@ -85,8 +85,8 @@ func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Te
 }
 
 // Prove records a freshness proof: the published state includes every write that was acknowledged
-// before asOf, which must carry a monotonic reading. A proof is valid for the duration bound. An
-// older asOf doesn't replace a newer time. Before the first Reset, Prove does nothing.
+// before asOf, which must carry a monotonic reading. bound is how long the proof stays valid. The
+// freshness time never moves backward. Before the first Reset, Prove does nothing.
 func (c *Cache) Prove(asOf time.Time, bound time.Duration) {
 	previous := c.snapshot.Load()
 	if previous.revision() == (consent.Revision{}) {
@@ -102,15 +102,17 @@ func (c *Cache) Prove(asOf time.Time, bound time.Duration) {
 	c.publish(&snapshot{view: view, invalidations: previous.invalidations})
 }
 
-// SyncClock sets the offset between the cluster's clocks and the local one. then is the cluster's
-// time, sampled at some point after asked, which must carry a monotonic reading. The offset takes
-// effect with the next Prove. Only the publisher may call SyncClock.
+// SyncClock sets the offset between the cluster's clocks and the local one. The caller requested
+// the cluster's time at the local time asked, which must carry a monotonic reading, and passes the
+// response as then. The offset takes effect with the next Prove. Only the publisher may call
+// SyncClock.
 func (c *Cache) SyncClock(asked time.Time, then consent.Interval) {
 	now := c.now()
 	wall := consent.TimeOf(now)
 	ahead := func(t consent.Time) time.Duration { return time.Duration(t-wall) * time.Millisecond }
 
-	// Add the round trip to the upper bound, because the sample may be as old as asked.
+	// Add the round-trip time to the upper bound, because the cluster's time may have been sampled
+	// at the very start of the request.
 	c.clocks = &consent.Clocks{
 		At:       now,
 		Earliest: ahead(then.Earliest),
@@ -134,7 +136,7 @@ func (c *Cache) Wait(ctx context.Context, r consent.Revision) error {
 	for {
 		snap := c.snapshot.Load()
 		reached := snap.revision()
-		hasStarted := reached != consent.Revision{} // any epoch is possible before the first Reset
+		hasStarted := reached != consent.Revision{} // the epoch is unknown until the first Reset
 		switch {
 		case reached.Epoch == r.Epoch && reached.Index >= r.Index:
 			return nil
@@ -186,7 +188,7 @@ type invalidations struct {
 	last  []atomic.Uint64  // the position of each bucket's last change; 0 for no change
 }
 
-// bucketBytes is the memory of one bucket in an invalidation table.
+// bucketBytes is the size of one bucket in an invalidation table.
 const bucketBytes = 8
 
 func newInvalidations(start consent.Revision, buckets int) *invalidations {
