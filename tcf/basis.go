@@ -48,7 +48,7 @@ type Vendor struct {
 // value denies.
 type Basis uint8
 
-// The bases, and the reasons for a denial.
+// Legal bases and denial reasons.
 const (
 	Refused       Basis = iota // the person didn't agree, or objected
 	ByConsent                  // the person agreed

@@ -96,7 +96,7 @@ func (s segment) digit(at uint) uint64 {
 	return uint64(charValues[s[char]]) >> ((char*charBits + charBits - 1 - at) % 8) & 1
 }
 
-// listed tests the bit for number in an n-bit field at offset at. Numbers start at 1.
+// listed reports whether the given bit, counting from 1, is set in the n-bit field at an offset.
 func (s segment) listed(at, n, number int) bool {
 	return number >= 1 && number <= n && s.bit(at+number-1)
 }
@@ -124,7 +124,7 @@ func (c *cursor) skip(bits int) {
 	c.at += bits
 }
 
-// checkEnd sets short if the cursor was moved beyond the end.
+// checkEnd marks the input as truncated if the cursor has moved past its end.
 func (c *cursor) checkEnd() {
 	if c.at > c.size() {
 		c.at = c.size()

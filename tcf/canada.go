@@ -15,12 +15,12 @@ type Canada struct {
 	restrictions   restrictions
 }
 
-// The offsets of the purposes, in bits.
+// Bit offsets of the Canadian section's fields.
 const (
 	expressAt       = 151
 	impliedAt       = expressAt + purposeCount
 	canadaVendorsAt = impliedAt + purposeCount
-	canadaFirst     = 1 // the only version
+	canadaFirst     = 1 // the only supported section version
 )
 
 // Counts reports whether the section's consents are valid at the given time. Like those in a TC
@@ -56,7 +56,8 @@ func ParseCanada(text string) (c Canada, err error) {
 		return c, ErrSection
 	}
 
-	// Older CMPs encode vendor ranges as in a TC string. Only one of the two encodings parses.
+	// Try both encodings of vendor ranges, because older CMPs use the TC string encoding instead of
+	// Fibonacci coding. Only one of them parses.
 	for _, isFibonacci := range [...]bool{true, false} {
 		c = Canada{core: core}
 		if c.readVendors(isFibonacci) {

@@ -151,7 +151,7 @@ func (c *Consent) read(at, bits int) uint64 {
 // time decodes the timestamp at an offset.
 func (c *Consent) time(at int) time.Time { return timeOf(c.read(at, timeBits)) }
 
-// timeOf converts deciseconds since the Unix epoch.
+// timeOf converts deciseconds since the Unix epoch to a time.Time.
 func timeOf(tenths uint64) time.Time {
 	return time.UnixMilli(int64(tenths) * 100).UTC() //nolint:gosec // 36 bits at most
 }
@@ -257,7 +257,7 @@ func (c *Consent) CustomConsent(id int) bool {
 	return c.publisher.listed(customPurposesAt+purposeBits, c.customPurposes, id)
 }
 
-// CustomInterest is PublisherInterest for a purpose that the publisher defined.
+// CustomInterest is like PublisherInterest, but for a publisher-defined purpose.
 func (c *Consent) CustomInterest(id int) bool {
 	return c.publisher.listed(customPurposesAt+purposeBits+c.customPurposes, c.customPurposes, id)
 }

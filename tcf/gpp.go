@@ -32,7 +32,7 @@ type GPP struct {
 }
 
 const (
-	gppPrefix        = "DB" // type 3, version 1
+	gppPrefix        = "DB" // encodes header type 3 and version 1
 	gppRangesAt      = len(gppPrefix) * charBits
 	sectionSeparator = "~"
 )
@@ -118,8 +118,8 @@ func (g *GPP) ranges() idRanges {
 	return in.takeIDRanges()
 }
 
-// idRanges reads Fibonacci-coded id ranges. A range's first id is an offset from the previous id,
-// and a group adds the offset of its last id.
+// idRanges reads Fibonacci-coded id ranges. Each id is stored as a delta from the previous one. A
+// range consists of a single id, or of a first and a last id.
 type idRanges struct {
 	in          cursor
 	left        int // remaining ranges
@@ -151,9 +151,8 @@ func (r *idRanges) next() bool {
 // maxPlaces limits the length of a Fibonacci-coded number, well beyond any real id.
 const maxPlaces = 24
 
-// takeFibonacci reads a number in Fibonacci code. The places have the values 1, 2, 3, 5, 8 and so
-// on, and the number is the sum of the places with a 1. A second 1 in a row ends the number, and
-// adds nothing.
+// takeFibonacci reads a Fibonacci-coded number. Successive bits have the weights 1, 2, 3, 5, 8 and
+// so on, and a second consecutive 1 terminates the number. For example, 1011 encodes 4.
 func (c *cursor) takeFibonacci() (number int) {
 	value, next := 1, 2
 	previousBit := 0

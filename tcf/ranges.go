@@ -3,8 +3,8 @@ package tcf
 // idRange is an inclusive range of vendor ids. It is empty if last < first.
 type idRange struct{ first, last uint32 }
 
-// rangeReader decodes the ranges of a vendor set. That dominates parsing time, so it works in
-// batches, whose loop keeps its state in registers.
+// rangeReader decodes a vendor set's ranges. This dominates parsing time, so it decodes them in
+// batches, which lets the inner loop keep its state in registers.
 type rangeReader struct {
 	cursor
 	left        int // number of ranges that aren't decoded yet
@@ -45,7 +45,7 @@ func (r *rangeReader) decodeFixed() {
 	r.n = min(r.left, len(r.batch))
 	s := r.segment
 
-	// The buffer is consumed from its high bits. next is the first character that isn't buffered.
+	// Bits are consumed from the top of the buffer. s[next] is the first unbuffered character.
 	next := r.at/charBits + 4
 	skipped := r.at % charBits
 	buffer := s.quad(next-4) << (wordBits - quadBits + skipped)
@@ -88,13 +88,13 @@ func (r *rangeReader) decodeFibonacci() {
 	}
 
 	for r.n = 0; ranges.next(); r.n++ {
-		// The sum of 4,095 offsets of at most maxPlaces digits fits into 30 bits.
+		// The conversions can't overflow: 4,095 deltas of up to maxPlaces digits fit in 30 bits.
 		r.batch[r.n] = idRange{uint32(ranges.first), uint32(ranges.last)} //nolint:gosec // as above
 	}
 	r.cursor = ranges.in
 }
 
-// skipRanges skips ranges of a TC string.
+// skipRanges skips n id ranges in the TC string encoding.
 func (c *cursor) skipRanges(n int) {
 	s, at := c.segment, c.at
 	for range n {

@@ -59,7 +59,7 @@ type Registry struct {
 	purposes []byBasis
 	details  []details
 
-	deletions []int64 // ascending, in Unix milliseconds
+	deletions []int64 // vendor deletion times in Unix milliseconds, sorted
 	// gainers maps ids to the vendors that added or changed a purpose in a later list version
 	// (nonzero Since or FlexibleSince). lastGain is the latest such version.
 	gainers  map[int]*Registration
@@ -88,8 +88,8 @@ const notDeleted Purposes = 1
 type details struct {
 	flexible Purposes
 	isListed bool
-	gained   uint16 // purposes with a Since or FlexibleSince
-	deleted  int64  // in Unix milliseconds, or never
+	gained   uint16 // bitset of purposes added or changed after the initial registration
+	deleted  int64  // deletion time in Unix milliseconds, or the sentinel "never"
 }
 
 const never = math.MaxInt64
@@ -253,8 +253,8 @@ func (c *Consent) allowsAsOf(v *Registration, version int, purposes, restricted 
 	return true
 }
 
-// addAllowed adds the vendors that may pursue all needed purposes on their registered bases, given
-// the purposes that the person accepts. It ignores the publisher's restrictions.
+// addAllowed adds each vendor for which the person has accepted all needed purposes, on the legal
+// bases that the vendor registered. It ignores publisher restrictions.
 func (r *Registry) addAllowed(
 	allowed *Positions, l *VendorList, needed Purposes, accepted byBasis,
 ) {

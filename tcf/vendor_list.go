@@ -94,7 +94,7 @@ func (s *vendorSet) among(ids []uint32) (found Positions) {
 	return found
 }
 
-// addAmong is like among, but adds the result to found.
+// addAmong adds to found the indexes in ids of the vendors that the set contains.
 func (s *vendorSet) addAmong(found *Positions, ids []uint32) {
 	if !s.isRange {
 		for i := 0; i < len(ids); i += wordBits {
@@ -148,8 +148,8 @@ func (s *indexedSet) addAmong(found *Positions, ids []uint32) {
 // words returns the number of bitset words needed for a list.
 func words(ids []uint32) int { return (len(ids) + wordBits - 1) / wordBits }
 
-// seek returns the position of the first id >= least. from is a hint: ranges usually ascend, so the
-// result is usually just after it.
+// seek returns the index of the first id >= least. It starts at ids[from] if possible, because
+// ranges are usually in ascending order.
 func seek(ids []uint32, from int, least uint32) int {
 	if from > 0 && ids[from-1] >= least {
 		from = 0

@@ -69,8 +69,8 @@ func (s *vendorSet) has(id int) bool {
 // about 1,500, and adds some 150 a year.
 const indexedIDs = 2560
 
-// indexedSet is a vendor set of a TC string. A request looks up vendors for each purpose, so ranges
-// are decoded once, into a bitmap. Ids beyond the bitmap are searched in the string.
+// indexedSet is a vendor set whose ranges are decoded once into a bitmap, because a request looks
+// up vendors for every purpose. Lookups of ids beyond the bitmap scan the encoded string.
 type indexedSet struct {
 	vendorSet
 	inRanges [indexedIDs / wordBits]uint64
