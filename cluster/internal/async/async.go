@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Map calls ask for all targets in parallel, and returns the results in target order.
+// Map calls a function on all targets in parallel, and returns the results in the same order.
 func Map[T, A any](targets []T, ask func(T) A) []A {
 	answers := make([]A, len(targets))
 	var asking sync.WaitGroup
@@ -32,7 +32,7 @@ func Wait(ctx context.Context, f func() error) error {
 
 // Period is a cancellation scope. Ending it cancels the contexts returned by Limit.
 type Period struct {
-	ended context.Context // done after End
+	ended context.Context // canceled by End
 	end   context.CancelFunc
 }
 

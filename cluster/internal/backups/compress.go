@@ -9,8 +9,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// A replica sends backups uncompressed, so that versions can be mixed. Backup files are compressed.
-// Readers accept both, because the first release wrote uncompressed files.
+// Backups are compressed on disk, but sent uncompressed for compatibility between versions. Readers
+// accept both forms, because the first release wrote uncompressed files.
 
 // zstdMagic starts each zstd frame. An uncompressed backup starts with its own magic string.
 var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
@@ -21,7 +21,7 @@ const maxWindow = 32 << 20
 // Compress returns a writer that compresses a backup into w. The caller must close it. Closing it
 // doesn't close w.
 func Compress(w io.Writer) (io.WriteCloser, error) {
-	// More goroutines would compete with the replica for CPU time.
+	// Use a single goroutine, so that compression doesn't compete with the replica for CPU time.
 	encoder, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(8<<20))
 	if err != nil {
 		return nil, err
@@ -33,7 +33,8 @@ func Compress(w io.Writer) (io.WriteCloser, error) {
 // reader of the header needs only the first bytes of a file.
 const firstBlockBytes = 512
 
-// compressor compresses a backup, and ends the first block early.
+// compressor compresses a backup. It flushes the first block early, so that the header can be read
+// from the first few bytes of the file.
 type compressor struct {
 	encoder        *zstd.Encoder
 	firstBlockLeft int
@@ -59,9 +60,8 @@ func (c *compressor) Write(p []byte) (int, error) {
 
 func (c *compressor) Close() error { return c.encoder.Close() }
 
-// Uncompress returns a reader of the uncompressed backup in r, which may be compressed or
-// not. It returns consent.ErrBackup at the point where a backup is damaged or truncated, and errors
-// of r unchanged.
+// Uncompress returns a reader that decompresses the backup in r, if it is compressed. Reads fail
+// with consent.ErrBackup on corrupt or truncated data. Errors from r are passed through.
 func Uncompress(r io.Reader) io.Reader {
 	return &decompressor{from: &countingReader{from: r}}
 }

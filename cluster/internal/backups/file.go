@@ -53,8 +53,8 @@ func WriteFile(
 	return info, durable.SyncDir(vfs.Default, filepath.Dir(target.Path))
 }
 
-// writeVerified writes a compressed backup to a file, and syncs the file. It decodes the compressed
-// bytes while it writes them, so reading the file again only has to compare a checksum.
+// writeVerified writes a compressed backup to a file, and syncs it. It validates the backup while
+// writing, so the read-back afterward only has to compare a checksum.
 func writeVerified(
 	ctx context.Context, pace *pacer.Pacer, file *os.File, write func(io.Writer) error,
 ) (*Info, error) {
@@ -109,7 +109,8 @@ func writeCompressed(to io.Writer, write func(io.Writer) error) error {
 
 // createPart creates a temporary file, or truncates the one left by an interrupted backup.
 func createPart(path string) (*os.File, error) {
-	// Opening a symbolic link would truncate its target, and a pipe or device mustn't be renamed.
+	// Reject anything but a regular file: opening a symlink would truncate its target, and a pipe
+	// or device must not be renamed.
 	if existing, err := os.Lstat(path); err == nil && !existing.Mode().IsRegular() {
 		return nil, fmt.Errorf("temporary file %s exists and isn't a regular file: move it, or "+
 			"choose another name", path)

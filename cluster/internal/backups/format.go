@@ -36,7 +36,7 @@ const (
 	magic = title + "1\n"
 )
 
-// header is the decoded header.
+// header is a decoded backup header.
 type header struct {
 	madeAt       time.Time // in whole milliseconds
 	epoch, index uint64
@@ -122,7 +122,7 @@ func readMagic(r io.Reader) ([]byte, error) {
 	}
 }
 
-// readError explains why a backup can't be read to its end.
+// readError wraps a read error to say whether the backup is truncated or corrupt.
 func readError(err error) error {
 	switch {
 	case nodeerr.IsAny(err, io.EOF, io.ErrUnexpectedEOF):

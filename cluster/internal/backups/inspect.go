@@ -54,8 +54,8 @@ func (r *Reader) Origin() Origin {
 	return origin
 }
 
-// Verify reads the rest of the backup, and returns the result of Inspect. If tap isn't nil, it gets
-// a copy of the uncompressed stream.
+// Verify reads and verifies the rest of the backup, like Inspect. If tap isn't nil, the
+// uncompressed stream is copied to it.
 func (r *Reader) Verify(tap io.Writer, p *pacer.Pacer) (*Info, error) {
 	contents, err := r.inspectStream(tap, p)
 	if err != nil {

@@ -17,10 +17,11 @@ type ReadAhead struct {
 	err    error
 
 	current []byte // the buffer that is being consumed
-	unread  []byte // the unread part of current
+	unread  []byte // the unread part of the current buffer
 }
 
-// NewReadAhead starts reading. The caller must call Close, and must not use from until then.
+// NewReadAhead starts reading in the background. The caller must call Close, and must not use the
+// underlying reader before that.
 func NewReadAhead(from io.Reader) *ReadAhead {
 	r := &ReadAhead{
 		filled: make(chan []byte, readAheadBuffers),
@@ -74,6 +75,6 @@ func (r *ReadAhead) Read(p []byte) (int, error) {
 func (r *ReadAhead) Close() {
 	close(r.stop)
 	for range r.filled {
-		// The channel is closed when the goroutine ends.
+		// Drain the channel until the goroutine exits and closes it.
 	}
 }

@@ -18,8 +18,9 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Only intact backups of this cluster count toward the retention limit, and only they are deleted.
-// Verifying them all would take as long as creating them, after every restart and failover.
+// Only this cluster's intact backups count toward the retention limit and are eligible for
+// deletion. Verifying them all after every restart or failover would be too slow: it takes as long
+// as creating them.
 //
 // Instead, a verified file is marked by setting its modification time to the timestamp in its name.
 // Any later write clears the mark, and every replica that shares the directory can see it. Files
@@ -27,7 +28,7 @@ import (
 // files are verified, newest first. The rest count as intact if their header is valid, unless a
 // damaged file was found in the directory.
 //
-// Trade-off: damage that the file system doesn't notice, such as a flipped bit, stays unknown.
+// Trade-off: silent corruption of a marked file, such as a flipped bit, goes undetected.
 
 const (
 	// readsPerBackup is the number of unverified backup files to verify after each new backup.
@@ -38,7 +39,7 @@ const (
 	shortageTopic = "backup space"
 )
 
-// backupState is the verification status of a file with the name of a scheduled backup.
+// backupState is the verification status of a file that is named like a scheduled backup.
 type backupState int
 
 const (
@@ -92,7 +93,7 @@ func (s *Scheduler) intactBackups(ctx context.Context, names []string) ([]string
 
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			// An operator, or another leader in a shared directory, has deleted the file meanwhile.
+			// Skip a file just deleted by an operator, or by another leader sharing the directory.
 		case err != nil:
 			return nil, err
 		default:
@@ -146,8 +147,8 @@ func (s *Scheduler) verify(ctx context.Context, name string) (backupState, error
 	})
 }
 
-// read runs decode on a file, and records and returns the file's state. The passed argument is the
-// state to use if the file decodes successfully and belongs to this cluster.
+// read decodes a backup file, and records and returns its state. If the file is valid and belongs
+// to this cluster, that state is the one supplied by the caller.
 func (s *Scheduler) read(
 	ctx context.Context, name string, passed backupState,
 	decode func(io.Reader) (clusterID string, err error),
@@ -235,8 +236,8 @@ func (r shortReader) Read(p []byte) (int, error) {
 
 func isVolumeFull(err error) bool { return nodeerr.IsAny(err, syscall.ENOSPC, syscall.EDQUOT) }
 
-// writeWithRoom calls write, which makes a backup. While the volume is full, it deletes the oldest
-// backups and retries: a recent backup has opt-outs that all older ones lack.
+// writeWithRoom creates a backup using the write callback. While the volume is full, it deletes the
+// oldest backups and retries, because a new backup contains opt-outs that older ones lack.
 func (s *Scheduler) writeWithRoom(
 	ctx context.Context, now time.Time, write func() error,
 ) error {
@@ -248,7 +249,8 @@ func (s *Scheduler) writeWithRoom(
 		}
 	}
 
-	// Double the count, because one large backup may need the space of many small ones.
+	// Delete twice as many files on each retry, because one large backup may need the space of many
+	// small ones.
 	for count := 1; ; count *= 2 {
 		writeErr := write()
 		if !isVolumeFull(writeErr) {
@@ -330,8 +332,8 @@ func (s *Scheduler) expendable(ctx context.Context, now time.Time) ([]string, er
 	return expendable, nil
 }
 
-// beforeNewestVerified returns the names before the newest verified backup, the oldest first. It
-// reads as many files as it takes to find that backup.
+// beforeNewestVerified returns the names of the backups older than the newest verified one, oldest
+// first. It verifies as many files as necessary to find that backup.
 func (s *Scheduler) beforeNewestVerified(
 	ctx context.Context, now time.Time,
 ) ([]string, error) {
@@ -341,7 +343,8 @@ func (s *Scheduler) beforeNewestVerified(
 	}
 
 	for i, name := range slices.Backward(names) {
-		// The name has a future time from a wrong clock, so the file may really be the oldest.
+		// Skip files dated in the future. They were named by a wrong clock, and may really be the
+		// oldest.
 		if s.timeOf(name).After(now.Add(backupPoll)) {
 			continue
 		}

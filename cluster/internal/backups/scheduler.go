@@ -29,7 +29,7 @@ const (
 	backupPoll     = time.Minute // the maximum interval between directory scans
 	maxBackupPause = time.Hour   // the maximum backoff after a failure
 
-	// maxBackupDoublings limits how often failures double the pause, so that it can't overflow.
+	// maxBackupDoublings caps the backoff exponent to prevent overflow.
 	maxBackupDoublings = 8
 )
 
@@ -49,7 +49,8 @@ type Scheduler struct {
 
 	// checked caches the state of files without a verification mark, by name.
 	checked map[string]checkedBackup
-	// isShortOfSpace is set when the volume fills up, and cleared once it holds keep backups.
+	// isShortOfSpace is set when the volume fills up, and cleared once the volume holds the
+	// configured number of backups.
 	isShortOfSpace bool
 
 	// hangTimer calls warnHang if a backup or directory scan makes no progress for a minute.
@@ -72,7 +73,7 @@ type Replica interface {
 
 // SchedulerOptions configure a Scheduler.
 type SchedulerOptions struct {
-	Dir     string        // the directory of the backups
+	Dir     string        // the backup directory
 	Every   time.Duration // the interval between backups
 	Keep    int           // the number of backups to keep
 	DataDir string        // the replica's data directory, which should be on another disk
@@ -92,8 +93,8 @@ func NewScheduler(o SchedulerOptions) *Scheduler {
 	}
 }
 
-// warnHang reports a system call that hangs. Such a call returns no error, and can't be canceled,
-// so only a timer notices it.
+// warnHang warns about a hung system call. It runs from a timer, because such a call returns no
+// error and can't be canceled.
 func (s *Scheduler) warnHang() {
 	s.warn("no progress for a minute", "check the disk or mount of the directory")
 }
@@ -106,7 +107,8 @@ func (s *Scheduler) warn(failure, hint string, more ...any) {
 		fmt.Sprintf("scheduled backup to %s failed: %s: %s", s.dir, failure, hint))
 }
 
-// progressContext resets the hang timer in Err, which a backup calls before each read and write.
+// progressContext resets the hang timer whenever its Err method is called, which a backup does
+// before each read and write.
 type progressContext struct {
 	context.Context
 	hangTimer *time.Timer
@@ -143,7 +145,8 @@ func (s *Scheduler) Run(ctx context.Context) {
 			pause = min(untilDue, backupPoll)
 			leaderChanged = epoch.Ended().Done()
 
-			// Compare the disks after the first success, when the directory is known to exist.
+			// Check whether backups share a disk with the data. This waits for the first success,
+			// when the backup directory is known to exist.
 			if !diskCompared {
 				s.warnIfSameDisk()
 				diskCompared = true
@@ -250,14 +253,14 @@ func (s *Scheduler) backUp(
 	})
 	switch {
 	case err != nil && epoch.Ended().Err() != nil:
-		return 0, nil // the next leader makes the backup
+		return 0, nil // leadership was lost; leave the backup to the next leader
 	case err != nil:
 		return 0, err
 	}
 	s.replica.NoteBackup(now)
 	s.log.Info("backup made", "file", path, "bytes", info.Bytes, "subjects", info.Contents.Subjects)
 
-	// WriteFile has verified the file, so no process needs to read it again.
+	// WriteFile has already verified the file. Mark it, so that it isn't verified again.
 	file, err := os.Stat(path)
 	if err != nil {
 		return 0, err

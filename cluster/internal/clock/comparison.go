@@ -38,7 +38,7 @@ func readingOf(
 	return reading{at: answered, lower: lower, upper: upper}, report.GetClockUs() != 0
 }
 
-// wallOnly returns a time without its monotonic reading, which Sub and Before would prefer.
+// wallOnly strips t's monotonic reading, so that Sub and Before compare wall clock times.
 func wallOnly(t time.Time) time.Time { return t.Round(0) }
 
 // addSaturating returns a+b, saturating on overflow. Clocks may be centuries apart.
@@ -54,13 +54,13 @@ func addSaturating(a, b time.Duration) time.Duration {
 	}
 }
 
-// extrapolate returns the reading as of a later time. It takes the elapsed time from the monotonic
-// clock, so it makes no difference whether this replica's wall clock was set.
+// extrapolate returns the reading as of a later time. It uses the monotonic clock, so changes to
+// the local wall clock don't affect the estimate of the peer's time.
 func (r reading) extrapolate(now time.Time) reading {
 	elapsed := now.Sub(r.at)
 	wallElapsed := wallOnly(now).Sub(wallOnly(r.at))
 
-	// If this replica's clock was set back by an hour, the other clock is an hour further ahead.
+	// Compensate for local clock changes: setting it back an hour adds an hour to the offset.
 	setBack := addSaturating(elapsed, -wallElapsed)
 	drift := elapsed / driftDivisor
 
@@ -71,8 +71,8 @@ func (r reading) extrapolate(now time.Time) reading {
 	}
 }
 
-// intersect narrows r with the previous reading of the same clock, if any. A slow round trip gives
-// wider bounds than an earlier fast one.
+// intersect narrows r using the previous reading of the same clock, if any. An earlier reading with
+// a faster round trip may have tighter bounds.
 func (r reading) intersect(previous reading) reading {
 	if previous.at.IsZero() {
 		return r
@@ -82,7 +82,8 @@ func (r reading) intersect(previous reading) reading {
 	lower := max(r.lower, previous.lower)
 	upper := min(r.upper, previous.upper)
 	if lower > upper {
-		// The readings contradict each other, so the other clock was set in between.
+		// The ranges don't overlap, so the peer's clock has been changed. Discard the older
+		// reading.
 		return r
 	}
 	return reading{at: r.at, lower: lower, upper: upper}
@@ -93,8 +94,8 @@ type comparison struct {
 	at       time.Time
 	majority reading       // the latest time that a majority of the voters' clocks had reached
 	slowest  time.Duration // a lower bound on the offset of the slowest voter's clock
-	// plausible is the range of clocks that checks use. It is nil if this replica is the only
-	// voter.
+	// plausible is the range of clock offsets that consent checks allow for. It is nil if this
+	// replica is the only voter.
 	plausible *consent.Clocks
 	// problems maps replica ids to descriptions of their clock errors, such as "has a clock that is
 	// 2s behind ...".
@@ -160,7 +161,7 @@ func (c *comparison) plausibleClocks(ofVoters []reading, quorum int) *consent.Cl
 	mayBeRight := ofVoters
 	if near := c.within(maxPlausibleOffset, ofVoters); len(near) >= quorum {
 		mayBeRight = near
-		clocks.Agreed = quorum > 1 // a single clock can't confirm itself
+		clocks.Agreed = quorum > 1 // agreement requires at least two clocks
 	}
 
 	lower, upper := sortedBounds(mayBeRight)
@@ -219,8 +220,8 @@ func (c *comparison) distance(r reading) time.Duration {
 	}
 }
 
-// majorityTime converts the local time now to the quorum's time. It returns now unchanged unless
-// the local clock is known to be wrong.
+// majorityTime converts a local time to the quorum's time. It applies no correction unless the
+// local clock is known to be wrong.
 func (c *comparison) majorityTime(now time.Time) time.Time {
 	// The correction is the offset within the bounds that is closest to zero.
 	majority := c.majority.extrapolate(now)
@@ -228,7 +229,7 @@ func (c *comparison) majorityTime(now time.Time) time.Time {
 	return wallOnly(now).Add(correction)
 }
 
-// slowestTime converts the local time now to a lower bound on the slowest voter's clock.
+// slowestTime converts a local time to a lower bound on the slowest voter's clock.
 func (c *comparison) slowestTime(now time.Time) time.Time {
 	slowest := reading{at: c.at, lower: c.slowest, upper: c.slowest}
 	return wallOnly(now).Add(slowest.extrapolate(now).lower)

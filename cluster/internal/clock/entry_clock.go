@@ -27,40 +27,40 @@ const (
 
 // TimeSource is the part of a Monitor that an EntryClock needs.
 type TimeSource interface {
-	Time() time.Time    // the quorum's time
+	Time() time.Time    // the latest time that a quorum of clocks has reached
 	Agreed() bool       // whether a quorum of clocks agrees on that time
 	Slowest() time.Time // the time of the slowest replica's clock
 }
 
-// AppliedState is a replica's store. Its head holds the timestamps of the last applied entry.
+// AppliedState provides the store's head, which holds the last applied entry's timestamps.
 type AppliedState interface {
 	Head() *consent.Head
 }
 
 // EntryClock assigns timestamps to log entries.
 //
-// A stamp is later than all earlier stamps and event times, across leaders, so a stamp in the
-// future can't be undone. Normally the stamp equals the current time, and the entry contains only
-// the stamp (format 2).
+// Each entry's timestamp is later than all earlier timestamps and event times, even across leaders,
+// so a jump into the future can't be undone. Normally the timestamp equals the current time, and is
+// the only time stored in the entry (format 2).
 //
-// After a clock has run ahead, stamps stay ahead until real time catches up. Entries then also
-// contain the real time, which dates events and validates request ids (format 3). Format 3 is also
-// used after an unconfirmed clock jump, and while a clock lags behind the entry. Neither case may
-// cause the state machine to drop request ids or evidence early.
+// After a clock has run ahead, timestamps stay in the future until real time catches up. Until
+// then, entries also store the real time, which is used to date events and validate request ids
+// (format 3). Format 3 is also used after an unconfirmed clock jump, and while a voter's clock
+// lags, so that the state machine doesn't expire request ids or evidence early.
 type EntryClock struct {
 	clocks  TimeSource
 	applied AppliedState
-	version string // the version of the program
+	version string // the consentd version
 	log     *slog.Logger
 
 	// startTime and startMonotonic are read together at startup, for use by steadyTime.
 	startTime      time.Time // the quorum's time at startup
-	startMonotonic time.Time // this machine's monotonic clock at the start
+	startMonotonic time.Time // the local monotonic time at startup
 
 	mu          sync.Mutex
-	lastStamp   consent.Time // the Stamp of the last entry from Next
-	lastNow     consent.Time // the Now of that entry
-	refused     bool         // whether the last call of Next failed
+	lastStamp   consent.Time // the last timestamp returned by Next
+	lastNow     consent.Time // EntryTimes.Now, as last returned by Next
+	refused     bool         // whether the last call to Next failed
 	stampsAhead bool         // whether stamps are ahead of the clock
 }
 
@@ -69,7 +69,7 @@ type EntryTimes struct {
 	store.EntryTimes
 	// clocked selects the entry format that stores Stamp, Now and DueBy separately.
 	clocked bool
-	version string // the version of the program that writes the entry
+	version string // the consentd version writing the entry
 }
 
 // Encode builds a log entry from t and the given encoded commands.
@@ -164,7 +164,7 @@ func (c *EntryClock) Peek() (EntryTimes, error) {
 	return c.nextTimes()
 }
 
-// nextTimes computes the times of the next entry. The caller holds c.mu.
+// nextTimes computes the next entry's timestamps. The caller holds c.mu.
 func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	head := c.applied.Head()
 	lastStamp := max(c.lastStamp, head.Stamp)
@@ -172,7 +172,8 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	agreed := c.clocks.Agreed()
 	steady := c.steadyTime()
 
-	// A clock may be centuries off. Writes then fall back to the next best valid time.
+	// If the wall clock is out of range, fall back to the monotonic estimate, and then to the last
+	// entry's timestamp.
 	now, found := firstValidTime(wall, steady, lastStamp)
 	if !found {
 		return EntryTimes{}, fmt.Errorf("%w: %s is out of range: set the clock", ErrWrong, wall)
@@ -181,8 +182,7 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	now = advancePast(now, head.Now)
 
 	// dueBy is the cutoff for permanently deleting expired evidence, so use the slowest clock. If
-	// the clock has jumped and no quorum confirms the new time, also consider the time without the
-	// jump.
+	// the clock has jumped and no quorum confirms the new time, don't let the jump advance it.
 	dueBy := min(now, consent.TimeOf(c.clocks.Slowest()))
 	unconfirmedStep := !agreed && (now-steady).Abs() > maxClockStep
 	if unconfirmedStep {
@@ -204,7 +204,7 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	}, nil
 }
 
-// steadyTime returns the time that the clock would show if nobody had set it since startup.
+// steadyTime returns the startup time plus the monotonic time elapsed, ignoring wall clock jumps.
 func (c *EntryClock) steadyTime() consent.Time {
 	return consent.TimeOf(c.startTime.Add(time.Since(c.startMonotonic)))
 }
@@ -219,9 +219,10 @@ func firstValidTime(times ...consent.Time) (first consent.Time, found bool) {
 	return 0, false
 }
 
-// advancePast returns earlier+1 if now is slightly behind an earlier entry's time, and otherwise
-// now. That happens with small clock skew between leaders, or within one millisecond. A time that
-// is further ahead came from a wrong clock, and is ignored.
+// advancePast keeps entry times increasing despite slight clock skew between leaders, or two
+// entries in one millisecond. If the earlier entry's time is in [now, now+maxAhead), it returns
+// that time plus 1 ms. Otherwise it returns now, because a time further ahead came from a wrong
+// clock.
 func advancePast(now, earlier consent.Time) consent.Time {
 	if earlier >= now && earlier < now+maxAhead {
 		return earlier + 1

@@ -28,7 +28,7 @@ const (
 	maxReadingAge = time.Minute
 )
 
-// Replica is the replica on which a Monitor runs.
+// Replica is the interface that a Monitor needs from the local replica.
 type Replica interface {
 	// Now returns the replica's wall clock, with a monotonic reading.
 	Now() time.Time
@@ -53,9 +53,9 @@ type Monitor struct {
 	compared chan struct{}              // closed once enough voters have answered: see heardEnough
 
 	waitOnce  sync.Once
-	waitStart time.Time // the time of the first call of Wait
+	waitStart time.Time // when Wait was first called
 
-	// The following fields belong to the goroutine of Run. Their keys are replica ids.
+	// The following maps are keyed by replica id, and used only by Run.
 	readings      map[string]reading
 	reportedWrong map[string]bool // true if the member's clock was last logged as wrong
 }
@@ -140,7 +140,7 @@ func heardEnough(newest *comparison, answeredVoters, voters int) bool {
 	disagree := newest != nil && newest.plausible != nil && !newest.plausible.Agreed
 	switch {
 	case answeredVoters == 0:
-		// A joining replica knows no voters yet.
+		// Keep waiting: a joining replica doesn't know the voters yet.
 		return false
 	case answeredVoters == voters:
 		return true
@@ -283,8 +283,8 @@ func (m *Monitor) Agreed() bool {
 	return plausible != nil && plausible.Agreed
 }
 
-// Plausible returns the range of clocks by which checks are decided. It returns nil if this replica
-// is the only voter, or before the first comparison.
+// Plausible returns the range of clock offsets that consent checks must allow for. It returns nil
+// if this replica is the only voter, or before the first comparison.
 func (m *Monitor) Plausible() *consent.Clocks { return m.newest.Load().plausible }
 
 // Offset returns the local clock's smallest possible offset from the quorum's time. It is negative

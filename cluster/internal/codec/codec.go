@@ -18,7 +18,7 @@ func AppendChecksum(dst []byte, start int, number uint64) []byte {
 	return binary.LittleEndian.AppendUint32(dst, checksum(number, dst[start:]))
 }
 
-// Verify returns data without its checksum, and whether the checksum is right.
+// Verify strips the checksum from data, and reports whether it is valid.
 func Verify(number uint64, data []byte) ([]byte, bool) {
 	if len(data) < ChecksumBytes {
 		return nil, false

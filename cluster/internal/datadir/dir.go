@@ -34,11 +34,12 @@ import (
 // Names in a data directory that other components use.
 const (
 	LogDir       = "log"           // Raft's log, term and vote
-	LedgerDir    = "ledger"        // the store
-	SnapshotsDir = "snapshots"     // markers and streams of snapshots, and uploaded backups
+	LedgerDir    = "ledger"        // the state machine's database
+	SnapshotsDir = "snapshots"     // snapshot metadata and data, and uploaded backups
 	KeyFile      = "pseudonym.key" // the default location of the pseudonym key
 
-	// NotesFile and LastCopyFile are specific to a cluster, and don't survive an Exchange.
+	// NotesFile and LastCopyFile are specific to a cluster, so Exchange discards their contents
+	// when it replaces the databases.
 	NotesFile    = "members.rules"
 	LastCopyFile = "DIFFERS"
 )
@@ -79,13 +80,13 @@ type Dir struct {
 	// exchanging is true while the databases are being replaced by their copies in OfflineDir.
 	exchanging bool
 
-	// writes is read-locked while a small file is written, and write-locked to set closed.
+	// The writes lock is held shared while writing a small file, and exclusively to set d.closed.
 	writes sync.RWMutex
 	closed bool
 
 	mu      sync.Mutex // held while the binding is written
 	bound   Binding
-	saveErr error // error of the first failed write of a binding
+	saveErr error // the first error from saving a binding
 }
 
 // Open opens or creates a data directory. If nodeID is empty, Open uses the stored node id, or
@@ -145,7 +146,7 @@ func (d *Dir) Path() string { return d.path }
 // Join returns the path of a file or directory in the data directory.
 func (d *Dir) Join(name string) string { return d.fs.PathJoin(d.path, name) }
 
-// Read returns the content of a small file. A missing file is empty.
+// Read returns the contents of a small file, or "" if it doesn't exist.
 func (d *Dir) Read(name string) (string, error) {
 	text, err := durable.ReadFile(d.fs, d.Join(name))
 	if errors.Is(err, os.ErrNotExist) {
@@ -208,14 +209,15 @@ func (d *Dir) load(nodeID string) error {
 	return Explain(d.RemoveOffline())
 }
 
-// parseFormatFile sets nodeID, bound and exchanging from the text that save has written.
+// parseFormatFile loads the node id, the binding and the exchange state from the contents of
+// FORMAT.
 func (d *Dir) parseFormatFile(text string) error {
 	// Check the format version first, because the remaining lines depend on it.
 	title, _, _ := strings.Cut(text, "\n")
 	number, hasTitle := strings.CutPrefix(title, formatTitle)
 	_, numberErr := strconv.ParseUint(number, 10, 16)
 	isSupported := number == format || number == exchangeFormat
-	// A title without a number indicates corruption, which is reported below.
+	// An unparsable version number is reported below as corruption, not as an unsupported format.
 	if hasTitle && numberErr == nil && !isSupported {
 		return fmt.Errorf("%w: %s has format %s, but this version supports format %s: run the "+
 			"version that wrote it", ErrUnusable, d.Join(formatFile), number, format)

@@ -62,7 +62,7 @@ func Explain(err error) error {
 		// These errors already include advice.
 		return err
 	case errors.Is(err, store.ErrFormat):
-		// The data is intact, and another version can read it.
+		// Don't report an unsupported format as damage, because another version can read the data.
 		return fmt.Errorf("%w: %w", ErrUnusable, err)
 	case isFromSystem:
 		_, advice := repairHint(err)
@@ -75,7 +75,7 @@ func Explain(err error) error {
 // ExplainIO adds the operation, the path and advice to the error of a file operation.
 func ExplainIO(operation, path string, err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-		err = pathErr.Err // the operation and path would be repeated
+		err = pathErr.Err // avoid repeating the operation and path
 	}
 	failure, advice := repairHint(err)
 	return fmt.Errorf("%s: %s %s: %w: %s", failure, operation, path, err, advice)

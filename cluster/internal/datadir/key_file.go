@@ -16,8 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/fileowner"
 )
 
-// The key file is always on the operating system's file system, because a vfs.FS has no
-// permissions.
+// The key file is accessed through package os, because vfs.FS doesn't support file permissions.
 
 // ErrKeyUnusable is returned when a key file is missing, unreadable, or belongs to another cluster.
 var ErrKeyUnusable = errors.New("unusable pseudonym key")
@@ -61,7 +60,7 @@ func ReadKey(path string, log *slog.Logger) (key [16]byte, err error) {
 	return ParseKey(path, string(text))
 }
 
-// ParseKey returns the key in the first line of a key file that isn't empty or a comment.
+// ParseKey parses the contents of a key file, skipping leading blank lines and comments.
 func ParseKey(path, text string) (key [16]byte, err error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)

@@ -20,10 +20,9 @@ import (
 
 // OfflineDir is the directory for temporary databases. Open removes it.
 //
-// Offline operations never open a replica's own databases, because opening one writes to it, and a
-// change of the state can't be undone. They copy the databases into OfflineDir. The result either
-// replaces the originals atomically or is deleted. Immutable files are hard-linked, which saves
-// time and space.
+// Offline operations never open a replica's own databases, because opening one writes to it, and
+// state changes can't be undone. They work on copies in OfflineDir, which either replace the
+// originals atomically or are deleted. Immutable files are hard-linked to save time and space.
 //
 // The replacement is committed by writing exchangeFormat and the new cluster id to FORMAT. Until
 // then, the original databases are unchanged. After that, a restart completes the replacement, or
@@ -48,8 +47,8 @@ func (d *Dir) CopyDatabases() error {
 	return copyDatabases(d.fs, d.path, d.Join(OfflineDir), d.fs.Link)
 }
 
-// copyDatabases copies the databases of one directory to another directory, and replaces the
-// databases there. link is used for the immutable files.
+// copyDatabases copies the databases between two data directories, replacing any at the
+// destination. It calls link for immutable files.
 func copyDatabases(fs vfs.FS, from, to string, link func(source, target string) error) error {
 	if err := durable.MakeDir(fs, to, 0o750); err != nil {
 		return err
@@ -193,7 +192,7 @@ func (d *Dir) RemoveOffline() error {
 // CheckExists returns ErrUnusable unless path is an existing data directory. Call it before Open to
 // avoid creating a new directory at a mistyped path.
 func CheckExists(fs vfs.FS, path string) error {
-	// A directory with databases but no formatFile passes, so that Open reports the missing file.
+	// Accept a directory that has databases but no formatFile, so that Open can report the problem.
 	isOfReplica := func(name string) bool {
 		return name == formatFile || name == LogDir || name == LedgerDir
 	}

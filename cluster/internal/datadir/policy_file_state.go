@@ -13,7 +13,7 @@ const policyNotesFile = "policy-files"
 
 const policyNotesTitle = "consentd policy files, format 1\n"
 
-// PolicyNote records the policy file with which a replica last started, for one tenant.
+// PolicyNote records which policy file a replica loaded for a tenant at its last startup.
 type PolicyNote struct {
 	Sum     [sha256.Size]byte // SHA-256 of the file
 	Version int64             // the tenant's latest policy version after startup
@@ -30,7 +30,7 @@ func (d *Dir) PolicyNote(tenant string) (note PolicyNote, found bool, err error)
 
 // NotePolicy replaces the note for a tenant durably. It must not be called concurrently.
 func (d *Dir) NotePolicy(tenant string, note PolicyNote) error {
-	notes, _ := d.policyNotes() // a damaged file is replaced
+	notes, _ := d.policyNotes() // on error, overwrite the damaged file
 	if notes[tenant] == note {
 		return nil
 	}
@@ -39,8 +39,8 @@ func (d *Dir) NotePolicy(tenant string, note PolicyNote) error {
 	return d.Write(policyNotesFile, string(formatPolicyNotes(notes)))
 }
 
-// policyNotes returns the notes by tenant. The map is empty, and not nil, if the file is missing or
-// if there is an error.
+// policyNotes loads each tenant's PolicyNote. It returns an empty, non-nil map if the file is
+// missing or on error.
 func (d *Dir) policyNotes() (map[string]PolicyNote, error) {
 	text, err := d.Read(policyNotesFile)
 	if text == "" {

@@ -34,7 +34,7 @@ func (d *Dir) AddStart(number []byte) error {
 // FirstStart returns the id of the first start, which identifies the directory.
 func (d *Dir) FirstStart() []byte { return d.starts[:startBytes] }
 
-// Start returns the concatenated ids of the first and the latest start, or nil if there is none.
+// Start returns the directory's first and latest start ids, concatenated, or nil if it has none.
 func (d *Dir) Start() []byte {
 	d.startsMu.Lock()
 	defer d.startsMu.Unlock()
@@ -45,7 +45,7 @@ func (d *Dir) Start() []byte {
 }
 
 // Lacks reports whether a start id recorded by a peer is missing from this directory's start
-// history. remembered is an earlier result of Start.
+// history. The argument is a value previously returned by Start.
 func (d *Dir) Lacks(remembered []byte) bool {
 	// Ignore start ids from a previous data directory that used the same node id.
 	newest, isOfThisDir := bytes.CutPrefix(remembered, d.FirstStart())

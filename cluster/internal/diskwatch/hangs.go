@@ -38,7 +38,7 @@ type hangingOperation struct{ started, reported time.Time }
 // hangConfirmation is the minimum time between the two reports that confirm a hang.
 const hangConfirmation = time.Second
 
-// confirm records Pebble's report of a slow operation, and reports whether the operation hangs.
+// confirm records a slow-operation event from Pebble, and reports whether the operation is hung.
 func (h *hangingDisk) confirm(slow vfs.DiskSlowInfo) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -177,7 +177,8 @@ func (s *Space) adjustBallast(free uint64) (adjusted bool, err error) {
 		return true, nil
 
 	case !s.hasBallast && free >= s.floor+s.ballast:
-		// Creating the ballast leaves the minimum free space, so it never causes rejected writes.
+		// Create the ballast only if the minimum free space remains afterward, so that it never
+		// causes writes to be rejected.
 		if err := s.createBallast(); err != nil {
 			return false, fmt.Errorf("creating the ballast file: %w", err)
 		}

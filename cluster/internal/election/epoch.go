@@ -14,8 +14,8 @@ import (
 // can serve.
 var ErrNotLeading = errors.New("this replica isn't the leader")
 
-// Leadership is this replica's leadership in one Raft term. It begins once the replica has applied
-// its TermStart command.
+// Leadership describes one Raft term in which this replica is the leader. It begins once the
+// replica has applied its TermStart command.
 type Leadership struct {
 	Term  uint64
 	Since time.Time
@@ -64,8 +64,8 @@ func (e *Epoch) Limit(ctx context.Context) (context.Context, context.CancelFunc)
 // of stopped members are fetched again after every leader change.
 func (e *Epoch) NotesAsOf() *time.Time { return e.notesAsOf.Load() }
 
-// SetNotesAsOf records when this replica last fetched the stopped-member records from the leader
-// or, on the leader, from a quorum.
+// SetNotesAsOf records when this replica last fetched stop notices. Followers fetch them from the
+// leader, and the leader from a quorum.
 func (e *Epoch) SetNotesAsOf(at time.Time) { e.notesAsOf.Store(&at) }
 
 // MinBackoff and MaxBackoff bound the exponential backoff for retrying a request that no leader

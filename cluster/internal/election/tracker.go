@@ -36,11 +36,11 @@ type Tracker struct {
 	observations chan raft.Observation // signals that OtherLeader may have changed
 	current      atomic.Pointer[Epoch] // never nil after NewTracker
 	starts       sync.WaitGroup        // tracks the beginTerm and resignWhileLate goroutines
-	changes      atomic.Uint64         // the number of epochs with a leader
+	changes      atomic.Uint64         // counts leader changes
 
 	// Only Run uses the following fields.
 	overdue <-chan time.Time // fires electionGrace after the leader was lost; otherwise nil
-	warned  bool             // the current lack of a leader was logged as a warning
+	warned  bool             // whether the current leaderless period was logged as a warning
 }
 
 // electionGrace is how long a replica may be without a leader before it logs a warning.
@@ -50,7 +50,7 @@ const electionGrace = 5 * time.Second
 type Replica interface {
 	// OtherLeader returns Raft's leader if that is another replica, or else the zero Peer.
 	OtherLeader() raftconf.Peer
-	// StartTerm applies the first command of the term that this replica was elected for.
+	// StartTerm applies the first command of this replica's term as leader.
 	StartTerm(context.Context) (term uint64, err error)
 	// Resign transfers leadership to another replica.
 	Resign() error
@@ -99,7 +99,7 @@ func (t *Tracker) Recheck() {
 // Current returns the current epoch. It takes no lock.
 func (t *Tracker) Current() *Epoch { return t.current.Load() }
 
-// Changes returns the number of epochs with a leader so far.
+// Changes returns the number of leader changes so far.
 func (t *Tracker) Changes() uint64 { return t.changes.Load() }
 
 // WaitLeader returns the current epoch once it has a leader. It returns consent.ErrNoLeader when
@@ -135,7 +135,7 @@ func (t *Tracker) Run(ctx context.Context) {
 	defer t.starts.Wait()
 
 	started := make(chan termStart, 1)
-	notification := 0    // the number of Raft's last notification
+	notification := 0    // sequence number of Raft's last notification
 	var lead *Leadership // nil unless this replica leads
 	for {
 		// Raft may report a new leader before it notifies this replica that it lost leadership.
@@ -149,7 +149,7 @@ func (t *Tracker) Run(ctx context.Context) {
 
 		select {
 		case isElected := <-t.notifications:
-			// Winning the election isn't enough: lead stays nil until StartTerm succeeds.
+			// Even after winning an election, don't act as leader until StartTerm succeeds.
 			notification++
 			lead = nil
 			if isElected {
@@ -206,7 +206,7 @@ func (t *Tracker) setLeader(next *Epoch) {
 	case next.IsRemote():
 		t.log.Info("following a new leader", "replica", next.remote.ID)
 	case !next.closing:
-		// Every failover has a short gap without a leader, so only a long one is a warning.
+		// Every failover is briefly leaderless, so warn only after electionGrace.
 		t.log.Info("no leader known, waiting for an election")
 		t.overdue = time.After(electionGrace)
 	}

@@ -56,7 +56,7 @@ func (s *guardedFS) checkWrite(operation, path string, err error) error {
 	return err
 }
 
-// checkRead reports the error of a read, if there is one, and returns it.
+// checkRead reports a read error as fatal unless it is harmless, and returns it.
 func (s *guardedFS) checkRead(operation, path string, err error) error {
 	if !isHarmless(err) {
 		s.guard.Report(datadir.ExplainIO(operation, path, err))
@@ -154,8 +154,8 @@ type guardedFile struct {
 // fills the disk, this space lets writes continue until the ballast is deleted.
 const fullReserve = 1 << 20
 
-// Preallocate implements vfs.File. It caps the allocation on a nearly full disk, because the 18 MB
-// that Pebble requests for each WAL could hold 100,000 blocking events.
+// Preallocate implements vfs.File. It caps the allocation on a nearly full disk, where Pebble's
+// usual 18 MB per WAL would use up the space for 100,000 blocking events.
 func (f *guardedFile) Preallocate(offset, length int64) error {
 	if f.fs.options.Space.IsFull() {
 		length = min(length, fullReserve)

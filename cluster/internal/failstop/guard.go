@@ -17,7 +17,7 @@ type Guard struct {
 	stop func(error) // called once, with the first fatal error
 
 	first   atomic.Pointer[error]
-	stopped chan struct{} // closed once stop has returned
+	stopped chan struct{} // closed after the stop callback returns
 	fatal   chan error    // receives the first error
 
 	// limiter rate-limits error logs, because a failing database retries in a tight loop.

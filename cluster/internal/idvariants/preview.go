@@ -42,7 +42,7 @@ func (m *Mapper) RecordChanges(
 		list = append(list, change)
 	}
 
-	// Other spellings aren't listed separately.
+	// Drop the records of other spellings, which were merged in above.
 	for _, id := range ids {
 		for _, spelling := range subjectid.OtherForms(id, tenant.KeepsCase()) {
 			delete(unlisted, m.pseudonyms.Of(w.Tenant, spelling))

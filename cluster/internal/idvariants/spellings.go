@@ -12,10 +12,9 @@
 // attributes are written to both, since the text may refer to another person. Checks reject such
 // ids, so caches never need to track two records.
 //
-// An id that a tool has mangled, such as 16.0 for 16, has its own record as well, which released
-// versions have written to. It is read together with the record of 16. Events are written to both,
-// because older sidecars and replicas read only the requested spelling. Caches don't store such
-// ids.
+// An id mangled by a tool, such as 16.0 for 16, also has its own record, because released versions
+// wrote to it. Reads merge it with the record for 16. Events are written to both, because older
+// sidecars and replicas read only the requested spelling. Caches don't store such ids.
 package idvariants
 
 import (
@@ -56,9 +55,10 @@ func Merge(
 ) consent.Record {
 	bothExist := len(record) > 0 && len(other) > 0
 	if bothExist && subjectid.RestoredForm(subject) != "" {
-		// A tool may mangle an id, such as 16 into 16.0. A consent replayed under one form must not
-		// undo an opt-out under the other. Other spellings don't need this: legacy spellings get no
-		// new consents, and checks reject ids like "Bo Li <bo@example.com>".
+		// Apply each record's blocking events to the other, so that a consent replayed under a
+		// mangled id (16.0) can't undo an opt-out under the original (16), or vice versa. Other
+		// spellings don't need this: legacy spellings receive no new consents, and checks reject
+		// ids like "Bo Li <bo@example.com>".
 		record, other = record.WithDenialsOf(other, tenant), other.WithDenialsOf(record, tenant)
 	}
 	return record.Merge(other, tenant.Names)

@@ -15,12 +15,13 @@ type copyMode int
 const (
 	// copyNewConsents leaves out consents that may be older than an opt-out: see copyToOriginalID.
 	copyNewConsents copyMode = iota
-	// copyAllConsents rebuilds an already executed request, so that its retry is recognized.
+	// copyAllConsents copies every consent. It is used to rebuild an already executed request, so
+	// that a retry is recognized as a duplicate.
 	copyAllConsents
 )
 
-// Command converts a write to a store command for all spellings of its subjects. The copies for
-// other spellings follow the caller's events.
+// Command converts a write to a store command. After the caller's events, it appends copies for the
+// other spellings of each subject's id.
 func (m *Mapper) Command(w consent.Write) *store.WriteCommand {
 	return m.commandOf(w, copyNewConsents)
 }
@@ -34,7 +35,7 @@ func (m *Mapper) RetryCommand(w consent.Write) *store.WriteCommand {
 
 func (m *Mapper) commandOf(w consent.Write, copies copyMode) *store.WriteCommand {
 	write := m.pseudonymize(w)
-	tenant := m.store.Head().Tenants[w.Tenant] // nil before the first write
+	tenant := m.store.Head().Tenants[w.Tenant] // nil until the tenant's first write
 	for i := range w.Events {
 		m.copyToSpellings(write, tenant, w.Events[i].Subject, &w.Events[i].Event, copies)
 	}
@@ -95,7 +96,7 @@ func (m *Mapper) linkedPseudonyms(tenant string, link *consent.SubjectEvent) []s
 func (m *Mapper) pseudonymsOf(tenantName, subject string) []store.Key {
 	keys := []store.Key{m.pseudonyms.Of(tenantName, subject)}
 
-	tenant := m.store.Head().Tenants[tenantName] // nil before the first write
+	tenant := m.store.Head().Tenants[tenantName] // nil until the tenant's first write
 	containsID := subjectid.AddressesIn(subject, tenant.KeepsCase()) != nil ||
 		subjectid.RestoredForm(subject) != ""
 	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
@@ -134,9 +135,8 @@ func (m *Mapper) copyToSpellings(
 		return
 	}
 
-	// Copy blocking events, their revocations and link changes, which is the set that
-	// OutlivesErasure selects. Only the first release created records under the other spellings, so
-	// spellings without a record are skipped.
+	// Copy blocking events, their revocations and link changes to the id's other spellings. Skip
+	// spellings without a record, because only the first release created such records.
 	if event.OutlivesErasure() {
 		m.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), event)
 	}
@@ -211,7 +211,7 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 	}
 	attributes := &event.Attributes
 
-	// These attributes may allow something when true, so only false is copied.
+	// Copy these attributes only when false, because true may grant permissions.
 	attributes.GuardianAuthorised = onlyIfFalse(attributes.GuardianAuthorised)
 	attributes.AddressFromSale = onlyIfFalse(attributes.AddressFromSale)
 	attributes.OptOutNoticeGiven = onlyIfFalse(attributes.OptOutNoticeGiven)
@@ -245,8 +245,8 @@ func onlyIfFalse(fact *bool) *bool {
 	return fact
 }
 
-// mayMakeOlder reports whether a birth date may turn a child into an adult: it is earlier than the
-// known date, or it is the zero date, which removes the known date.
+// mayMakeOlder reports whether a new birth date could reclassify a child as an adult. That is the
+// case if it is earlier than the stored date, or is zero, which clears the stored date.
 func mayMakeOlder(born, known consent.Date) bool {
 	if born == (consent.Date{}) {
 		return true
@@ -260,8 +260,8 @@ func mayMakeOlder(born, known consent.Date) bool {
 	return order < 0
 }
 
-// relationshipRestricts reports whether the stated relationship is at most as permissive as the
-// known one.
+// relationshipRestricts reports whether changing a person's relationship from known to stated can
+// only remove permissions.
 func relationshipRestricts(stated, known consent.Relationship) bool {
 	switch {
 	case stated == consent.RelationshipCustomer:

@@ -48,7 +48,7 @@ type Changer struct {
 	changing      chan struct{} // semaphore, held during a change
 }
 
-// Replica is the replica on which a Changer runs.
+// Replica is the interface that a Changer needs from the local replica.
 type Replica interface {
 	// Health collects the health of all members.
 	Health(context.Context) health.Cluster
@@ -80,7 +80,7 @@ type Options struct {
 	SettleTimeout time.Duration
 }
 
-// NewChanger returns the Changer of a replica whose Raft is running.
+// NewChanger returns a Changer. Raft must already be running.
 func NewChanger(o Options) *Changer {
 	return &Changer{
 		self: o.Self, replica: o.Replica, raft: o.Raft, notes: o.Notes, log: o.Logger,
@@ -191,7 +191,8 @@ func (c *Changer) isPromotable(target *health.Member) bool {
 	return !target.Voter && target.Unhealthy == "" && !c.replica.StaysLearner(target.ID)
 }
 
-// exclusively calls change with the members' health, while holding the membership change lock.
+// exclusively runs the change callback under the membership change lock, passing it the members'
+// current health.
 func (c *Changer) exclusively(ctx context.Context, change func(*health.Cluster) error) error {
 	select {
 	case c.changing <- struct{}{}:
@@ -229,7 +230,8 @@ func (c *Changer) add(
 		return err
 	}
 
-	// Nothing changes for a retry, or for a learner that rejoins without data at the same address.
+	// If the member is already registered at this address, there is nothing to do. The request is a
+	// retry, or comes from a learner rejoining without its data.
 	if existing != nil && existing.Address == address {
 		return nil
 	}
@@ -261,10 +263,10 @@ func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershi
 			"letters, digits, dots, hyphens or underscores", id, request.GetAddress())
 	}
 
-	hasNoData := !request.GetBound() // its data directory is new, or was emptied
+	hasNoData := !request.GetBound() // the replica's data directory is new or wiped
 	if err := checkAdd(existing, request); err != nil {
-		// For an unreachable member, checkAdd rejects only a voter that has lost its data. If the
-		// member responds, it is still running, and another replica has claimed its id.
+		// Record a voter that is rejoining with an empty data directory. If the existing member
+		// still responds, it hasn't lost its data: another replica is using its id.
 		if existing != nil && existing.Report == nil && hasNoData {
 			c.notes.NoteEmptiedVoter(id)
 		}
@@ -295,8 +297,8 @@ func (c *Changer) freeAddress(
 	}
 	holder := all.Members[i].Peer
 
-	// Only an existing member can be called to verify that it now owns the address, so reject new
-	// replicas.
+	// Reassign the address only to an existing member that responds there. A new replica can't be
+	// contacted to verify its claim, so it is rejected.
 	if all.Find(claimant.ID) == nil || !c.replica.AnswersAt(ctx, claimant) {
 		return nodeerr.Refuse("%s is the address of %s: give each replica its own --advertise, "+
 			"or remove %s if this replica replaces it", address, holder.ID, holder.ID)
@@ -392,7 +394,7 @@ func (c *Changer) Transfer(ctx context.Context, to *health.Member) error {
 	case to.Unhealthy != "":
 		return nodeerr.Refuse("%s %s: only a healthy voter can lead", to.ID, to.Unhealthy)
 	case c.replica.Unresponsive(to.ID):
-		// Raft would refuse writes until the transfer times out.
+		// Fail fast: a transfer to an unresponsive voter would block writes until it timed out.
 		return nodeerr.Refuse("%s isn't responding to Raft requests: only a healthy voter can lead",
 			to.ID)
 	}
@@ -475,7 +477,8 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 			"replica, and start this one again", existing.ID, add.GetAddress(), existing.ID,
 			existing.ID)
 	default:
-		// The member doesn't respond at its known address. It has moved, or is a learner.
+		// The member is unreachable at its known address. Accept the request, which comes from a
+		// member that has moved, or from a learner.
 		return nil
 	}
 }

@@ -21,8 +21,8 @@ const HandOverTimeout = 3 * time.Second
 // leadership to a voter that has space. Elections ignore disk space: a replica that wins with a
 // nearly full disk transfers leadership as soon as its term begins.
 //
-// Other writes wait during the transfer, as in an election. They fail once no other voter can take
-// over.
+// Writes that the leader has no space for wait for the transfer, as they would for an election.
+// They fail if no other voter can take over.
 //
 // If all voters are low on space and the leader can't even store blocking events, another voter may
 // still be able to. Status reports don't distinguish these two levels, so leadership is passed to
@@ -37,7 +37,7 @@ type SpaceHandover struct {
 	passedOn  time.Time // last attempt to transfer leadership to a voter without space
 }
 
-// NewSpaceHandover returns the SpaceHandover for a replica's disk.
+// NewSpaceHandover returns a SpaceHandover that monitors the given disk space.
 func NewSpaceHandover(c *Changer, space *diskwatch.Space) *SpaceHandover {
 	return &SpaceHandover{changer: c, space: space}
 }
@@ -75,7 +75,7 @@ func (h *SpaceHandover) handOver(ctx context.Context) {
 	next, _ := all.Successor()
 	if next == nil && h.mayPassOn() {
 		h.passedOn = time.Now()
-		all = c.waitHealthy(ctx) // the next voter may need a moment after an election
+		all = c.waitHealthy(ctx) // voters may briefly look unhealthy after an election
 		next = all.NextWithFullDisk(c.self)
 	}
 
@@ -112,7 +112,7 @@ func (h *SpaceHandover) mayPassOn() bool {
 func (h *SpaceHandover) keepLeading(reason error) {
 	why := reason.Error()
 	previous := h.space.SetNoSuccessor(&why)
-	// The attempt is retried while the disk is full, and only the first failure is logged.
+	// Log only the first failure, because the transfer is retried as long as the disk is full.
 	if previous == nil {
 		h.changer.log.Warn("leading with a nearly full disk, because no other replica "+
 			"can take over", "error", reason)
@@ -134,8 +134,8 @@ type slowDiskHandover struct {
 // recovers after three fast syncs, so a brief stall doesn't change the leader.
 const slowDiskChecks = 4
 
-// check is called on the leader with the health of all members. While any disk is slow, it writes
-// an empty entry, because sync times are only measured on writes.
+// check transfers leadership if the leader's disk is persistently slow. While any member's disk is
+// slow, it also proposes an empty entry, because sync latency is only measured on writes.
 func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
 	hasSlowDisk := func(m health.Member) bool { return all.SlowDisk(&m) != "" }
 	if slices.ContainsFunc(all.Members, hasSlowDisk) {
@@ -174,13 +174,13 @@ func (h *slowDiskHandover) check(ctx context.Context, all *health.Cluster) {
 // cooldown is an exponential backoff for leadership transfers. It keeps leadership from bouncing
 // between two voters whose disks are intermittently full or slow.
 type cooldown struct {
-	last time.Time     // last transfer
+	last time.Time     // the time of the last transfer
 	wait time.Duration // minimum time between the last transfer and the next one
 }
 
 const minCooldown, maxCooldown = time.Second, time.Minute
 
-// over reports whether leadership may be transferred again.
+// over reports whether the cooldown has expired.
 func (c *cooldown) over() bool {
 	since := time.Since(c.last)
 	if since > maxCooldown {

@@ -43,7 +43,8 @@ func (p *Promoter) Run(ctx context.Context, leads func() (isLeader bool, changed
 	var healthyLearners []string
 	wasLeader := false
 	for {
-		// A new leader checks at once, and ignores the results of an earlier term.
+		// On becoming leader, check the learners immediately, discarding results from earlier
+		// terms.
 		isLeader, changed := leads()
 		if isLeader && !wasLeader {
 			healthyLearners = p.check(ctx, nil)

@@ -17,9 +17,9 @@ import (
 // downgraded. A member running with --hold-upgrade counts as not yet upgraded: see UpgradeHold.
 type RulesGate struct {
 	self    string
-	hold    *UpgradeHold // provides the rules that this replica supports and accepts
+	hold    *UpgradeHold // provides this replica's supported and accepted rules versions
 	members Configuration
-	notes   *peerstate.Notes // the last reports of the members
+	notes   *peerstate.Notes // each member's latest report
 }
 
 // Configuration provides the cluster membership.
@@ -39,7 +39,7 @@ func NewRulesGate(
 // Otherwise it returns consent.ErrUpgrade with the members that can't.
 func (g *RulesGate) Allow(rules consent.Rules) error {
 	if rules <= consent.OldestRules {
-		// Every member supports these rules: this version won't start alongside one that doesn't.
+		// All members support the oldest rules, because this version refuses to start otherwise.
 		return nil
 	}
 	if rules > g.hold.known {
@@ -80,7 +80,7 @@ func (g *RulesGate) Holders() (ids []string, isHeld bool) {
 
 // NewestKnown returns the newest rules version that every member supports and accepts.
 func (g *RulesGate) NewestKnown() consent.Rules {
-	// The loop ends at consent.OldestRules, which are always allowed.
+	// The loop terminates, because Allow always accepts consent.OldestRules.
 	rules := min(g.hold.known, consent.NewestRules)
 	for g.Allow(rules) != nil {
 		rules--

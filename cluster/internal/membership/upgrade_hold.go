@@ -24,9 +24,9 @@ const finalRulesFile = "final.rules"
 // newest one that it supports. Every member's RulesGate then rejects newer rules, even after a
 // failover or while that replica is down.
 //
-// The final rules are the newest rules version that the cluster has used or an operator has
-// finalized. They never decrease. Each replica persists them, and adopts newer ones from peer
-// reports. The RulesGate still requires every member to support them.
+// The finalized version is the newest rules version that the cluster has used or an operator has
+// finalized. It never decreases. Each replica persists it, and adopts a newer one from peer
+// reports. The RulesGate still requires every member to support it.
 type UpgradeHold struct {
 	dir   *datadir.Dir
 	known consent.Rules // the newest rules version that this replica supports
@@ -40,7 +40,7 @@ type UpgradeHold struct {
 // or invalid, it uses consent.OldestRules until another member reports a newer version.
 func OpenUpgradeHold(dir *datadir.Dir, known consent.Rules, isSet bool) *UpgradeHold {
 	text, _ := dir.ReadChecked(finalRulesFile)
-	saved, _ := strconv.ParseUint(strings.TrimSpace(text), 10, 32) // 0 without the file
+	saved, _ := strconv.ParseUint(strings.TrimSpace(text), 10, 32) // 0 if the file is missing
 
 	h := &UpgradeHold{dir: dir, known: known, isSet: isSet}
 	h.final.Store(uint32(max(consent.Rules(saved), consent.OldestRules)))
@@ -50,7 +50,7 @@ func OpenUpgradeHold(dir *datadir.Dir, known consent.Rules, isSet bool) *Upgrade
 // Final returns the newest rules version that the cluster is known to have finalized.
 func (h *UpgradeHold) Final() consent.Rules { return consent.Rules(h.final.Load()) }
 
-// Accepted returns the newest rules that this replica lets the cluster use.
+// Accepted returns the newest rules version that this replica lets the cluster use.
 func (h *UpgradeHold) Accepted() consent.Rules {
 	if h.isSet {
 		return min(h.Final(), h.known)
@@ -58,7 +58,7 @@ func (h *UpgradeHold) Accepted() consent.Rules {
 	return h.known
 }
 
-// Advance raises the final rules version. It ignores older versions.
+// Advance raises and persists the finalized rules version. It never lowers it.
 func (h *UpgradeHold) Advance(rules consent.Rules) error {
 	if rules <= h.Final() {
 		return nil // lock-free fast path, taken by every write
@@ -103,7 +103,7 @@ func (h *UpgradeHold) Finalize(members []health.Member) error {
 	for i := range members {
 		switch m := &members[i]; {
 		case m.Report == nil && h.Final() < newest:
-			// The member may be in the middle of a rollback.
+			// Don't finalize while a member is unreachable, because it may be being rolled back.
 			reasons = append(reasons, m.ID+" doesn't respond")
 		case m.Report != nil && knownRules(m.Report) < newest:
 			reasons = append(reasons, m.ID+" runs consentd "+m.Report.GetVersion())

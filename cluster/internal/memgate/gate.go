@@ -62,7 +62,7 @@ var ErrBusy = errors.New("memory is nearly full, and other large writes are in p
 
 // Usage is a member's reported memory usage.
 type Usage struct {
-	Used, Limit int64  // in bytes; a Limit of 0 is unknown
+	Used, Limit int64  // in bytes; Limit is 0 if unknown
 	Applied     uint64 // the index up to which the member had applied the log
 }
 
@@ -93,11 +93,11 @@ type Gate struct {
 	exhaustedAt *int64
 }
 
-// report is the last report of a member.
+// report is a member's latest reported memory usage.
 type report struct {
 	Usage
 	received time.Time
-	isFull   bool // set when the reserve is reached, until usage falls to the resume level
+	isFull   bool // set when free memory drops to the reserve; cleared when writes resume
 }
 
 // verdict caches the result of evaluate. It is valid until the size of the records changes.
@@ -108,8 +108,8 @@ type verdict struct {
 
 // allowance is the memory available to one class of writes.
 type allowance struct {
-	room      int64  // in bytes
-	rejection string // the cause and the remedy; empty while the writes are admitted
+	room      int64  // available bytes
+	rejection string // error message with advice; empty while writes are admitted
 }
 
 // Observe records a member's report.
@@ -253,7 +253,7 @@ func (g *Gate) allowData(members []projection) allowance {
 	return least
 }
 
-// describeFull returns the cause and the remedy for a member that has reached its reserve.
+// describeFull returns the error message and advice for a member that is nearly out of memory.
 func (p projection) describeFull(resumeBelow int64) string {
 	cause := fmt.Sprintf("the memory of replica %s is nearly full: the records and the process "+
 		"need %s of %s, and writes resume below %s",
@@ -291,8 +291,8 @@ func (g *Gate) allowBlocking(members []projection, recordBytes int64) allowance 
 		mebibytes(weakest.limit), mebibytes(weakest.used+room))}
 }
 
-// weakestOfQuorum sorts the responding voters by free memory, and returns the last one needed for a
-// quorum. Without any report, the result has no limit.
+// weakestOfQuorum ranks the responding voters by free memory, highest first, and returns the last
+// one needed for a quorum. If none is responding, it returns the zero value, meaning no limit.
 func (g *Gate) weakestOfQuorum(members []projection) projection {
 	answering := slices.DeleteFunc(slices.Clone(members), func(m projection) bool {
 		return !g.voters[m.id] || m.silence > silentAfter

@@ -16,8 +16,8 @@ const (
 	// acceptRetryDelay is the backoff after an Accept error such as "too many open files".
 	acceptRetryDelay = 50 * time.Millisecond
 
-	// A refused peer gets drainTimeout to read the reason. Meanwhile, up to maxDrainBytes of its
-	// data are discarded.
+	// A rejected connection stays open for up to drainTimeout, so that the peer can read the
+	// reason. Up to maxDrainBytes of incoming data are discarded during that time.
 	drainTimeout  = time.Second
 	maxDrainBytes = 64 << 10
 
@@ -35,7 +35,7 @@ func (m *Mux) accept() {
 			if m.ctx.Err() == nil {
 				m.warnings.Warn(m.listener.Addr(), "failed to accept a replica's connection",
 					"error", err)
-				_ = ctxsleep.For(m.ctx, acceptRetryDelay) // the loop's condition checks the context
+				_ = ctxsleep.For(m.ctx, acceptRetryDelay) // the loop condition handles cancellation
 			}
 			continue
 		}
@@ -81,7 +81,7 @@ func (m *Mux) receive(raw net.Conn) {
 	}
 
 	if err := m.admit(conn, raw, received.kind, deadline); err != nil {
-		// Peers keep connecting while this replica shuts down, which is normal.
+		// Don't warn during shutdown, when peers are expected to keep connecting.
 		if !errors.Is(err, net.ErrClosed) {
 			m.warnings.Warn(raw.RemoteAddr(), "replica's connection ended during the handshake",
 				"replica", received.from, "error", err)
@@ -167,7 +167,7 @@ func (m *Mux) refuse(conn, raw net.Conn, reason error) {
 	case errors.Is(reason, os.ErrDeadlineExceeded):
 		reason = fmt.Errorf("handshake timed out after %s", m.options.handshakeTimeout)
 	case errors.Is(reason, net.ErrClosed):
-		// addHandshake has closed the connection.
+		// addHandshake evicted this connection to make room for a newer one.
 		reason = errors.New("handshake aborted: too many pending connections")
 	}
 
@@ -189,7 +189,8 @@ func sendRefusal(conn, raw net.Conn, reason error) {
 		return
 	}
 
-	// Closing a connection with unread data would reset it, and the peer could lose the reason.
+	// Drain the connection first. Closing it with unread data would reset it, possibly before the
+	// peer has read the response.
 	half, canCloseWrite := conn.(interface{ CloseWrite() error })
 	if canCloseWrite && half.CloseWrite() == nil {
 		io.CopyN(io.Discard, conn, maxDrainBytes) //nolint:errcheck // it is closed in any case

@@ -25,8 +25,7 @@ var (
 		"--peer-tls-cert, --peer-tls-key and --peer-tls-ca on both")
 	errIsTLS = errors.New("the other replica uses TLS, but this one doesn't: set " +
 		"--peer-tls-cert, --peer-tls-key and --peer-tls-ca on both")
-	// errAnswersWithoutTLS is returned to a client when the server sends errIsTLS or anything else
-	// that isn't TLS.
+	// errAnswersWithoutTLS is returned to a TLS client when the server responds in plaintext.
 	errAnswersWithoutTLS = errors.New("the other replica doesn't use TLS: set --peer-tls-cert, " +
 		"--peer-tls-key and --peer-tls-ca on both, and check the address")
 )
@@ -38,7 +37,7 @@ func tlsConfig(own *certs.Set, use x509.ExtKeyUsage) *tls.Config {
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{own.Certificate},
 
-		// Without resumed sessions, every connection verifies the certificates again.
+		// Disable session resumption, so that certificates are verified on every connection.
 		SessionTicketsDisabled: true,
 
 		// VerifyConnection verifies the chain against the replicas' own CA. The host name isn't
@@ -103,8 +102,8 @@ func checkName(certificate *x509.Certificate, nodeID string) error {
 		"DNS name, or as a URI ending in %s%s", names, nodeID, uriBeforeID, nodeID)
 }
 
-// secure performs the TLS handshake on the server's or the client's side of a connection. Without
-// TLS, and after an error, it returns the connection unchanged.
+// secure performs the server or client side of the TLS handshake. It returns the raw connection if
+// TLS is disabled or the handshake fails.
 func (m *Mux) secure(ctx context.Context, raw net.Conn, isServer bool) (net.Conn, error) {
 	if m.certs == nil {
 		return raw, nil
@@ -129,7 +128,7 @@ func (m *Mux) secure(ctx context.Context, raw net.Conn, isServer bool) (net.Conn
 		return raw, fmt.Errorf("TLS: %w", err)
 	}
 
-	// The chains are kept for reverify, unless the connection was closed meanwhile.
+	// Save the certificate chains for periodic reverification, unless the connection is closed.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if info := m.conns[raw]; info != nil {

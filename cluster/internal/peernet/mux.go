@@ -37,7 +37,7 @@ type Options struct {
 	TLS *TLSFiles
 	// AllowPlaintext permits non-loopback connections without TLS.
 	AllowPlaintext bool
-	// Logger receives the mux's messages. Without it they are discarded.
+	// Logger receives log messages. If nil, they are discarded.
 	Logger *slog.Logger
 
 	// Test hooks for the handshake timeout and the clock used to validate certificates.
@@ -45,13 +45,13 @@ type Options struct {
 	now              func() time.Time
 }
 
-// TLSFiles name the PEM files for the TLS between replicas: this replica's certificate, which
-// contains its node id, its private key, and the certificates of the replicas' own CA.
+// TLSFiles holds the paths of the PEM files for peer TLS: this replica's certificate and private
+// key, and the peer CA certificates. The replica's certificate contains its node id.
 type TLSFiles = certs.Files
 
 type certsRef = certs.Ref
 
-// Limits for handshakes: the time for TLS and preface, and the number of concurrent handshakes.
+// Limits on the duration of a handshake (TLS and preface), and on concurrent handshakes.
 const (
 	defaultHandshakeTimeout = 5 * time.Second
 	maxHandshakes           = 128
@@ -98,7 +98,7 @@ type endpoint struct{ id, address string }
 // connInfo is the state of an open connection.
 type connInfo struct {
 	kind  byte       // kindRaft or kindGRPC; 0 before the preface
-	certs *peerCerts // nil without TLS, and before its handshake is complete
+	certs *peerCerts // nil until the TLS handshake completes, or if TLS is disabled
 }
 
 // identity names this replica and its cluster in handshakes.

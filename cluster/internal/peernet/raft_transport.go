@@ -21,19 +21,18 @@ const (
 	// to the slow disk. It doesn't delay elections: heartbeats have a dedicated connection, and
 	// Raft calls each replica from a separate goroutine.
 	rpcTimeout = 2 * time.Second
-	// pooledConns is the number of connections to each replica: for heartbeats, entries and votes.
+	// pooledConns is the pool size per peer: one connection each for heartbeats, entries and votes.
 	pooledConns = 3
 )
 
-// RaftTransport is Raft's network transport on a Mux. Raft identifies a replica by id and
-// address, but its transport passes only an address to the stream layer. So RaftTransport passes
-// the target "id@address", and the mux checks that the connected replica has this id. A
-// raft.ServerAddressProvider can't add the id, because Raft's transport would also change the
-// address that a leader sends for itself.
+// RaftTransport is Raft's network transport on a Mux. Raft identifies a replica by id and address,
+// but passes only the address to the stream layer. RaftTransport dials "id@address" instead, so
+// that the mux can verify the peer's id. A raft.ServerAddressProvider can't add the id, because it
+// would also change the address that a leader advertises for itself.
 type RaftTransport struct{ *raft.NetworkTransport }
 
-// RaftTransport returns the transport for Raft. It is called once per mux. Its Close closes Raft's
-// connections.
+// RaftTransport returns the transport for Raft. Call it only once per mux. Closing the transport
+// closes Raft's connections.
 func (m *Mux) RaftTransport(log hclog.Logger) *RaftTransport {
 	return &RaftTransport{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Logger: log, Stream: streamLayer{m.raft}, MaxPool: pooledConns,
@@ -133,7 +132,7 @@ func target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 // streamLayer implements raft.StreamLayer on a Mux.
 type streamLayer struct{ *muxListener }
 
-// Dial connects to a target of the form id@address, which may follow snapshotPrefix.
+// Dial connects to a target of the form id@address, optionally prefixed with snapshotPrefix.
 func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	name, isSnapshot := strings.CutPrefix(string(target), snapshotPrefix)
 	id, address, found := strings.Cut(name, "@")
@@ -166,14 +165,14 @@ type snapshotConn struct {
 	installTimeout time.Duration
 }
 
-// SetDeadline saves the time until Raft's deadline as the timeout for Read. It adds a fixed margin,
-// so that the remote disk has enough time even for a small snapshot.
+// SetDeadline converts Raft's deadline into a timeout for Read. It adds a fixed margin, so that the
+// remote disk has enough time even for a small snapshot.
 func (c *snapshotConn) SetDeadline(t time.Time) error {
 	c.installTimeout = time.Until(t) + raftfix.SnapshotStall
 	return nil
 }
 
-// Read waits for the response. Raft calls it after the transfer.
+// Read reads the follower's response to a snapshot, allowing installTimeout for the installation.
 func (c *snapshotConn) Read(b []byte) (int, error) {
 	if err := c.SetReadDeadline(time.Now().Add(c.installTimeout)); err != nil {
 		return 0, err

@@ -14,7 +14,7 @@ import (
 // apply an entry. Commands that read long histories run one at a time, so other commands wait for
 // at most one of them.
 type admission struct {
-	// ordinary counts the events that commands may read from histories of normal length.
+	// ordinary limits how many events the commands in flight may read from normal-length histories.
 	ordinary *semaphore.Weighted
 	// long acts as a read-write lock on long histories. A command that may read one holds it
 	// exclusively, so that the history can't change between its dry run and its execution. Commands
@@ -23,7 +23,7 @@ type admission struct {
 }
 
 const (
-	// admittedEvents is the size of each semaphore.
+	// admittedEvents is the capacity of each admission semaphore, in events.
 	admittedEvents = store.MaxUntestedEvents
 
 	// admissionWait is how long a command waits for admission before it is retried.
@@ -58,8 +58,8 @@ func (p permit) release() {
 }
 
 // Admit waits until a command may be proposed, and returns it, possibly modified to limit how much
-// history it reads. The until argument is the deadline for access to long histories. The caller
-// must call release once the command is applied or dropped.
+// history it reads. The until argument is the deadline for acquiring the long-history semaphore.
+// The caller must call release once the command is applied or dropped.
 func (p *Pipeline) Admit(
 	ctx context.Context, command store.Command, until time.Time,
 ) (admitted store.Command, release func(), err error) {
@@ -90,7 +90,7 @@ func (p *Pipeline) Admit(
 		}
 	}()
 
-	// ErrLongHistory is final, whereas ErrNotWritten causes a retry.
+	// Return ErrLongHistory as is. Wrapping it in ErrNotWritten would cause a retry.
 	command.Write, err = p.admitLong(ctx, asApplied, cost, until, &held)
 	if errors.Is(err, consent.ErrLongHistory) {
 		return command, nil, err
@@ -106,8 +106,8 @@ func (p *Pipeline) Admit(
 	return command, held.release, nil
 }
 
-// admitLong acquires admission.long for a command, and sets held.long. It returns the write to
-// propose, which is nil for an undo.
+// admitLong acquires the long-history semaphore for a command, and records the acquired weight in
+// the permit. It returns the write to propose, or nil for an undo command.
 func (p *Pipeline) admitLong(
 	ctx context.Context, command store.Command, cost store.Cost, until time.Time, held *permit,
 ) (write *store.WriteCommand, err error) {
@@ -121,7 +121,7 @@ func (p *Pipeline) admitLong(
 	case hasTurn && cost.ReadsLong:
 		return p.store.FitToBudget(command, cost, now)
 	case hasTurn:
-		// The command reads no long history, so it fits the budget as it is.
+		// The command reads no long history, so it needs no trimming to fit the read budget.
 		return command.Write, nil
 	case maySkipQueue(command.Write, cost, now):
 		// Use the arrival time as the timestamp. The events then sort last, and can be applied
@@ -132,7 +132,7 @@ func (p *Pipeline) admitLong(
 	}
 }
 
-// longWeight returns how much of admission.long a command needs.
+// longWeight returns the weight that a command must acquire from the long-history semaphore.
 func longWeight(cost store.Cost) int {
 	switch {
 	case cost.ReadsLong:
@@ -145,8 +145,8 @@ func longWeight(cost store.Cost) int {
 	}
 }
 
-// maySkipQueue reports whether a write that timed out on admission.long is proposed anyway.
-// Opt-outs must not starve behind other calls. write may be nil.
+// maySkipQueue reports whether to propose a write although it timed out waiting for the
+// long-history semaphore. This keeps opt-outs from starving. write may be nil.
 func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) bool {
 	switch {
 	case !OnlyBlocks(write):
@@ -168,7 +168,8 @@ func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) 
 func acquire(ctx context.Context, units *semaphore.Weighted, events int) (int64, error) {
 	weight := int64(min(events, admittedEvents))
 
-	// Acquire fails after the deadline even if the units are free. TryAcquire doesn't.
+	// Call TryAcquire first, because Acquire fails after the deadline even if capacity is
+	// available.
 	if weight <= 0 || units.TryAcquire(weight) {
 		return weight, nil
 	}

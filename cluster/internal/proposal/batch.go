@@ -47,7 +47,7 @@ type batcher struct {
 	queue       chan *Pending
 	queuedBytes atomic.Int64
 	slots       chan struct{}  // semaphore for the batches in flight
-	inflight    sync.WaitGroup // counts the same batches, so that run can wait for all
+	inflight    sync.WaitGroup // lets run wait for the batches in flight
 
 	mu     sync.RWMutex // held for reading while adding to queue
 	closed bool
@@ -141,8 +141,8 @@ func (b *batcher) enqueue(
 // resolves all pending commands immediately, unless it is blocked on the disk.
 const lastResults = 100 * time.Millisecond
 
-// Wait returns the command's result. It gives up when the context ends, or lastResults after
-// leadershipEnded is closed. leadershipEnded may be nil.
+// Wait returns the command's result. It gives up when the context is done, or after a short grace
+// period once leadershipEnded is closed. leadershipEnded may be nil.
 func (c *Pending) Wait(leadershipEnded <-chan struct{}) (store.Result, error) {
 	select {
 	case result := <-c.done:
@@ -216,7 +216,7 @@ func deliverResults(batch []*Pending, results []store.Result, err error) {
 	}
 }
 
-// close refuses further commands, and lets run return.
+// close stops accepting commands. The run loop exits once the queue is drained.
 func (b *batcher) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -303,7 +303,7 @@ func (p *proposer) submitEntry(batch []*Pending) (wait func() ([]store.Result, e
 
 	return func() ([]store.Result, error) {
 		results, err := waitResults(future, len(batch))
-		// A failed entry may have no index.
+		// Trace only successful entries, because a failed one may have no index.
 		if err == nil && trace.isTraced() {
 			trace.addEntry(p.progress, future.Index())
 		}

@@ -29,7 +29,7 @@ func OutcomeUnknown(cause error) error {
 	return fmt.Errorf("%w (%w)", consent.ErrOutcomeUnknown, cause)
 }
 
-// The encoding in which a leader returns the outcome of a command to another replica:
+// The leader encodes a forwarded command's outcome as:
 //
 //	format byte | kind byte | fields in order
 //
@@ -48,8 +48,8 @@ const (
 	outcomeError = 3
 )
 
-// peerErrors are the codes of errors that only replicas exchange. consentv1.ErrorReason defines the
-// other codes, and reserves these. Codes are never reused, because versions can be mixed.
+// peerErrors maps codes to the errors used only between replicas. consentv1.ErrorReason reserves
+// these codes and defines the rest. Codes are never reused, because a cluster may mix versions.
 var peerErrors = map[uint64]error{
 	10: store.ErrTooManyTenants,
 	11: store.ErrRequestID,
@@ -229,7 +229,7 @@ func (r *outcomeReader) writeResult() (result store.Result) {
 	return result
 }
 
-// policyResult reads the result of a policy command, which lacks the policy's document.
+// policyResult decodes a policy command's result, which omits the policy document.
 func (r *outcomeReader) policyResult() (result store.Result) {
 	result.Revision = r.revision()
 	result.Stamp = consent.Time(r.Uvarint())
@@ -252,18 +252,19 @@ func (r *outcomeReader) error() error {
 		code := r.Uvarint()
 		err := errorByCode(code)
 		if err == nil {
-			continue // the code is from a later version
+			continue // skip unknown codes from newer versions
 		}
 
 		known = append(known, err)
 
-		// consent.ErrLongHistory is a final rejection, although its code is above firstReasonCode.
+		// consent.ErrLongHistory also means that the command was definitely rejected, although its
+		// code lies outside the range for such errors.
 		if code < firstReasonCode || errors.Is(err, consent.ErrLongHistory) {
 			isDecisive = true
 		}
 	}
 
-	// An invalid policy was certainly rejected.
+	// Policy validation errors mean that the command was definitely rejected.
 	if faults := r.faults(); faults != nil {
 		known = append(known, &consent.PolicyError{Faults: faults})
 		isDecisive = true

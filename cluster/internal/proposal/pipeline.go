@@ -105,12 +105,12 @@ type Options struct {
 	Clock      Clock
 	EntryClock *clock.EntryClock
 
-	Version    string          // the version of the program
+	Version    string          // the consentd version
 	Rules      consent.RuleSet // the rules that this version supports
-	MaxWaiting int             // the number of commands that each queue holds
+	MaxWaiting int             // the capacity of each queue, in commands
 }
 
-// New returns the pipeline of a replica whose Raft is running.
+// New returns a Pipeline. Raft must already be running.
 func New(o Options) *Pipeline {
 	p := &Pipeline{
 		proposer:  newProposer(o.Apply, o.EntryClock, o.MaxWaiting),
@@ -150,7 +150,7 @@ func (p *Pipeline) Close() {
 type Stats struct {
 	Waiting   int    // commands currently queued for proposal or forwarding
 	Entries   uint64 // proposed log entries
-	Commands  uint64 // commands in those entries
+	Commands  uint64 // commands proposed, across all log entries
 	Forwarded uint64 // commands sent to the leader, including retries
 }
 
@@ -214,11 +214,11 @@ func (p *Pipeline) Commit(ctx context.Context, command store.Command) (store.Res
 	}
 }
 
-// finalError returns the error of a command that is no longer retried. An uncertain attempt takes
-// precedence over the last one, because it may still be applied.
+// finalError returns the error to report after the last retry. An attempt with an unknown outcome
+// takes precedence over the last error, because that attempt may still be applied.
 func finalError(uncertain, last error) error {
 	if uncertain != nil && errors.Is(last, consent.ErrNoLeader) {
-		// last isn't wrapped, because it claims that the command wasn't written.
+		// Don't wrap the last attempt's error, which would claim that the command wasn't written.
 		return fmt.Errorf("%w: %w", uncertain, consent.ErrNoLeader)
 	}
 	return cmp.Or(uncertain, last)
@@ -233,7 +233,8 @@ func (p *Pipeline) sendToLeader(
 	case epoch.Local() != nil:
 		return p.ProposeLocal(ctx, command)
 	case epoch.IsRemote():
-		// The leader may be too old to decode the command.
+		// Check the rules version before forwarding, because an older leader may be unable to
+		// decode the command.
 		if err := p.replica.AllowAfterReport(ctx, command.Rules); err != nil {
 			return store.Result{}, err
 		}
@@ -251,8 +252,8 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 		// Retry to determine the outcome.
 		return true
 	case errors.Is(err, consent.ErrRestoring):
-		// A restore may take long, so most commands fail immediately. Blocking events are retried
-		// because they must not be lost, and uncertain commands until their outcome is known.
+		// A restore can take a long time, so most commands fail immediately. Retry only blocking
+		// events, which must not be lost, and commands whose outcome is still unknown.
 		return OnlyBlocks(write) || isUncertain
 	case errors.Is(err, clock.ErrWrong):
 		// Don't retry: a wrong clock needs an operator.
@@ -270,7 +271,7 @@ func OnlyBlocks(write *store.WriteCommand) bool { return write != nil && write.O
 // explainRestoring adds the restore's progress and advice to an ErrRestoring. write is nil unless
 // the command is a write.
 func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) error {
-	// A restore rejects blocking events only after it has buffered too many of them.
+	// If even blocking events were rejected, the restore's buffer for them is full.
 	if OnlyBlocks(write) {
 		return p.withRestoreProgress(refusal, "nothing more is written")
 	}
@@ -288,13 +289,13 @@ func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) er
 func (p *Pipeline) withRestoreProgress(refusal error, accepted string) error {
 	percent, pending := p.store.RestoreProgress()
 	if !pending {
-		// The restore has just ended, or this replica is behind the leader.
+		// There is no progress to add: the restore has just ended, or this replica is lagging.
 		return refusal
 	}
 
 	cause := fmt.Sprintf("a backup is being restored (%d %%)", percent)
 	if p.store.Agreement() != store.Settled {
-		// A state transfer uses the restore mechanism, although no operator started a restore.
+		// Post-upgrade state transfers also use the restore mechanism, so don't mention a backup.
 		cause = "a replica is sending its records to the others after an upgrade"
 	}
 	return apierrors.WithText(refusal,
@@ -353,7 +354,8 @@ func (p *Pipeline) Propose(
 	}
 	encoded := p.encodeForMembers(ctx, command, sent)
 
-	// Run these checks last, because AllowAfterReport may have waited for other members.
+	// Check disk space, replays and memory last, because AllowAfterReport may block on other
+	// members.
 	if err := p.replica.CheckSpace(command.Write); err != nil {
 		return nil, err
 	}
@@ -458,7 +460,7 @@ func encodeWithCaller(command store.Command, caller string) []byte {
 	case caller == "":
 		return store.EncodeCommand(command)
 	case command.Policy != nil:
-		// The encoding of a policy has no field for the caller, so the command is wrapped.
+		// Policy commands have no caller field, so wrap the command in an envelope that has one.
 		return store.WithCaller(store.EncodeCommand(command), caller, command.Rules, command.Writer)
 	}
 
@@ -490,8 +492,8 @@ func (p *Pipeline) checkReplay(command *store.Command) error {
 		return nil
 	}
 
-	// The state machine handles both of these cases: it rejects expired ids if the clock is
-	// reliable, and deduplicates ids that it still stores.
+	// Skip the check if the clocks agree or the id can't have been evicted. The state machine then
+	// rejects an expired id, or deduplicates the request.
 	if p.clockMonitor.Agreed() || !p.store.MayHaveForgotten(id) {
 		return nil
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// A request id makes a write idempotent. It contains its creation time, and is valid within ten
-// minutes of it, so a caller with a wrong clock is rejected. That must not happen to a write of
-// blocking events, so such a write gets a substitute id with a valid time.
+// A request id makes a write idempotent. It embeds its creation time and is valid only within ten
+// minutes of that time, so requests from a caller with a wrong clock are rejected. Blocking events
+// must not be rejected for that reason, so their write is given a substitute id with a valid time.
 //
 // The substitute is derived from the original id and the current five-minute interval, so a retry
 // gets the same id. A retry in the next interval writes the events twice, which is harmless. Other
@@ -25,8 +25,8 @@ import (
 // subject's, and so be reused for the subject's next blocking event. Treating that event as a retry
 // would lose it.
 
-// derivedIDStep is the length of the intervals within which DeriveRequestID returns the same id.
-// The id remains valid for at least one more interval.
+// derivedIDStep is the time window within which DeriveRequestID returns the same id. The id remains
+// valid for at least one more window.
 const derivedIDStep = consent.Time(5 * time.Minute / time.Millisecond)
 
 // NewRequestID returns a random request id with the given timestamp.
@@ -43,15 +43,16 @@ func RequestTime(id consent.RequestID) consent.Time {
 	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
 }
 
-// withTime returns id with its timestamp (the first 48 bits) set to at.
+// withTime returns id with its timestamp (the first 48 bits) replaced.
 func withTime(id consent.RequestID, at consent.Time) consent.RequestID {
 	following := binary.BigEndian.Uint16(id[6:])
 	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|uint64(following))
 	return id
 }
 
-// DeriveRequestID derives a UUIDv7 from a request id. Its timestamp is at, rounded up to the next
-// step. The store tolerates ids from the near future, but may reject old ids as expired.
+// DeriveRequestID derives a UUIDv7 from a request id and a time. It rounds the time up to the next
+// multiple of derivedIDStep, because the store tolerates ids from the near future, but may reject
+// old ids as expired.
 func DeriveRequestID(id consent.RequestID, at consent.Time) consent.RequestID {
 	nextStep := at - at%derivedIDStep + derivedIDStep
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(id[:], uint64(nextStep)))

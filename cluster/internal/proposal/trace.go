@@ -18,7 +18,7 @@ type Progress [4 * maxInflightEntries]struct {
 	stored, committed atomic.Int64 // nanoseconds since 1970
 }
 
-// noteStored records that an entry has reached this replica's disk now.
+// noteStored records the time at which an entry was written to the local disk.
 func (p *Progress) noteStored(index uint64) {
 	slot := &p[index%uint64(len(p))]
 	slot.stored.Store(time.Now().UnixNano())
@@ -39,11 +39,12 @@ func (p *Progress) timesOf(index uint64) (stored, committed time.Time, ok bool) 
 	stored = time.Unix(0, slot.stored.Load())
 	committed = time.Unix(0, slot.committed.Load())
 
-	// noteStored sets the time before the index, so stored > committed also reveals a reused slot.
+	// If the slot is being reused, its index may still be the old one, because noteStored writes
+	// the time first. Detect that by a store time later than the commit time.
 	return stored, committed, slot.index.Load() == index && !committed.Before(stored)
 }
 
-// Watch returns a Raft log that records in p when its entries were stored.
+// Watch wraps a Raft log so that p records when each entry is stored.
 func (p *Progress) Watch(log *raftlog.Store) raftfix.Log {
 	return timedLog{Store: log, progress: p}
 }

@@ -21,7 +21,7 @@ const (
 	fewEvents       = manyEvents / 10
 )
 
-// busySubjects counts events by subject, so that an unusual history is noticed before it is long.
+// busySubjects counts events per subject, to detect runaway histories early.
 type busySubjects struct {
 	mu     sync.Mutex
 	events map[store.Key]int
@@ -56,7 +56,8 @@ func (p *Pipeline) countEvents(ctx context.Context, write *store.WriteCommand) {
 	}
 }
 
-// warnOfEvents reports an id with unusually many events in the log and the cluster status.
+// warnOfEvents logs a warning about an id with unusually many events, and adds it to the cluster
+// status.
 func (p *Pipeline) warnOfEvents(
 	ctx context.Context, tenant string, newest *store.KeyedEvent, events int,
 ) {
@@ -74,17 +75,19 @@ func describeCaller(ctx context.Context) string {
 }
 
 const (
-	// maxEventNames is the number of permission, purpose and channel names per tenant beyond which
-	// events can't add more. The rest of the 65,535 are reserved for policies. Concurrent writes
-	// may exceed the limit slightly.
+	// maxEventNames limits the permission, purpose and channel names that events can add to a
+	// tenant's name table. The rest of its 65,535 slots are reserved for policies. Concurrent
+	// writes may exceed the limit slightly.
 	maxEventNames = 1 << 15
-	// manyNames is the warning threshold. Even a large policy needs fewer names.
+	// manyNames is the per-tenant name count that triggers a warning. Even large policies use
+	// fewer.
 	manyNames = 10_000
 )
 
-// limitNames enforces maxEventNames. Beyond it, a blocking event with a new name applies to
-// everything, and other events with a new name are rejected, as if the name table were full. Only
-// the leader does this, before proposing, so that all versions apply the entry identically.
+// limitNames enforces the maxEventNames limit on a tenant's distinct scope names. Once it is
+// reached, a blocking event with a new name is widened to all permissions, and other events with a
+// new name are rejected, as if the name table were full. Only the leader does this, before
+// proposing, so that all versions apply the entry identically.
 //
 // The write may be nil. It is never modified: changes are made to a copy.
 func (p *Pipeline) limitNames(
@@ -119,7 +122,7 @@ func (p *Pipeline) limitNames(
 		limited.Events[i].Event.Scope = consent.Scope{}
 	}
 
-	// Warn only for writes with new names, so that the warning names the responsible caller.
+	// Warn only if this write adds names, so that the warning identifies the responsible caller.
 	hasNewNames := names != known || limited != write
 	if names.Len() >= manyNames && hasNewNames {
 		p.warnOfNames(ctx, write.Tenant, names.Len())

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// replicationBackoff is a transport that returns a failed replication call to Raft only when the
-// follower is reachable again.
+// replicationBackoff is a transport that blocks a failed replication call until the follower is
+// reachable again.
 //
 // Raft backs off for up to 10 s after failures, so a recovered follower would get no entries for
 // that long and answer STALE. Heartbeats are retried much sooner, so a failed call blocks here
@@ -29,7 +29,7 @@ import (
 type replicationBackoff struct {
 	Network
 	raft      *raftRef
-	transfers sync.WaitGroup // the goroutines that send snapshots
+	transfers sync.WaitGroup // tracks the goroutines sending snapshots
 
 	mu   sync.Mutex
 	term uint64 // the newest term in which Raft has sent a request
@@ -68,8 +68,8 @@ func (b *replicationBackoff) noteTerm(term uint64) {
 	b.term = max(b.term, term)
 }
 
-// InstallSnapshot implements raft.Transport. After an error it closes the stream before it waits.
-// Otherwise the stream's state and the log after the snapshot would be kept for the whole outage.
+// InstallSnapshot implements raft.Transport. On error, it closes the stream before waiting for the
+// follower to recover. An open stream would pin the state and the log for the whole outage.
 func (b *replicationBackoff) InstallSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader,

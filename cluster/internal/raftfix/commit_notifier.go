@@ -9,11 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// commitNotifier is a transport that sends followers a new commit index at once. Raft sends it with
-// the next entries or, without writes, within two CommitTimeouts. Each of these periodic messages
-// costs both sides a little, even if nothing was committed, so a short CommitTimeout is no
-// substitute. https://github.com/hashicorp/raft/issues/28 explains why heartbeats don't carry the
-// index.
+// commitNotifier is a transport that sends followers each new commit index immediately. Raft only
+// piggybacks it on the next entries or, when idle, sends it within two CommitTimeouts. Shortening
+// CommitTimeout instead would add overhead on both sides even when nothing is committed.
+// https://github.com/hashicorp/raft/issues/28 explains why heartbeats don't carry the index.
 //
 // An entry that reaches the local state machine is committed. The notifier then sends an empty
 // AppendEntries to each follower known to have the entry, with PrevLogEntry and LeaderCommitIndex
@@ -44,13 +43,13 @@ type commitNotifier struct {
 	abdicated uint64 // the newest term in which this replica has given up its leadership
 }
 
-// followerProgress is the state of the replication to one follower.
+// followerProgress is one follower's replication state.
 type followerProgress struct {
 	address    raft.ServerAddress
-	match      uint64 // the index up to which the follower's log equals the leader's
+	match      uint64 // the highest index known to match the leader's log
 	sentCommit uint64 // the newest commit index that was sent to the follower
-	// lastAck is the time of the follower's last successful response. Before that, it is the time
-	// of the first request.
+	// lastAck is the time of the follower's last successful response, or of the first request if it
+	// hasn't responded yet.
 	lastAck   time.Time
 	window    sendWindow
 	notifying bool // a goroutine is sending commit indexes to the follower
@@ -143,8 +142,9 @@ func (c *commitNotifier) Close() error {
 
 var errAbdicated = errors.New("this replica has stepped down as leader")
 
-// recordRequest resizes and records an outgoing request. Raft retries it if it is lost.
-// recordRequest returns an error if the request must no longer be sent.
+// recordRequest fits an outgoing request to the follower's send window, and records its commit
+// index as sent, relying on Raft to retry lost requests. It returns errAbdicated if this replica
+// has given up leadership for the request's term.
 func (c *commitNotifier) recordRequest(
 	id raft.ServerID, address raft.ServerAddress, request *raft.AppendEntriesRequest,
 ) error {
@@ -292,13 +292,13 @@ func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bo
 		// Announce only entries from this term. Others may have come from a newer leader.
 		return false
 	case follower.sentCommit >= c.commit.Index:
-		// The index is in flight already.
+		// This commit index has already been sent.
 		return false
 	case follower.match < c.commit.Index:
 		// The follower lacks the entry. recordResponse notifies it once it has the entry.
 		return false
 	case !c.raft.is(raft.Leader):
-		// Raft has stepped down, which c.header doesn't reflect.
+		// Raft has stepped down since it sent its last request.
 		return false
 	default:
 		// Skip the message if there are newer entries, because replicating or committing them

@@ -54,9 +54,9 @@ func (f *requestFilter) applied() uint64 {
 // images, they can elect a second leader for a past term, so equal terms don't imply equal entries.
 // The cost is low, because requests rarely contain applied entries.
 func (f *requestFilter) checkAppend(request *raft.AppendEntriesRequest) error {
-	// There is nothing to overwrite, because a snapshot has just emptied the log. Raft will reject
-	// this request anyway: f.installed is only still set if it rejected resetLastEntry's request,
-	// which had the same term.
+	// Skip the check while resetLastEntry is pending: a snapshot has just emptied the log, so there
+	// is nothing to overwrite. Raft will reject this request anyway, because it has just rejected
+	// resetLastEntry's request for the same term.
 	if f.installed != nil {
 		return nil
 	}
@@ -92,7 +92,7 @@ func (f *requestFilter) checkContents(entry *raft.Log, request *raft.AppendEntri
 		// This is a placeholder written by resetLastEntry, so there are no contents to compare.
 		return nil
 	case own.Term != entry.Term:
-		// checkCommitted allows a term mismatch only from a deposed leader, which Raft will reject.
+		// checkCommitted passed, so the request is from a deposed leader, and Raft will reject it.
 		return nil
 	case own.Type != entry.Type || !bytes.Equal(own.Data, entry.Data):
 		return f.reportLost(request.Term, "entry %d of term %d differs from the entry on %s",
@@ -112,9 +112,10 @@ func (f *requestFilter) checkCommitted(
 		return nil
 	}
 
-	// Skip the check while resetLastEntry is pending. Only InstallSnapshot requests get here,
-	// because checkAppend returns earlier. At worst this delays detecting lost writes: a redundant
-	// snapshot isn't installed, and the leader's next AppendEntries completes the reset.
+	// Skip the check while Raft's cached last entry is stale after a snapshot: see resetLastEntry.
+	// This affects only InstallSnapshot requests, because checkAppend returns earlier. At worst it
+	// delays detecting lost writes: a redundant snapshot isn't installed, and the leader's next
+	// AppendEntries completes the reset.
 	if f.installed != nil {
 		return nil
 	}
@@ -132,7 +133,7 @@ func (f *requestFilter) checkCommitted(
 	case !errors.Is(err, raft.ErrLogNotFound):
 		return err
 	case index > snapshot.Index:
-		// A received snapshot already included this entry's effects, but the entry isn't in the log
+		// There is nothing to compare: the entry was applied via a snapshot, and isn't in the log
 		// yet.
 		return nil
 	case index == snapshot.Index:
@@ -168,9 +169,9 @@ func (f *requestFilter) reportLost(leaderTerm uint64, reason string, args ...any
 
 // InstallSnapshot implements raft.Transport. It refuses to send a snapshot for a stale term.
 //
-// The stream is built from the current state, so it may cover entries of the next leader by then.
-// The follower would treat these entries as applied, store this replica's delayed entries in their
-// place, and report a loss when the next leader replaces them.
+// Snapshots are built from the current state, so a deposed leader's snapshot may include its
+// successor's entries. The follower would treat those indexes as applied, store the old leader's
+// delayed entries at them, and falsely report lost writes when the new leader overwrites them.
 func (f *requestFilter) InstallSnapshot(
 	id raft.ServerID, address raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader,

@@ -15,10 +15,10 @@ import (
 // never elect a leader if one has a slow disk. Not reported upstream: a candidate should increase
 // its timeout after each election.
 //
-// The timeout doubles with each term, which also resolves split votes, because Raft adds a jitter
-// of up to the same length. Doubling stops at maxBlindGrowth timeouts: votes may also be lost to
-// transient faults, and the cluster must then wait out the whole timeout. Only slow responses raise
-// it further, in proportion to their latency.
+// The timeout doubles with each term. This also resolves split votes, because Raft's jitter grows
+// with the timeout. Doubling stops at maxBlindGrowth times the normal timeout, because a vote lost
+// to a transient fault makes the cluster wait out the whole timeout. Only slow responses raise it
+// further, in proportion to their latency.
 type electionBackoff struct {
 	Network
 	raft     *raftRef
@@ -138,9 +138,9 @@ func (b *electionBackoff) measure(voter raft.ServerID, send func() error) error 
 	return err
 }
 
-// lengthen sets the timeout of the next election. It is called with the lock held.
+// lengthen sets the next election's timeout. The caller holds the lock.
 func (b *electionBackoff) lengthen() {
-	// This replica stores its own vote too, so its disk may be the slowest.
+	// Include the local sync time, because a candidate must persist its own vote too.
 	voteTime := max(b.slowest, syncsPerVote*b.syncTime())
 	b.setTimeout(max(b.growth, min(2*voteTime, maxElectionTimeout)))
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// LeaderTransfer transfers this replica's leadership to another voter (Raft's thesis, 3.10): it
-// accepts no new entries, waits until the other voter has all existing entries, and makes that
-// voter start an election at once.
+// LeaderTransfer transfers this replica's leadership to another voter (Raft thesis, section 3.10).
+// It stops accepting entries, waits for the target to catch up, and tells the target to start an
+// election immediately.
 //
 // Raft's built-in transfer can deadlock. A transfer to an unresponsive voter leaves an unread
 // message in a channel, and the next attempt blocks on that channel while Raft rejects all entries

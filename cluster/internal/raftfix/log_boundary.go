@@ -10,17 +10,17 @@ import (
 // conflicting entries, such as a partitioned former leader. The first two keep such a follower from
 // catching up, while the leader sends it snapshots endlessly.
 //
-//  1. Raft compares entries only with its log. Entries up to the snapshot's own index may have been
-//     removed from the log: https://github.com/hashicorp/raft/issues/205.
-//  2. Raft still remembers the last entry of a log that an installed snapshot has emptied, and
-//     compares new entries with it: https://github.com/hashicorp/raft/issues/697.
-//  3. Raft takes everything up to the leader's commit index for committed, as far as its own log
-//     goes. Raft's paper (figure 2) allows that only up to the last entry that was compared: later
-//     entries may have been replaced by another leader. Not reported upstream: appendEntries
-//     should limit the commit index to PrevLogEntry + len(Entries), and not to its last index.
-//  4. Raft compares a request that begins at entry 1 with nothing, and stores it in a log that a
-//     snapshot has emptied. The entries after the snapshot then leave a gap. There is no report
-//     yet: appendEntries should skip the entries that its snapshot covers.
+//  1. Raft's consistency check consults only the log, although entries up to the snapshot's index
+//     may have been truncated: https://github.com/hashicorp/raft/issues/205.
+//  2. After an installed snapshot empties the log, Raft still checks new entries against its cached
+//     last entry: https://github.com/hashicorp/raft/issues/697.
+//  3. A follower caps the leader's commit index at the end of its own log. The Raft paper (figure
+//     2) caps it at the last entry that the request verified, because another leader may have
+//     replaced later entries. Not reported upstream: appendEntries should limit the commit index
+//     to PrevLogEntry + len(Entries).
+//  4. Raft skips the consistency check for a request that starts at entry 1, and stores it even if
+//     a snapshot has emptied the log. Appending after the snapshot then leaves a gap. Not reported
+//     upstream: appendEntries should skip the entries that its snapshot covers.
 
 // adjustAppend rewrites an AppendEntries request to avoid the Raft bugs above. It drops entries
 // covered by the local snapshot, if the leader has committed them too.
@@ -67,7 +67,7 @@ func fitsSnapshot(index, term uint64, snapshot *raft.SnapshotMeta) bool {
 // checkGap rejects a request that would make Raft store entries already covered by the snapshot,
 // leaving a gap in the log (bug 4 above). Only delayed requests do this.
 func (f *requestFilter) checkGap(adjusted *raft.AppendEntriesRequest) error {
-	// The bug only affects requests that have entries but no previous entry to check.
+	// A gap can only result from a request that has entries but no previous entry to check.
 	if adjusted.PrevLogEntry > 0 || len(adjusted.Entries) == 0 {
 		return nil
 	}

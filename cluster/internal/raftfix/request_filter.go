@@ -28,12 +28,12 @@ type requestFilter struct {
 	snapshots *receivedSnapshots // Raft's snapshot store
 
 	requests chan raft.RPC          // filtered requests, consumed by Raft
-	received chan *snapshotReceiver // the complete snapshots, which run installs
+	received chan *snapshotReceiver // fully received snapshots, waiting to be installed
 
 	closed    chan struct{}
 	once      sync.Once      // guards the close of closed
 	running   sync.WaitGroup // tracks the run goroutine
-	receiving sync.WaitGroup // the goroutines that receive snapshots
+	receiving sync.WaitGroup // tracks the goroutines receiving snapshots
 
 	// installed is the snapshot that resetLastEntry still has to handle, or nil. Only run uses it.
 	installed *raft.InstallSnapshotRequest
@@ -64,7 +64,7 @@ func (f *requestFilter) Close() error {
 	return err
 }
 
-// run handles requests and complete snapshots, one at a time, until Close.
+// run handles requests and fully received snapshots, one at a time, until Close is called.
 func (f *requestFilter) run() {
 	for {
 		select {
@@ -128,7 +128,7 @@ func (f *requestFilter) installSnapshot(receiver *snapshotReceiver) {
 		return
 	}
 
-	// Check this first, because installing the snapshot empties the log.
+	// Decide whether a reset is needed before installing the snapshot, which empties the log.
 	needsReset := f.remembersLaterEntry(snapshot.LastLogIndex)
 
 	answer, answered := f.offerToRaft(receiver)
@@ -167,7 +167,7 @@ func (f *requestFilter) remembersLaterEntry(index uint64) bool {
 // offerToRaft asks Raft to install a fully received snapshot, and returns the results of callRaft.
 func (f *requestFilter) offerToRaft(receiver *snapshotReceiver) (raft.RPCResponse, bool) {
 	install := *receiver.snapshot
-	install.Size = 0 // Raft has nothing left to read
+	install.Size = 0 // the data is already in the sink
 
 	f.snapshots.offered.Store(receiver)
 	answer, answered := f.callRaft(raft.RPC{Command: &install, Reader: strings.NewReader("")})
@@ -269,8 +269,8 @@ func (f *requestFilter) SetHeartbeatHandler(handle func(raft.RPC)) {
 	})
 }
 
-// handleAsFollower passes a heartbeat to handle, if Raft is a follower in the heartbeat's term
-// already. It reports whether it did.
+// handleAsFollower runs the heartbeat handler only if Raft is already a follower in the heartbeat's
+// term, and reports whether it ran.
 func (f *requestFilter) handleAsFollower(
 	term uint64, heartbeat raft.RPC, handle func(raft.RPC),
 ) bool {

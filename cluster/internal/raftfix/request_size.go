@@ -33,12 +33,13 @@ func (w sendWindow) after(
 		// Heartbeats and small requests aren't useful bandwidth samples.
 		return w
 	case !accepted:
-		// The link may have become slower, or Raft is still searching for the follower's position.
+		// Reset the window: the link may have slowed down, or Raft is still probing for the
+		// follower's match index.
 		return 0
 	}
 
-	// Scale the window to targetDuration. Growth is conservative, because took includes fixed
-	// latency.
+	// Scale the window so that a request takes targetDuration. The estimate is conservative,
+	// because the measured time includes fixed latency.
 	growth := min(float64(targetDuration)/float64(max(took, 1)), maxWindowGrowth)
 	fitting := sendWindow(min(float64(requestBytes(request))*growth, maxExtendedBytes))
 	if growth < 1 {
@@ -79,7 +80,7 @@ func (s requestSizer) resize(request *raft.AppendEntriesRequest, window sendWind
 	}
 }
 
-// extend appends the next entries of the log to a request, as many as fit into room bytes.
+// extend appends subsequent log entries to a request, up to the given number of bytes.
 func (s requestSizer) extend(request *raft.AppendEntriesRequest, room int) {
 	r := s.raft.Load()
 	if r == nil {

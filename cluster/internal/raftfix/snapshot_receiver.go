@@ -28,7 +28,7 @@ var (
 
 // snapshotReceiver writes the stream of one snapshot to its sink.
 type snapshotReceiver struct {
-	request    raft.RPC // the sender waits for its response
+	request    raft.RPC // the pending InstallSnapshot RPC
 	snapshot   *raft.InstallSnapshotRequest
 	stallTimer *time.Timer // cancels the snapshot when the sender stalls
 
@@ -89,7 +89,7 @@ func (f *requestFilter) receive(receiver *snapshotReceiver) {
 		receiver.cancel(err)
 	}
 
-	// Another goroutine may have canceled the snapshot too.
+	// Read the stored error, because another goroutine may have canceled the transfer.
 	receiver.mu.Lock()
 	err := receiver.err
 	receiver.mu.Unlock()
@@ -124,7 +124,7 @@ func (r *snapshotReceiver) copyStream() error {
 	return nil
 }
 
-// drain reads a stream to its end.
+// drain discards the rest of a stream.
 func drain(stream io.Reader) error {
 	_, err := io.Copy(io.Discard, stream)
 	return err

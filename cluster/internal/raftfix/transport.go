@@ -23,8 +23,8 @@ type Network interface {
 type Log interface {
 	raft.LogStore
 	raft.StableStore
-	// SetPhantomEntry makes GetLog return an entry of term 0 for a missing index, until
-	// SetPhantomEntry(0).
+	// SetPhantomEntry makes GetLog return a fake entry with term 0 if the given index is missing.
+	// An index of 0 turns this off.
 	SetPhantomEntry(index uint64)
 	// RunInTerm returns false unless term is the current term. Otherwise it returns the result of
 	// f, and blocks term changes while f runs.
@@ -132,8 +132,8 @@ func (t *Transport) LeaderTransfer(electionTimeout time.Duration) *LeaderTransfe
 	}
 }
 
-// raftRef refers to the Raft that a transport belongs to. It is set after Raft is created, because
-// that requires the transport.
+// raftRef points to the transport's Raft instance. It is set late, because creating that instance
+// requires the transport.
 type raftRef struct {
 	atomic.Pointer[raft.Raft]
 	reloading sync.Mutex

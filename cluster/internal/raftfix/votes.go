@@ -26,8 +26,8 @@ func (f *requestFilter) filterPreVote(
 	return &filtered, nil
 }
 
-// filterVote validates a vote request, and adjusts it for Raft. Requests on the wire don't change,
-// so replicas without these workarounds vote as before.
+// filterVote validates an incoming vote request, and returns an adjusted copy for Raft. Only the
+// receiver adjusts requests, so replicas without these workarounds are unaffected.
 func (f *requestFilter) filterVote(
 	request *raft.RequestVoteRequest,
 ) (*raft.RequestVoteRequest, error) {
@@ -55,8 +55,8 @@ func (f *requestFilter) checkTimeoutNow(request *raft.TimeoutNowRequest) error {
 
 // voteOf returns the candidate name for Raft to persist with a vote: "id#term@address".
 //
-// Raft stores the candidate's address alone. It grants the vote again if term and address are
-// equal, and doesn't compare the logs then. That goes wrong in two ways:
+// Raft persists only the candidate's address. If a later request has the same term and address,
+// Raft grants the vote again without comparing logs. This is unsafe in two ways:
 //
 //   - An address can move to another replica within a term. Not reported upstream: requestVote
 //     should store and compare the candidate's ID.

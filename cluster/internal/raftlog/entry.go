@@ -17,7 +17,7 @@ import (
 // replicas diverge.
 var ErrDamaged = errors.New("the log is damaged")
 
-// An entry of the log on disk is
+// The on-disk format of a log entry is:
 //
 //	version, type: a byte each
 //	term: uvarint

@@ -12,8 +12,8 @@ import (
 // sides.
 const MaxAppendBytes = 4 << 20
 
-// recentBytes limits the part of the log that is kept in memory: the current request to a lagging
-// follower, and the next request.
+// recentBytes is the size of the in-memory log cache. It fits the current and the next request to a
+// lagging follower.
 const recentBytes = 4 * MaxAppendBytes
 
 // recentEntries caches a contiguous suffix of the log. Raft reads the preceding entry for every

@@ -15,7 +15,7 @@ import (
 // after an outage. Raft only supports a limit on the entry count, but entries range from 100 bytes
 // to 1 MB. Raft's limit is therefore set low, and the Store retains more by age and total size.
 type Retention struct {
-	MaxBytes uint64 // the limit on disk; 0 disables the extra retention
+	MaxBytes uint64 // maximum size on disk; 0 disables the extra retention
 	// DiskLimit caps maxBytes according to the available disk space. It may be nil.
 	DiskLimit func(maxBytes uint64) uint64
 	// DiskFull reports whether the disk is full, in which case nothing is retained. It may be nil.
@@ -63,8 +63,9 @@ func (s *Store) truncateAt(lowest, highest uint64) uint64 {
 	return highest
 }
 
-// spareHeld lowers highest to exclude the entries that followers still need. Those entries are
-// limited only by disk space, not by age or MaxBytes.
+// spareHeld shrinks the deletion range [lowest, highest] to exclude the entries that followers
+// still need, and returns its new end. Those entries are limited only by disk space, not by age or
+// MaxBytes.
 func (s *Store) spareHeld(lowest, highest uint64) uint64 {
 	unneeded := s.truncateLimit(highest)
 	diskLimit := s.options.Retention.DiskLimit
@@ -113,8 +114,8 @@ func (s *Store) firstWithin(lowest, highest, maxBytes uint64) uint64 {
 	})
 }
 
-// searchIndex returns the first index for which holds is true, highest+1 if there is none. If holds
-// is true for an index, it has to be true for all later indexes.
+// searchIndex binary-searches [lowest, highest] for the first index that satisfies the predicate,
+// like sort.Search. It returns highest+1 if there is none.
 func searchIndex(lowest, highest uint64, holds func(index uint64) bool) uint64 {
 	count := int(highest - lowest + 1) //nolint:gosec // no log is that long
 	return lowest + uint64(sort.Search(count, func(i int) bool {
@@ -127,7 +128,7 @@ func searchIndex(lowest, highest uint64, holds func(index uint64) bool) uint64 {
 // another full snapshot.
 type truncationGuard struct {
 	mu       sync.Mutex
-	holds    []*logHold         // for the receivers of snapshots
+	holds    []*logHold         // for followers that are receiving a snapshot
 	backlogs map[string]logHold // for the followers that are catching up, by id
 }
 
@@ -145,8 +146,8 @@ const (
 	holdGrace = 10 * time.Second
 	// backlogGrace is how long entries stay retained for a follower that makes no progress.
 	backlogGrace = time.Minute
-	// minBacklog is the lag, in entries, from which entries are retained for a follower. Raft's
-	// trailing entries cover a smaller lag.
+	// minBacklog is how many entries a follower must lag by before the log is retained for it.
+	// Raft's trailing entries are enough for a smaller lag.
 	minBacklog = MinTrailing / 2
 )
 
@@ -183,7 +184,7 @@ func (g *truncationGuard) RetainAfter(index uint64) (release func()) {
 	}
 }
 
-// truncateLimit returns the last index that may be truncated, at most index.
+// truncateLimit caps a truncation index, so that the entries retained for followers are kept.
 func (g *truncationGuard) truncateLimit(index uint64) uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// errLogClosed is returned after Close. Raft's own goroutines may outlive it for a moment, and
-// Pebble panics if used then.
+// errLogClosed is returned after Close. Raft's goroutines may briefly keep using the log, and
+// Pebble would panic on a closed database.
 var errLogClosed = errors.New("the log is closed")
 
 // The two kinds of keys: entries by index, and Raft's stable values (its term and its vote).
@@ -45,7 +45,7 @@ const (
 type Store struct {
 	options   Options
 	beforeAck func() error // called after each write that Raft may acknowledge
-	saved     uint64       // the index that SaveApplied has stored last
+	saved     uint64       // the index last saved by SaveApplied
 
 	encoder entryEncoder
 	recent  recentEntries
@@ -209,8 +209,8 @@ func (s *Store) GetLog(index uint64, entry *raft.Log) error {
 	return err
 }
 
-// SetPhantomEntry makes GetLog return an entry of term 0 for a missing index, until
-// SetPhantomEntry(0).
+// SetPhantomEntry makes GetLog return a fake entry with term 0 if the given index is missing. An
+// index of 0 turns this off.
 func (s *Store) SetPhantomEntry(index uint64) { s.phantomIndex.Store(index) }
 
 // StoreLog writes an entry.
@@ -258,9 +258,9 @@ func (s *Store) addEntries(batch *pebble.Batch, entries []*raft.Log) error {
 	return batch.Set(stableKey(appliedKey), applied, nil)
 }
 
-// SaveApplied stores the applied index if the whole log is applied. StoreLogs stores only the index
-// from before its entries, so after a crash, the last entry of an idle log would otherwise look
-// uncommitted. Only one goroutine may call it.
+// SaveApplied persists the applied index once the whole log is applied. StoreLogs also persists it,
+// but before its new entries are applied, so an idle log's last entry would otherwise look
+// uncommitted after a crash. Only one goroutine may call SaveApplied.
 func (s *Store) SaveApplied() error {
 	applied := s.options.Applied()
 
@@ -321,7 +321,7 @@ func (s *Store) Reclaim(before uint64) error {
 		return err
 	}
 
-	// Pebble deletes tables only once the tombstone has left the memtable.
+	// Flush to free the space: Pebble deletes tables only after the tombstone leaves the memtable.
 	return s.use(func() error {
 		_, err := s.db.AsyncFlush()
 		return err
@@ -512,7 +512,7 @@ const measuredCommits = 5
 type syncTimes struct {
 	mu      sync.Mutex
 	newest  []time.Duration // at most measuredCommits, the oldest first
-	started time.Time       // start of the running commit; zero for none
+	started time.Time       // when the current commit began; zero if idle
 }
 
 // measure calls commit and records its duration.

@@ -29,9 +29,9 @@ func (g *TermGuard) RunInTerm(term uint64, f func() bool) bool {
 	return g.current.Load() == term && f()
 }
 
-// Advance is called before a term is written. It reports whether the term is on disk already, and
-// returns an error for a lower term. It takes no lock for the current term, because a heartbeat may
-// write that term while holding the lock.
+// Advance is called before a term is written. It reports whether the term is already on disk, and
+// returns an error if the term would decrease. If the term is unchanged, it doesn't take the lock,
+// which the heartbeat handler may already hold.
 func (g *TermGuard) Advance(term uint64) (known bool, err error) {
 	if g.current.Load() == term {
 		return true, nil

@@ -32,7 +32,7 @@ var errDamagedWAL = errors.New("the Raft log's write-ahead file is damaged")
 const (
 	walBlock = 32 << 10
 
-	// The offsets of the fields in a chunk's header, and the sizes of both forms of the header.
+	// Field offsets within a chunk header, and the header sizes of both formats.
 	walLengthAt   = 4
 	walTypeAt     = walLengthAt + 2
 	walNumberAt   = walTypeAt + 1
@@ -41,7 +41,7 @@ const (
 
 	// Each chunk format has four consecutive type codes: full, first, middle and last.
 	walTypesPerFormat = 4
-	walMiddle         = 2 // position of "middle"; lower positions start a record
+	walMiddle         = 2 // type offset of a middle chunk; lower offsets start a record
 	walOldFormat      = 5 // first type code of the format without a sync offset
 	walSyncFormat     = 9 // first type code of the format with a sync offset
 
@@ -129,7 +129,7 @@ func (f *walKeepingFS) Remove(path string) error {
 	}
 	for _, name := range names {
 		if _, isWAL := walNumber(name); isWAL && name != f.PathBase(path) {
-			// Another .log file remains.
+			// This isn't the last WAL file, so delete it now.
 			return f.FS.Remove(path)
 		}
 	}
@@ -164,7 +164,7 @@ func walDamage(file []byte, number uint32) (at int, damaged bool) {
 		at += size
 	}
 
-	// The length of a damaged chunk can't be trusted, so a record may begin at any later byte.
+	// Try every later offset, because a damaged chunk's length can't be trusted.
 	for from := at + 1; from+walHeader <= len(file); from++ {
 		if binary.LittleEndian.Uint32(file[from+walNumberAt:]) != number {
 			continue
@@ -182,7 +182,7 @@ func walChunk(file []byte, at int, number uint32) (size int, begins bool) {
 	blockEnd := (at/walBlock + 1) * walBlock
 	chunk := file[at:min(len(file), blockEnd)]
 
-	// The rest of a block that is too small for a chunk is padded with zeros.
+	// Skip the zero padding at the end of a block, where no chunk header would fit.
 	if len(chunk) < walSyncHeader && len(bytes.Trim(chunk, "\x00")) == 0 {
 		return len(chunk), false
 	}

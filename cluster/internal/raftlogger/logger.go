@@ -99,8 +99,8 @@ func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 			l.write(slog.LevelError, msg, args)
 		}
 	case level == hclog.Warn:
-		// Warnings are reserved for problems that need an operator. Raft's remaining warnings, such
-		// as a duplicate vote request, don't. Serious causes, such as a failed disk, are logged
+		// Log Raft's remaining warnings, such as a duplicate vote request, at info level, because
+		// they need no operator action. Serious causes, such as a failed disk, are logged
 		// separately.
 		l.write(slog.LevelInfo, msg, args)
 	default:

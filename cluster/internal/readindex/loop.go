@@ -45,15 +45,15 @@ type Loop struct {
 	closed bool
 }
 
-// Proof shows that this replica's state includes every write acknowledged before asOf. It is valid
-// for the higher of the current staleness bound and the bound at its creation. So a lowered bound
-// takes effect with the next proof. Callers aren't promised the lower bound until the old one has
-// elapsed.
+// Proof shows that this replica's state includes every write acknowledged before asOf. It stays
+// valid for the current staleness bound or the bound at its creation, whichever is longer. Lowering
+// the bound therefore takes effect with the next proof. Callers aren't promised the lower bound
+// until the old one has elapsed.
 type Proof struct {
 	asOf  time.Time
 	bound time.Duration
-	// duringLoss is true if the cluster was known to have lost writes at asOf. The proof then
-	// doesn't guarantee that this replica has applied the restore that recovers them.
+	// duringLoss is true if the proof was made while the cluster was known to have lost writes.
+	// Such a proof doesn't guarantee that this replica has applied the restore that recovers them.
 	duringLoss bool
 	// migrating is true if a post-upgrade state migration was still in progress.
 	migrating bool
@@ -97,7 +97,8 @@ type Replica interface {
 	LostWrites() error
 	// IsMigrating reports whether a post-upgrade state migration is still in progress.
 	IsMigrating() bool
-	// WarnHigherBound is called after the first proof, when the cluster's bound is known.
+	// WarnHigherBound warns if the local staleness bound exceeds the cluster's. It is called after
+	// the first proof, once the cluster's bound is known.
 	WarnHigherBound()
 }
 
@@ -162,7 +163,8 @@ func (l *Loop) logStaleness(log *logs.Stale, roundErr error) {
 		return
 	}
 
-	// A replica without a proof is starting or stopping, and not stale.
+	// Don't log staleness if there is no proof, which means that the replica is starting or
+	// stopping.
 	if proof := l.proof.Load(); proof != nil && errors.Is(err, consent.ErrStale) {
 		staleSince := proof.asOf.Add(l.replica.StalenessBound())
 		log.Update(cmp.Or(roundErr, errNoRound), staleSince)
@@ -246,8 +248,8 @@ func (l *Loop) Ready() error {
 		return fmt.Errorf("%w: data freshness isn't confirmed yet", consent.ErrNotReady)
 	}
 
-	// Use a View to compute the age, so that readiness agrees with checks. Take the higher bound,
-	// because a lowered bound applies only from the next proof.
+	// Compute the age with a View, so that readiness and consent checks agree on staleness. Use the
+	// higher bound, because a lowered bound applies only from the next proof.
 	bound := max(proof.bound, l.replica.StalenessBound())
 	view := consent.View{Head: &consent.Head{}, FreshAsOf: proof.asOf, Bound: bound}
 	if age, fresh := view.Age(l.replica.Now()); !fresh {

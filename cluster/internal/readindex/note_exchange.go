@@ -101,7 +101,7 @@ func (q *Querier) noteSources(epoch *election.Epoch) (sources []raft.Server, nee
 	}
 
 	_, others := raftconf.Split(q.member.Servers(), q.self)
-	voters := 1 // counts this replica, the leader
+	voters := 1 // start at 1 to count this replica
 	for _, m := range others {
 		if m.Suffrage == raft.Voter {
 			voters++

@@ -52,7 +52,7 @@ type Raft interface {
 
 // Peers is a client for the other replicas.
 type Peers interface {
-	// Term returns a replica's term, read from its disk after the call.
+	// Term returns a replica's term, freshly read from its disk.
 	Term(ctx context.Context, of raftconf.Peer) (uint64, error)
 	// Cover returns the leader's read index.
 	Cover(ctx context.Context, leader raftconf.Peer) (uint64, error)
@@ -69,7 +69,7 @@ type QuerierOptions struct {
 	Pacer    *pacer.Pacer // receives the round-trip time of each query
 }
 
-// NewQuerier returns the Querier of a replica whose Raft is running.
+// NewQuerier returns a Querier. Raft must already be running.
 func NewQuerier(o QuerierOptions) *Querier {
 	return &Querier{
 		self: o.Self, member: o.Member, raft: o.Raft, leader: o.Leader, peers: o.Peers,
@@ -85,7 +85,7 @@ func (q *Querier) Query(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 
-	// Time the query for the pacer. It measures a write's network latency without the disk.
+	// Report the round-trip time to the pacer, as an estimate of a write's network latency.
 	asked := time.Now()
 	index, err := q.readIndexOf(ctx, epoch)
 	if err != nil {
@@ -93,7 +93,8 @@ func (q *Querier) Query(ctx context.Context) (uint64, error) {
 	}
 	q.pacer.NoteRoundTrip(time.Since(asked))
 
-	// Learn of any lost writes before returning an index that lets this replica answer checks.
+	// Refresh the stop notices first, so that this replica doesn't answer checks while unaware of
+	// lost writes.
 	if err := q.requireRecentNotes(ctx, epoch); err != nil {
 		return 0, err
 	}
@@ -187,7 +188,7 @@ func confirmTerm(
 	var voters, confirmed int
 	responses := make(chan error, len(servers)) // nil confirms the term
 	for _, server := range servers {
-		// A learner takes no part in elections, so its term proves nothing.
+		// Skip learners, which don't vote and so can't confirm leadership.
 		if server.Suffrage != raft.Voter {
 			continue
 		}

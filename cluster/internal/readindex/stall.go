@@ -14,7 +14,8 @@ import (
 // hung, so that they fail fast instead of timing out. That includes writes that need the latest
 // policy before being forwarded. The zero value cancels nothing.
 type StallCanceller struct {
-	// current is ended when the disk stalls, and replaced when it recovers.
+	// current is the active cancellation scope. A disk stall ends it, and recovery starts a new
+	// one.
 	current atomic.Pointer[async.Period]
 }
 

@@ -77,7 +77,7 @@ func (d *Databases) checkLogBounds(newest *snapshot.Info) error {
 	applied := d.Ledger.Applied()
 	switch {
 	case last != 0 && first > newest.Meta.Index+1:
-		// An empty log has no gap. It is normal after a snapshot from another replica.
+		// An empty log doesn't count as a gap, because it is normal after receiving a snapshot.
 		return fmt.Errorf("the Raft log in %s begins at %d, but the snapshot ends at %d",
 			d.Dir.Join(datadir.LogDir), first, newest.Meta.Index)
 	case applied > max(last, newest.Meta.Index, newest.Covers):
@@ -144,7 +144,7 @@ func (d *Databases) checkLog(newest *snapshot.Info) error {
 		// Every member has a stored term, so a log without one must have been recreated.
 		lost = "is missing"
 	case term < seenTerm:
-		// Raft stores a term before any entry or snapshot of that term.
+		// Raft persists a term before any entry or snapshot from it, so the log must be outdated.
 		lost = fmt.Sprintf("is outdated: it has term %d, but this replica was in term %d",
 			term, seenTerm)
 	case !newest.Streamed && last < newest.Meta.Index:

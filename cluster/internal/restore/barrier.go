@@ -64,7 +64,7 @@ type Barrier struct {
 // member holds the barrier's per-member state.
 type member struct {
 	report       *peerv1.ReportResponse // the newest report; nil before the first
-	reportWait   int                    // the value of Barrier.waits when report was requested
+	reportWait   int                    // sequence number of the wait that requested the report
 	isAsked      bool                   // a request is in flight
 	failingSince time.Time              // the start of the current series of failures, or zero
 	isDown       bool
@@ -72,10 +72,10 @@ type member struct {
 	isStalled    bool
 }
 
-// answer is the result of a request. The report is nil after an error.
+// answer is the result of polling one member. The report is nil if the request failed.
 type answer struct {
 	of      *member
-	wait    int // the value of Barrier.waits when the request was sent
+	wait    int // sequence number of the wait that sent the request
 	askedAt time.Time
 	report  *peerv1.ReportResponse
 }
@@ -115,7 +115,7 @@ type Build struct {
 type Straggler struct {
 	ID     string
 	IsDown bool // true if unreachable, false if stalled
-	Leads  bool // whether it was the leader in its last report
+	Leads  bool // whether the member last reported being the leader
 }
 
 // WaitBuilt returns once each member has built the state, is down, or is stalled. It returns the
@@ -140,8 +140,8 @@ func (b *Barrier) WaitBuilt(ctx context.Context, build Build) ([]Straggler, erro
 
 // goal is the condition that Barrier.wait waits for each member to meet.
 type goal struct {
-	index uint64 // the index to apply
-	build *Build // nil if the index suffices
+	index uint64 // the log index that each member must have applied
+	build *Build // nil to wait only for the index
 	since time.Time
 }
 
@@ -264,7 +264,7 @@ func (b *Barrier) record(a answer, g goal) {
 	}
 }
 
-// patience returns how long a member may make no progress towards a goal.
+// patience returns how long to wait for a member that is making no progress toward g.
 func (b *Barrier) patience(m *member, g goal) time.Duration {
 	if m.report.GetApplied() < g.index {
 		return applyPatience

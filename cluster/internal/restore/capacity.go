@@ -38,9 +38,9 @@ const (
 
 // Size holds the estimated sizes of a restore, in bytes.
 type Size struct {
-	Stream  int64 // the uncompressed stream
-	Records int64 // its records in memory
-	Ledger  int64 // its ledger on disk
+	Stream  int64 // size of the uncompressed backup
+	Records int64 // memory for the restored records
+	Ledger  int64 // disk space for the restored ledger
 
 	// IsLowerBound is true if the backup hasn't been read yet, so the real sizes may be much
 	// larger.

@@ -16,11 +16,11 @@ const (
 // written to it. The stream's length alone is a poor estimate, because compression ratios vary
 // widely. The zero value is ready for use.
 type Meter struct {
-	stream     int64 // the length so far
-	sampled    int64 // the length of the blocks that were compressed
-	compressed int64 // their length after compression
+	stream     int64 // total bytes written
+	sampled    int64 // uncompressed size of the sampled blocks
+	compressed int64 // compressed size of the sampled blocks
 
-	block   []byte // the incomplete sample
+	block   []byte // the sample being collected
 	scratch []byte
 }
 

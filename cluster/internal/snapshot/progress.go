@@ -21,7 +21,7 @@ type progress struct {
 	began     time.Time
 	loggedAt  time.Time
 	bytes     int64
-	checkedAt int64 // the value of bytes when the clock was last read
+	checkedAt int64 // the byte count at the last clock check
 }
 
 func newProgress(log *slog.Logger, message string, total int64) *progress {

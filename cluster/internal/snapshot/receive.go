@@ -44,11 +44,12 @@ type sink struct {
 	size  int64 // the announced size of the stream; 0 if it is unknown
 	done  bool  // Close or Cancel was called
 
-	// The first write sets the fields below. A snapshot taken by this replica has no stream.
+	// The fields below are set on the first write. They stay unset for local snapshots, which
+	// contain no data.
 	file       *streamFile
 	compressor *s2.Writer
 	check      *store.SnapshotVerifier // verifies the stream while it is written
-	header     []byte                  // the stream's first HeaderBytes
+	header     []byte                  // the stream header, up to HeaderBytes long
 	progress   *progress
 }
 
@@ -262,7 +263,7 @@ func decompressed(file io.Reader) io.Reader {
 		return buffered
 	}
 
-	_, _ = buffered.Discard(HeaderBytes) // these bytes are in the buffer
+	_, _ = buffered.Discard(HeaderBytes) // can't fail after Peek
 	return s2.NewReader(buffered, s2.ReaderMaxBlockSize(blockBytes))
 }
 
@@ -272,7 +273,7 @@ func (s *receivedStream) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close also removes the file if the snapshot was installed.
+// Close closes the file, and removes it if the snapshot was installed.
 func (s *receivedStream) Close() error {
 	s.closeOnce.Do(func() {
 		if s.store.isApplied(s.info) {

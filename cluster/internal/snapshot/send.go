@@ -44,7 +44,7 @@ func (ss *Store) openOutgoing(marker *Info, releaseLog func()) (*outgoingStream,
 		releaseLog: sync.OnceFunc(releaseLog),
 	}
 
-	// The state is unpinned after the last byte, long before the follower has installed it.
+	// Unpin the state as soon as it is sent, without waiting for the follower to install it.
 	stream.writer.Go(func() {
 		err := writeState(state, writer)
 		_ = writer.CloseWithError(errors.Join(err, state.Close())) // always returns nil

@@ -193,9 +193,9 @@ func (ss *Store) List() ([]*raft.SnapshotMeta, error) {
 // Latest returns the newest snapshot, or nil.
 func (ss *Store) Latest() *Info { return ss.newest.Load() }
 
-// Open implements raft.SnapshotStore. Raft calls it to install a received snapshot, and to send the
-// state to a follower. For a follower, the log is kept from the snapshot's last entry on. The
-// stream may be closed repeatedly.
+// Open implements raft.SnapshotStore. Raft calls it to install a received snapshot, or to send the
+// state to a follower. When sending, it retains the log starting at the snapshot's last entry.
+// Closing the stream is idempotent.
 func (ss *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if info := ss.Latest(); ss.HasStream(info) && info.Meta.ID == id {
 		stream, err := ss.openReceived(info)
@@ -208,8 +208,8 @@ func (ss *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		release = ss.options.RetainLog(info.Meta.Index - 1)
 	}
 
-	// The snapshot is looked up again: a newer snapshot may have truncated the log before it was
-	// retained.
+	// Look up the snapshot again, in case a newer one truncated the log before the hold took
+	// effect.
 	info := ss.Latest()
 	if info == nil || info.Meta.ID != id {
 		release()
@@ -276,7 +276,7 @@ func (ss *Store) Publish(info *Info) error {
 
 	switch newest := cmp.Or(ss.Latest(), &Info{}); {
 	case info.Streamed:
-		// The ledger is never rolled back, even if the stream is older.
+		// Keep the higher index, because an older snapshot never rolls the ledger back.
 		info.Covers = max(info.Covers, newest.Covers)
 		if err := ss.keepStream(info.Meta.ID); err != nil {
 			return err
@@ -284,7 +284,7 @@ func (ss *Store) Publish(info *Info) error {
 	case newest.Streamed && newest.Meta.Index > info.Meta.Index:
 		return ErrNewer
 	case newest.Streamed && newest.Meta.Index == info.Meta.Index:
-		// The received snapshot has the same index, and may contain newer state.
+		// Keep the received snapshot: it has the same index, but may contain newer state.
 		return nil
 	}
 
@@ -344,8 +344,8 @@ func (ss *Store) remove(name string) error {
 
 func (ss *Store) path(name string) string { return ss.fs.PathJoin(ss.dir, name) }
 
-// encode returns the contents of a marker: format, index, term, covered index, the stream's size or
-// 0, the configuration's index and the configuration; then crc32c.
+// encode serializes the snapshot metadata: the format byte, index, term, covered index, stream size
+// (or 0), configuration index and configuration, followed by a CRC-32C.
 func (s *Info) encode() []byte {
 	dst := []byte{snapshotFormat}
 	for _, n := range []uint64{
@@ -363,7 +363,7 @@ func decodeSnapshot(contents []byte) (*Info, error) {
 	body, intact := codec.Verify(0, contents)
 	r := codec.Reader{Rest: body}
 
-	// An unknown format indicates another version only if the checksum is valid.
+	// Report an unsupported format only if the checksum is valid. Otherwise the file is corrupt.
 	format := r.Byte()
 	if len(body) > 0 && intact && format != snapshotFormat {
 		return nil, fmt.Errorf("%w (got format %d, expected %d)",

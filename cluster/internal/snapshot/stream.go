@@ -20,9 +20,8 @@ func New(s *store.Store) raft.FSMSnapshot { return &marker{store: s, covers: s.A
 // marker implements raft.FSMSnapshot. It records only an index, because the state is already in the
 // ledger and just needs to be synced.
 //
-// A hash of the state would let replicas compare themselves at each snapshot, but costs a scan of
-// all records each time. Tests compare store.StateHash instead, and a streamed snapshot has
-// checksums of its own.
+// The snapshot includes no state hash, which would detect divergence but require a full scan each
+// time. Tests compare store.StateHash instead, and streamed snapshots have their own checksums.
 type marker struct {
 	store  *store.Store
 	covers uint64 // the applied index when the snapshot was taken
@@ -59,7 +58,7 @@ func (m *marker) Release() {}
 //	covers: 8 bytes, big-endian
 //	crc32c of both: 4 bytes, big-endian
 //
-// The magic ends with the version.
+// The last byte of the magic is the format version.
 const (
 	streamMagicPrefix = "cnsntd\x00"
 	streamMagic       = streamMagicPrefix + "\x01"

@@ -57,7 +57,7 @@ type Member interface {
 	ChangeMembership(context.Context, *peerv1.ChangeMembershipRequest) error
 }
 
-// NewAddressKeeper returns the AddressKeeper of a replica whose Raft has just started.
+// NewAddressKeeper returns an AddressKeeper. Call it right after Raft has started.
 func (b *Bootstrapper) NewAddressKeeper(
 	member Member, r *raft.Raft, mux *peernet.Mux, electionTimeout time.Duration,
 ) *AddressKeeper {
@@ -108,8 +108,9 @@ func (k *AddressKeeper) needsRegistration() bool {
 
 	switch {
 	case self.ID != "" && self.Address != b.options.Address:
-		// self is zero if this replica hasn't received the configuration yet, or was removed. There
-		// is no address to compare then, and only the leader's silence reveals a removal.
+		// The configured address is stale. This case doesn't cover a replica that has no
+		// configuration yet or was removed: a removal shows only as a lack of leader contact,
+		// below.
 		return true
 	case k.raft.State() == raft.Leader:
 		// A leader receives no heartbeats, so the time since the last contact is irrelevant.

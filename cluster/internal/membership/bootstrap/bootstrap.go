@@ -52,7 +52,7 @@ type Bootstrapper struct {
 
 	bindMu     sync.Mutex             // held while this replica is being bound to a cluster
 	wake       chan struct{}          // interrupts Run's backoff; capacity 1
-	waitReason atomic.Pointer[string] // the reason why Run waits, or nil
+	waitReason atomic.Pointer[string] // why Run is waiting, or nil
 
 	// Only Run uses the following fields.
 	waitLog      waitLogger
@@ -89,10 +89,10 @@ type Options struct {
 	Logger   *slog.Logger
 
 	// The following fields describe this replica to the others.
-	Address  raft.ServerAddress // the address of its peer port
+	Address  raft.ServerAddress // the peer address
 	Version  string
 	Instance []byte   // distinguishes two processes with the same node id
-	KeyCheck [16]byte // the check value of its pseudonym key
+	KeyCheck [16]byte // the pseudonym key's check value
 	KeyFile  string   // the key file's path, for messages
 
 	// The following fields control how a new replica creates or joins a cluster.
@@ -105,7 +105,7 @@ type Options struct {
 	DiscoveryDelay time.Duration // the initial backoff between discovery rounds
 }
 
-// New returns the Bootstrapper of a replica whose data directory is open.
+// New returns a Bootstrapper. The data directory must be open.
 func New(o Options) *Bootstrapper {
 	return &Bootstrapper{
 		options: o, replica: o.Replica, peers: o.Peers, dir: o.Dir, failStop: o.FailStop,
@@ -122,7 +122,7 @@ func (b *Bootstrapper) WaitReason() string {
 }
 
 const (
-	maxDiscoveryDelay = time.Second // maximum delay between two discoveries
+	maxDiscoveryDelay = time.Second // maximum backoff between discovery rounds
 
 	// refusalTimeout is how long a replica retries a rejected join request, in case the rejection
 	// is temporary.
@@ -153,7 +153,7 @@ func (b *Bootstrapper) Run(ctx context.Context) error {
 	}
 }
 
-// next performs the next step, and returns whether the replica is bound.
+// next performs one bootstrap step, and reports whether the replica now belongs to a cluster.
 func (b *Bootstrapper) next(ctx context.Context) (done bool, err error) {
 	// Stop after a fatal error, such as a failed disk write in a concurrent Promise call.
 	if err := b.failStop.Err(); err != nil {
@@ -218,13 +218,13 @@ func (b *Bootstrapper) join(ctx context.Context, members []peerInfo) (wait strin
 	case err == nil:
 		return "", nil
 	case b.failStop.Err() != nil, errors.Is(err, ErrOutdatedPeer):
-		// Retrying doesn't fix a failed disk or an outdated member.
+		// Give up: retrying can't fix a failed disk or a member whose version is too old.
 		return "", err
 	case !errors.Is(err, consent.ErrMembership):
 		// This isn't a rejection. The cluster may have no leader, so retry indefinitely.
 		b.refusedSince = time.Time{}
 	case b.refusedSince.IsZero():
-		// A first refusal may be temporary: see refusalTimeout.
+		// The rejection may be temporary, so keep retrying until refusalTimeout.
 		b.refusedSince = time.Now()
 	case time.Since(b.refusedSince) > refusalTimeout:
 		return "", fmt.Errorf("%w: %w", ErrForming, err)
@@ -309,8 +309,8 @@ func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
 		}
 	}
 
-	// Record a start id now, because startRaft hasn't run yet. Dir.LacksStarts would mistake a
-	// member without start ids for one last run by an outdated release.
+	// Record a start id now instead of waiting for startRaft. Otherwise Dir.LacksStarts would
+	// conclude that an outdated release last used this directory.
 	if b.dir.Start() == nil {
 		if err := b.dir.AddStart(b.options.Instance); err != nil {
 			return err
@@ -319,10 +319,10 @@ func (b *Bootstrapper) bootstrapRaft(others []raft.Server) error {
 	return b.dir.BecomeMember()
 }
 
-// bootstrapWith bootstraps a cluster with other replicas, or returns why it has to wait. It writes
-// to the log only after all of them have promised durably to belong to this cluster and no other,
-// so that there is never a second one. The others elect this replica before they have received the
-// configuration, because Raft grants votes while its configuration is empty.
+// bootstrapWith bootstraps a cluster with other replicas, or returns the reason to wait. To prevent
+// two clusters from forming, it writes to the log only after every replica has durably promised to
+// join this one. They can elect this replica before receiving the configuration, because Raft
+// grants votes while its configuration is empty.
 func (b *Bootstrapper) bootstrapWith(
 	ctx context.Context, others []peerInfo,
 ) (wait string, err error) {
@@ -372,7 +372,7 @@ func (b *Bootstrapper) Promise(p *peerv1.PromiseRequest) error {
 	was := b.dir.Binding()
 	err := b.bind(p.GetClusterId(), p.GetFounderId())
 
-	// The founder retries its request until all replicas have promised. Only the first is logged.
+	// Log only the first request, because the founder retries until all replicas have agreed.
 	if err == nil && was.State == datadir.StateNew {
 		b.log.Info("agreed to create a cluster", "founder", p.GetFounderId(),
 			"cluster", p.GetClusterId())

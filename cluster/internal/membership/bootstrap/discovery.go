@@ -30,9 +30,9 @@ func (p peerInfo) String() string { return fmt.Sprintf("%s (%s)", p.GetNodeId(),
 // discovery is the result of probing a list of addresses.
 type discovery struct {
 	self         *peerv1.IntroduceResponse
-	others       []peerInfo // other replicas, each once, sorted by id
+	others       []peerInfo // other replicas, deduplicated and sorted by id
 	unreachable  []peerInfo
-	ownAddresses int // number of addresses that lead to this replica itself
+	ownAddresses int // number of addresses that point to this replica
 }
 
 // discover probes all addresses in parallel. Addresses of this replica itself are only counted;
@@ -137,7 +137,7 @@ func (d *discovery) probeErrors() (text string) {
 	return text
 }
 
-// joinNames lists replicas for a message.
+// joinNames formats replicas as a comma-separated list.
 func joinNames(replicas []peerInfo) string {
 	names := make([]string, len(replicas))
 	for i, replica := range replicas {

@@ -44,8 +44,8 @@ func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID 
 	return b.joinVia(ctx, step.join)
 }
 
-// joinVia asks the members of a cluster, one after the other, to add this replica, and binds it to
-// that cluster. It does nothing if the replica is bound to the cluster already.
+// joinVia asks each member in turn to add this replica, and binds the replica to their cluster. It
+// does nothing if the replica is already bound to that cluster.
 func (b *Bootstrapper) joinVia(
 	ctx context.Context, members []peerInfo,
 ) (clusterID string, err error) {
@@ -80,8 +80,8 @@ func (b *Bootstrapper) joinVia(
 	return clusterID, nil
 }
 
-// registerVia asks members, one after the other, to add this replica with its address to their
-// cluster. boundTo is the id of this replica's cluster, and empty for a new replica.
+// registerVia asks each member in turn to add this replica and its address to the cluster. boundTo
+// is this replica's cluster id, or empty for a new replica.
 func (b *Bootstrapper) registerVia(ctx context.Context, members []peerInfo, boundTo string) error {
 	request := &peerv1.EnrolRequest{
 		NodeId: b.dir.NodeID(), Address: string(b.options.Address), KeyCheck: b.options.KeyCheck[:],

@@ -8,14 +8,14 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
-// action is the next step of the bootstrap after a discovery. Exactly one field is set.
+// action is the next bootstrap step, chosen after discovery. Exactly one field is set.
 type action struct {
 	bootstrap []peerInfo // bootstrap a cluster with these replicas
 	join      []peerInfo // join the cluster of these members
-	wait      string     // wait, for this reason
+	wait      string     // the reason to keep waiting
 }
 
-// next returns the next action of a replica that is new, or has begun to bootstrap a cluster.
+// next decides the next step for a replica that is new, or is partway through bootstrapping.
 func (d *discovery) next() (action, error) {
 	self := d.self.GetNodeId()
 	isFounder := d.self.GetFounderId() == self
@@ -30,10 +30,11 @@ func (d *discovery) next() (action, error) {
 			"cluster already: start %s with an empty data directory", self, d.self.GetClusterId(),
 			joinNames(members), self)
 	case len(members) > 0:
-		// An existing cluster is preferred to a new one, whatever --bootstrap-expect says.
+		// Prefer joining an existing cluster to creating one, regardless of --bootstrap-expect.
 		return joinAction(members)
 	case isFounder && !expectsOthers:
-		// The founder was restarted without --bootstrap-expect, so the cluster size is unknown.
+		// Fail, because the founder was restarted without --bootstrap-expect, so the cluster size
+		// is unknown.
 		return action{}, formingError("%s started to create cluster %s with other replicas: "+
 			"start it with its original flags, or with an empty data directory", self,
 			d.self.GetClusterId())
@@ -71,7 +72,7 @@ func (d *discovery) foundingAction(isFounder bool) (action, error) {
 	missing := expected - 1 - len(cofounders)
 	switch {
 	case missing < 0:
-		// With more replicas than expected, two groups could each bootstrap a cluster.
+		// Refuse to proceed with more replicas than expected: two groups could each form a cluster.
 		return action{}, formingError("--bootstrap-expect is %d, but there are %d new replicas: "+
 			"%s, %s. Stop the extra ones, and start them again once the cluster exists", expected,
 			len(cofounders)+1, self, joinNames(cofounders))
@@ -126,8 +127,8 @@ func (d *discovery) waitForFounder(bound []peerInfo) (action, error) {
 // replicas have the same id or address.
 func bootstrapAction(self *peerv1.IntroduceResponse, others []peerInfo) (action, error) {
 	for i, replica := range others {
-		// If two other replicas share an id, just wait: they fail in newDiscovery when they find
-		// each other. A duplicate of this replica's own id was already rejected there.
+		// If two other replicas share an id, just wait: they fail when they discover each other.
+		// newDiscovery has already rejected any duplicate of this replica's own id.
 		hasID := func(other peerInfo) bool { return other.GetNodeId() == replica.GetNodeId() }
 		if first := slices.IndexFunc(others, hasID); first < i {
 			return action{wait: fmt.Sprintf("waiting for %s and %s to have distinct node ids",

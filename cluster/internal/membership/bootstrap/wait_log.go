@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	waitLogInterval = 3 * time.Second // the interval between messages about a wait
+	waitLogInterval = 3 * time.Second // how often to log while waiting
 	// waitWarnAfter is how long a wait lasts before it is logged as a warning, because it may
 	// require operator action.
 	waitWarnAfter = 30 * time.Second
@@ -16,7 +16,7 @@ const (
 // waitLogger logs why a replica is waiting, immediately and then periodically.
 type waitLogger struct {
 	log      *slog.Logger
-	since    time.Time // start of the wait; zero while there is none
+	since    time.Time // when the wait began; zero if not waiting
 	loggedAt time.Time
 }
 

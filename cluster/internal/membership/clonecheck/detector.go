@@ -63,7 +63,7 @@ type Detector struct {
 	confirmed atomic.Bool
 	// unaware lists the members that haven't recorded the start id. It is nil until Confirm runs.
 	unaware atomic.Pointer[[]string]
-	// cloneAddress is the address of the clone that copyWarning reports, or nil.
+	// cloneAddress is the address in the current clone warning, or nil.
 	cloneAddress atomic.Pointer[string]
 }
 
@@ -116,10 +116,11 @@ func (d *Detector) MayVote(with raft.ServerID) bool {
 	return d.confirmed.Load() || !slices.Contains(*d.unaware.Load(), string(with))
 }
 
-// record updates unaware and confirmed, given the members that have recorded the start id.
+// record stores which members haven't yet recorded this process's start id, and sets d.confirmed
+// once a quorum of voters has.
 func (d *Detector) record(others []health.Member, remembering []string) {
 	var unaware []string
-	voters, awareVoters := 1, 1 // both include this replica
+	voters, awareVoters := 1, 1 // start at 1 to count this replica
 	for _, m := range others {
 		remembers := slices.Contains(remembering, m.ID)
 		if !remembers {
@@ -169,8 +170,8 @@ func (d *Detector) Confirm(ctx context.Context, members []raft.Server) error {
 	return nil
 }
 
-// checkCopy returns an error if another member has seen newer data on this replica than it has now,
-// unless a majority has already accepted this process's start id.
+// checkCopy returns an error if this replica's data is older than what it once reported to another
+// member, unless a majority has already accepted this process's start id.
 func (d *Detector) checkCopy(ctx context.Context, others *health.Cluster) error {
 	witness := ""  // a member that has seen newer data on this replica
 	accepting := 1 // voters that recorded the start id, including this replica
@@ -258,7 +259,8 @@ func (d *Detector) announceStartTo(ctx context.Context, m health.Member, start [
 		// Don't overwrite the member's recorded start id before checkCopy has compared it.
 		return consent.ErrUnreached
 	case start != nil && bytes.Equal(m.Report.GetOthersStarted()[d.dir.NodeID()], start):
-		// The member already has this start id. An empty id is a clone query, and is always sent.
+		// The member has already recorded this start id. A request with a nil id only asks whether
+		// this replica is a clone, so it is never skipped.
 		return nil
 	}
 
@@ -268,8 +270,9 @@ func (d *Detector) announceStartTo(ctx context.Context, m health.Member, start [
 	})
 }
 
-// cloneError returns the error of a replica that another member has rejected as a clone. That
-// member may run another version, so the text of consent.ErrUnknownMember must not change.
+// cloneError converts another member's rejection of this replica as a clone into an ErrRemoved. It
+// parses an error that may come from another version, so the text of consent.ErrUnknownMember must
+// not change.
 func cloneError(refusal error) error {
 	_, why, _ := strings.Cut(refusal.Error(), consent.ErrUnknownMember.Error()+": ")
 	return fmt.Errorf("%w: %s", membership.ErrRemoved, why)

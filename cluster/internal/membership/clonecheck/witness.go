@@ -104,7 +104,7 @@ func (d *Detector) refuseClone(
 	return fmt.Errorf("%w: %s", consent.ErrUnknownMember, text)
 }
 
-// endCloneWarning removes the warning about a clone once a member is accepted at its address.
+// endCloneWarning clears the clone warning once a legitimate member uses the clone's address.
 func (d *Detector) endCloneWarning(address string) {
 	if clone := d.cloneAddress.Load(); clone != nil && *clone == address {
 		d.options.Warnings.End(copyWarning)

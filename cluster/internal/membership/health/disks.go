@@ -8,9 +8,9 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 )
 
-// A disk is slow if it takes at least slowSync to store log entries, and slowSyncRatio times as
-// long as another disk, or if it takes at least verySlowSync. If all disks are equally slow, no
-// change of the leader would help.
+// A disk is considered slow if its log sync latency is at least verySlowSync, or is both at least
+// slowSync and slowSyncRatio times another member's. The ratio matters because changing the leader
+// doesn't help if all disks are equally slow.
 const (
 	slowSync      = 100 * time.Millisecond
 	slowSyncRatio = 5
@@ -58,7 +58,7 @@ func (c *Cluster) SlowDisk(m *Member) string {
 	case faster != nil:
 		return fmt.Sprintf("%s (%s: %s)", slow, faster.ID, faster.LogSync().Round(precision))
 	case m.LogSync() >= verySlowSync:
-		// No other disk is much faster, but this disk is slow by any measure.
+		// Report a very slow disk even if the other disks are about as slow.
 		return slow
 	default:
 		return ""

@@ -77,8 +77,8 @@ func Collect(
 	return all
 }
 
-// certificateProblem returns ": " and the cause of a failed connection if it concerns a
-// certificate. Other causes, such as a refused connection, add nothing to "can't be reached".
+// certificateProblem returns the message suffix ": <cause>" if a connection failed because of a
+// certificate. It returns "" for less informative causes, such as a refused connection.
 func certificateProblem(err error) string {
 	reason := peernet.DialCause(err)
 	if !strings.Contains(reason, "certificate") {
@@ -89,7 +89,8 @@ func certificateProblem(err error) string {
 
 // evaluate sets the term, and the lag and health of each member.
 func (c *Cluster) evaluate(maxSilence time.Duration) {
-	// Members are compared with the leader, or with the highest values if it hasn't reported.
+	// Compare members with the leader or, if it hasn't reported, with the highest reported term and
+	// applied index.
 	var applied uint64
 	for _, m := range c.Members {
 		c.Term = max(c.Term, m.Report.GetTerm())
@@ -103,7 +104,7 @@ func (c *Cluster) evaluate(maxSilence time.Duration) {
 	for i := range c.Members {
 		m := &c.Members[i]
 		if m.Report == nil {
-			continue // Collect has set the reason
+			continue // Collect has already set m.Unhealthy
 		}
 
 		// Clamp at 0: a member that reported after the leader did may appear to be ahead.
@@ -174,19 +175,19 @@ func (c *Cluster) FailuresTolerated() int {
 // because its disk is checked separately on every write.
 func (c *Cluster) WhyNoSpace() *string {
 	others := c.Voters(c.Leader)
-	withSpace := 1 // the leader
+	withSpace := 1 // start at 1 to count the leader
 	anyFull := false
 	for _, m := range others {
 		switch {
 		case m.Report.GetStorageFull():
 			anyFull = true
 		case m.Report != nil:
-			// Older versions don't report a full disk, and are taken to have space.
+			// Older versions never report a full disk, so they are assumed to have space.
 			withSpace++
 		}
 	}
 
-	// If no disk is full, a missing quorum has another cause.
+	// Blame disk space only if at least one disk is full.
 	if !anyFull || withSpace >= raftconf.QuorumSize(len(others)+1) {
 		return nil
 	}
@@ -236,8 +237,8 @@ func CountHealthy(members []Member) (healthy int) {
 }
 
 // CheckVoters returns nil if a quorum of the given voters is healthy. Callers pass the voters that
-// would remain after a change. That rejects removing the last voter, or a healthy voter of three
-// while another is down, but allows every change that repairs a cluster.
+// would remain after a change. For example, it rejects removing the last voter, or removing a
+// healthy one while one of three is down. It allows every change that repairs a cluster.
 func CheckVoters(voters []Member) error {
 	if len(voters) == 0 {
 		return fmt.Errorf("%w: it is the last voter: add a replica or promote a learner first",
@@ -268,7 +269,7 @@ func DescribeUnhealthy(members []Member) string {
 	return " (" + strings.Join(reasons, "; ") + ")"
 }
 
-// JoinIDs lists the ids of members for a message.
+// JoinIDs joins the members' ids with separator.
 func JoinIDs(members []Member, separator string) string {
 	ids := make([]string, len(members))
 	for i, m := range members {
@@ -291,6 +292,6 @@ func (c *Cluster) NextWithFullDisk(after string) *Member {
 	if i := slices.IndexFunc(candidates, func(m Member) bool { return m.ID > after }); i >= 0 {
 		next = candidates[i]
 	}
-	next.Unhealthy = "" // a transfer would refuse an unhealthy voter
+	next.Unhealthy = "" // make the voter eligible for a leadership transfer
 	return &next
 }

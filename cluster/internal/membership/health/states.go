@@ -7,13 +7,13 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 )
 
-// StateComparison is the result of comparing a member's records with the records of the others.
+// StateComparison is the result of comparing one member's state with the other members'.
 type StateComparison struct {
 	Differing []Member // the members whose records differ
 	Index     uint64   // the highest log index at which the records differ
 	Compared  uint64   // the highest log index that was compared, or 0
 
-	// Majority holds the differing voters that agree with each other, if they are a quorum.
+	// Majority holds the voters in Differing that agree with each other, if they form a quorum.
 	Majority []Member
 }
 

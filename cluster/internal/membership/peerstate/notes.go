@@ -41,7 +41,7 @@ type Notes struct {
 	reported map[string]memberFacts
 	stopped  map[string]*peerv1.StoppedMember  // stop notices; values are immutable
 	reports  map[string]*peerv1.ReportResponse // each member's last report since startup
-	applied  map[string]uint64                 // the highest index in each member's reports
+	applied  map[string]uint64                 // the highest applied index each has reported
 
 	loss   atomic.Pointer[error] // cached result of lossError(stopped), or nil
 	saving sync.Mutex            // held while the notes are written
@@ -52,7 +52,7 @@ type memberFacts struct {
 	rules   consent.Rules
 	version string
 	address string // peer address; empty if saved by an early release
-	start   string // the member's datadir.Dir.Start; empty if unknown
+	start   string // start ids from datadir.Dir.Start; empty if unknown
 }
 
 // Open loads the notes from dir. A missing or damaged file is treated as empty.
@@ -86,7 +86,7 @@ func (n *Notes) recordFacts(of raftconf.Peer, report *peerv1.ReportResponse) (ch
 		rules:   consent.Rules(report.GetRules()),
 		version: report.GetVersion(),
 		address: of.Address,
-		start:   before.start, // only NoteStart changes it
+		start:   before.start, // start ids are updated only by NoteStart
 	}
 	n.reported[of.ID] = now
 	return now != before
@@ -141,7 +141,8 @@ func hasRecovered(note *peerv1.StoppedMember, report *peerv1.ReportResponse) boo
 		// The member has no stop notice, or isn't ready yet.
 		return false
 	case IsLoss(stop):
-		// The member may be running on another copy of its disk, which doesn't recover the writes.
+		// Being ready doesn't prove that the lost writes were recovered: the member may be running
+		// on another copy of its disk.
 		return false
 	case stop.GetHasLastCopy():
 		// A diverged replica can appear ready until it receives the next entry, so require
@@ -312,7 +313,8 @@ func (n *Notes) update(id string, change func(*peerv1.StoppedMember)) {
 func endLastCopyIfRestored(note *peerv1.StoppedMember) {
 	stop := note.GetStop()
 
-	// Merged is 0 before any restore, and Applied is 0 if unknown, so 0 <= 0 must not count.
+	// Require Merged > 0. Otherwise a notice with an unknown applied index (0) would count as
+	// restored before any restore has run.
 	isRestored := note.GetMerged() > 0 && note.GetApplied() <= note.GetMerged()
 	if !stop.GetHasLastCopy() || !isRestored {
 		return
@@ -344,8 +346,8 @@ func (n *Notes) NoteRestore(nodeID, clusterID string, index uint64) {
 	stoppedIn := cmp.Or(n.stopped[nodeID].GetFormerClusterId(), n.dir.Binding().ClusterID)
 	n.mu.Unlock()
 
-	// A backup without a node id is from a running cluster, and so lacks the stopped member's
-	// writes. After force-new, the member's backup still names the former cluster.
+	// Count only an offline backup of the stopped member. An online backup, which has no node id,
+	// lacks that member's writes. After force-new, expect the former cluster's id in the backup.
 	if nodeID != "" && clusterID == stoppedIn {
 		n.update(nodeID, func(note *peerv1.StoppedMember) {
 			note.Merged = max(note.GetMerged(), index)

@@ -46,7 +46,7 @@ func NeedsReplacement(s *consentv1.MemberStop) bool { return len(s.GetCommands()
 // HasLastCopy alone isn't enough: it is also set for a member whose records diverged, in which case
 // the majority is probably correct.
 //
-// Only the error text distinguishes the two cases. It has been the same since version 0.4.0.
+// IsLoss has to match on the error text, which hasn't changed since version 0.4.0.
 func IsLoss(stop *consentv1.MemberStop) bool {
 	return stop.GetHasLastCopy() &&
 		strings.Contains(stop.GetError(), raftfix.ErrCommittedLost.Error())
@@ -83,16 +83,17 @@ func describeLoss(id string, stop *consentv1.MemberStop) string {
 		raftfix.ErrCommittedLost, id, strings.Join(commands, "', then '"), since, removal)
 }
 
-// CarryLosses copies the notices about lost writes into a cluster created by force-new, which still
-// lacks those writes. It omits the surviving replica's own notice, because the new cluster has that
-// replica's data. from is the survivor's data directory, and to is its offline copy.
+// CarryLosses copies the notices about lost writes from the surviving replica's data directory to
+// its offline copy, because a cluster created by force-new still lacks those writes. It omits the
+// survivor's own notice, because the new cluster has that replica's data.
 func CarryLosses(from, to *datadir.Dir) error {
 	_, stopped := readFile(from)
 	maps.DeleteFunc(stopped, func(id string, note *peerv1.StoppedMember) bool {
 		return !IsLoss(note.GetStop()) || id == from.NodeID()
 	})
 
-	// NoteRestore matches a member's backup by this cluster id, so keep the oldest one.
+	// Record the cluster in which the member stopped, unless an earlier force-new already did.
+	// NoteRestore uses that id to recognize the member's backup.
 	for _, note := range stopped {
 		note.FormerClusterId = cmp.Or(note.GetFormerClusterId(), from.Binding().ClusterID)
 	}

@@ -46,10 +46,10 @@ func (n *Notifier) LostWrites(cause error) *Error {
 		n.command("restore lost.backup --replace"))
 }
 
-// DifferentRecords returns the error of a replica whose records differ from the quorum's. Its
-// commands restore the replica's data, and then the cluster's own data again. A restore never drops
-// blocking events, so the cluster keeps its consents and gets the blocking events of both. agreedAt
-// is when the records last matched, or zero if unknown.
+// DifferentRecords returns the fatal error for a replica that has diverged from the quorum. Its
+// recovery commands restore a backup of the replica, and then a backup of the cluster. A restore
+// never drops blocking events, so the result is the cluster's consents plus the blocking events
+// from both. agreedAt is when the records last matched, or zero if unknown.
 func (n *Notifier) DifferentRecords(cause error, agreedAt time.Time) *Error {
 	stop := n.lastCopyError(cause,
 		n.command("backup now.backup"),
@@ -96,7 +96,7 @@ func (n *Notifier) RefuseCopy(cause error) error {
 // backup is complete. applied is the store's applied index.
 func (n *Notifier) MarkLastCopy(stop *Error, log *raftlog.Store, applied uint64) error {
 	note := stop.note
-	appliedByLog, _ := log.Applied() // on error, the ledger's index is close enough
+	appliedByLog, _ := log.Applied() // on error, fall back to the store's applied index
 	note.Applied = max(applied, appliedByLog)
 	var entry raft.Log
 	if log.GetLog(note.GetApplied(), &entry) == nil {
@@ -139,7 +139,7 @@ func (n *Notifier) CheckLastCopy() error {
 		stop = n.DifferentRecords(cause, time.Time{})
 	}
 
-	// Without a valid positionLine the numbers stay 0, which means that they are unknown.
+	// If the file contains no valid log position, leave the fields at 0, meaning unknown.
 	if i := strings.LastIndex(text, "\napplied"); i >= 0 {
 		note := stop.note
 		_, _ = fmt.Sscanf(text[i:], positionLine, &note.Applied, &note.Term, &note.WrittenUs)

@@ -58,31 +58,31 @@ type Options struct {
 	Logger *slog.Logger
 	Now    func() time.Time
 
-	Version string        // the version of the program
+	Version string        // the consentd version
 	Rules   consent.Rules // the newest rules version that this replica accepts
 
 	// The following fields are used to build the recovery commands in error messages.
-	Address      raft.ServerAddress // the address of this replica's peer port
-	Listen       []string           // the addresses of its API
+	Address      raft.ServerAddress // this replica's peer address
+	Listen       []string           // this replica's API addresses
 	Join         []string           // the API addresses of the replicas
-	OfflineFlags string             // flags for offline commands on its data directory
+	OfflineFlags string             // flags that point offline commands at the data directory
 }
 
-// New returns the Notifier of a replica whose data directory is open.
+// New returns a Notifier. The data directory must be open.
 func New(o Options) *Notifier { return &Notifier{options: o, dir: o.Dir, notes: o.Notes} }
 
 // noticeTimeout limits how long sending the notice may delay the exit.
 const noticeTimeout = 300 * time.Millisecond
 
-// lossNoticeTimeout limits how long a replica tries to tell at least one other member that writes
-// are lost. The cluster continues answering ALLOW without that notice, so it is worth a wait.
+// lossNoticeTimeout limits how long a replica tries to notify at least one other member of lost
+// writes. The delay is worthwhile, because the cluster keeps answering ALLOW until it is notified.
 const lossNoticeTimeout = 5 * time.Second
 
 // Announce tells the other members why this replica is stopping, within noticeTimeout or
 // lossNoticeTimeout. It avoids disk reads, which may hang, so the caller passes the members that
 // were loaded at startup.
 func (n *Notifier) Announce(err error, members []raft.Server) {
-	// A replica that isn't a member yet has acknowledged nothing that the others could lose.
+	// A replica that isn't a member yet sends no notice, because it has acknowledged no writes.
 	if n.dir.Binding().State != datadir.StateMember {
 		return
 	}
@@ -119,7 +119,8 @@ func (n *Notifier) stopNote(err error) *peerv1.StoppedMember {
 		// A damaged directory doesn't recover, so the replica has to be replaced.
 		note = n.replaceError(err).note
 	default:
-		// Other failures, such as a full or hung disk, may be resolved by the next restart.
+		// Give no recovery commands for other failures, such as a full or hung disk, which may be
+		// resolved by the next restart.
 		note = &peerv1.StoppedMember{Stop: &consentv1.MemberStop{Error: err.Error()}}
 	}
 
@@ -197,8 +198,8 @@ func (n *Notifier) Receive(
 		return nil
 	}
 
-	// For lost writes, tell the operator when the two logs diverged. That doesn't work for diverged
-	// records, where the logs are identical and only the sender knows the time.
+	// For lost writes, find when the two logs diverged, to show the operator. If only the records
+	// diverged, the logs are identical, so the time has to come from the sender.
 	if peerstate.IsLoss(stop) && stop.GetMissingSince() == nil {
 		stop = proto.CloneOf(stop)
 		stop.MissingSince = lastCommonTime(log, notice)
@@ -225,7 +226,7 @@ func lastCommonTime(log *raftlog.Store, stopped *peerv1.StoppedMember) *timestam
 			return true
 		}
 
-		// An entry without a time leaves the result unknown, unless a newer common entry follows.
+		// If this entry has no timestamp, the result is nil unless a newer shared entry has one.
 		common = nil
 		if err == nil && !entry.AppendedAt.IsZero() {
 			common = timestamppb.New(entry.AppendedAt)
