@@ -16,7 +16,7 @@ type applyTimer struct {
 	mu    sync.Mutex
 	began time.Time // zero between entries
 
-	// minutes is a ring buffer of the maximum per Unix minute, including the current minute.
+	// minutes is a ring buffer of the longest apply time in each minute, including the current one.
 	minutes [applyWindowMinutes + 1]struct {
 		number  int64
 		longest time.Duration

@@ -19,10 +19,10 @@ type backupTime struct {
 	dir *datadir.Dir
 	log *slog.Logger
 
-	// at is atomic so that status reports, which freshness proofs depend on, never block on the
-	// disk write in record.
+	// The timestamp is atomic so that status reports never block while it is being saved to disk.
+	// Freshness proofs depend on those reports.
 	at     atomic.Pointer[time.Time]
-	saving sync.Mutex // serializes updates of at and its file
+	saving sync.Mutex // serializes updates to the timestamp and its file
 }
 
 // loadBackupTime loads the last backup time. A missing or invalid file yields the zero time.

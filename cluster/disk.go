@@ -26,8 +26,8 @@ const (
 	shrinkInterval = 10 * time.Second
 )
 
-// shrinkLog takes a snapshot and truncates the log if it takes more than maxBytes. It keeps as many
-// entries as Raft does after each snapshot, but no more than fit into maxBytes.
+// shrinkLog takes a snapshot and truncates the log if the log exceeds maxBytes. It retains the
+// usual number of trailing entries, or fewer if they don't fit in maxBytes.
 //
 // On a nearly full disk, the remaining space is needed for blocking events. Raft's own truncation
 // would come too late: it needs 1,024 new entries, and most writes are being rejected.

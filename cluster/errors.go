@@ -11,10 +11,10 @@ import (
 
 var (
 	// ErrDataDir is returned by New, Start and Open when the data directory belongs to another
-	// program or node, is in use, or is damaged. The message contains advice.
+	// program or node, is in use, or is damaged. The message suggests a fix.
 	ErrDataDir = datadir.ErrUnusable
-	// ErrPseudonymKey is returned when the key file is missing, unreadable, or belongs to another
-	// cluster. The message contains advice.
+	// ErrPseudonymKey is returned when the key file is missing, is unreadable, or belongs to
+	// another cluster. The message suggests a fix.
 	ErrPseudonymKey = datadir.ErrKeyUnusable
 	// ErrNotLeading is the cause of failed writes and freshness proofs when this replica isn't the
 	// leader.
@@ -26,10 +26,10 @@ var (
 	// allowed explicitly.
 	ErrPlaintext = peernet.ErrPlaintext
 	// ErrForming is returned by Start when this replica can neither bootstrap a cluster with the
-	// replicas that it finds nor join theirs. The message contains advice.
+	// discovered replicas nor join their cluster. The message suggests a fix.
 	ErrForming = bootstrap.ErrForming
-	// ErrOutdatedPeer is returned by New, Start, Open and Join when a running member of the cluster
-	// is older than the last release. The message contains advice.
+	// ErrOutdatedPeer is returned by New, Start, Open and Join when a running member's version is
+	// older than the previous release. The message suggests a fix.
 	ErrOutdatedPeer = bootstrap.ErrOutdatedPeer
 	// ErrRemoved is the fatal error of a replica that was removed from its cluster, or was left out
 	// when the cluster was bootstrapped.

@@ -20,7 +20,8 @@ type forceNewAdvice struct {
 	// text is the advice. It is printed after the survivor's id, as the rest of the sentence.
 	text string
 
-	// onlyWay is true if too many voters have stopped permanently for the quorum to return.
+	// onlyWay is true if so many voters have stopped permanently that only force-new can restore a
+	// quorum.
 	onlyWay bool
 }
 

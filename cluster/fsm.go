@@ -106,7 +106,7 @@ func (f *fsm) halt(err error) error {
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	switch {
 	case f.stopped:
-		// A snapshot would let Raft truncate the entry that failed to apply.
+		// Refuse the snapshot, which would let Raft truncate the entry that failed to apply.
 		return nil, errStopped
 	case f.store.Restoring():
 		return nil, errRestoring

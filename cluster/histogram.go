@@ -16,9 +16,9 @@ var durationBounds = [...]time.Duration{
 	time.Second, 5 * time.Second, 20 * time.Second,
 }
 
-// histogram counts durations by bucket. It takes no lock.
+// histogram is a lock-free histogram of durations.
 type histogram struct {
-	counts [len(durationBounds) + 1]atomic.Uint64 // the last bucket is above all bounds
+	counts [len(durationBounds) + 1]atomic.Uint64 // the last is the +Inf bucket
 	sum    atomic.Int64
 }
 

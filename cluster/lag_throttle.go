@@ -13,8 +13,8 @@ const (
 	// lag without a round trip for each entry.
 	lagCheckInterval = 200 * time.Millisecond
 
-	// maxLagWait limits one wait. A follower that applies nothing in that time is skipped for the
-	// duration lagExemption, so it costs at most a sixth of the leader's time.
+	// maxLagWait is the timeout for each pause. A follower that makes no progress in that time is
+	// ignored for lagExemption, so it can stall the leader for at most a sixth of the time.
 	maxLagWait   = 2 * time.Second
 	lagExemption = 10 * time.Second
 

@@ -12,8 +12,9 @@ import (
 	"github.com/consentd/consentd/store"
 )
 
-// Under the previous release's rules, forget_after makes the store drop consents without an
-// explicit time, and report them as superseded. This file returns an error to the caller instead.
+// Under the previous release's rules, if forget_after is set, the store drops consents that have no
+// explicit time and reports them as superseded. The code in this file turns that into an error for
+// the caller.
 
 // commitWrite commits a write. It returns consent.ErrUpgrade if the cluster's rules drop one of its
 // consents. The blocking events of such a write are recorded anyway.
@@ -59,7 +60,7 @@ func (n *Node) needsOwnTime(write *store.WriteCommand) (permission string) {
 // commitBlockingEvents commits only the blocking events and attributes of a rejected write. It uses
 // a new request id, so that the caller can still retry the full write with the original id.
 func (n *Node) commitBlockingEvents(ctx context.Context, write store.WriteCommand) (err error) {
-	// The importer resubmits a rejected row's blocking events itself.
+	// Skip imports, because the importer itself resubmits a rejected row's blocking events.
 	if write.Import {
 		return nil
 	}

@@ -20,9 +20,9 @@ import (
 // The loss is recorded in that replica's stop notice, which survives force-new: see package
 // peerstate.
 //
-// A replica that has such a notice returns views with a staleness bound of zero, so every check
+// A replica that knows of lost writes returns views with a staleness bound of zero, so every check
 // fails as stale. Freshness proofs and readiness are unaffected, because opt-outs, backups and
-// recovery need them.
+// recovery depend on them.
 
 // LostWrites returns consent.ErrLostWrites, including the recovery commands, if the cluster is
 // known to have lost acknowledged writes. All Views are stale in that case. It is lock-free.
@@ -32,9 +32,9 @@ func (n *Node) LostWrites() error { return n.notes.Loss() }
 // abandoned.
 const repairNoticeTimeout = 3 * time.Second
 
-// waitRepairKnown waits until no reachable member reports the writes of id as lost. Otherwise the
-// operator's next check might advise a second restore, which would drop the consents given since
-// the first.
+// waitRepairKnown waits until no reachable member still reports the given member's writes as lost.
+// Otherwise the operator might be advised to restore a second time, which would drop the consents
+// given since the first restore.
 func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 	// Stop shortly before the caller's deadline, or after repairNoticeTimeout if that is sooner.
 	ctx, cancelMargin := freshness.WithReplyMargin(ctx, repairNoticeTimeout)
@@ -44,7 +44,6 @@ func (n *Node) waitRepairKnown(ctx context.Context, id string) {
 
 	reportsLoss := func(m health.Member) bool {
 		return slices.ContainsFunc(m.Report.GetStopped(), func(note *peerv1.StoppedMember) bool {
-			// Ignore lost writes held by other members.
 			return note.GetNodeId() == id && peerstate.IsLoss(note.GetStop())
 		})
 	}

@@ -62,7 +62,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 	report.Warnings = n.reportedWarnings()
 	n.addOptionalStats(report)
 
-	// The clock is read last, so that its time is as recent as possible when the caller gets it.
+	// Read the clock last, so that the reported time is as fresh as possible.
 	report.ClockUs = n.options.Now().UnixMicro()
 	return report, nil
 }
@@ -142,11 +142,12 @@ func (n *Node) lastContactMs() int64 {
 	}
 }
 
-// reportedChecksums is the number of checksums in a report. With several, a replica that lags by a
-// few empty entries can still be compared.
+// reportedChecksums is the number of recent state checksums in a member's report. Reporting several
+// lets a replica be compared even if it lags slightly.
 const reportedChecksums = 4
 
-// checksumsOf returns the newest checksums for a report, or none while they can't be compared.
+// checksumsOf returns the store's most recent checksums. It returns nil while a state transfer is
+// outstanding, because replicas may legitimately differ until it completes.
 func checksumsOf(state *store.Store) []*peerv1.StateChecksum {
 	if state.Agreement() != store.Settled {
 		return nil

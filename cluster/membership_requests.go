@@ -18,11 +18,13 @@ import (
 // Any replica accepts membership change requests and forwards them to the leader, whose
 // membership.Changer applies them.
 
-// RemoveMember removes a member from the cluster. A leader transfers its leadership first. It
-// returns consent.ErrMembership with the reason if the member can't be removed, for example because
-// too few healthy voters would remain, consent.ErrUnknownMember if there is no member with this id,
-// and consent.ErrNoLeader if there is no leader. A member that may have the last copy of
-// acknowledged writes can't be removed until a backup of its data was restored.
+// RemoveMember removes a member from the cluster. If that member is the leader, it transfers
+// leadership first. A member that may hold the last copy of acknowledged writes can't be removed
+// until a backup of its data has been restored.
+//
+// RemoveMember returns consent.ErrUnknownMember for an unknown id, and consent.ErrNoLeader if there
+// is no leader. It returns consent.ErrMembership if the removal is rejected, for example because
+// too few healthy voters would remain.
 func (n *Node) RemoveMember(ctx context.Context, id string) error {
 	_, err := n.remove(ctx, id, false)
 	return err
@@ -44,8 +46,8 @@ func (n *Node) remove(
 		return nil, err
 	}
 
-	// Fetch the latest stop notices and check them here. The leader checks too, but its response
-	// doesn't tell the caller which writes are being abandoned.
+	// Refresh the stop notices, and check whether the member may hold the last copy of any writes.
+	// The leader checks too, but its response doesn't say which writes are being abandoned.
 	n.clusterHealth(ctx)
 	if err := n.notes.CheckLastCopy(id); err != nil {
 		if !goneForGood {
@@ -102,8 +104,8 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string
 		return "", err
 	}
 
-	// A transfer only starts an election, which another voter may win. Without an id, any new
-	// leader will do.
+	// A transfer only starts an election, which another voter may win. That is an error only if the
+	// caller asked for a specific leader.
 	if id != "" && leader != id {
 		return leader, nodeerr.Refuse("%s was elected instead of %s: try again", leader, id)
 	}
@@ -173,7 +175,7 @@ func (n *Node) change(
 func (n *Node) forwardChange(
 	ctx context.Context, request *peerv1.ChangeMembershipRequest,
 ) (leader string, err error) {
-	// This limit is only for the retries. An attempt that has reached a leader may take longer.
+	// This timeout limits only the retries. An attempt that has reached a leader may take longer.
 	retryCtx, cancel := context.WithTimeout(ctx,
 		maxLeaderlessElections*n.options.tuning.electionTimeout)
 	defer cancel()
@@ -216,7 +218,8 @@ func (n *Node) sendChange(
 
 // waitNextLeader waits until a replica other than former is the leader, and returns its id.
 func (n *Node) waitNextLeader(ctx context.Context, former string) (string, error) {
-	// This replica stores the new term before it knows the new leader, so a slow disk adds time.
+	// Allow for one disk sync per election, because this replica persists the new term before it
+	// learns of the new leader.
 	perElection := n.options.tuning.electionTimeout + n.logs.SyncTime()
 	ctx, cancel := context.WithTimeout(ctx, maxLeaderlessElections*perElection)
 	defer cancel()

@@ -41,16 +41,17 @@ type memoryWatch struct {
 	measured atomic.Pointer[memgate.Usage] // this replica's last measurement; nil before the first
 
 	// The following fields are for metrics.
-	isRejecting atomic.Bool  // this replica leads, and rejects writes that add data
+	isRejecting atomic.Bool  // this is the leader, and it rejects writes that add data
 	noRestore   atomic.Bool  // a second copy of the records wouldn't fit into memory
 	reserve     atomic.Int64 // this replica's reserve in bytes; 0 without a known limit
 
-	forecast memgate.Forecast // used only by check
+	forecast memgate.Forecast // accessed only by the check method
 }
 
-// admit returns nil if the members have memory for a write. If release isn't nil, it must be called
-// once the write is applied or dropped. Other commands pass a nil write, and are always admitted:
-// they are tiny, operators need them, and a restore is checked separately.
+// admit returns an error unless the members have enough memory for a write. If release isn't nil,
+// it must be called once the write is applied or dropped. For other commands, write is nil and
+// admission always succeeds: they are tiny, operators depend on them, and restores are checked
+// separately.
 func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err error) {
 	if write == nil {
 		return nil, nil
@@ -61,7 +62,7 @@ func (w *memoryWatch) admit(write *store.WriteCommand) (release func(), err erro
 		OnlyBlocking: mayUseReserve(write),
 	}, w.records())
 	if errors.Is(err, memgate.ErrBusy) {
-		// ErrNotWritten makes Commit retry, including on a forwarding replica.
+		// Wrap the error in ErrNotWritten so that Commit retries, even on a forwarding replica.
 		return nil, proposal.NotWritten(err)
 	}
 	return release, err
@@ -82,7 +83,7 @@ func usageOf(report *peerv1.ReportResponse) memgate.Usage {
 }
 
 // usage returns this replica's memory usage. Measuring reads a dozen kernel files, so the result is
-// cached until an entry is applied or check runs.
+// cached until the next applied entry or the next call to w.check.
 func (w *memoryWatch) usage() memgate.Usage {
 	if last := w.measured.Load(); last != nil && last.Applied == w.store.Applied() {
 		return *last

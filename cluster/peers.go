@@ -16,14 +16,14 @@ type Peer = struct {
 	Address string // the host:port of its peer port
 }
 
-// Peers makes all calls to other replicas except Raft's. Package server implements it with gRPC
-// over Options.Wire. Each call is handled by the remote Node's method of the same name, and a
-// rejection is returned as an error with the remote message.
+// Peers is the client for all RPCs between replicas other than Raft's. Package server implements it
+// with gRPC over Options.Wire. Each call is handled by the remote Node's method of the same name,
+// and a rejection is returned as an error with the remote message.
 type Peers interface {
 	// Term returns a replica's current Raft term, read from its stable store after the call.
 	Term(ctx context.Context, of Peer) (uint64, error)
-	// Cover returns the leader's ReadIndex, which covers every write acknowledged before the call.
-	// Node.ReadIndex answers it.
+	// Cover calls Node.ReadIndex on the leader. The returned index covers every write acknowledged
+	// before the call.
 	Cover(ctx context.Context, leader Peer) (uint64, error)
 	// Propose sends encoded commands to the leader and returns their results. consent.ErrUnreached
 	// means that the call wasn't delivered; after any other error it may have been. The caller
@@ -96,31 +96,32 @@ func (noPeers) Enrol(
 
 // PeerMuxOptions configure a PeerMux. Its fields are:
 //
-//   - Listen: the host:port to listen on. Port 0 takes a free port.
+//   - Listen: the host:port to listen on. Port 0 selects a free port.
 //   - Advertise: the host:port at which other replicas reach this replica. It defaults to the
 //     listener's address, so it is required if Listen has no host.
-//   - TLS: the files for mutual TLS, *TLSFiles. Without them, anyone who can connect can read and
+//   - TLS: a *TLSFiles that enables mutual TLS. Without it, anyone who can connect can read and
 //     replace all data.
-//   - AllowPlaintext: whether connections without TLS may come from other machines.
-//   - Logger: receives the mux's messages; nil for none.
+//   - AllowPlaintext: whether to accept plaintext connections from other machines.
+//   - Logger: an optional logger.
 type PeerMuxOptions = peernet.Options
 
-// TLSFiles name the PEM files for the TLS between replicas: Cert, this replica's certificate, which
-// contains its node id, and the intermediate certificates; Key, its private key; and CA, the
-// certificates of the replicas' own CA.
+// TLSFiles holds the paths of the PEM files for TLS between replicas:
+//   - Cert: this replica's certificate, which contains its node id, and any intermediates.
+//   - Key: the certificate's private key.
+//   - CA: the certificates of the cluster's dedicated CA.
 type TLSFiles = peernet.TLSFiles
 
-// PeerMux is the port for other replicas. It carries Raft and the calls of Peers. Its methods are:
+// PeerMux multiplexes Raft traffic and Peers RPCs on the peer port. Its methods are:
 //
 //   - Address returns the host:port at which other replicas reach this replica.
-//   - PeerListener returns the listener for the peers' gRPC connections, and DialPeer connects to
-//     the listener of another replica.
-//   - ServerTLS and ClientTLS return the configurations by which replicas authenticate each other
-//     on another port, or nil without TLS.
+//   - PeerListener returns the listener for incoming peer gRPC connections, and DialPeer connects
+//     to another replica's listener.
+//   - ServerTLS and ClientTLS return configurations for mutual TLS between replicas on another
+//     port, or nil if TLS is disabled.
 //   - CertificateExpires returns when other replicas stop accepting this replica's certificate.
-//   - Close closes all connections, and returns when all goroutines of the mux have ended.
+//   - Close closes all connections, and waits for the mux's goroutines to exit.
 //
-// Its remaining methods are for Node.
+// The remaining methods are intended for use by Node.
 type PeerMux = peernet.Mux
 
 // OpenPeerMux listens for peer connections, and rejects them until a node sets its identity.

@@ -6,7 +6,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 )
 
-// PolicyNote records the policy file with which a replica last started, for one tenant.
+// PolicyNote identifies the policy file that a replica loaded for a tenant at its last startup.
 type PolicyNote struct {
 	Sum     [sha256.Size]byte // SHA-256 of the file
 	Version int64             // the tenant's latest policy version after startup

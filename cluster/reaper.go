@@ -29,16 +29,17 @@ type reaperLeader interface {
 	DeleteExpired(context.Context) (deleted int, err error)
 }
 
-// reaper schedules the passes that delete records after forget_after: when the leader or a policy
-// changes, and at least daily. It persists nothing, because a new leader starts a new pass.
+// reaper schedules scans that delete records once forget_after has passed. A scan runs after a
+// leader or policy change, and at least daily. The reaper persists nothing, because a new leader
+// always starts a new scan.
 type reaper struct {
 	leader reaperLeader
 	log    *slog.Logger
 	task   *logs.Task
 
 	lastPlan store.RetentionPlan // plan used by the last completed scan in this term
-	earliest time.Time           // no pass starts before this time
-	due      time.Time           // a pass starts at this time, even if nothing has changed
+	earliest time.Time           // earliest start of the next scan
+	due      time.Time           // when the next scan is due even if nothing changes
 
 	lastPass atomic.Pointer[time.Time]
 }

@@ -96,7 +96,7 @@ func (r *refoldRun) commitAll(ctx context.Context) error {
 
 // report shows the progress in the cluster status, and logs it periodically.
 func (r *refoldRun) report() {
-	// Writes also refold their records, so done may stay below total.
+	// Progress may never reach 100 %, because records refolded by ordinary writes aren't counted.
 	done := min(r.done, r.total)
 	percent := 100 * done / r.total
 	r.node.warnings.Show(refoldWarning, fmt.Sprintf(

@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// restoreChunk is the size of the log entries that carry a backup: well below the maximum of an
-	// entry, and large enough that the cost per entry doesn't matter.
+	// restoreChunk is the amount of backup data per log entry. It is well below the maximum entry
+	// size, but large enough to amortize the per-entry overhead.
 	restoreChunk = 512 << 10
 	// restoreWindow is the maximum number of committed backup chunks that a member may have left to
 	// apply. It bounds that member's lag.
 	restoreWindow = 4
-	// restoreKeepAlive is the interval of keep-alive entries while the sender has no data to send.
+	// restoreKeepAlive is the interval between keep-alive entries while the sender is idle.
 	restoreKeepAlive = time.Second
-	// restoreStepTimeout limits one step. It is longer than an election.
+	// restoreStepTimeout is the timeout for one restore command. It leaves time for an election.
 	restoreStepTimeout = 30 * time.Second
 )
 
@@ -35,7 +35,7 @@ const (
 // idempotent.
 type restoreSender struct {
 	node    *Node
-	rules   consent.Rules        // the rules by which the restore is applied
+	rules   consent.Rules        // rules version used to apply the restore
 	command store.RestoreCommand // the template of the next command
 	members *restore.Barrier
 
@@ -124,8 +124,8 @@ func (s *restoreSender) finish(ctx context.Context) (consent.Revision, error) {
 	return s.step(ctx, store.RestoreFinish, nil)
 }
 
-// prepareFinish waits for the members, and sets s.report. index is the entry that completes the
-// stream.
+// prepareFinish waits for the members to build the restored state, and sets s.report. index is the
+// log index of the entry that completes the stream.
 func (s *restoreSender) prepareFinish(ctx context.Context, index uint64) (err error) {
 	build := restore.Build{Epoch: s.command.Epoch, Index: index}
 	if _, err := s.waitBuilt(ctx, build); err != nil {
@@ -188,7 +188,7 @@ func (s *restoreSender) keepAlive(ctx context.Context, wait func(context.Context
 		case <-due:
 			if _, err := s.step(ctx, store.RestorePiece, nil); err != nil {
 				cancel()
-				<-done // waitErr only reports the cancellation
+				<-done // ignore waitErr, which would only report the cancellation
 				return err
 			}
 		}

@@ -113,8 +113,8 @@ type logReclaimer struct {
 	endedBy    uint64 // applied index after the restore; 0 if there is nothing to reclaim
 }
 
-// check detects the end of a restore, and truncates the log one call later, which gives the other
-// members time to catch up.
+// check truncates the log after a restore ends. It defers the truncation to the following call, to
+// give the other members time to catch up.
 func (r *logReclaimer) check(ctx context.Context) error {
 	_, isPending := r.node.store.RestoreProgress()
 	wasPending := r.wasPending
@@ -136,8 +136,8 @@ func (r *logReclaimer) check(ctx context.Context) error {
 	return r.reclaim(ctx, endedBy)
 }
 
-// reclaim takes a snapshot, and removes the entries before an index that no member needs. The log
-// keeps the rest as long as its retention allows.
+// reclaim takes a snapshot and truncates the log up to the given index. Entries that a member may
+// still need are left to normal log retention.
 func (r *logReclaimer) reclaim(ctx context.Context, before uint64) error {
 	n := r.node
 	if _, err := n.TakeSnapshot(ctx); err != nil {

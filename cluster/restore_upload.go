@@ -18,7 +18,7 @@ import (
 
 // storedBackup is a verified backup, spooled to local disk for a restore.
 type storedBackup struct {
-	file *restore.Spool // compressed
+	file *restore.Spool // the compressed backup
 	info *BackupInfo
 	size restore.Size
 	// sum is the SHA-256 of the verified stream. Members check the replicated data against it, to
@@ -155,15 +155,14 @@ func (n *Node) migrateBackup(ctx context.Context, old *storedBackup) (*storedBac
 	scratch := n.dir.FS().PathJoin(n.dir.Join(datadir.OfflineDir), name)
 	defer func() { _ = n.dir.FS().RemoveAll(scratch) }()
 
-	// While the migration is neither reading input nor writing output, only disk I/O shows
-	// progress.
+	// Count disk I/O as progress, because the migration has phases without any input or output.
 	options := n.storeOptions(scratch)
 	options.FS = activeFS{options.FS, &n.restoreActivity}
 
 	migrated, pipe := io.Pipe()
 	var migrating sync.WaitGroup
 	migrating.Go(func() {
-		// The header is copied as it is read.
+		// Copy the header to the output unchanged.
 		in := UncompressBackup(n.whileSpace(ctx, old.file))
 		if err := backups.SkipHeader(io.TeeReader(in, pipe)); err != nil {
 			_ = pipe.CloseWithError(err) // always returns nil

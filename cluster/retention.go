@@ -58,7 +58,8 @@ func (d deleter) committer(ctx context.Context) store.Committer {
 	var previous uint64 // the log index of the previous command
 
 	return func(command store.Command) error {
-		// Don't forward the command: only the leader's store reflects its result immediately.
+		// Propose locally instead of forwarding, because only the leader's store reflects the
+		// result immediately.
 		command.Rules = d.node.rules.NewestKnown()
 		command.Writer = d.node.options.Version
 		if err := d.node.proposeLocal(ctx, command); err != nil {

@@ -12,7 +12,8 @@ func (n *Node) SampleRecords(
 	ctx context.Context, tenant *consent.Tenant, shouldStop func() bool,
 	visit func(consent.Record) error,
 ) (fraction float64, err error) {
-	// visit may not be called for a long time, so the stop condition checks the context.
+	// Check for cancellation in the stop condition, because the scan may run for a long time
+	// without calling the visit callback.
 	isOver := func() bool { return ctx.Err() != nil || shouldStop() }
 	fraction, err = n.store.SampleRecords(tenant, isOver, visit)
 	if err != nil {

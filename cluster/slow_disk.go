@@ -13,8 +13,9 @@ const diskCheckInterval = 100 * time.Millisecond
 func (n *Node) checkLeaderDisk(ctx context.Context) {
 	epoch := n.leader.Current()
 
-	// A follower whose disk hangs can't store new entries. Waiting calls are canceled only while
-	// another replica leads, because only then can they succeed elsewhere.
+	// A follower with a hung disk can't store new entries, so cancel the calls that are waiting for
+	// them. Do so only if another replica is the leader, because otherwise they couldn't succeed
+	// elsewhere either.
 	isStalled := epoch.IsRemote() && n.logSyncHangs()
 	n.stallCanceller.Set(!isStalled)
 

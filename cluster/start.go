@@ -237,7 +237,7 @@ func (n *Node) openDatabases(ctx context.Context) (err error) {
 		FS:       n.databaseFS(n.logSyncs.observe),
 		Dir:      n.dir.Join(datadir.LogDir),
 		Logger:   logs.Pebble{Log: n.log.With("component", "raft_log")},
-		Applied:  func() uint64 { return n.store.Applied() }, // n.store isn't set yet
+		Applied:  func() uint64 { return n.store.Applied() }, // a closure, as n.store is still nil
 		OnDamage: func(err error) { n.failStop.Report(datadir.Explain(err)) },
 		Retention: raftlog.Retention{
 			MaxBytes:  uint64(n.options.LogRetentionBytes),
@@ -305,9 +305,9 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c.NotifyCh = notices
 	c.NoLegacyTelemetry = true
 
-	// A leader that loses its vote may stay in the cluster as a learner, and has to continue
-	// following: with ShutdownOnRemove, Raft would shut down without an error. A removed replica is
-	// stopped by its bootstrap.AddressKeeper instead.
+	// A demoted leader may stay in the cluster as a learner and must keep replicating, but
+	// ShutdownOnRemove would silently shut down its Raft instance. bootstrap.AddressKeeper stops
+	// removed replicas instead.
 	c.ShutdownOnRemove = false
 
 	c.HeartbeatTimeout = o.tuning.electionTimeout
@@ -322,8 +322,8 @@ func raftConfig(o Options, nodeID string, notices chan<- bool) *raft.Config {
 	c.SnapshotThreshold = o.tuning.snapshotEntries
 	c.TrailingLogs = o.tuning.trailingLogs
 
-	// Skip the restore at startup: checkDatabases has already brought the ledger up to the
-	// snapshot.
+	// Raft doesn't need to restore the snapshot at startup, because checkDatabases has already
+	// ensured that the ledger includes it.
 	c.NoSnapshotRestoreOnStart = true
 	return c
 }
@@ -336,8 +336,8 @@ func (n *Node) startRaft(ctx context.Context) error {
 		store: n.store, warnings: &n.warnings, log: n.log,
 	}
 
-	// Record the start id as late as possible. The history is bounded, so a crash loop could evict
-	// the id that other members use for the clone check.
+	// Record the start id as late as possible. Only the most recent start ids are kept, so a crash
+	// loop could evict the id that peers use to detect a cloned data directory.
 	if err := n.dir.AddStart(n.instance[:]); err != nil {
 		return err
 	}
@@ -387,8 +387,8 @@ func (n *Node) limitElectionTimeout() {
 	}
 }
 
-// raftLedger describes this replica's state to the transport. appliedBefore is the applied index
-// from before this start. After a power failure, the store may be behind it.
+// raftLedger returns the transport's view of this replica. appliedBefore is the applied index saved
+// by the previous process, which may be ahead of the store after a power failure.
 func (n *Node) raftLedger(appliedBefore uint64) raftfix.Ledger {
 	return raftfix.Ledger{
 		Applied: func() uint64 { return max(n.store.Applied(), appliedBefore) },

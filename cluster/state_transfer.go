@@ -16,9 +16,9 @@ import (
 )
 
 // Replicas that have applied entries under outdated rules may diverge: see store.Agreement. They
-// converge by a state transfer: one replica sends its state through the log, like a backup. All
-// replicas then switch at the same index, including those that are down or run the previous
-// release. Blocking events are still accepted meanwhile.
+// converge through a state transfer: one replica sends its state through the log, as in a restore.
+// All replicas then switch at the same index, including those that are down or run the previous
+// release. Blocking events are still accepted during the transfer.
 //
 // After an upgrade that skips a release, any record may differ, so checks are unavailable until the
 // switch. During an upgrade from the previous release, only records written under outdated rules
@@ -44,7 +44,7 @@ var errMigrating = apierrors.WithText(consent.ErrStale, "the replicas were upgra
 // may differ. That happens once, after an upgrade that skips a release. The replica stays Ready, so
 // that it still receives opt-outs.
 func (n *Node) Migrating() error {
-	// isMigrating needs the store and Raft, which exist only after the start.
+	// Check n.started first, because the store and Raft don't exist before startup.
 	if n.started.Load() && n.isMigrating() {
 		return errMigrating
 	}
@@ -58,7 +58,8 @@ func (n *Node) isMigrating() bool {
 }
 
 // noteMigration marks the state as migrated if the cluster last ran an outdated release. It runs
-// before the start is recorded, so that it is repeated after a crash in between.
+// before this start is recorded in the data directory, so that a crash can't cause it to be
+// skipped.
 func (n *Node) noteMigration() error {
 	if n.isFromOutdatedRelease() {
 		return n.store.SetAgreement(store.Migrated)
@@ -80,7 +81,8 @@ func (s *stateSettler) check(ctx context.Context) {
 		n.warnings.End(settleTopic)
 	}
 
-	// A pending restore replaces the state anyway. A replica that isn't ready may be behind.
+	// Don't start a transfer during a restore, which replaces the state anyway, or while this
+	// replica isn't ready, because its state may be stale.
 	_, isRestoring := n.store.RestoreProgress()
 	if n.store.Agreement() == store.Settled || isRestoring || n.Ready() != nil {
 		s.dueSince = time.Time{}
@@ -113,14 +115,14 @@ func (s *stateSettler) check(ctx context.Context) {
 
 // senderWatch makes the leader abort a stalled state transfer while checks are unavailable. The
 // transfer would otherwise block the next attempt until it expires. Aborting loses nothing, because
-// the current state has all blocking events that were written meanwhile.
+// blocking events written during the transfer are also in the current state.
 type senderWatch struct {
 	node *Node
 	// patience is the stall timeout. It doubles after each abort, so that a slow sender eventually
 	// succeeds.
 	patience time.Duration
 
-	step   store.RestoreActivity // the newest step that this leader has seen
+	step   store.RestoreActivity // latest transfer progress seen by this leader
 	seenAt time.Time
 }
 
@@ -220,7 +222,8 @@ func (s *restoreSender) sendOwnState(ctx context.Context) (consent.Revision, err
 		return consent.Revision{}, err
 	}
 
-	// Another replica's restore may have ended just before this restore began.
+	// Catch up and recheck whether a transfer is still needed. Another replica may have completed
+	// one just before this one began.
 	if err := n.store.WaitApplied(ctx, first.Index); err != nil {
 		return consent.Revision{}, err
 	}
@@ -258,15 +261,16 @@ func (s *restoreSender) sendSnapshot(ctx context.Context, snapshot *store.Snapsh
 	return nil
 }
 
-// withholdOutdatedLog ensures that a new member gets a snapshot if the log has outdated commands.
-// Replaying them would produce a different state, which it would then send to all others. Raft
-// sends a snapshot if the first entry is gone.
+// withholdOutdatedLog forces new members to start from a snapshot if the log contains outdated
+// commands. A member that replayed them would reach a different state, and then transfer that state
+// to all other members. Discarding the first log entry is enough to make Raft send a snapshot.
 func (n *Node) withholdOutdatedLog(ctx context.Context) error {
 	if first, _ := n.logs.Bounds(); first != 1 {
 		return nil // a new member gets a snapshot anyway
 	}
 
-	// Limit the scan to a second. For a longer log, a snapshot is faster than replay anyway.
+	// Give up after a second and force a snapshot. For a log that long, a snapshot is faster than
+	// replay anyway.
 	giveUp := time.Now().Add(time.Second)
 	errFound := errors.New("the Raft log may contain entries from an older version")
 	err := n.logs.Verify(1, func(entry *raft.Log) error {

@@ -22,7 +22,7 @@ type Stats struct {
 	LongestApply time.Duration
 
 	Leads         bool          // this replica leads, and has committed the first entry of its term
-	LeadsSince    time.Time     // zero if it doesn't lead
+	LeadsSince    time.Time     // zero unless this replica is the leader
 	LeaderKnown   bool          // this replica knows the current leader
 	LeaderChanges uint64        // leader changes since startup, including reelections
 	LastContact   time.Duration // time since the last contact with the leader; -1 s for none
@@ -32,8 +32,8 @@ type Stats struct {
 	// is -1 unless this replica is the leader.
 	FailuresTolerated int
 
-	// ClockOffset is the local clock's smallest possible offset from the quorum's time. It is
-	// negative if the clock is behind.
+	// ClockOffset is a conservative estimate of how far the local clock is from the quorum's time:
+	// the true offset is at least this large. It is negative if the local clock is behind.
 	ClockOffset time.Duration
 
 	Fresh bool          // the state is fresh enough to serve checks
@@ -41,8 +41,8 @@ type Stats struct {
 
 	Tenants     int
 	Subjects    int
-	RecordBytes int    // memory of records and their index
-	LedgerBytes uint64 // disk space of the ledger
+	RecordBytes int    // memory used by the records and their index
+	LedgerBytes uint64 // disk space used by the ledger
 
 	// DeletedSubjects counts the ids that retention and purges have deleted since startup, or
 	// since the last snapshot or restore that replaced the state.
@@ -52,14 +52,15 @@ type Stats struct {
 
 	Waiting     int    // commands waiting to be proposed or forwarded to the leader
 	Entries     uint64 // log entries proposed since startup
-	Commands    uint64 // commands in those entries
-	Forwarded   uint64 // commands forwarded to the leader since startup, with retries
+	Commands    uint64 // commands proposed since startup
+	Forwarded   uint64 // commands forwarded to the leader since startup, including retries
 	StorageFull bool   // only blocking events are accepted, because the disk is nearly full
 
-	// MemoryFull is set on the leader while a member's memory is nearly full. At most blocking
-	// events are accepted in that state.
+	// MemoryFull is set on the leader while a member's memory is nearly full. In that state, only
+	// blocking events can be written, and even they may be rejected.
 	MemoryFull bool
-	// MemoryTooSmallForRestore means that this replica's records don't fit into its memory twice.
+	// MemoryTooSmallForRestore is set if this replica lacks the memory for the second copy of its
+	// records that a restore requires.
 	MemoryTooSmallForRestore bool
 	// MemoryReserveBytes is the headroom reserved below this replica's memory limit. It is 0 if
 	// Options.Memory reports no limit.
@@ -68,10 +69,10 @@ type Stats struct {
 	RestorePercent int // restore progress; -1 if no restore is running
 
 	FreeBytes   int64     // free disk space at the last check, up to 1 s ago; -1 without a limit
-	LogBytes    uint64    // disk space of the log
+	LogBytes    uint64    // disk space used by the log
 	LogSyncs    Durations // log sync latencies since startup
-	Streams     Durations // durations of the state transfers to other replicas since startup
-	StreamBytes uint64    // bytes of all state transfers
+	Streams     Durations // time spent preparing outgoing snapshots since startup
+	StreamBytes uint64    // total size of outgoing snapshots
 
 	// StateDifferences counts the comparisons since startup that found diverging replicas.
 	StateDifferences uint64

@@ -95,7 +95,7 @@ func (n *Node) memberStatus(
 }
 
 // shownStop returns why a member stopped, with the applicable recovery commands. It returns nil if
-// no stop is known, or if the member responds again.
+// the member isn't known to have stopped, or is reachable again.
 func (n *Node) shownStop(
 	cluster *health.Cluster, m *health.Member, advice forceNewAdvice,
 ) *consentv1.MemberStop {

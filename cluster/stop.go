@@ -39,7 +39,8 @@ func (n *Node) confirmStart(ctx context.Context, members []raft.Server) error {
 	}
 }
 
-// keepConfirming repeats the clone check until the replica stops.
+// keepConfirming periodically verifies that the data directory isn't a clone, until the replica
+// stops.
 func (n *Node) keepConfirming(ctx context.Context) {
 	wait := election.MinBackoff
 	for ctxsleep.For(ctx, wait) == nil {

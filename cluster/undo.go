@@ -43,15 +43,17 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 	// An import's number is the timestamp of the log entry that starts it.
 	result, err := n.commit(ctx, store.Command{Import: &store.ImportCommand{Tenant: tenant}})
 
-	// Continue without a number, because the import may contain opt-outs, which must not be lost.
+	// Let the import proceed without undo support, because it may contain opt-outs, which must not
+	// be lost.
 	if nodeerr.IsAny(err, consent.ErrUpgrade, consent.ErrStorageFull, consent.ErrRestoring) {
 		return 0, nil
 	}
 	return uint64(result.Stamp), err //nolint:gosec // a stamp is never negative
 }
 
-// Imports returns up to limit imports of a tenant in descending order, starting at import number
-// newest. The read is fully consistent. The most argument caps each import's subject count.
+// Imports lists up to limit of a tenant's imports in descending order, using a fully consistent
+// read. The newest argument is the import number to start at, and the most argument caps each
+// import's subject count.
 func (n *Node) Imports(
 	ctx context.Context, tenant string, newest uint64, limit, most int,
 ) ([]consent.ListedImport, error) {
@@ -107,7 +109,8 @@ func (n *Node) SampleUndo(
 type undoPreview struct {
 	importUndo
 	visit func(consent.RecordChange)
-	// outsiders are the visited ids that weren't imported, but are linked with imported ids.
+	// outsiders is the set of ids already visited that aren't in the import but are linked to an
+	// imported id.
 	outsiders map[store.Key]bool
 }
 
@@ -131,8 +134,8 @@ func (p *undoPreview) visitPage(subjects []store.Key) error {
 		}
 	}
 
-	// An imported subject is visited only on its own page. Otherwise subjects with many links would
-	// be overrepresented in the sample.
+	// Visit linked ids only if they are outside the import. Imported ids are visited on their own
+	// page, so that those with many links aren't overrepresented in the sample.
 	for key, change := range records {
 		isImported, err := n.store.IsImported(p.number, key)
 		if err != nil {
@@ -205,7 +208,8 @@ type importUndo struct {
 	number uint64
 }
 
-// beginPage waits until the local state has all subjects of the import, and returns its revision.
+// beginPage waits until the local state contains all of the import's subjects, and returns the
+// revision reached.
 func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revision, error) {
 	if isFirst {
 		// Commit an empty undo first. It closes the import to further writes, so that paging misses
@@ -308,7 +312,8 @@ func (u importUndo) commit(ctx context.Context, subjects []store.Key) (consent.R
 	command := &store.ImportCommand{Tenant: u.tenant, Number: u.number, Subjects: subjects}
 	result, err := u.node.commit(ctx, store.Command{Import: command})
 
-	// A command without subjects can't be split, and ends the recursion.
+	// Split the command if the histories are too long. The recursion ends when no subjects are
+	// left.
 	if errors.Is(err, consent.ErrLongHistory) && len(subjects) > 0 {
 		return u.commitInHalves(ctx, subjects)
 	}

@@ -77,14 +77,14 @@ func (n components) MovedAddress(peer Peer) string {
 	return placeholder
 }
 
-// The following methods are for package election.
+// The following methods are called by package election.
 
 func (n components) OtherLeader() Peer { return n.otherLeader() }
 
-// StartTerm applies the first command of this replica's term. It bypasses the queue of proposals,
-// which accepts commands only once the term has started.
+// StartTerm applies the first command of this replica's term. It bypasses the proposal queue, which
+// accepts commands only once the term has started.
 func (n components) StartTerm(ctx context.Context) (uint64, error) {
-	// The entry's timestamp depends on the members' clocks.
+	// Wait for the clock monitor, because the entry's timestamp depends on the members' clocks.
 	if err := n.clockMonitor.Wait(ctx); err != nil {
 		return 0, err
 	}
@@ -159,7 +159,7 @@ func (n components) ProofIndex(ctx context.Context) (uint64, error) {
 	return index, n.clockMonitor.Wait(ctx)
 }
 
-// WarnHigherBound warns if Options.MaxStaleness has no effect.
+// WarnHigherBound warns if Options.MaxStaleness is ignored because it exceeds the cluster's bound.
 func (n components) WarnHigherBound() {
 	own := n.options.MaxStaleness
 	clusterBound := n.store.Bound()

@@ -175,8 +175,9 @@ func (n *Node) shrinkLogIfFull(ctx context.Context) error {
 	return n.shrinkLog(ctx, fullLogBytes)
 }
 
-// expireAbandonedRestore has the leader write an empty entry while a restore is pending. Only an
-// entry can abort a restore whose sender has failed, and an idle cluster would write none.
+// expireAbandonedRestore makes the leader write an empty entry while a restore is pending. An
+// abandoned restore can only time out when an entry is applied, which might never happen in an idle
+// cluster.
 func (n *Node) expireAbandonedRestore(context.Context) {
 	if n.leads() && n.store.Restoring() {
 		_ = n.proposeEmpty() // the next call tries again

@@ -60,7 +60,7 @@ func (t *timeline) lastIndexFor(check *Op) uint64 {
 	return last
 }
 
-// hadState reports whether the consent state equaled granted at any index in [first, last].
+// hadState reports whether the consent was in the given state at any log index in [first, last].
 func (t *timeline) hadState(granted bool, first, last uint64) bool {
 	// The loop examines the state before each change, so append a sentinel to cover the final
 	// state.
@@ -77,13 +77,13 @@ func (t *timeline) hadState(granted bool, first, last uint64) bool {
 	return false
 }
 
-// subjectEpoch is a subject in an epoch.
+// subjectEpoch is the map key for one subject's timeline in one epoch.
 type subjectEpoch struct {
 	epoch   uint64
 	subject string
 }
 
-// timeline holds the changes of a subject's consent.
+// timeline records how a subject's consent changed over time.
 type timeline struct {
 	changes   []change
 	uncertain []*Op // writes that may be missing from changes
@@ -103,9 +103,10 @@ func (h *History) timelines() map[subjectEpoch]*timeline {
 		all[subjectEpoch{h.Ops[i].Revision.Epoch, h.Ops[i].Subject}] = &timeline{}
 	}
 
-	// Reconstruct earlier epochs from write responses, which are their only record.
+	// Only the final epoch's events are recorded, so reconstruct earlier epochs from the write
+	// responses.
 	finalEpoch := h.firstRecorded().Epoch
-	writes := map[string]*Op{} // by reference
+	writes := map[string]*Op{} // keyed by Op.Reference
 	for i := range h.Ops {
 		write := &h.Ops[i]
 		if write.Kind == Check || write.Outcome == NotDone {
@@ -152,7 +153,8 @@ func (t *timeline) addByReply(write *Op, epoch uint64) {
 // keepDecidingChanges sorts the changes and keeps only the latest change at each index. On a tie, a
 // withdrawal wins over a grant. For policy versions, the version recorded last wins.
 func (t *timeline) keepDecidingChanges(subject string) {
-	// CompactFunc keeps the first change of an index, so the deciding change has to come first.
+	// Sort the winning change first within each index, because CompactFunc keeps the first
+	// duplicate.
 	slices.Reverse(t.changes)
 	slices.SortStableFunc(t.changes, func(a, b change) int {
 		order := cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(b.dated, a.dated))

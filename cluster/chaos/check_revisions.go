@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// CheckRevisions compares the revisions of all replies, in O(n log n):
+// CheckRevisions verifies these invariants for all responses, in O(n log n):
 //
-//   - A write's revision is above every revision that was returned before the write began. So only
-//     writes that overlap can share a revision.
-//   - Stamps increase with revisions, and an entry has one stamp. Where clocks disagree, each stamp
-//     is within the skew of the write's call.
-//   - A fully consistent check's revision is at least every revision returned before the check
-//     began, and an at_least check's revision is at least the required one.
-//   - The age in a check's reply is below the staleness bound. It gives the time at which the data
-//     was current, and the check's revision is at least that of every write acknowledged before.
-//   - The revisions of a replica's replies never decrease, from one check to another that begins
-//     after it.
+//   - A write's revision is greater than any revision returned before the write began, so only
+//     concurrent writes can share a revision.
+//   - Timestamps increase with revisions, and each log entry has one timestamp. If clocks are
+//     skewed, each timestamp is within History.Skew of the write's call.
+//   - A fully consistent check returns a revision no older than any returned before it began. An
+//     at_least check returns a revision no older than the requested one.
+//   - The data age that a check reports is below the staleness bound. The check's revision includes
+//     every write acknowledged before the time that this age implies.
+//   - Sequential checks on one replica never return decreasing revisions.
 //
-// Indexes continue after a restore, so the rules hold across it, with one exception: all events of
-// the backup have the same index and their old stamps. CheckRestore checks the epochs.
+// Log indexes keep increasing after a restore, so the invariants still hold, with one exception:
+// all restored events share one index and keep their original timestamps. CheckRestore verifies the
+// epochs.
 func CheckRevisions(h *History) error {
 	v := &violations{checker: "revisions"}
 	var answered, checks, writes []*Op
@@ -44,7 +44,7 @@ func CheckRevisions(h *History) error {
 	return v.err()
 }
 
-// checkStamps checks the stamps of acknowledged writes.
+// checkStamps verifies the timestamps of acknowledged writes.
 func (h *History) checkStamps(v *violations, writes []*Op) {
 	// A restore or state transfer changes a write's log index, but preserves its timestamp.
 	restored := h.firstRecorded().Index
@@ -76,7 +76,8 @@ func (h *History) checkStamps(v *violations, writes []*Op) {
 	}
 }
 
-// checkOrderOfReplies compares writes and fully consistent checks with all earlier replies.
+// checkOrderOfReplies verifies that writes return a higher revision than all earlier responses, and
+// that fully consistent checks never return a lower one.
 func checkOrderOfReplies(v *violations, answered []*Op) {
 	withNewestReply(answered, answered, callTime, func(op, newest *Op) {
 		switch {
@@ -108,7 +109,8 @@ func (h *History) checkFreshness(v *violations, checks, writes []*Op) {
 	})
 }
 
-// checkMonotonicChecks checks that the revisions of each replica's checks never decrease.
+// checkMonotonicChecks verifies monotonic reads: sequential checks on one replica must never return
+// decreasing revisions.
 func checkMonotonicChecks(v *violations, checks []*Op) {
 	byReplica := map[string][]*Op{}
 	for _, check := range checks {
@@ -126,8 +128,8 @@ func checkMonotonicChecks(v *violations, checks []*Op) {
 
 func callTime(op *Op) time.Duration { return op.Call }
 
-// withNewestReply calls compare with each call and the newest response that was returned before
-// timeOf(call).
+// withNewestReply pairs each call with the highest-revision response returned before timeOf(call),
+// if any, and passes both to the compare callback.
 func withNewestReply(
 	calls, replies []*Op, timeOf func(*Op) time.Duration, compare func(o, newest *Op),
 ) {

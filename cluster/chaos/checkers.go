@@ -85,7 +85,7 @@ func CheckStale(h *History) error {
 			withdrawal := newestWithdrawal(ops, op.Call-h.Bound)
 			switch {
 			case mayBeGranted(ops, op, withdrawal):
-				// Not provably a violation.
+				// A grant may explain this ALLOW, so don't report it.
 			case withdrawal == nil:
 				v.fault("%s, but nothing was granted", op)
 			default:
@@ -118,7 +118,7 @@ func mayBeGranted(ops []*Op, check, withdrawal *Op) bool {
 		if grant.Kind != Grant || grant.Outcome == NotDone || grant.Call > check.Return {
 			return false
 		}
-		// A grant of unknown outcome may take effect at any time after its call.
+		// A grant with an unknown outcome may take effect at any time after it was sent.
 		return withdrawal == nil || grant.Outcome == Unknown || grant.Return >= withdrawal.Call
 	})
 }
@@ -168,7 +168,7 @@ func (h *History) checkReplicaWrites(v *violations, replica string, first consen
 		}
 	}
 
-	written := 0 // the number of events that belong to a write
+	written := 0 // number of recorded events that match a write in the history
 	for i := range h.Ops {
 		write := &h.Ops[i]
 		if write.Kind == Check {
@@ -239,10 +239,9 @@ var consentModel = porcupine.Model{
 	},
 }
 
-// CheckLinear checks linearizability with porcupine: the writes and the fully consistent checks
-// need an order in which each takes effect between its call and its return. A write of unknown
-// outcome may take effect at any time after its call, or after everything else. Subjects are
-// independent, so each has its own history.
+// CheckLinear uses porcupine to verify that the writes and the fully consistent checks are
+// linearizable. A write with an unknown outcome may take effect at any time after its call, even
+// after all other operations. Subjects are independent, so each is verified separately.
 func CheckLinear(h *History) error {
 	v := &violations{checker: "linearizability"}
 	for subject, ops := range bySubject(h.Ops) {
@@ -262,7 +261,7 @@ func CheckLinear(h *History) error {
 	return v.err()
 }
 
-// linearHistory returns the operations that have to be linearizable, for porcupine.
+// linearHistory converts the operations that must be linearizable to porcupine's format.
 func linearHistory(ops []*Op) (history []porcupine.Operation) {
 	for _, op := range ops {
 		mayBeStale := op.Kind == Check && op.Level != Full

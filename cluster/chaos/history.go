@@ -73,7 +73,7 @@ type Event struct {
 	Reference string
 	Revision  consent.Revision
 	Stamp     consent.Time // when the event was written, by the cluster's clock
-	Dated     consent.Time // orders the events of a subject
+	Dated     consent.Time // the time used to order a subject's events
 }
 
 // History is everything that the callers of a cluster observed, with times from a single clock.
@@ -84,8 +84,8 @@ type History struct {
 	// Zero means that the clocks agree, so timestamps increase with revisions.
 	Skew time.Duration
 	Ops  []Op
-	// Recorded holds the events that each replica had recorded at the end: by replica, then by
-	// subject, oldest first.
+	// Recorded holds the events stored at the end of the test, oldest first. It is keyed by replica
+	// and then by subject.
 	Recorded map[string]map[string][]Event
 	Restore  *Restore // the restore during the history, or nil
 	// MaySettle is true if a state transfer may have happened: see CheckSettling. If Restore is set
@@ -99,7 +99,7 @@ type Recorder struct {
 
 	mu      sync.Mutex
 	ops     []Op
-	newest  consent.Revision // the newest revision of all replies
+	newest  consent.Revision // highest revision seen in any response
 	refused Refusals
 }
 

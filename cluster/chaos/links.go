@@ -26,11 +26,11 @@ type Links struct {
 	affected atomic.Int64
 }
 
-// link is one direction between two replicas.
+// link is a one-way network path from one replica to another.
 type link struct {
 	mu        sync.Mutex
 	condition Condition
-	changed   chan struct{} // closed by the next change
+	changed   chan struct{} // closed when the condition changes
 	affected  *atomic.Int64
 }
 

@@ -62,14 +62,14 @@ type Load struct {
 	Subjects  []string
 	Writers   int
 	Checkers  int
-	Pause     time.Duration // mean interval between calls of a caller
+	Pause     time.Duration // mean delay between a worker's calls
 	WriteWait time.Duration // timeout of a write
 	CheckWait time.Duration
 	Seed      uint64
 	Recorder  *Recorder
 
 	mu sync.Mutex // guards the maps during Run
-	// calm limits how long callers keep retrying writes with an unknown outcome.
+	// Once the calm context is done, workers stop retrying writes with an unknown outcome.
 	calm context.Context
 }
 
@@ -77,8 +77,8 @@ type Load struct {
 // so that histories include unresolved writes.
 const abandonOneIn = 5
 
-// Run generates load until ctx is done. It then retries writes with an unknown outcome until calm
-// is done, and returns when all workers have exited.
+// Run generates load until ctx is done. Writes with an unknown outcome are retried until the calm
+// context is done. Run returns when all workers have exited.
 func (l *Load) Run(ctx, calm context.Context) {
 	l.calm = calm
 	var callers sync.WaitGroup
@@ -184,8 +184,8 @@ func (c *caller) write(context.Context) {
 			o.Outcome = Unknown
 		}
 
-		// An unknown outcome stays unknown until the write succeeds: a refusal doesn't reveal the
-		// outcome of an earlier attempt.
+		// An unknown outcome stays unknown until a retry succeeds, because a rejected retry says
+		// nothing about earlier attempts.
 		if o.Outcome != Unknown || c.rng.IntN(abandonOneIn) == 0 || c.calm.Err() != nil {
 			break
 		}

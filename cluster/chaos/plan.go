@@ -103,7 +103,8 @@ func Runs(tb testing.TB, runs int) int {
 	return envNumber(tb, "CHAOSRUNS", runs)
 }
 
-// envNumber parses an environment variable as a number. usual is the default value.
+// envNumber parses an environment variable as a number, or returns the given default if it is
+// unset.
 func envNumber[T int | uint64](tb testing.TB, name string, usual T) T {
 	tb.Helper()
 	number, err := strconv.ParseUint(cmp.Or(os.Getenv(name), fmt.Sprint(usual)), 10, 64)

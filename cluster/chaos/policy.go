@@ -7,16 +7,16 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// Policy changes are modeled as writes to a subject, so that the checkers cover them too. A grant
-// stores a policy that allows the only subject of a separate tenant, a withdrawal stores one that
-// denies it, and a check queries that subject.
+// Policy changes are modeled as writes to the pseudo-subject PolicySubject, so that the history
+// checkers cover them too. A grant installs a policy in PolicyTenant that allows PolicyHolder, a
+// withdrawal installs one that denies it, and a check queries PolicyHolder.
 const (
 	PolicySubject = "the policy"
 	PolicyTenant  = "changing"
-	PolicyHolder  = "holder" // the subject, who has an unconfirmed consent
+	PolicyHolder  = "holder" // PolicyTenant's only subject; has an unconfirmed consent
 )
 
-// PolicyVersions is the number of versions before the load begins.
+// PolicyVersions is the number of policy versions that exist before the load starts.
 const PolicyVersions = 1
 
 const referenceMark = "# "

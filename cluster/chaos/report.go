@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// Report reports the results of a series of runs: a line for each run, and totals at the end. It
-// writes to the test's log, and appends to the file that CHAOSOUT names.
+// Report summarizes a series of runs, with one line per run followed by totals. It writes to the
+// test log, and appends to the file named by $CHAOSOUT.
 type Report struct {
 	tb    testing.TB
 	name  string
-	out   *os.File // nil without CHAOSOUT
+	out   *os.File // nil unless $CHAOSOUT is set
 	began time.Time
 	runs  []*RunReport
 }
@@ -25,10 +25,11 @@ type Report struct {
 type RunReport struct {
 	Seed uint64
 	Plan Plan
-	// Ops are the calls that were checked, and Refused counts the checks that failed.
+	// Ops holds the operations that were verified. Refused counts the consent checks that returned
+	// an error.
 	Ops     []Op
 	Refused Refusals
-	// Took counts how often each fault of the plan had an effect; nil if it wasn't measured.
+	// Took counts how many times each planned fault took effect. It is nil if that wasn't measured.
 	Took map[string]int
 	// Judged is true once the history checkers have run, regardless of their result.
 	Judged bool
@@ -94,8 +95,8 @@ func (r *RunReport) String() string {
 // end writes the totals, and fails the test if a fault never had an effect.
 func (r *Report) end() {
 	r.tb.Helper()
-	planned := map[string]int{} // by fault
-	took := map[string]int{}    // by fault
+	planned := map[string]int{} // times each fault was scheduled
+	took := map[string]int{}    // times each fault took effect
 	isMeasured := false
 	for _, run := range r.runs {
 		for _, step := range run.Plan {
@@ -176,10 +177,12 @@ func faultTable(planned, took map[string]int, isMeasured bool) string {
 	return text
 }
 
-// minPlanned is how often a fault must be planned before its lack of effect fails the test.
+// minPlanned is the number of times a fault must be scheduled, without ever taking effect, to fail
+// the test.
 const minPlanned = 8
 
-// ineffective returns the faults that were planned often and never had an effect.
+// ineffective returns the faults that were scheduled at least minPlanned times but never took
+// effect.
 func ineffective(planned, took map[string]int) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(planned)) {
 		if planned[name] >= minPlanned && took[name] == 0 {
@@ -191,8 +194,8 @@ func ineffective(planned, took map[string]int) (names []string) {
 
 // callCounts counts calls by their results.
 type callCounts struct {
-	writes      [3]int // by outcome
-	allow, deny [3]int // by level
+	writes      [3]int // indexed by Outcome
+	allow, deny [3]int // indexed by consistency Level
 	near        int
 	refused     Refusals
 }

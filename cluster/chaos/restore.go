@@ -23,7 +23,7 @@ type Restore struct {
 // Never is the value of Restore.Return for a restore that was never acknowledged.
 const Never = time.Duration(math.MaxInt64)
 
-// before reports whether a reply belongs to the era before the restore.
+// before reports whether o's response came from the pre-restore state.
 func (r *Restore) before(o *Op) bool { return r != nil && o.Revision.Epoch != r.Revision.Epoch }
 
 // keeps reports whether o is a withdrawal made during the restore. Such withdrawals are also
@@ -107,11 +107,12 @@ func (h *History) eraAfterRestore() *History {
 			// This write was never applied to the restored state.
 			continue
 		case event.Revision.Index == restored:
-			// Of the events from the backup, only a subject's last event sets its initial state.
+			// Keep only each subject's last event from the backup, which determines its initial
+			// state.
 			if event.Dated < lastInBackup[op.Subject] {
 				continue
 			}
-			// Negative times put the write before all calls.
+			// Use negative times to order this write before every other operation.
 			op.Outcome = Done
 			op.Call, op.Return = -2, -1
 		case op.Outcome != Done || h.Restore.before(&op):
@@ -124,10 +125,10 @@ func (h *History) eraAfterRestore() *History {
 	return era
 }
 
-// CheckRestore checks the replies before and after a restore. Once the restore is acknowledged,
-// only checks within the staleness bound may return the old state. Before the restore was
-// requested, no reply returns the new state. Without a restore, all replies have the same epoch,
-// unless History.MaySettle is set.
+// CheckRestore verifies the responses before and after a restore. No response may show the restored
+// state before the restore is requested. Once it is acknowledged, only checks may show the old
+// state, and only within the staleness bound. If there was no restore, all responses must have the
+// same epoch, unless History.MaySettle is set.
 //
 // The restored state becomes visible at an index above the one assigned to the backup's events. The
 // acknowledgement reports that later index, or a higher one if the final step was retried.
@@ -157,8 +158,8 @@ func CheckRestore(h *History) error {
 	return v.err()
 }
 
-// checkNewReply checks a response from the restored state. restored is the index of the backup's
-// events.
+// checkNewReply verifies a response served from the restored state. The restored argument is the
+// log index assigned to the backup's events.
 func (r *Restore) checkNewReply(v *violations, op *Op, restored uint64) {
 	switch {
 	case op.Return < r.Call:

@@ -8,12 +8,13 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// CheckSettling checks the epochs of a history with MaySettle.
+// CheckSettling verifies the epoch changes caused by state transfers. It does nothing unless
+// h.MaySettle is set.
 //
-// After running with an older release, replicas converge by a state transfer: one of them sends its
-// state through the log. That begins an epoch, and moves all earlier events to the index at which
-// the transfer began. Unlike a restore, it loses no write, so the other checkers treat these epochs
-// as one era.
+// After an upgrade, replicas converge through a state transfer, in which one of them replicates its
+// state through the log. The transfer starts a new epoch, and moves all earlier events to the index
+// at which it began. Unlike a restore, it loses no writes, so the other checkers treat the history
+// as continuous.
 //
 // All replicas switch epochs at the same index, so all checks at an index must report the same
 // epoch, and an epoch must not reappear after it has ended.
@@ -44,8 +45,9 @@ func CheckSettling(h *History) error {
 	return v.err()
 }
 
-// finalRevision returns the final revision of an acknowledged write's event. first is the lowest
-// recorded revision. A withdrawal during the last state transfer keeps its index.
+// finalRevision returns the revision that an acknowledged write's event should have at the end of
+// the test. A state transfer moves earlier events to the lowest recorded revision, passed as first.
+// Withdrawals written during the last transfer change epoch but keep their index.
 func (h *History) finalRevision(write *Op, first consent.Revision) consent.Revision {
 	if !h.MaySettle || write.Revision.Epoch == first.Epoch {
 		return write.Revision
@@ -53,15 +55,15 @@ func (h *History) finalRevision(write *Op, first consent.Revision) consent.Revis
 	return consent.Revision{Epoch: first.Epoch, Index: max(write.Revision.Index, first.Index)}
 }
 
-// writesAcrossSettling returns the acknowledged writes that began before their epoch appeared in
-// any response. Such a write may have been executed in an earlier epoch, so its retry returns the
-// old stamp with the new index.
+// writesAcrossSettling returns the acknowledged writes that may span a state transfer, because they
+// began before any response showed their epoch. If such a write was first executed in an earlier
+// epoch, its retry returns the original timestamp with a new index.
 func (h *History) writesAcrossSettling() map[*Op]bool {
 	if !h.MaySettle {
 		return nil
 	}
 
-	firstReply := map[uint64]time.Duration{} // by epoch
+	firstReply := map[uint64]time.Duration{} // time of each epoch's first response
 	for i := range h.Ops {
 		o := &h.Ops[i]
 		if earliest, isKnown := firstReply[o.Revision.Epoch]; !isKnown || o.Return < earliest {
@@ -82,7 +84,7 @@ func (h *History) writesAcrossSettling() map[*Op]bool {
 // withoutUnrecorded returns the history without writes that had an unknown outcome and were never
 // applied. A migration produces hundreds of these, and each can double CheckLinear's search space.
 func (h *History) withoutUnrecorded() *History {
-	isRecorded := map[string]bool{} // by reference
+	isRecorded := map[string]bool{} // keyed by Event.Reference
 	for _, events := range h.anyRecorded() {
 		for _, e := range events {
 			isRecorded[e.Reference] = true
